@@ -16,15 +16,15 @@ import (
 // CheckpointType is the media type of a checkpoint.
 const CheckpointType = "application/zstd"
 
-// Checkpoint writes where each partition continues after window k: compact JSON in one zstd frame
-// (docs/formats.md 7.5). positions are sorted by name. Like a format's, its bytes are a pure
-// function of what it is given. If it returns an error, what was written is not a checkpoint.
+// Checkpoint writes the next offset of each partition after window k, as compact JSON in one zstd
+// frame (docs/formats.md 7.5). positions must be sorted by name. The output depends only on the
+// arguments. After an error, the caller must discard it.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
-	z, err := r.zstd(w)
+	z, err := r.newZstdWriter(w)
 	if err != nil {
 		return err
 	}
-	text := append(make([]byte, 0, 2*checkpointPiece), `{"k":`...)
+	text := append(make([]byte, 0, 2*checkpointFlushBytes), `{"k":`...)
 	text = strconv.AppendUint(text, k, 10)
 	text = append(text, `,"tEnd":`...)
 	text = strconv.AppendInt(text, int64(end), 10)
@@ -34,7 +34,7 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 			text = append(text, ',')
 		}
 		text = appendPosition(text, p)
-		if len(text) < checkpointPiece {
+		if len(text) < checkpointFlushBytes {
 			continue
 		}
 		if _, err := z.Write(text); err != nil {
@@ -50,11 +50,11 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 	return z.Close()
 }
 
-// checkpointPiece is about how many bytes are handed to the compressor at once.
-const checkpointPiece = 32 << 10
+// checkpointFlushBytes is roughly how much text is buffered before it goes to the compressor.
+const checkpointFlushBytes = 32 << 10
 
-// zstd starts an object with the codec of checkpoints. It uses the encoders of data objects.
-func (r Registry) zstd(w io.Writer) (codec.Writer, error) {
+// newZstdWriter starts a zstd frame, using the same encoder pool as data objects.
+func (r Registry) newZstdWriter(w io.Writer) (codec.Writer, error) {
 	for _, f := range r {
 		if lines, ok := f.(jsonl.Format); ok && lines.Compression() == "zstd" {
 			return lines.Codec().Writer(w)

@@ -18,7 +18,9 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-func checkpoint(t testing.TB, k uint64, end record.Micros, positions ...sinkapi.Position) (text string, stored []byte) {
+func encodeCheckpoint(
+	t testing.TB, k uint64, end record.Micros, positions ...sinkapi.Position,
+) (text string, stored []byte) {
 	t.Helper()
 	var out bytes.Buffer
 	if err := NewRegistry(nil).Checkpoint(&out, k, end, positions); err != nil {
@@ -38,8 +40,8 @@ func checkpoint(t testing.TB, k uint64, end record.Micros, positions ...sinkapi.
 
 // A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left
 // out if it is unknown.
-func TestCheckpoint(t *testing.T) {
-	got, _ := checkpoint(t, 20, 1791010800000000, sinkapi.Position{
+func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
+	got, _ := encodeCheckpoint(t, 20, 1791010800000000, sinkapi.Position{
 		Name: "cust-1", Offset: 12, ID: [16]byte{
 			0x5f, 0x0c, 0x11, 0x22, 0x33, 0x44, 0x8a, 0x55, 0x9b, 0x66, 0x77, 0x88, 0x99, 0xaa, 0xbb, 0xcc,
 		},
@@ -52,16 +54,16 @@ func TestCheckpoint(t *testing.T) {
 	doc, err := os.ReadFile("../docs/formats.md")
 	if err != nil || !strings.Contains(string(doc),
 		`{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"]`) {
-		t.Errorf("the document does not show it: %v", err)
+		t.Errorf("docs/formats.md lacks this example: %v", err)
 	}
-	if got, _ := checkpoint(t, 1, -1); got != `{"k":1,"tEnd":-1,"positions":[]}` {
+	if got, _ := encodeCheckpoint(t, 1, -1); got != `{"k":1,"tEnd":-1,"positions":[]}` {
 		t.Errorf("without a partition: %s", got)
 	}
 }
 
 // The same positions give the same bytes on any number of cores. A million of them, with ids, take
 // less than 39 MiB.
-func TestCheckpointIsPure(t *testing.T) {
+func TestCheckpointIsDeterministic(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	positions := make([]sinkapi.Position, rounds.Of(1_000_000, 50_000))
 	for i := range positions {
@@ -84,12 +86,12 @@ func TestCheckpointIsPure(t *testing.T) {
 		sums[hex.EncodeToString(sum[:])] = true
 	}
 	if len(sums) != 1 {
-		t.Errorf("%d contents", len(sums))
+		t.Errorf("got %d different outputs, want 1", len(sums))
 	}
 }
 
 // If a write fails, the checkpoint fails with that error.
-func TestCheckpointFails(t *testing.T) {
+func TestCheckpointReturnsWriteErrors(t *testing.T) {
 	broken := errors.New("broken")
 	positions := make([]sinkapi.Position, 200_000)
 	for i := range positions {
@@ -98,7 +100,7 @@ func TestCheckpointFails(t *testing.T) {
 	}
 	for _, after := range []int{0, 1 << 20} {
 		n := 0
-		w := writer(func(p []byte) (int, error) {
+		w := writerFunc(func(p []byte) (int, error) {
 			if n += len(p); n > after {
 				return 0, broken
 			}
@@ -109,10 +111,10 @@ func TestCheckpointFails(t *testing.T) {
 		}
 	}
 	if err := (Registry{}).Checkpoint(io.Discard, 1, 1, nil); err == nil {
-		t.Error("a registry without zstd wrote one")
+		t.Error("no error from a registry without zstd")
 	}
 }
 
-type writer func(p []byte) (int, error)
+type writerFunc func(p []byte) (int, error)
 
-func (f writer) Write(p []byte) (int, error) { return f(p) }
+func (f writerFunc) Write(p []byte) (int, error) { return f(p) }

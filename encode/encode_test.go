@@ -23,7 +23,7 @@ import (
 	"queen/stages"
 )
 
-func encode(t *testing.T, f Format, l *log, readers int) ([]byte, stages.Stats) {
+func encode(t *testing.T, f Format, l *testWindow, readers int) ([]byte, stages.Stats) {
 	t.Helper()
 	var out bytes.Buffer
 	stats, err := f.Encode(t.Context(), &out, l.rows(readers))
@@ -34,12 +34,12 @@ func encode(t *testing.T, f Format, l *log, readers int) ([]byte, stages.Stats) 
 }
 
 // P1 and P25: lines have exactly these bytes.
-func TestLines(t *testing.T) {
+func TestLinesHaveExactBytes(t *testing.T) {
 	f, err := Lookup("jsonl", "none")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, stats := encode(t, f, odd(), 1)
+	got, stats := encode(t, f, edgeCaseWindow(), 1)
 	want := strings.Join([]string{
 		`{"partition":"","offset":0,"transactionId":"t1","ts":"2026-10-03T06:37:37.501942Z","payload":{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"` + "\u2028" + `" }}`,
 		`{"partition":"a\"\\\u0001\u001f\b\f\n\r\t/` + "\x7f" +
@@ -65,28 +65,30 @@ func TestLines(t *testing.T) {
 // too (contract B1). Otherwise nodes with the old and the new encoder would write different bytes
 // under one key.
 var golden = map[string]string{
-	"jsonl/1 klauspost/compress v1.20.4 zstd default w512k jobs": "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
-	"jsonl/1 klauspost/compress v1.20.4 gzip 6":                  "3e4e7ca3fbf59f182de6f4feac57b4755eef291fa1b56d0b0712a7b9f9efcbac",
+	"jsonl/1 klauspost/compress v1.20.4 " +
+		"zstd default w512k jobs": "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
+	"jsonl/1 klauspost/compress v1.20.4 gzip 6": "3e4e7ca3fbf59f182de6f4feac57b4755eef291fa1b56d0b0712a7b9f9efcbac",
 	"jsonl/1 plain": "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, " +
-		"klauspost/compress v1.20.4 zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
-	"parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, arrow-go v18.8.0, " +
-		"klauspost/compress v1.20.4 snappy amd64": "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
+	parquetEncoder + "zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
+	parquetEncoder + "snappy amd64":           "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
 }
+
+const parquetEncoder = "parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
+	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
 // P19: the same rows give the same bytes, equal to the golden ones, for any number of readers and
 // cores.
-func TestP19GoldenBytes(t *testing.T) {
+func TestOutputMatchesGoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
-	l := large(7, 6_000)
+	l := largeWindow(7, 6_000)
 	for _, f := range formats(t) {
 		for _, procs := range []int{8, 2, 1}[:rounds.Of(3, 1)] {
 			runtime.GOMAXPROCS(procs)
 			for _, readers := range []int{3, 1}[:rounds.Of(2, 1)] {
 				h := sha256.New()
 				data, _ := encode(t, f, l, readers)
-				small, _ := encode(t, f, odd(), readers)
-				empty, _ := encode(t, f, &log{}, readers)
+				small, _ := encode(t, f, edgeCaseWindow(), readers)
+				empty, _ := encode(t, f, &testWindow{}, readers)
 				h.Write(data)
 				h.Write(small)
 				h.Write(empty)
@@ -102,7 +104,8 @@ func TestP19GoldenBytes(t *testing.T) {
 // Encoder ids have the versions of the linked libraries, and manifests have the major version of
 // the import path.
 func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
-	compress, arrow := linked(t, "github.com/klauspost/compress"), linked(t, "github.com/apache/arrow-go/v18")
+	compress, arrow := linkedVersion(t, "github.com/klauspost/compress"),
+		linkedVersion(t, "github.com/apache/arrow-go/v18")
 	for _, f := range formats(t) {
 		if f.Compression() != "none" && !strings.Contains(f.Encoder(), "klauspost/compress "+compress+" ") {
 			t.Errorf("%q does not name klauspost/compress %s", f.Encoder(), compress)
@@ -115,8 +118,8 @@ func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 	}
 }
 
-// linked returns the version of a module in this build.
-func linked(t *testing.T, module string) string {
+// linkedVersion returns the version of a module in this build.
+func linkedVersion(t *testing.T, module string) string {
 	t.Helper()
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, m := range info.Deps {
@@ -169,7 +172,7 @@ func TestRegistry(t *testing.T) {
 // Everything that was written can be read back, record for record.
 func TestRoundTrip(t *testing.T) {
 	for _, f := range formats(t) {
-		for _, l := range []*log{odd(), large(3, rounds.Of(3000, 300)), {}} {
+		for _, l := range []*testWindow{edgeCaseWindow(), largeWindow(3, rounds.Of(3000, 300)), {}} {
 			data, stats := encode(t, f, l, 2)
 			got := collect(t, decodetest.Decode(f, bytes.NewReader(data)))
 			if int64(len(got)) != stats.Records {
@@ -198,17 +201,17 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // The zstd command can read an object that two encoders made concurrently.
-func TestZstdCommandReadsIt(t *testing.T) {
+func TestZstdCommandReadsOutput(t *testing.T) {
 	bin, err := exec.LookPath("zstd")
 	switch {
-	case err != nil && os.Getenv("CI") != "":
-		t.Fatal(err) // it is installed there, so that every change is tested
+	case err != nil && os.Getenv("QUEEN_TEST_REQUIRE_TOOLS") != "":
+		t.Fatalf("QUEEN_TEST_REQUIRE_TOOLS is set: %v", err)
 	case err != nil:
-		t.Skip("no zstd command here")
+		t.Skip("zstd is not installed")
 	}
 	zst, _ := Lookup("jsonl", "zstd")
 	none, _ := Lookup("jsonl", "none")
-	for _, l := range []*log{large(5, 12_000), odd(), {}} {
+	for _, l := range []*testWindow{largeWindow(5, 12_000), edgeCaseWindow(), {}} {
 		data, _ := encode(t, zst, l, 2)
 		plain, _ := encode(t, none, l, 2)
 		cmd := exec.Command(bin, "-dc")
@@ -220,8 +223,8 @@ func TestZstdCommandReadsIt(t *testing.T) {
 	}
 }
 
-// Appends that are out of order are refused before the first byte is written.
-func TestOrderIsRefused(t *testing.T) {
+// Appends that are out of order are rejected before the first byte is written.
+func TestUnsortedAppendsAreRejected(t *testing.T) {
 	for name, change := range map[string]func(r *Rows){
 		"names":              func(r *Rows) { r.Appends[0], r.Appends[3] = r.Appends[3], r.Appends[0] },
 		"places":             func(r *Rows) { r.Appends[0], r.Appends[1] = r.Appends[1], r.Appends[0] },
@@ -231,14 +234,14 @@ func TestOrderIsRefused(t *testing.T) {
 		"no such partition":  func(r *Rows) { r.Appends[3].Partition = 3 },
 		"names in the table": func(r *Rows) { r.List.Partitions[0].Name = "c" },
 	} {
-		l := steps()
+		l := smallWindow()
 		r := l.rows(1)
 		if s, err := r.Check(); err != nil || s != (stages.Stats{Records: 6, Partitions: 2, MinTS: 10, MaxTS: 13}) {
-			t.Fatalf("the good one: %+v, %v", s, err)
+			t.Fatalf("valid input: %+v, %v", s, err)
 		}
 		change(&r)
 		if _, err := r.Check(); err == nil {
-			t.Errorf("%s: checked", name)
+			t.Errorf("%s: Check returned no error", name)
 		}
 		var out bytes.Buffer
 		f, _ := Lookup("jsonl", "none")
@@ -252,9 +255,9 @@ func TestOrderIsRefused(t *testing.T) {
 	}
 }
 
-// steps returns a window with two appends of partition a and two incarnations of b.
-func steps() *log {
-	l := &log{}
+// smallWindow returns a window with two appends of partition a and two incarnations of b.
+func smallWindow() *testWindow {
+	l := &testWindow{}
 	l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
 	l.add(1, "a", 11, 2, testRecord("x", "1"), testRecord("x", "1"))
 	l.add(2, "b", 12, 0, testRecord("x", "1"))
@@ -262,19 +265,19 @@ func steps() *log {
 	return l
 }
 
-// Stamps and offsets that are out of order fail the window, also at the boundary of two runs, and
-// in whatever order the workers read them.
+// Timestamps and offsets that are out of order fail the window, even across two read-ahead tasks
+// and in whatever order the workers read them.
 func TestHeadersOutOfOrder(t *testing.T) {
-	for name, change := range map[string]func(l *log){
-		"stamps": func(l *log) { l.bodies[1].H.TS = 9 },
-		"offsets": func(l *log) {
+	for name, change := range map[string]func(l *testWindow){
+		"timestamps": func(l *testWindow) { l.bodies[1].H.TS = 9 },
+		"offsets": func(l *testWindow) {
 			l.bodies[1].H.Base, l.bodies[1].All[0].Offset, l.bodies[1].All[1].Offset = 1, 1, 2
 		},
-		"incarnations":    func(l *log) { l.bodies[3].H.TS = 11 },
-		"the same stamps": func(l *log) { l.bodies[3].H.TS = 12 },
+		"incarnations":        func(l *testWindow) { l.bodies[3].H.TS = 11 },
+		"the same timestamps": func(l *testWindow) { l.bodies[3].H.TS = 12 },
 	} {
-		for _, large := range []bool{false, true} { // each append is a run of its own
-			l := steps()
+		for _, large := range []bool{false, true} { // if large, each append is a separate task
+			l := smallWindow()
 			change(l)
 			r := l.rows(2)
 			if large {
@@ -285,7 +288,7 @@ func TestHeadersOutOfOrder(t *testing.T) {
 			f, _ := Lookup("jsonl", "none")
 			if _, err := f.Encode(t.Context(), &bytes.Buffer{}, r); !errors.Is(err, rows.ErrOrder) ||
 				!errors.Is(err, record.ErrCorrupt) {
-				t.Errorf("%s, large runs %v: %v", name, large, err)
+				t.Errorf("%s, large tasks %v: %v", name, large, err)
 			}
 		}
 	}
@@ -294,27 +297,27 @@ func TestHeadersOutOfOrder(t *testing.T) {
 // Bodies that differ from their headers fail the window: nothing is ever skipped (design invariant
 // 2).
 func TestBodiesAreChecked(t *testing.T) {
-	for name, change := range map[string]func(l *log, r *Rows){
-		"one record less": func(l *log, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
-		"one more": func(l *log, _ *Rows) {
+	for name, change := range map[string]func(l *testWindow, r *Rows){
+		"one record less": func(l *testWindow, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
+		"one more": func(l *testWindow, _ *Rows) {
 			l.bodies[1].All = append(l.bodies[1].All, record.Record{Offset: 4, Payload: []byte("1")})
 		},
-		"a hole":            func(l *log, _ *Rows) { l.bodies[1].All[1].Offset = 7 },
-		"another partition": func(l *log, _ *Rows) { l.bodies[1].H.Partition = 77 },
-		"no records":        func(l *log, _ *Rows) { l.bodies[1].H.Count, l.bodies[1].All = 0, nil },
-		"damaged":           func(l *log, _ *Rows) { l.bodies[2].Err = record.ErrCorrupt },
-		"one body less": func(l *log, r *Rows) {
+		"a hole":            func(l *testWindow, _ *Rows) { l.bodies[1].All[1].Offset = 7 },
+		"another partition": func(l *testWindow, _ *Rows) { l.bodies[1].H.Partition = 77 },
+		"no records":        func(l *testWindow, _ *Rows) { l.bodies[1].H.Count, l.bodies[1].All = 0, nil },
+		"corrupt":           func(l *testWindow, _ *Rows) { l.bodies[2].Err = record.ErrCorrupt },
+		"one body less": func(l *testWindow, r *Rows) {
 			r.Read = func(ctx context.Context, as []record.Append, into func(int, record.Body) error) error {
 				return l.read(ctx, as[:len(as)-1], into)
 			}
 		},
-		"another place": func(l *log, r *Rows) {
+		"another place": func(l *testWindow, r *Rows) {
 			r.Read = func(_ context.Context, _ []record.Append, into func(int, record.Body) error) error {
 				return into(1, l.bodies[1])
 			}
 		},
 	} {
-		l := &log{}
+		l := &testWindow{}
 		l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
 		l.add(1, "a", 11, 2, testRecord("x", "1"), testRecord("x", "1"))
 		l.add(2, "b", 12, 0, testRecord("x", "1"))
@@ -332,7 +335,7 @@ func TestBodiesAreChecked(t *testing.T) {
 // goroutine behind.
 func TestErrorsEndTheEncoding(t *testing.T) {
 	boom := errors.New("boom")
-	l := large(1, 4_000)
+	l := largeWindow(1, 4_000)
 	for _, f := range formats(t) {
 		for _, readers := range []int{1, 4} {
 			synctest.Test(t, func(t *testing.T) {
@@ -359,8 +362,8 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 						t.Errorf("%s, panic: %v", f.Ext(), err)
 					}
 				}
-				if _, err := f.Encode(t.Context(), &failing{after: 100_000, err: boom},
-					l.rows(readers)); !errors.Is(err, boom) {
+				w := &failingWriter{after: 100_000, err: boom}
+				if _, err := f.Encode(t.Context(), w, l.rows(readers)); !errors.Is(err, boom) {
 					t.Errorf("%s, writer: %v", f.Ext(), err)
 				}
 				ctx, cancel := context.WithCancelCause(t.Context())
@@ -378,22 +381,22 @@ func TestErrorsEndTheEncoding(t *testing.T) {
 	}
 }
 
-type failing struct {
+type failingWriter struct {
 	after int
 	err   error
 }
 
-func (f *failing) Write(p []byte) (int, error) {
+func (f *failingWriter) Write(p []byte) (int, error) {
 	if f.after -= len(p); f.after < 0 {
 		return 0, f.err
 	}
 	return len(p), nil
 }
 
-// The number of runs read ahead of the writer is limited by the number of readers.
+// The number of tasks read ahead of the writer is limited by the number of readers.
 func TestReadAheadIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := large(1, 12_000)
+		l := largeWindow(1, 12_000)
 		const readers = 3
 		r := l.rows(readers)
 		started := make(chan struct{}, 1000)
@@ -405,36 +408,36 @@ func TestReadAheadIsBounded(t *testing.T) {
 		f, _ := Lookup("jsonl", "none")
 		done := make(chan error, 1)
 		go func() {
-			_, err := f.Encode(t.Context(), &gateWriter{release}, r)
+			_, err := f.Encode(t.Context(), &blockingWriter{release}, r)
 			done <- err
 		}()
 		synctest.Wait()
 		if n := len(started); n != readers+1 {
-			t.Errorf("%d runs read before one was written", n)
+			t.Errorf("%d tasks read before one was written", n)
 		}
 		close(release)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 		if n := len(started); n < 8 {
-			t.Errorf("%d runs in all: the window is too small for this test", n)
+			t.Errorf("%d tasks in all: the window is too small for this test", n)
 		}
 	})
 }
 
-type gateWriter struct{ release chan struct{} }
+type blockingWriter struct{ release chan struct{} }
 
-func (g *gateWriter) Write(p []byte) (int, error) {
+func (g *blockingWriter) Write(p []byte) (int, error) {
 	<-g.release
 	return len(p), nil
 }
 
-// A payload that could not be opened is written as a JSON string of the stored bytes in every
-// format, even if these are an envelope. An opened payload is written as it is (contract S9).
-func TestSealedPayloads(t *testing.T) {
+// A payload that could not be decrypted is written as a JSON string of the stored bytes in every
+// format, even if these are an envelope. A decrypted payload is written unchanged (contract S9).
+func TestUndecryptedPayloadsBecomeStrings(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {
-		l := &log{}
+		l := &testWindow{}
 		l.add(1, "p", 0, 0, testRecord("a", `{"a":1}`), testRecord("b", "\xff\"\x01é"), testRecord("c", envelope),
 			testRecord("d", `[2]`), testRecord("e", envelope), testRecord("f", ""))
 		l.bodies[0].H.Flags = record.FlagEncrypted
@@ -446,8 +449,8 @@ func TestSealedPayloads(t *testing.T) {
 		for _, row := range collect(t, decodetest.Decode(f, bytes.NewReader(got))) {
 			payloads = append(payloads, string(row.Payload))
 		}
-		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + strings.ReplaceAll(envelope, `"`,
-			`\"`) + `"|[2]|` + envelope + `|""`
+		escaped := strings.ReplaceAll(envelope, `"`, `\"`)
+		want := `{"a":1}|"` + "\uFFFD" + `\"\u0001é"|"` + escaped + `"|[2]|` + envelope + `|""`
 		if strings.Join(payloads, "|") != want {
 			t.Errorf("%s: got %s, want %s", f.Encoder(), strings.Join(payloads, "|"), want)
 		}

@@ -12,22 +12,22 @@ import (
 // function of the listing, and come in a fixed order.
 type Layout struct {
 	Name string // as in settings, intents and manifests
-	// next returns how many of the remaining sorted appends make the next object: at least 1, and
-	// at least 1 remains. nil = each window is one object, even without appends; otherwise a window
-	// without appends has no object.
+	// next returns how many of the remaining sorted appends form the next object. rest is not
+	// empty, and the result is at least 1. If next is nil, every window is one object, even an
+	// empty window; otherwise an empty window has no objects.
 	next func(list *record.Listing, rest []record.Append) int
 }
 
-// Layouts is the one list of layouts, the default first.
+// Layouts returns all layouts, the default first.
 func Layouts() []Layout {
 	return []Layout{
-		{"merged", nil},
-		{"per-partition", samePartition},
+		{Name: "merged"},
+		{Name: "per-partition", next: samePartition},
 	}
 }
 
-// layoutOf finds the layout that an intent names.
-func layoutOf(name string) (Layout, error) {
+// findLayout finds the layout that an intent names.
+func findLayout(name string) (Layout, error) {
 	for _, l := range Layouts() {
 		if l.Name == name {
 			return l, nil
@@ -47,29 +47,28 @@ func samePartition(list *record.Listing, rest []record.Append) int {
 	return len(rest)
 }
 
-// objects writes the objects of a job, one after the other, so that together they take no more
-// memory than the largest of them.
-func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
+// encodeObjects writes the objects of a job sequentially, so peak memory is that of the largest.
+func (s *Stage) encodeObjects(ctx context.Context, f Format, w *chunker) error {
 	job := w.job
-	layout, err := layoutOf(job.Intent.Layout)
+	layout, err := findLayout(job.Intent.Layout)
 	if err != nil {
 		return err
 	}
 	if layout.next == nil {
-		return s.object(ctx, f, &job.Listing, job.Sorted, w, true)
+		return s.encodeObject(ctx, f, &job.Listing, job.Sorted, w, true)
 	}
 	if len(job.Sorted) == 0 {
 		return w.emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
 	for rest := job.Sorted; len(rest) > 0; {
 		n := layout.next(&job.Listing, rest)
-		list := excerpt(&job.Listing, rest[:n])
-		object, err := s.measure(ctx, list)
+		list := subListing(&job.Listing, rest[:n])
+		object, err := s.measureObject(ctx, list)
 		if err != nil {
 			return err
 		}
 		w.object = object
-		if err := s.object(ctx, f, list, rest[:n], w, n == len(rest)); err != nil {
+		if err := s.encodeObject(ctx, f, list, rest[:n], w, n == len(rest)); err != nil {
 			return fmt.Errorf("partition %q: %w", object.Partition, err)
 		}
 		rest = rest[n:]
@@ -77,8 +76,8 @@ func (s *Stage) objects(ctx context.Context, f Format, w *chunker) error {
 	return nil
 }
 
-// object writes one object; list is the part of the listing that belongs to this object.
-func (s *Stage) object(
+// encodeObject writes one object; list is the part of the listing that belongs to this object.
+func (s *Stage) encodeObject(
 	ctx context.Context, f Format, list *record.Listing, appends []record.Append, w *chunker, end bool,
 ) error {
 	stats, err := f.Encode(ctx, w, Rows{
@@ -101,11 +100,10 @@ func (s *Stage) object(
 	return w.emit(last)
 }
 
-// excerpt is the listing of the appends of one object: its Parts are those of these appends, so
-// what a format sees of an object does not depend on what else is in the window. The appends are
-// changed in place to point to them, because a copy would take as much memory as the list. That is
-// safe since a job is encoded once.
-func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
+// subListing returns a listing of only the given appends and their partitions, so that the encoding
+// of an object is independent of the rest of the window. It renumbers the appends' partitions in
+// place to avoid a copy, which is safe because a job is encoded only once.
+func subListing(whole *record.Listing, appends []record.Append) *record.Listing {
 	low := appends[0].Partition
 	high := appends[0].Partition
 	for _, a := range appends {
@@ -123,11 +121,10 @@ func excerpt(whole *record.Listing, appends []record.Append) *record.Listing {
 	return &list
 }
 
-// measure reads the headers of the appends of one object: its key has offsets in it, and must be
-// known before the first byte is sent. A listing has no offsets (it takes 24 bytes an append), so
-// the frames are read once more, and nothing of them is kept. It returns the object, and sets the
-// sums of its listing.
-func (s *Stage) measure(ctx context.Context, list *record.Listing) (*stages.Object, error) {
+// measureObject returns the offset range of one object and fills in the totals of its listing. The
+// object's key contains the offsets and is needed before the upload starts. Listings omit offsets
+// to save memory, so this takes an extra pass over the frame headers.
+func (s *Stage) measureObject(ctx context.Context, list *record.Listing) (*stages.Object, error) {
 	object := &stages.Object{Partition: list.Partitions[list.Appends[0].Partition].Name}
 	n := 0
 	err := s.read(ctx, list, list.Appends, func(i int, body record.Body) error {

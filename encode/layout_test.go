@@ -19,27 +19,27 @@ import (
 	"queen/stages"
 )
 
-// object is one object as the stage emits it.
-type object struct {
-	of    *stages.Object
+// encodedObject is one object as the stage emits it.
+type encodedObject struct {
+	info  *stages.Object
 	data  []byte
 	stats stages.Stats
 }
 
 // objectsOf runs a job through the stage and returns its objects.
-func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all []object) {
+func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int) (all []encodedObject) {
 	t.Helper()
-	j := job(l, f)
+	j := newJob(l, f)
 	j.Intent.Layout = layout
 	s := newStage(t, l, &stages.ChunkPool{})
 	s.readers = func() int { return readers }
 	ended := false
-	cur := object{}
+	cur := encodedObject{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
-		if c.Job != j || ended || c.EndOfObject && c.EndOfJob || cur.data != nil && c.Object != cur.of {
-			t.Errorf("chunk of %+v, cut %v, end %v, behind the end: %v", c.Object, c.EndOfObject, c.EndOfJob, ended)
+		if c.Job != j || ended || c.EndOfObject && c.EndOfJob || cur.data != nil && c.Object != cur.info {
+			t.Errorf("chunk of %+v, cut %v, end %v, after the end: %v", c.Object, c.EndOfObject, c.EndOfJob, ended)
 		}
-		cur.of, cur.data, ended = c.Object, append(cur.data, c.Data...), c.EndOfJob
+		cur.info, cur.data, ended = c.Object, append(cur.data, c.Data...), c.EndOfJob
 		c.Release()
 		if c.EndOfJob && len(c.Data) == 0 && c.Object == nil && layout != "merged" {
 			return nil
@@ -47,7 +47,7 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 		if c.EndOfObject || c.EndOfJob {
 			cur.stats = c.Stats
 			all = append(all, cur)
-			cur = object{}
+			cur = encodedObject{}
 		}
 		return nil
 	})
@@ -57,10 +57,11 @@ func objectsOf(t *testing.T, l *log, f Format, layout string, readers int) (all 
 	return all
 }
 
-// random returns a window of random partitions, some of which were deleted and recreated within it.
-func random(seed uint64) *log {
+// randomWindow returns a window of random partitions, some of which were deleted and recreated
+// within it.
+func randomWindow(seed uint64) *testWindow {
 	r := rand.New(rand.NewPCG(seed, 7))
-	l := &log{}
+	l := &testWindow{}
 	id := record.PartitionID(1 + r.IntN(5))
 	names := []string{"", "a", "a b", "a-b", "a~", "a/b", "ключ", "é", "e\u0301", "\x00", "a\"", "zz"}
 	ts := record.Micros(1791007200000000)
@@ -75,8 +76,8 @@ func random(seed uint64) *log {
 				ts += record.Micros(1 + r.IntN(3_000_000))
 				var records []record.Record
 				for range 1 + r.IntN(5) {
-					records = append(records, testRecord(fmt.Sprint("tx", r.Uint64()), fmt.Sprintf(`{"n":%d}`,
-						r.Uint64())))
+					txID := fmt.Sprint("tx", r.Uint64())
+					records = append(records, testRecord(txID, fmt.Sprintf(`{"n":%d}`, r.Uint64())))
 				}
 				l.add(id, name, ts, base, records...)
 				base += int64(len(records) + r.IntN(3))
@@ -92,43 +93,43 @@ func random(seed uint64) *log {
 // Both layouts have the same records in the same order. With one object per partition, each object
 // has only that partition and gives its offsets. The numbers of cores and readers do not change a
 // byte.
-func TestLayoutsHoldTheSame(t *testing.T) {
+func TestLayoutsContainSameRecords(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range uint64(25) {
-		l := random(seed)
+		l := randomWindow(seed)
 		for _, f := range formats(t) {
 			runtime.GOMAXPROCS(1)
-			merged, spread := objectsOf(t, l, f, "merged", 1), objectsOf(t, l, f, "per-partition", 1)
+			merged, perPartition := objectsOf(t, l, f, "merged", 1), objectsOf(t, l, f, "per-partition", 1)
 			runtime.GOMAXPROCS(8)
-			for name, want := range map[string][]object{"merged": merged, "per-partition": spread} {
+			for name, want := range map[string][]encodedObject{"merged": merged, "per-partition": perPartition} {
 				got := objectsOf(t, l, f, name, 4)
-				if !slices.EqualFunc(got, want, func(a, b object) bool {
+				if !slices.EqualFunc(got, want, func(a, b encodedObject) bool {
 					return bytes.Equal(a.data, b.data) && a.stats == b.stats
 				}) {
-					t.Errorf("seed %d, %s, %s: other bytes with 8 cores and 4 readers", seed, f.Ext(), name)
+					t.Errorf("seed %d, %s, %s: output differs with 8 cores and 4 readers", seed, f.Ext(), name)
 				}
 			}
-			compareLayouts(t, fmt.Sprintf("seed %d, %s", seed, f.Ext()), f, merged, spread)
+			compareLayouts(t, fmt.Sprintf("seed %d, %s", seed, f.Ext()), f, merged, perPartition)
 		}
 	}
 }
 
-func compareLayouts(t *testing.T, what string, f Format, merged, spread []object) {
+func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []encodedObject) {
 	t.Helper()
-	if len(merged) != 1 || merged[0].of != nil {
+	if len(merged) != 1 || merged[0].info != nil {
 		t.Fatalf("%s: merged into %d objects", what, len(merged))
 	}
 	want := collect(t, decodetest.Decode(f, bytes.NewReader(merged[0].data)))
 	var got []decodetest.Row
 	sum := stages.Stats{}
 	last := ""
-	for i, o := range spread {
+	for i, o := range perPartition {
 		rows := collect(t, decodetest.Decode(f, bytes.NewReader(o.data)))
 		got = append(got, rows...)
-		if i > 0 && o.of.Partition <= last {
-			t.Errorf("%s: partition %q behind %q", what, o.of.Partition, last)
+		if i > 0 && o.info.Partition <= last {
+			t.Errorf("%s: partition %q sorted after %q", what, o.info.Partition, last)
 		}
-		last = o.of.Partition
+		last = o.info.Partition
 		low, high := rows[0].Offset, rows[0].Offset
 		for _, r := range rows {
 			low, high = min(low, r.Offset), max(high, r.Offset)
@@ -136,10 +137,10 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 				t.Errorf("%s: a record of %q in the object of %q", what, r.Partition, last)
 			}
 		}
-		if *o.of != (stages.Object{Partition: last, First: low, Last: high}) || o.stats.Records != int64(len(rows)) ||
+		if *o.info != (stages.Object{Partition: last, First: low, Last: high}) || o.stats.Records != int64(len(rows)) ||
 			o.stats.Partitions != 1 {
 			t.Errorf("%s: object %+v, stats %+v: its offsets are %d to %d, its records %d",
-				what, o.of, o.stats, low, high, len(rows))
+				what, o.info, o.stats, low, high, len(rows))
 		}
 		if i == 0 {
 			sum.MinTS, sum.MaxTS = o.stats.MinTS, o.stats.MaxTS
@@ -147,8 +148,8 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 		sum = stages.Stats{Records: sum.Records + o.stats.Records, Partitions: sum.Partitions + 1,
 			MinTS: min(sum.MinTS, o.stats.MinTS), MaxTS: max(sum.MaxTS, o.stats.MaxTS)}
 	}
-	if len(want) > 0 && sum != merged[0].stats || len(want) == 0 && len(spread) != 0 {
-		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(spread))
+	if len(want) > 0 && sum != merged[0].stats || len(want) == 0 && len(perPartition) != 0 {
+		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(perPartition))
 	}
 	if !slices.EqualFunc(got, want, func(a, b decodetest.Row) bool {
 		return a.Partition == b.Partition && a.Offset == b.Offset && a.TxID == b.TxID && a.TS == b.TS &&
@@ -158,25 +159,25 @@ func compareLayouts(t *testing.T, what string, f Format, merged, spread []object
 	}
 }
 
-// spy is a format that records what it gets.
-type spy struct {
+// recordingFormat records the listings that it is asked to encode.
+type recordingFormat struct {
 	Format
-	shown []record.Listing
+	listings []record.Listing
 }
 
-func (s *spy) Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error) {
-	s.shown = append(s.shown, *r.List)
+func (s *recordingFormat) Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error) {
+	s.listings = append(s.listings, *r.List)
 	return s.Format.Encode(ctx, w, r)
 }
 
 // For each object, a format gets the same as for a window of that partition alone: no other names,
 // and exact sums.
-func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
+func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 	for seed := range uint64(25) {
-		l := random(seed)
+		l := randomWindow(seed)
 		f, _ := Lookup("jsonl", "none")
-		s := &spy{Format: f}
-		j := job(l, f)
+		s := &recordingFormat{Format: f}
+		j := newJob(l, f)
 		j.Intent.Layout = "per-partition"
 		read := func(
 			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
@@ -193,44 +194,44 @@ func TestObjectsAreWindowsOfTheirOwn(t *testing.T) {
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
 		}
-		for _, list := range s.shown {
-			alone := &log{names: l.names}
+		for _, list := range s.listings {
+			single := &testWindow{names: l.names}
 			for _, b := range l.bodies {
 				if l.names[b.H.Partition] == list.Partitions[0].Name {
-					alone.bodies = append(alone.bodies, b)
+					single.bodies = append(single.bodies, b)
 				}
 			}
-			want := alone.listing()
+			want := single.listing()
 			if list.Records != want.Records || list.Weight != want.Weight || list.MinTS != want.MinTS ||
 				list.MaxTS != want.MaxTS || !slices.Equal(list.Partitions, want.Partitions) ||
 				len(list.Appends) != len(want.Appends) {
-				t.Errorf("seed %d, partition %q: shown %+v, alone it is %+v", seed, list.Partitions[0].Name, list, want)
+				t.Errorf("seed %d, partition %q: got %+v, want %+v", seed, list.Partitions[0].Name, list, want)
 			}
 		}
 	}
 }
 
-// An unknown layout, from a later version, is refused by name before a body is read.
+// An unknown layout, from a later version, is rejected by name before a body is read.
 func TestUnknownLayout(t *testing.T) {
-	l := odd()
+	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "gzip")
-	j := job(l, f)
+	j := newJob(l, f)
 	j.Intent.Layout = "by-hour"
 	read := func(context.Context, *record.Listing, []record.Append, func(int, record.Body) error) error {
 		t.Error("a body was read")
 		return nil
 	}
 	var unknown *UnknownError
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").
-		Do(t.Context(), j, nil); !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
+	err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil)
+	if !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
 }
 
 // While an object is measured, a read that returns too few bodies or another append fails the
 // window.
-func TestMeasuredReadsAreWhole(t *testing.T) {
-	l := odd()
+func TestMeasureRejectsIncompleteReads(t *testing.T) {
+	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "none")
 	for name, change := range map[string]func(appends []record.Append) []record.Append{
 		"short": func(appends []record.Append) []record.Append { return appends[:len(appends)-1] },
@@ -238,17 +239,18 @@ func TestMeasuredReadsAreWhole(t *testing.T) {
 			return append([]record.Append{{Off: uint32(len(l.bodies) - 1 - int(appends[0].Off))}}, appends[1:]...)
 		},
 	} {
-		j := job(l, f)
+		j := newJob(l, f)
 		j.Intent.Layout = "per-partition"
 		read := func(
 			ctx context.Context, _ *record.Listing, appends []record.Append, into func(int, record.Body) error,
 		) error {
 			return l.read(ctx, change(appends), into)
 		}
-		err := New(Lookup, read, once, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, func(c stages.Chunk) error {
-			c.Release()
-			return nil
-		})
+		err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "tenant").
+			Do(t.Context(), j, func(c stages.Chunk) error {
+				c.Release()
+				return nil
+			})
 		if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), "measure partition") {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -17,11 +17,11 @@ import (
 	"queen/internal/testutil/heaptest"
 )
 
-// sized returns a window with this number of appends and records per append, in frames as long as
-// the broker's: there, a record without a transaction id takes 19 bytes besides its payload. In a
-// line, its message id is text.
-func sized(appends, records int, payload string) (*log, []record.Append) {
-	l := &log{}
+// sizedWindow returns a window with the given number of appends and records per append. Frame
+// lengths match the broker's, where a record without a transaction id has 19 bytes of overhead; in
+// a line, its message id expands to text.
+func sizedWindow(appends, records int, payload string) (*testWindow, []record.Append) {
+	l := &testWindow{}
 	for i := range appends {
 		all := make([]record.Record, records)
 		for j := range all {
@@ -36,8 +36,9 @@ func sized(appends, records int, payload string) (*log, []record.Append) {
 	return l, listed
 }
 
-// windows holds windows whose runs are hard to keep small, with the length of their longest line.
-var windows = map[string]struct {
+// memoryCases are windows that are hard to split into small tasks, with the length of their longest
+// line.
+var memoryCases = map[string]struct {
 	appends, records int
 	payload          string
 	line             int64
@@ -48,31 +49,31 @@ var windows = map[string]struct {
 	"large and small in one append":  {3, 4, `"` + string(bytes.Repeat([]byte("x"), 2<<20)) + `"`, 2<<20 + 1<<10},
 }
 
-// While writes are blocked, reading ahead takes as much memory as rows.Memory says, plus one record
-// at most.
+// While writes are blocked, read-ahead holds at most rows.Memory plus one record.
 func TestReadAheadMemory(t *testing.T) {
-	for name, w := range windows {
+	for name, w := range memoryCases {
 		t.Run(name, func(t *testing.T) {
-			l, listed := sized(w.appends, w.records, w.payload)
+			l, listed := sizedWindow(w.appends, w.records, w.payload)
 			r := l.rows(4)
 			r.Appends = listed
-			synctest.Test(t, func(t *testing.T) { readAhead(t, r, w.line) })
+			synctest.Test(t, func(t *testing.T) { checkReadAhead(t, r, w.line) })
 			runtime.KeepAlive(l)
 		})
 	}
 }
 
-func readAhead(t *testing.T, r Rows, line int64) {
+func checkReadAhead(t *testing.T, r Rows, line int64) {
 	f, _ := Lookup("jsonl", "none")
 	release, done := make(chan struct{}), make(chan error, 1)
 	before := heaptest.Live()
 	go func() {
-		_, err := f.Encode(t.Context(), &gateWriter{release}, r)
+		_, err := f.Encode(t.Context(), &blockingWriter{release}, r)
 		done <- err
 	}()
 	synctest.Wait()
-	if took, limit := heaptest.Live()-before, rows.Memory(r.Readers)+line+128<<10; took > limit || took < 1<<20 {
-		t.Errorf("%d bytes are held, at most %d are promised", took, limit)
+	if allocated, limit := heaptest.Live()-before, rows.Memory(r.Readers)+line+128<<10; allocated > limit ||
+		allocated < 1<<20 {
+		t.Errorf("%d bytes are held, want at most %d", allocated, limit)
 	}
 	close(release)
 	if err := <-done; err != nil {
@@ -80,11 +81,11 @@ func readAhead(t *testing.T, r Rows, line int64) {
 	}
 }
 
-// The buffers are allocated once per window, not for each run.
-func TestReadAheadGarbage(t *testing.T) {
+// The buffers are allocated once per window, not once per task.
+func TestReadAheadReusesBuffers(t *testing.T) {
 	const readers = 2
-	for name, w := range windows {
-		l, listed := sized(w.appends, w.records, w.payload)
+	for name, w := range memoryCases {
+		l, listed := sizedWindow(w.appends, w.records, w.payload)
 		r := l.rows(readers)
 		r.Appends = listed
 		f, _ := Lookup("jsonl", "none")
@@ -95,19 +96,19 @@ func TestReadAheadGarbage(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		perAppend := int64(256 * w.appends) // the bodies of the test and their iterators
-		if took, limit := int64(after.TotalAlloc-before.TotalAlloc),
-			rows.Memory(readers)+w.line+perAppend+256<<10; took > limit {
-			t.Errorf("%s: %d bytes were allocated, expected at most %d", name, took, limit)
+		allocated := int64(after.TotalAlloc - before.TotalAlloc)
+		if limit := rows.Memory(readers) + w.line + perAppend + 256<<10; allocated > limit {
+			t.Errorf("%s: %d bytes were allocated, expected at most %d", name, allocated, limit)
 		}
 	}
 }
 
-// The lines are the same however a window is split into pieces. No piece is larger than a run,
+// The lines are the same however a window is split into pieces. The size of a piece is bounded,
 // unless it is a single record.
-func TestPieces(t *testing.T) {
+func TestOutputIsIndependentOfBuffering(t *testing.T) {
 	f, _ := Lookup("jsonl", "none")
-	for name, w := range windows {
-		l, listed := sized(w.appends, w.records, w.payload)
+	for name, w := range memoryCases {
+		l, listed := sizedWindow(w.appends, w.records, w.payload)
 		want := sha256.New()
 		for _, b := range l.bodies {
 			for _, rec := range b.All {
@@ -124,30 +125,30 @@ func TestPieces(t *testing.T) {
 				runs.Add(1)
 				return l.read(ctx, as, into)
 			}
-			got := &pieces{sum: sha256.New()}
+			got := &hashingWriter{sum: sha256.New()}
 			if _, err := f.Encode(t.Context(), got, r); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
 			if !bytes.Equal(got.sum.Sum(nil), want.Sum(nil)) {
 				t.Errorf("%s, %d readers: the lines differ", name, readers)
 			}
-			if most := max(rows.Memory(0), w.line); got.longest > most {
-				t.Errorf("%s, %d readers: a piece of %d bytes, expected at most %d", name, readers, got.longest, most)
+			if limit := max(rows.Memory(0), w.line); got.longest > limit {
+				t.Errorf("%s, %d readers: a piece of %d bytes, expected at most %d", name, readers, got.longest, limit)
 			}
 			if w.records == 1 && got.n != runs.Load() { // otherwise readers would wait for each other
-				t.Errorf("%s, %d readers: %d pieces of %d runs", name, readers, got.n, runs.Load())
+				t.Errorf("%s, %d readers: %d pieces for %d tasks", name, readers, got.n, runs.Load())
 			}
 		}
 	}
 }
 
-type pieces struct {
+type hashingWriter struct {
 	sum     hash.Hash
 	longest int64
 	n       int32
 }
 
-func (p *pieces) Write(b []byte) (int, error) {
+func (p *hashingWriter) Write(b []byte) (int, error) {
 	p.longest = max(p.longest, int64(len(b)))
 	p.n++
 	return p.sum.Write(b)

@@ -1,9 +1,8 @@
 // Package encode turns the sorted appends of a window into the bytes of its object.
 //
-// registry.go has the one list of formats, layout.go the list of layouts; stage.go is the step of
-// the pipeline. Each format is a folder (jsonl, parquet), the compressors are in codec, and rows
-// has what all formats share. Package upload does the uploading. A new format is a folder and a
-// line in NewRegistry; read docs/formats.md section 7 first.
+// Stage is the pipeline stage, NewRegistry lists the formats and Layouts the layouts. Each format
+// is a subpackage (jsonl, parquet); codec has the compressors and rows the code that formats share.
+// To add a format, read docs/formats.md section 7, write a subpackage and add it to NewRegistry.
 package encode
 
 import (
@@ -21,8 +20,8 @@ import (
 // Rows is the input of a Format.
 type Rows = rows.Rows
 
-// Format writes and reads one kind of object. What it writes is a pure function of the rows'
-// content: the same bytes on every node, for any number of readers and cores (contract B1).
+// Format writes one kind of object. Its output depends only on the content of the rows: it is
+// identical on every node, for any number of readers and cores (contract B1).
 type Format interface {
 	Name() string        // jsonl, parquet
 	Compression() string // the effective codec: zstd, gzip, none; zstd, snappy
@@ -30,9 +29,9 @@ type Format interface {
 	Ext() string         // of keys, without the leading dot: jsonl.zst
 	ContentType() string
 	Writer() string  // as in manifests: queen-s3/2.0.0 jsonl+zstd
-	Encoder() string // library, version and every option that shapes bytes
-	Memory() int64   // what encoding one object takes at most besides the rows that are read ahead, bytes
-	// Encode writes one object. Rows out of order are refused before the first byte.
+	Encoder() string // library, version and every option that affects the output
+	Memory() int64   // peak bytes for encoding one object, excluding read-ahead
+	// Encode writes one object. Rows out of order are rejected before the first byte.
 	Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error)
 }
 
@@ -41,13 +40,14 @@ var (
 	_ Format = parquet.Format{}
 )
 
-// Formats is the one list of everything that this binary can write, the default first.
+// Formats returns every format that this binary can write, the default first.
 func Formats() []Format { return NewRegistry(nil) }
 
-// NewRegistry returns a registry of all formats, whose compressors observe the pace; nil = none.
-func NewRegistry(pace *codec.CPULimiter) Registry {
+// NewRegistry returns a registry of all formats. limiter throttles their compressors and may be
+// nil.
+func NewRegistry(limiter *codec.CPULimiter) Registry {
 	var all Registry
-	for _, c := range codec.List(pace) {
+	for _, c := range codec.List(limiter) {
 		all = append(all, jsonl.New(c))
 	}
 	for _, f := range parquet.List() {
@@ -56,11 +56,11 @@ func NewRegistry(pace *codec.CPULimiter) Registry {
 	return all
 }
 
-// UnknownError says that an intent or a setting names a format or a layout that this binary does
-// not have. Such a window is left to a node that has it.
+// UnknownError reports that an intent or a setting names a format or layout that this binary does
+// not support. Such a window is left to a node that does.
 type UnknownError struct {
 	Format, Compression string
-	Layout              string // "" = it is the format that is not known
+	Layout              string // empty if the format is what is unknown
 }
 
 func (e *UnknownError) Error() string {
@@ -76,13 +76,13 @@ func (e *UnknownError) Error() string {
 // Encoders that are not used for a while are freed.
 type Registry []Format
 
-// Memory is what encoding one object takes at most, in bytes, whatever its format: an intent to
-// redo may ask for any.
-func (r Registry) Memory() (most int64) {
+// Memory is the peak memory in bytes for encoding one object in any format, since a redo may
+// require any of them.
+func (r Registry) Memory() (peak int64) {
 	for _, f := range r {
-		most = max(most, f.Memory())
+		peak = max(peak, f.Memory())
 	}
-	return most
+	return peak
 }
 
 // Lookup finds a format by the two names that an intent records.
@@ -95,7 +95,7 @@ func (r Registry) Lookup(format, compression string) (Format, error) {
 	return nil, &UnknownError{Format: format, Compression: compression}
 }
 
-// Lookup finds a format in a new registry, to look at it or to write a single object.
+// Lookup finds a format in a new registry. Use it to inspect a format or to write a single object.
 func Lookup(format, compression string) (Format, error) {
 	return NewRegistry(nil).Lookup(format, compression)
 }

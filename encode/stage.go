@@ -14,26 +14,26 @@ type ReadFunc func(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
 ) error
 
-// EncoderError says that a window's intent pins an encoder which this binary does not have: it
-// would write different bytes under the same key. The intent must be rewritten first, with a fenced
-// write (contract B1).
+// EncoderError reports that a window's intent specifies an encoder that this binary does not have,
+// so it would write different bytes under the same key. The intent must first be rewritten with a
+// fenced write (contract B1).
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
 }
 
 func (e *EncoderError) Error() string {
-	return fmt.Sprintf("window %d: its intent asks for the encoder %q, this version has %q", e.K, e.Want, e.Have)
+	return fmt.Sprintf("window %d: the intent requires encoder %q, but this version has %q", e.K, e.Want, e.Have)
 }
 
 // Stage encodes one job at a time and emits its objects, one after the other (layout.go), in chunks
 // of stages.ChunkBytes. It uses the intent's format and layout, never a setting. Besides the
 // encoder and what is read ahead, it holds one chunk: the one being filled or emitted.
 //
-// The chunks of a job come in order; the last one of an object has Cut or End and Stats set and may
-// be shorter or empty. A job whose upload an earlier life finished passes as one such chunk,
-// without data. Do returns after the encoder has ended, so a job that failed sends nothing any
-// more. Emit is called by the encoder's goroutine, one call at a time.
+// The chunks of a job are emitted in order. The last chunk of an object has Stats and either
+// EndOfObject or EndOfJob set, and may be short or empty. A job that is already uploaded becomes
+// one such chunk without data. emit may be called from the encoder's goroutine, but never
+// concurrently or after Do returns.
 type Stage struct {
 	lookup  func(format, compression string) (Format, error)
 	read    ReadFunc
@@ -45,9 +45,8 @@ type Stage struct {
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
 // New returns the stage for the queues of a tenant. readers is called before each object and
-// returns how many body reads may be in flight, at least
-//  1. The memory of emitted chunks comes from chunks, and emit takes ownership of a chunk whether
-//     it fails or not.
+// returns the number of concurrent body reads, at least one. Chunk memory comes from chunks, and
+// emit takes ownership of a chunk even if it fails.
 func New(
 	lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int,
 	chunks *stages.ChunkPool, tenant string,
@@ -55,14 +54,14 @@ func New(
 	return &Stage{lookup: lookup, read: read, readers: readers, chunks: chunks, tenant: tenant}
 }
 
-// Check reports whether this binary can write the window of an intent as the intent wants it: nil,
-// an *UnknownError or an *EncoderError.
+// Check returns the format that an intent specifies, or an *UnknownError or *EncoderError if this
+// binary cannot write the window exactly as specified.
 func Check(lookup func(format, compression string) (Format, error), in sinkapi.Intent) (Format, error) {
 	f, err := lookup(in.Format, in.Compression)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := layoutOf(in.Layout); err != nil {
+	if _, err := findLayout(in.Layout); err != nil {
 		return nil, err
 	}
 	if f.Encoder() != in.Encoder || f.Level() != in.Level {
@@ -82,7 +81,7 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 	}
 	w := &chunker{job: job, emit: emit, chunks: s.chunks}
 	defer w.release()
-	if err := s.objects(ctx, f, w); err != nil {
+	if err := s.encodeObjects(ctx, f, w); err != nil {
 		return fmt.Errorf("encode window %d of queue %q: %w", job.Intent.K, job.Queue.Name, err)
 	}
 	return nil
@@ -91,13 +90,13 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 // Drain has nothing to emit: Do ends each object.
 func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// chunker cuts what an encoder writes into chunks of exactly stages.ChunkBytes. Each has memory of
-// its own until its receiver releases it.
+// chunker splits an encoder's output into chunks of stages.ChunkBytes. Each chunk owns its buffer
+// until the receiver releases it.
 type chunker struct {
 	job    *stages.Job
 	emit   func(stages.Chunk) error
 	chunks *stages.ChunkPool
-	object *stages.Object // that is written
+	object *stages.Object // being written
 	buf    *stages.Buffer // being filled; nil = none yet
 	n      int            // bytes in it
 }
@@ -120,7 +119,7 @@ func (c *chunker) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// take returns what is filled and forgets it.
+// take detaches the current buffer and returns it as a chunk.
 func (c *chunker) take() stages.Chunk {
 	out := stages.Chunk{Job: c.job, Object: c.object, Buffer: c.buf}
 	if c.buf != nil {
@@ -131,5 +130,5 @@ func (c *chunker) take() stages.Chunk {
 	return out
 }
 
-// release gives up what is not emitted.
+// release frees the buffer that has not been emitted, if any.
 func (c *chunker) release() { c.take().Release() }

@@ -12,7 +12,7 @@ import (
 	"queen/stages"
 )
 
-func job(l *log, f Format) *stages.Job {
+func newJob(l *testWindow, f Format) *stages.Job {
 	list := l.listing()
 	list.Queue = 9
 	return &stages.Job{
@@ -26,7 +26,7 @@ func job(l *log, f Format) *stages.Job {
 	}
 }
 
-func newStage(t *testing.T, l *log, chunks *stages.ChunkPool) *Stage {
+func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 	return New(Lookup,
 		func(
 			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
@@ -41,9 +41,9 @@ func newStage(t *testing.T, l *log, chunks *stages.ChunkPool) *Stage {
 // The chunks of a job form its object, cut at each MiB, with the statistics in the last one.
 func TestStageChunks(t *testing.T) {
 	for _, f := range formats(t) {
-		l := large(11, 12_000)
+		l := largeWindow(11, 12_000)
 		want, stats := encode(t, f, l, 1)
-		j := job(l, f)
+		j := newJob(l, f)
 		var got []byte
 		ended := false
 		chunks := &stages.ChunkPool{}
@@ -56,13 +56,13 @@ func TestStageChunks(t *testing.T) {
 			}
 			got = append(got, c.Data...)
 			if chunks.InUse() > stages.ChunkBytes {
-				t.Errorf("%s: %d bytes are out", f.Ext(), chunks.InUse())
+				t.Errorf("%s: %d bytes in use", f.Ext(), chunks.InUse())
 			}
 			c.Release()
 			return nil
 		})
 		if chunks.InUse() != 0 {
-			t.Errorf("%s: %d bytes are out at the end", f.Ext(), chunks.InUse())
+			t.Errorf("%s: %d bytes in use at the end", f.Ext(), chunks.InUse())
 		}
 		if err != nil || !ended || !bytes.Equal(got, want) || len(got) < 1<<20 {
 			t.Errorf("%s: %v, ended %v, %d bytes of %d", f.Ext(), err, ended, len(got), len(want))
@@ -72,10 +72,10 @@ func TestStageChunks(t *testing.T) {
 
 // A chunk belongs to its receiver until it is released. Nothing writes to it before that.
 func TestChunksAreNotShared(t *testing.T) {
-	l := large(11, 12_000)
+	l := largeWindow(11, 12_000)
 	f, _ := Lookup("jsonl", "none")
 	var kept, copies [][]byte
-	err := newStage(t, l, &stages.ChunkPool{}).Do(t.Context(), job(l, f), func(c stages.Chunk) error {
+	err := newStage(t, l, &stages.ChunkPool{}).Do(t.Context(), newJob(l, f), func(c stages.Chunk) error {
 		kept = append(kept, c.Data)
 		copies = append(copies, bytes.Clone(c.Data))
 		return nil
@@ -94,7 +94,7 @@ func TestChunksAreNotShared(t *testing.T) {
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
-	err := New(Lookup, nil, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
+	err := New(Lookup, nil, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
 		n++
 		if c.Job != j || !c.EndOfJob || c.Data != nil {
 			t.Errorf("%+v", c)
@@ -108,8 +108,8 @@ func TestStageFinishedJob(t *testing.T) {
 
 // The intent decides the encoder. If this binary does not have it, the error names it, and no body
 // is read.
-func TestStageRefusesOtherEncoders(t *testing.T) {
-	l := odd()
+func TestStageRejectsOtherEncoders(t *testing.T) {
+	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "gzip")
 	read := func(context.Context, *record.Listing, []record.Append, func(int, record.Body) error) error {
 		t.Error("a body was read")
@@ -121,20 +121,21 @@ func TestStageRefusesOtherEncoders(t *testing.T) {
 	}
 	var enc *EncoderError
 	var unknown *UnknownError
-	j := job(l, f)
+	j := newJob(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
+	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
 		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
-	j = job(l, f)
+	j = newJob(l, f)
 	j.Intent.Level = 9
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
+	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
-	j = job(l, f)
+	j = newJob(l, f)
 	j.Intent.Format = "avro"
-	if err := New(Lookup, read, once, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &unknown) ||
+	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").
+		Do(t.Context(), j, emit); !errors.As(err, &unknown) ||
 		unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)
 	}
@@ -145,10 +146,10 @@ func TestStageStops(t *testing.T) {
 	boom := errors.New("boom")
 	for _, f := range formats(t) {
 		synctest.Test(t, func(t *testing.T) {
-			l := large(11, 6_000)
+			l := largeWindow(11, 6_000)
 			returned := false
 			chunks := &stages.ChunkPool{}
-			err := newStage(t, l, chunks).Do(t.Context(), job(l, f), func(c stages.Chunk) error {
+			err := newStage(t, l, chunks).Do(t.Context(), newJob(l, f), func(c stages.Chunk) error {
 				if returned {
 					t.Error("emitted after the end")
 				}
@@ -157,7 +158,7 @@ func TestStageStops(t *testing.T) {
 			})
 			returned = true
 			if !errors.Is(err, boom) || chunks.InUse() != 0 {
-				t.Errorf("%s: %v, %d bytes are out", f.Ext(), err, chunks.InUse())
+				t.Errorf("%s: %v, %d bytes in use", f.Ext(), err, chunks.InUse())
 			}
 			synctest.Wait()
 		})

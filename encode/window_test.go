@@ -24,9 +24,9 @@ import (
 // These tests take a window from a real segment store through listing, sort, reader and format, as
 // a backfill does.
 
-// stored returns a log with this number of appends, records per append (of about 300 bytes) and
+// newStore returns a log with this number of appends, records per append (of about 300 bytes) and
 // partitions.
-func stored(t testing.TB, o segment.Options, appends, records, partitions int) *segment.Store {
+func newStore(t testing.TB, o segment.Options, appends, records, partitions int) *segment.Store {
 	t.Helper()
 	o.Generation = 3
 	s, err := segment.Open(o)
@@ -94,9 +94,9 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 func TestMappedAndReadBytes(t *testing.T) {
 	appends, seal := rounds.Of(30_000, 3_000), int64(rounds.Of(4<<20, 400<<10))
 	const records, partitions = 3, 500
-	onDisk := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal}, appends,
+	onDisk := newStore(t, segment.Options{FS: vfs.Default, Dir: t.TempDir(), SealBytes: seal}, appends,
 		records, partitions)
-	inMemory := stored(t, segment.Options{FS: vfs.NewMem(), Dir: "segments", SealBytes: seal}, appends,
+	inMemory := newStore(t, segment.Options{FS: vfs.NewMem(), Dir: "segments", SealBytes: seal}, appends,
 		records, partitions)
 	if n := onDisk.View(1).Tail().Seg; n < 5 {
 		t.Fatalf("the log ends in segment %d: too few are sealed", n)
@@ -122,7 +122,7 @@ func TestMappedAndReadBytes(t *testing.T) {
 // its appends and partitions, garbage included. The names belong to the state.
 func TestListingMemory(t *testing.T) {
 	const n = 100_000
-	s := stored(t, segment.Options{FS: vfs.Default, Dir: t.TempDir()}, n, 1, n)
+	s := newStore(t, segment.Options{FS: vfs.Default, Dir: t.TempDir()}, n, 1, n)
 	names := make([]string, n+1)
 	for i := range names {
 		names[i] = fmt.Sprintf("cust-%06d", i)
@@ -139,15 +139,16 @@ func TestListingMemory(t *testing.T) {
 		t.Fatal(err, len(sorted), len(list.Partitions))
 	}
 	if cap(list.Partitions) != n {
-		t.Errorf("room for %d partitions, there are %d", cap(list.Partitions), n)
+		t.Errorf("capacity for %d partitions, there are %d", cap(list.Partitions), n)
 	}
-	if took := after.TotalAlloc - before.TotalAlloc; took > n*(record.AppendBytes+record.PartitionBytes)+64<<10 {
-		t.Errorf("%d bytes an append of its own partition, charged are %d and %d",
-			took/n, record.AppendBytes, record.PartitionBytes)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > n*(record.AppendBytes+record.PartitionBytes)+
+		64<<10 {
+		t.Errorf("%d bytes per append and partition, want at most %d + %d",
+			allocated/n, record.AppendBytes, record.PartitionBytes)
 	}
 }
 
-func used() time.Duration {
+func cpuTime() time.Duration {
 	var u syscall.Rusage
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &u) != nil {
 		return 0
@@ -163,7 +164,7 @@ func BenchmarkWindow(b *testing.B) {
 			appends := 300_000 / records
 			partitions = min(partitions, appends)
 			b.Run(fmt.Sprintf("%d/%d", records, partitions), func(b *testing.B) {
-				s := stored(b, segment.Options{FS: vfs.Default, Dir: b.TempDir()}, appends, records, partitions)
+				s := newStore(b, segment.Options{FS: vfs.Default, Dir: b.TempDir()}, appends, records, partitions)
 				plain, err := encode.Lookup("jsonl", "none")
 				if err != nil {
 					b.Fatal(err)
@@ -175,26 +176,26 @@ func BenchmarkWindow(b *testing.B) {
 				list, sort, format := time.Hour, time.Hour, time.Hour
 				b.ReportAllocs()
 				for b.Loop() {
-					start := used()
+					start := cpuTime()
 					l, err := s.View(1).List(b.Context(), record.Beginning, 1<<62)
 					if err != nil {
 						b.Fatal(err)
 					}
-					list = min(list, used()-start)
+					list = min(list, cpuTime()-start)
 					l.K = 1
 					for i := range l.Partitions {
 						l.Partitions[i].Name = fmt.Sprintf("cust-%06d", l.Partitions[i].ID)
 					}
-					start = used()
+					start = cpuTime()
 					sorted := window.Sort(l)
-					sort = min(sort, used()-start)
+					sort = min(sort, cpuTime()-start)
 					r := rowsOf(b, s, 1)
 					r.Appends, r.List = sorted, &l
-					start = used()
+					start = cpuTime()
 					if _, err := plain.Encode(b.Context(), io.Discard, r); err != nil {
 						b.Fatal(err)
 					}
-					format = min(format, used()-start)
+					format = min(format, cpuTime()-start)
 				}
 				per := func(d time.Duration) float64 { return float64(d.Nanoseconds()) / float64(appends) }
 				b.ReportMetric(per(list), "ns-list/append")

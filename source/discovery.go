@@ -14,30 +14,30 @@ import (
 	"queen/stages"
 )
 
-// Options of a Discovery.
+// Options configures a Discovery.
 type Options struct {
 	Log      sinkapi.Log
-	Guard    time.Duration   // how far ceilings stay below the safe time
-	Interval time.Duration   // from one look to the next
-	Looked   func(err error) // called with the outcome of every look: nil, or why it failed; may be nil
+	Guard    time.Duration   // how far watermarks stay below the safe time
+	Interval time.Duration   // between polls
+	Looked   func(err error) // called with the result of every poll; may be nil
 }
 
-// Validate says what is wrong with the options.
-func (o Options) Validate() error {
+// Validate returns an error if the options are invalid.
+func (opts Options) Validate() error {
 	switch {
-	case o.Log == nil:
+	case opts.Log == nil:
 		return fmt.Errorf("discovery: no log")
-	case o.Guard < 0:
-		return fmt.Errorf("discovery: guard %v: want 0 or more", o.Guard)
-	case o.Interval <= 0:
-		return fmt.Errorf("discovery: interval %v: want more than 0", o.Interval)
+	case opts.Guard < 0:
+		return fmt.Errorf("discovery: guard %v: want 0 or more", opts.Guard)
+	case opts.Interval <= 0:
+		return fmt.Errorf("discovery: interval %v: want more than 0", opts.Interval)
 	}
 	return nil
 }
 
-// Filler is the open window of a queue: window.Cutter.
+// OpenWindow is the window that a queue is filling. It is implemented by window.Cutter.
 type Filler interface {
-	// From returns the stamp from which it has to be filled; it has everything below that.
+	// From returns the timestamp at which reading continues. The window has everything before it.
 	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
@@ -45,61 +45,64 @@ type Filler interface {
 	Open() bool
 }
 
-// Discovery looks for new appends, once an interval for all queues of a sink. It fills the open
-// windows of queues whose pipeline does not run, and starts the pipelines of those whose window is
-// due. So a queue that only fills a window costs a row and the reading of its headers, no more.
+// Discovery polls the log for new appends, once per interval for all queues of a sink. It fills the
+// open windows of idle queues, which have no running pipeline, and starts a pipeline when a window
+// is due. So a queue that is only filling a window costs a Feed and the reads of its headers.
 //
-// Why a queue cannot be missed: a look asks for stamps above the safe time of the look before, and
-// what that look could not see is stamped above it. A queue that is reported stays due until it has
-// been read up to a ceiling above the safe time of that look; a queue that is new here, or whose
-// pipeline ended, is due at once.
+// No append is missed: each poll asks for timestamps above the previous poll's safe time, and
+// whatever that poll could not see has such a timestamp. A reported queue stays in unread until it
+// has been read up to a watermark above the safe time of that poll. A queue that is new, or whose
+// pipeline has ended, is added to unread immediately.
 type Discovery struct {
-	o Options
+	opts Options
 
 	mu     sync.Mutex
 	feeds  map[record.QueueID]*Feed
-	due    map[*Feed]struct{} // quiet feeds that have to be read
-	open   map[*Feed]struct{} // quiet feeds whose window holds something: it may become due as time passes
-	safe   record.Micros      // safe time of the last look: what is stamped at or below it has been reported
-	looked bool               // safe is set
+	unread map[*Feed]struct{} // idle feeds that may have unread appends
+	open   map[*Feed]struct{} // idle feeds with a non-empty window, which may become due by age
+	safe   record.Micros      // safe time of the last poll: all appends up to it have been reported
+	polled bool               // safe is set
 }
 
-// Feed is Discovery's row of one queue.
+// Feed is Discovery's state for one queue.
 type Feed struct {
 	d      *Discovery
 	queue  record.QueueID
-	filler Filler
+	window Filler
 	start  func()
 
-	// under d.mu
-	seen    record.Micros // safe time of the last look that reported the queue
-	running bool          // a pipeline has it: only that fills it
-	closed  bool
+	// Guarded by d.mu.
+	changedAt record.Micros // safe time of the last poll that reported the queue
+	running   bool          // a pipeline owns the window, so Discovery must not fill it
+	closed    bool
 }
 
-// NewDiscovery returns a Discovery that looks once Run is called.
-func NewDiscovery(o Options) (*Discovery, error) {
-	if err := o.Validate(); err != nil {
+// NewDiscovery returns a Discovery that polls once Run is called.
+func NewDiscovery(opts Options) (*Discovery, error) {
+	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
 	return &Discovery{
-		o: o, feeds: map[record.QueueID]*Feed{}, due: map[*Feed]struct{}{}, open: map[*Feed]struct{}{},
-		safe: record.Beginning,
+		opts:   opts,
+		feeds:  map[record.QueueID]*Feed{},
+		unread: map[*Feed]struct{}{},
+		open:   map[*Feed]struct{}{},
+		safe:   record.Beginning,
 	}, nil
 }
 
-// Run looks at once and then once an interval, until ctx ends. A failed look is reported to Looked,
-// and the next one makes up for it.
+// Run polls immediately and then once per interval, until ctx ends. A failed poll is reported to
+// OnPoll, and the next poll covers its time range.
 func (d *Discovery) Run(ctx context.Context) {
-	tick := time.NewTicker(d.o.Interval)
+	tick := time.NewTicker(d.opts.Interval)
 	defer tick.Stop()
 	for {
 		err := d.Look(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if d.o.Looked != nil {
-			d.o.Looked(err)
+		if d.opts.Looked != nil {
+			d.opts.Looked(err)
 		}
 		select {
 		case <-ctx.Done():
@@ -109,44 +112,45 @@ func (d *Discovery) Run(ctx context.Context) {
 	}
 }
 
-// Look looks once. Run calls it; a test may instead. It is not safe for concurrent use.
+// Poll polls once. It is exported so that tests can use it instead of Run, and is not safe for
+// concurrent use.
 func (d *Discovery) Look(ctx context.Context) error {
-	moved, safe, err := d.o.Log.ChangedQueues(ctx, d.since())
+	changed, safe, err := d.opts.Log.ChangedQueues(ctx, d.since())
 	if err != nil {
-		return fmt.Errorf("look for moved queues: %w", err)
+		return fmt.Errorf("poll for changed queues: %w", err)
 	}
-	ceiling := safe.Add(-d.o.Guard)
-	for _, f := range d.note(moved, safe) {
-		start := d.look(ctx, f, ceiling)
+	watermark := safe.Add(-d.opts.Guard)
+	for _, f := range d.recordChanges(changed, safe) {
+		start := d.pollFeed(ctx, f, watermark)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
 		if start {
-			d.wake(f)
+			d.startPipeline(f)
 		}
 	}
 	return nil
 }
 
-// look fills one quiet feed up to the ceiling and reports whether its pipeline has to run. That is
-// so after a failed read too: the pipeline will meet the error and report it.
-func (d *Discovery) look(ctx context.Context, f *Feed, ceiling record.Micros) bool {
+// pollFeed fills an idle feed up to the watermark and reports whether its pipeline must run. It
+// also returns true if the read fails, so that the pipeline hits the error and reports it.
+func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micros) bool {
 	d.mu.Lock()
-	_, unread := d.due[f]
+	_, unread := d.unread[f]
 	d.mu.Unlock()
-	if f.filler.From() > ceiling {
-		return false // its last pipeline saw more than this look
+	if f.window.From() > watermark {
+		return false // its last pipeline read beyond this poll's watermark
 	}
-	due, err := f.fill(ctx, ceiling, unread)
+	due, err := f.fill(ctx, watermark, unread)
 	if due || err != nil {
 		return true
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if f.seen < ceiling {
-		delete(d.due, f)
+	if f.changedAt < watermark {
+		delete(d.unread, f)
 	}
-	if f.filler.Open() && !f.closed {
+	if f.window.Open() && !f.closed {
 		d.open[f] = struct{}{}
 	} else {
 		delete(d.open, f)
@@ -154,40 +158,40 @@ func (d *Discovery) look(ctx context.Context, f *Feed, ceiling record.Micros) bo
 	return false
 }
 
-// Safe returns the safe time of the last look; ok is false before the first.
+// Safe returns the safe time of the last poll; ok is false before the first.
 func (d *Discovery) Safe() (safe record.Micros, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.safe, d.looked
+	return d.safe, d.polled
 }
 
-// Watch adds a queue that this sink runs from now on. Its pipeline counts as running until Done;
-// after that start is called, on the goroutine of Look, when a window is due; it must not block. It
-// replaces an earlier feed of the queue.
-func (d *Discovery) Watch(queue record.QueueID, filler Filler, start func()) *Feed {
+// Watch registers a queue, replacing any earlier feed for it. The feed counts as running until Done
+// is called. After that, start is called when a window is due; it runs on the polling goroutine and
+// must not block.
+func (d *Discovery) Watch(queue record.QueueID, window Filler, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if old := d.feeds[queue]; old != nil {
-		d.forget(old)
+		d.removeFeed(old)
 	}
-	f := &Feed{d: d, queue: queue, filler: filler, start: start, seen: since, running: true}
+	f := &Feed{d: d, queue: queue, window: window, start: start, changedAt: since, running: true}
 	d.feeds[queue] = f
 	return f
 }
 
-// ceiling returns the present ceiling.
-func (d *Discovery) ceiling() record.Micros { return d.o.Log.SafeTime().Add(-d.o.Guard) }
+// watermark returns the current watermark.
+func (d *Discovery) watermark() record.Micros { return d.opts.Log.SafeTime().Add(-d.opts.Guard) }
 
-// since returns the first stamp that no look has covered yet. The first look begins right above the
-// present safe time: older stamps are found when each new feed is read.
+// since returns the first timestamp that no poll has covered yet. The first poll begins right above
+// the present safe time: older timestamps are found when each new feed is read.
 func (d *Discovery) since() record.Micros {
-	safe := d.o.Log.SafeTime()
+	safe := d.opts.Log.SafeTime()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !d.looked {
+	if !d.polled {
 		d.safe = safe
-		d.looked = true
+		d.polled = true
 	}
 	if d.safe == math.MaxInt64 {
 		return d.safe
@@ -195,40 +199,40 @@ func (d *Discovery) since() record.Micros {
 	return d.safe + 1
 }
 
-// note takes the outcome of a look and returns the quiet feeds that it concerns.
-func (d *Discovery) note(moved []record.QueueID, safe record.Micros) []*Feed {
+// recordChanges records the result of a poll and returns the idle feeds that need filling.
+func (d *Discovery) recordChanges(changed []record.QueueID, safe record.Micros) []*Feed {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.safe = max(d.safe, safe)
-	for _, q := range moved {
+	for _, q := range changed {
 		f := d.feeds[q]
 		if f == nil {
 			continue
 		}
-		f.seen = d.safe
+		f.changedAt = d.safe
 		if !f.running {
-			d.due[f] = struct{}{}
+			d.unread[f] = struct{}{}
 		}
 	}
-	quiet := make([]*Feed, 0, len(d.due)+len(d.open))
-	for f := range d.due {
-		quiet = append(quiet, f)
+	idle := make([]*Feed, 0, len(d.unread)+len(d.open))
+	for f := range d.unread {
+		idle = append(idle, f)
 	}
 	for f := range d.open {
-		if _, due := d.due[f]; !due {
-			quiet = append(quiet, f)
+		if _, due := d.unread[f]; !due {
+			idle = append(idle, f)
 		}
 	}
-	slices.SortFunc(quiet, func(a, b *Feed) int { return cmp.Compare(a.queue, b.queue) })
-	return quiet
+	slices.SortFunc(idle, func(a, b *Feed) int { return cmp.Compare(a.queue, b.queue) })
+	return idle
 }
 
-// wake starts the pipeline of a quiet feed.
-func (d *Discovery) wake(f *Feed) {
+// startPipeline starts the pipeline of an idle feed.
+func (d *Discovery) startPipeline(f *Feed) {
 	d.mu.Lock()
 	ok := !f.closed && !f.running
 	if ok {
-		delete(d.due, f)
+		delete(d.unread, f)
 		delete(d.open, f)
 		f.running = true
 	}
@@ -238,37 +242,37 @@ func (d *Discovery) wake(f *Feed) {
 	}
 }
 
-// forget drops a feed. The caller holds the lock.
-func (d *Discovery) forget(f *Feed) {
+// removeFeed drops a feed. The caller holds the lock.
+func (d *Discovery) removeFeed(f *Feed) {
 	f.closed = true
-	delete(d.due, f)
+	delete(d.unread, f)
 	delete(d.open, f)
 	if d.feeds[f.queue] == f {
 		delete(d.feeds, f.queue)
 	}
 }
 
-// fillMarks is how many appends of a backlog are read into a row before its pipeline takes over.
-const fillMarks = 4096
+// maxFillAppends is how many appends of a backlog a feed reads before its pipeline takes over.
+const maxFillAppends = 4096
 
-// Fill fills the window up to the present ceiling, as far as a row does that (fillMarks), and
-// reports whether the pipeline has to run: a window is due, or there is more to read. Only the
-// owner of a running feed calls it.
+// Fill reads about maxFillAppends appends at most into the window, up to the current watermark. It
+// reports whether the pipeline must run, because a window is due or there is more to read. Only the
+// owner of a running feed may call it.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
-	return f.fill(ctx, f.d.ceiling(), true) // safe time first, then the view: nothing below is missed
+	return f.fill(ctx, f.d.watermark(), true) // read the safe time before the headers, so none is missed
 }
 
-// fill reads only if there may be something to read. Only whole stamps are passed on, so that the
-// next read begins with a new one.
-func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (due bool, err error) {
-	batch := stages.Batch{Watermark: ceiling}
+// fill advances the window to the watermark, reading headers only if unread is set. It never stops
+// among appends that share a timestamp, so the next read starts at a new one.
+func (f *Feed) fill(ctx context.Context, watermark record.Micros, unread bool) (due bool, err error) {
+	batch := stages.Batch{Watermark: watermark}
 	more := false
-	if from := f.filler.From(); unread && from < ceiling {
-		for h, err := range f.d.o.Log.Headers(ctx, f.queue, from, ceiling) {
+	if from := f.window.From(); unread && from < watermark {
+		for h, err := range f.d.opts.Log.Headers(ctx, f.queue, from, watermark) {
 			if err != nil {
 				return false, err
 			}
-			if n := len(batch.Appends); n >= fillMarks && batch.Appends[n-1].TS != h.TS {
+			if n := len(batch.Appends); n >= maxFillAppends && batch.Appends[n-1].TS != h.TS {
 				batch.Watermark = h.TS
 				more = true
 				break
@@ -276,12 +280,12 @@ func (f *Feed) fill(ctx context.Context, ceiling record.Micros, unread bool) (du
 			batch.Appends = append(batch.Appends, stages.AppendSize{TS: h.TS, Weight: int64(h.Weight)})
 		}
 	}
-	due, err = f.filler.Fill(batch)
+	due, err = f.window.Fill(batch)
 	return due || more, err
 }
 
 // Done notes that the pipeline has ended, for whatever reason. It may be started again from the
-// next look on.
+// next poll on.
 func (f *Feed) Done() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
@@ -289,33 +293,33 @@ func (f *Feed) Done() {
 		return
 	}
 	f.running = false
-	f.d.due[f] = struct{}{}
+	f.d.unread[f] = struct{}{}
 }
 
-// Through returns up to where a quiet queue is known to be complete, apart from what its open
-// window holds. ok is false while its pipeline runs.
+// CompleteThrough returns the time up to which an idle queue has no records left to mirror, other
+// than those in its open window. ok is false while its pipeline runs.
 //
-// If a queue is not due, the last look has shown that it has nothing unread up to the safe time of
-// that look, which is a guard above that look's ceiling. So an idle queue follows the present
-// ceiling between looks, and its lag does not depend on when the log's clock happens to step.
+// If the feed has nothing unread, that holds up to the safe time of the last poll, which is one
+// guard above that poll's watermark. So the result can follow the current watermark between polls,
+// and the reported lag does not depend on when the log clock ticks.
 func (f *Feed) Through() (through record.Micros, ok bool) {
-	from := f.filler.From()
-	ceiling := f.d.ceiling()
+	from := f.window.From()
+	watermark := f.d.watermark()
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
 	if f.running || f.closed {
 		return 0, false
 	}
-	if _, due := f.d.due[f]; due {
+	if _, due := f.d.unread[f]; due {
 		return from, true
 	}
-	return max(from, min(ceiling, f.d.safe)), true
+	return max(from, min(watermark, f.d.safe)), true
 }
 
-// Close forgets the feed: its start is not called again, unless a Look is calling it right now. The
-// sink has to end a running pipeline itself.
+// Close unregisters the feed. Its start function is not called again, except by a concurrent Poll.
+// The caller must stop a running pipeline itself.
 func (f *Feed) Close() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
-	f.d.forget(f)
+	f.d.removeFeed(f)
 }

@@ -16,35 +16,35 @@ import (
 
 const guard = 5 * time.Microsecond
 
-// watched is a Discovery that the test steps by hand. started has the pipelines that it starts.
-type watched struct {
+// fixture is a Discovery that the test polls by hand. started lists the pipelines that it starts.
+type fixture struct {
 	*source.Discovery
 	log     *memLog
 	started []record.QueueID
 }
 
-func newWatched(t *testing.T, log *memLog) *watched {
+func newFixture(t *testing.T, log *memLog) *fixture {
 	d, err := source.NewDiscovery(source.Options{Log: log, Guard: guard, Interval: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &watched{Discovery: d, log: log}
+	return &fixture{Discovery: d, log: log}
 }
 
-// bucket is a window that is due at a weight of 100. It records every batch as text.
-type bucket struct {
+// fakeWindow is a window that is due at a weight of 100. It records every batch as text.
+type fakeWindow struct {
 	from   record.Micros
 	weight int64
 	got    strings.Builder
 	err    error
 }
 
-var _ source.Filler = (*bucket)(nil)
+var _ source.Filler = (*fakeWindow)(nil)
 
-func (b *bucket) From() record.Micros { return b.from }
-func (b *bucket) Open() bool          { return b.weight > 0 }
-func (b *bucket) Fill(in stages.Batch) (bool, error) {
-	b.got.WriteString(text(in))
+func (b *fakeWindow) From() record.Micros { return b.from }
+func (b *fakeWindow) Open() bool          { return b.weight > 0 }
+func (b *fakeWindow) Fill(in stages.Batch) (bool, error) {
+	b.got.WriteString(formatBatch(in))
 	for _, m := range in.Appends {
 		b.weight += m.Weight
 	}
@@ -52,21 +52,21 @@ func (b *bucket) Fill(in stages.Batch) (bool, error) {
 	return b.weight >= 100, b.err
 }
 
-func (b *bucket) take() string {
+func (b *fakeWindow) take() string {
 	defer b.got.Reset()
 	return b.got.String()
 }
 
 // watch adds a queue without a pipeline.
-func (w *watched) watch(q record.QueueID, from record.Micros) (*source.Feed, *bucket) {
-	b := &bucket{from: from}
+func (w *fixture) watch(q record.QueueID, from record.Micros) (*source.Feed, *fakeWindow) {
+	b := &fakeWindow{from: from}
 	f := w.Watch(q, b, func() { w.started = append(w.started, q) })
 	f.Done()
 	return f, b
 }
 
-// look performs one look at the given safe time, and returns what was started.
-func (w *watched) look(t *testing.T, safe record.Micros) []record.QueueID {
+// poll performs one poll at the given safe time, and returns what was started.
+func (w *fixture) poll(t *testing.T, safe record.Micros) []record.QueueID {
 	w.log.tick(safe)
 	w.started = nil
 	if err := w.Look(t.Context()); err != nil {
@@ -75,14 +75,14 @@ func (w *watched) look(t *testing.T, safe record.Micros) []record.QueueID {
 	return w.started
 }
 
-// Between two looks, an idle queue is complete up to the present ceiling, but never beyond the safe
-// time of the last look: a record may have come since.
-func TestThroughBetweenLooks(t *testing.T) {
+// Between two polls, an idle queue is complete up to the current watermark, but never beyond the
+// safe time of the last poll: a record may have come since.
+func TestCompleteThroughAdvancesBetweenPolls(t *testing.T) {
 	log := newLog()
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	idle, _ := w.watch(1, record.Beginning)
-	w.look(t, 20)
-	w.look(t, 40)
+	w.poll(t, 20)
+	w.poll(t, 40)
 	log.push(1, 41, 1)
 	for _, c := range []struct{ safe, want record.Micros }{{41, 36}, {44, 39}, {45, 40}, {46, 40}, {100, 40}} {
 		log.tick(c.safe)
@@ -96,26 +96,26 @@ func TestDiscovery(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)
 	log.push(2, 20, 40)
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	one, _ := w.watch(1, 10)
 	two, second := w.watch(2, 15)
 	three, third := w.watch(3, record.Beginning)
 	step := func(safe record.Micros, want ...record.QueueID) {
 		t.Helper()
-		if got := w.look(t, safe); !slices.Equal(got, want) {
+		if got := w.poll(t, safe); !slices.Equal(got, want) {
 			t.Errorf("safe %d: started %v, want %v", safe, got, want)
 		}
 	}
-	filled := func(b *bucket, want string) {
+	filled := func(b *fakeWindow, want string) {
 		t.Helper()
 		if got := b.take(); got != want {
 			t.Errorf("filled with %s, want %s", got, want)
 		}
 	}
-	step(20, 1) // 10 is below the ceiling 15, and is enough
+	step(20, 1) // 10 is below the watermark 15, and is enough
 	filled(second, "[<15]")
 	filled(third, "[<15]")
-	step(30) // queue 2 has too little; 3 gets an empty batch, once for each ceiling that the look before could not know
+	step(30) // queue 2 is below the target; 3 gets empty batches until the watermark passes its registration
 	filled(second, "[20:40 <25]")
 	filled(third, "[<25]")
 	step(40) // time passes for a window with content, and nothing is read
@@ -125,9 +125,9 @@ func TestDiscovery(t *testing.T) {
 		t.Errorf("idle: through %d %v", through, ok)
 	}
 	if _, ok := one.Through(); ok {
-		t.Error("running, but quiet")
+		t.Error("running, but idle")
 	}
-	log.push(2, 41, 60) // not below the ceiling yet, whatever a look reports
+	log.push(2, 41, 60) // not below the watermark yet, whatever a poll reports
 	step(41)
 	step(46)
 	if through, ok := two.Through(); !ok || through != 41 {
@@ -163,125 +163,125 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
-// Discovery reads a backlog in whole stamps, up to some thousand appends, and leaves the rest to
-// the pipeline.
+// Discovery reads a backlog in whole timestamps, up to some thousand appends, and leaves the rest
+// to the pipeline.
 func TestDiscoveryLeavesABacklog(t *testing.T) {
 	log := newLog()
 	for i := range record.Micros(5000) {
 		log.push(1, 10+i/3, 0)
 	}
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	f, b := w.watch(1, 0)
-	if got := w.look(t, 1_000_000); !slices.Equal(got, []record.QueueID{1}) {
+	if got := w.poll(t, 1_000_000); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("started %v", got)
 	}
 	n := strings.Count(b.take(), ":")
 	if n < 4096 || n%3 != 0 || n == 5000 || b.from != 10+record.Micros(n)/3 {
-		t.Errorf("%d marks, filled up to %d", n, b.from)
+		t.Errorf("%d appends, filled up to %d", n, b.from)
 	}
 	if due, err := f.Fill(t.Context()); due || err != nil {
 		t.Error(due, err)
 	}
 	if rest := strings.Count(b.take(), ":"); n+rest != 5000 {
-		t.Errorf("%d and %d marks", n, rest)
+		t.Errorf("%d and %d appends", n, rest)
 	}
 }
 
-// A look has no effect if its ceiling is below what a pipeline has read meanwhile.
-func TestDiscoveryBehindAPipeline(t *testing.T) {
+// A poll has no effect if its watermark is below what a pipeline has already read.
+func TestStalePollHasNoEffect(t *testing.T) {
 	log := newLog()
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	_, b := w.watch(1, 0)
 	log.push(1, 10, 1)
 	b.from = 1000
-	if got := w.look(t, 100); len(got) != 0 || b.take() != "" {
+	if got := w.poll(t, 100); len(got) != 0 || b.take() != "" {
 		t.Errorf("started %v", got)
 	}
-	if got := w.look(t, 2000); len(got) != 0 || b.take() != "[<1995]" {
+	if got := w.poll(t, 2000); len(got) != 0 || b.take() != "[<1995]" {
 		t.Errorf("started %v", got)
 	}
 }
 
-// After a failure, the records of a pipeline are still below the ceiling. It is started again at
-// the look after Done, not earlier.
-func TestDiscoveryStartsAgain(t *testing.T) {
+// After a failure, the records of a pipeline are still below the watermark. It is started again at
+// the poll after Done, not earlier.
+func TestDiscoveryRestartsPipelineAfterDone(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	f, _ := w.watch(1, 0)
 	for i := range record.Micros(3) {
-		if got := w.look(t, 100+2*i); !slices.Equal(got, []record.QueueID{1}) {
+		if got := w.poll(t, 100+2*i); !slices.Equal(got, []record.QueueID{1}) {
 			t.Errorf("started %v", got)
 		}
-		if got := w.look(t, 101+2*i); len(got) != 0 {
+		if got := w.poll(t, 101+2*i); len(got) != 0 {
 			t.Errorf("started %v while running", got)
 		}
 		f.Done()
 	}
 }
 
-// Each look asks only for the time that no earlier look has covered.
-func TestDiscoveryAsksOnce(t *testing.T) {
+// Each poll asks only for the time that no earlier poll has covered.
+func TestPollsDoNotOverlap(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 1)
-	w := newWatched(t, log)
+	w := newFixture(t, log)
 	w.watch(1, 0)
 	for _, safe := range []record.Micros{100, 110, 120} {
-		w.look(t, safe)
+		w.poll(t, safe)
 	}
 	if want := []record.Micros{11, 101, 111}; !slices.Equal(log.since, want) {
 		t.Errorf("asked for %v, want %v", log.since, want)
 	}
 }
 
-// An error while a window is filled starts the pipeline, which meets the same error and reports it.
+// An error while a window is filled starts the pipeline, which hits the same error and reports it.
 func TestDiscoveryErrors(t *testing.T) {
-	log, fault := newLog(), errors.New("fault")
-	w := newWatched(t, log)
+	log, injected := newLog(), errors.New("injected")
+	w := newFixture(t, log)
 	f, b := w.watch(1, 0)
 	log.tick(50)
-	log.fail(fault)
-	if err := w.Look(t.Context()); !errors.Is(err, fault) {
+	log.fail(injected)
+	if err := w.Look(t.Context()); !errors.Is(err, injected) {
 		t.Error(err)
 	}
-	if _, err := f.Fill(t.Context()); !errors.Is(err, fault) {
+	if _, err := f.Fill(t.Context()); !errors.Is(err, injected) {
 		t.Error(err)
 	}
 	log.fail(nil)
 	log.push(1, 10, 1)
-	b.err = fault
-	if got := w.look(t, 100); !slices.Equal(got, []record.QueueID{1}) {
-		t.Errorf("after a failed look: started %v", got)
+	b.err = injected
+	if got := w.poll(t, 100); !slices.Equal(got, []record.QueueID{1}) {
+		t.Errorf("after a failed poll: started %v", got)
 	}
-	for _, o := range []source.Options{
+	for _, opts := range []source.Options{
 		{Interval: 1}, {Log: log}, {Log: log, Interval: 1, Guard: -1},
 	} {
-		if _, err := source.NewDiscovery(o); err == nil {
-			t.Errorf("%+v: no error", o)
+		if _, err := source.NewDiscovery(opts); err == nil {
+			t.Errorf("%+v: no error", opts)
 		}
 	}
 }
 
 // A new feed of a queue replaces the old one.
-func TestDiscoveryReplaces(t *testing.T) {
+func TestWatchReplacesFeed(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)
-	w := newWatched(t, log)
-	old := w.Watch(1, &bucket{}, func() { t.Error("the old feed was started") })
+	w := newFixture(t, log)
+	old := w.Watch(1, &fakeWindow{}, func() { t.Error("the old feed was started") })
 	w.watch(1, 0)
 	old.Done()
 	old.Close()
-	if got := w.look(t, 100); !slices.Equal(got, []record.QueueID{1}) {
+	if got := w.poll(t, 100); !slices.Equal(got, []record.QueueID{1}) {
 		t.Errorf("started %v", got)
 	}
 }
 
 func TestDiscoveryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		log, fault := newLog(), errors.New("fault")
-		var looked []error
+		log, injected := newLog(), errors.New("injected")
+		var results []error
 		d, err := source.NewDiscovery(source.Options{
-			Log: log, Interval: 2 * time.Second, Looked: func(err error) { looked = append(looked, err) },
+			Log: log, Interval: 2 * time.Second, Looked: func(err error) { results = append(results, err) },
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -290,12 +290,12 @@ func TestDiscoveryRun(t *testing.T) {
 		ended := make(chan struct{})
 		go func() { d.Run(ctx); close(ended) }()
 		<-time.After(5 * time.Second)
-		log.fail(fault)
+		log.fail(injected)
 		<-time.After(2 * time.Second)
 		cancel()
 		<-ended
-		if len(looked) != 4 || looked[2] != nil || !errors.Is(looked[3], fault) {
-			t.Errorf("looked %v", looked)
+		if len(results) != 4 || results[2] != nil || !errors.Is(results[3], injected) {
+			t.Errorf("polled %v", results)
 		}
 	})
 }

@@ -1,34 +1,33 @@
-// Package source finds what is new below the ceiling, and passes it to the window stage.
+// Package source finds new appends below the watermark and passes them to the window stage. The
+// watermark is the log's safe time, read before the headers, minus the guard.
 //
-// Its two parts, and who owns what:
+// The work is divided as follows:
 //
-//   - Discovery, one per sink (tenant). It owns the looks: every interval it asks the log once
-//     which queues moved, for all queues together. It keeps one Feed, a row and no goroutine, for
-//     each queue that the sink runs here. It fills the row's window from the headers below the
-//     ceiling, and starts the queue's pipeline when a window is due or a row is too far behind to
-//     be filled here. The ceiling of a look is the log's safe time, taken before looking, minus the
-//     guard.
+//   - Discovery, one per sink (tenant), polls the log for changed queues. It keeps a Feed, without
+//     a goroutine, for each queue that the sink runs on this node. It fills the feed's window from
+//     append headers, and starts the queue's pipeline when a window is due or the backlog is large.
 //   - Headers, one per running pipeline: the generator for stages.Source. It reads append headers
-//     from the queue's position up to the ceiling, cuts them into batches, and ends. It never
+//     from the queue's position up to the watermark, cuts them into batches, and ends. It never
 //     touches bodies.
 //   - The sink owns the pipelines: start, run, errors, back-off, and the position. It asks
 //     Feed.Fill whether another run is needed at once.
 //
-// The life of a queue:
+// The states of a Feed:
 //
 //	Watch(queue, window, start)
 //	      |                                    Fill: is there anything to do?
 //	      v                Done()
-//	   running ---------------------------> quiet      Discovery fills the window
+//	   running ---------------------------> idle       Discovery fills the window
 //	      ^                                   |
 //	      +-----------------------------------+
-//	        start(), once: a window is due, or there is more than a row reads
+//	        start(), once: a window is due, or the backlog is large
 //
-//	feed.Close() at any time: forgotten, start is not called again
+//	feed.Close() at any time: unregistered, start is not called again
 //
 // So a queue never has more than one pipeline and one reader, and while it is idle or filling it
-// costs only a row. A failed pipeline is started again at the look after Done, which the sink calls
-// when its back-off is over. See the example.
+// costs only a Feed. A failed pipeline is started again at the poll after Done, which the sink
+// calls when its back-off is over. See the example.
 //
-// It knows no leases, intents or windows. Read window.Cutter next.
+// The package is independent of leases, intents and the rules for closing windows. Read
+// window.Cutter next.
 package source

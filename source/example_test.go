@@ -22,8 +22,8 @@ type queue struct {
 	commit func(stages.Window)
 }
 
-// live runs the pipeline as long as a window is due.
-func (q *queue) live(ctx context.Context) error {
+// runWhileDue runs the pipeline as long as a window is due.
+func (q *queue) runWhileDue(ctx context.Context) error {
 	for {
 		due, err := q.feed.Fill(ctx)
 		if err != nil || !due {
@@ -64,30 +64,30 @@ func ExampleDiscovery() {
 	}}
 	q.feed = d.Watch(q.id, cutter, func() {
 		fmt.Println("started")
-		go func() { ended <- q.live(ctx) }()
+		go func() { ended <- q.runWhileDue(ctx) }()
 	})
-	if err := q.live(ctx); err != nil { // a new queue counts as running
+	if err := q.runWhileDue(ctx); err != nil { // a new queue counts as running
 		panic(err)
 	}
 	q.feed.Done()
-	look := func(safe record.Micros) {
+	poll := func(safe record.Micros) {
 		log.tick(safe)
 		if err := d.Look(ctx); err != nil { // a sink calls d.Run instead
 			panic(err)
 		}
 	}
 
-	look(10) // nothing there: no pipeline
+	poll(10) // nothing there: no pipeline
 	log.push(1, 11, 70)
-	look(20) // it is below the ceiling, 15, and is read; its window is not due
+	poll(20) // it is below the watermark, 15, and is read; its window is not due
 	log.push(1, 21, 70)
-	look(30) // together they are over the target
+	poll(30) // together they are over the target
 	fmt.Println("ended:", <-ended)
 	q.feed.Done()
 	log.push(1, 31, 70)
-	look(40)
-	look(50) // not old enough
-	look(60) // now it is
+	poll(40)
+	poll(50) // not old enough
+	poll(60) // now it is
 	fmt.Println("ended:", <-ended)
 	q.feed.Done()
 	// Output:

@@ -15,12 +15,12 @@ import (
 	"queen/stages"
 )
 
-// read runs Headers to the end and returns its batches as text.
-func read(t *testing.T, h source.Headers) string {
+// readBatches runs Headers to the end and returns its batches as text.
+func readBatches(t *testing.T, h source.Headers) string {
 	t.Helper()
 	var out strings.Builder
 	err := h.Generate(t.Context(), func(b stages.Batch) error {
-		out.WriteString(text(b))
+		out.WriteString(formatBatch(b))
 		return nil
 	})
 	if err != nil {
@@ -29,7 +29,7 @@ func read(t *testing.T, h source.Headers) string {
 	return out.String()
 }
 
-func text(b stages.Batch) string {
+func formatBatch(b stages.Batch) string {
 	var out strings.Builder
 	out.WriteString("[")
 	for _, m := range b.Appends {
@@ -50,12 +50,12 @@ func TestHeaders(t *testing.T) {
 		want string
 	}{
 		{30, "[10:0 10:1 20:2 <20][20:3 <25]"},
-		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // its own stamp is never below the ceiling
+		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // its own timestamp is never below the watermark
 		{36, "[10:0 10:1 20:2 <20][20:3 30:4 <31]"},
 		{100, "[10:0 10:1 20:2 <20][20:3 30:4 <95]"},
 	} {
 		log.tick(step.safe)
-		if got := read(t, h); got != step.want {
+		if got := readBatches(t, h); got != step.want {
 			t.Errorf("safe %d: %s, want %s", step.safe, got, step.want)
 		}
 	}
@@ -77,13 +77,13 @@ func TestHeadersFrom(t *testing.T) {
 		{1000, 0, "[<30]"}, // a redo ends above what this node has applied
 		{0, math.MaxInt64, fmt.Sprintf("[<%d]", 30-math.MaxInt64/1000)},
 	} {
-		if got := read(t, source.Headers{Log: log, Queue: 1, From: c.from, Guard: c.guard}); got != c.want {
+		if got := readBatches(t, source.Headers{Log: log, Queue: 1, From: c.from, Guard: c.guard}); got != c.want {
 			t.Errorf("from %d: %s, want %s", c.from, got, c.want)
 		}
 	}
 	drained := make(chan struct{})
 	close(drained)
-	if got := read(t, source.Headers{Log: log, Queue: 1, Drain: drained}); got != "" {
+	if got := readBatches(t, source.Headers{Log: log, Queue: 1, Drain: drained}); got != "" {
 		t.Errorf("drained from the start: %s", got)
 	}
 }
@@ -111,21 +111,21 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 }
 
 func TestHeadersErrors(t *testing.T) {
-	fault := errors.New("fault")
+	injected := errors.New("injected")
 	log := newLog()
 	log.push(1, 10, 1)
 	log.tick(20)
 	h := source.Headers{Log: log, Queue: 1}
-	if err := h.Generate(t.Context(), func(stages.Batch) error { return fault }); err != fault {
+	if err := h.Generate(t.Context(), func(stages.Batch) error { return injected }); err != injected {
 		t.Errorf("emit: %v", err)
 	}
 	ctx, cancel := context.WithCancelCause(t.Context())
-	err := h.Generate(ctx, func(stages.Batch) error { cancel(fault); return nil })
-	if err != fault {
+	err := h.Generate(ctx, func(stages.Batch) error { cancel(injected); return nil })
+	if err != injected {
 		t.Errorf("cancel: %v", err)
 	}
-	log.fail(fault)
-	if err := h.Generate(t.Context(), func(stages.Batch) error { return nil }); err != fault {
+	log.fail(injected)
+	if err := h.Generate(t.Context(), func(stages.Batch) error { return nil }); err != injected {
 		t.Errorf("log: %v", err)
 	}
 }

@@ -23,14 +23,14 @@ type memLog struct {
 	mu      sync.Mutex
 	safe    record.Micros
 	appends map[record.QueueID][]record.Header
-	fault   error           // returned by Moved and Headers if set
-	since   []record.Micros // arguments of Moved
+	err     error           // returned by ChangedQueues and Headers if set
+	since   []record.Micros // arguments of ChangedQueues
 	reads   int             // number of calls of Headers
 }
 
 func newLog() *memLog { return &memLog{appends: map[record.QueueID][]record.Header{}} }
 
-// push adds an append and moves the safe time to its stamp.
+// push adds an append and moves the safe time to its timestamp.
 func (l *memLog) push(q record.QueueID, ts record.Micros, weight int32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -48,7 +48,7 @@ func (l *memLog) tick(ts record.Micros) {
 func (l *memLog) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.fault = err
+	l.err = err
 }
 
 func (l *memLog) SafeTime() record.Micros {
@@ -61,16 +61,16 @@ func (l *memLog) ChangedQueues(_ context.Context, since record.Micros) ([]record
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.since = append(l.since, since)
-	if l.fault != nil {
-		return nil, 0, l.fault
+	if l.err != nil {
+		return nil, 0, l.err
 	}
-	var moved []record.QueueID
+	var changed []record.QueueID
 	for q, hs := range l.appends {
 		if hs[len(hs)-1].TS >= since {
-			moved = append(moved, q)
+			changed = append(changed, q)
 		}
 	}
-	return moved, l.safe, nil
+	return changed, l.safe, nil
 }
 
 func (l *memLog) Headers(
@@ -79,7 +79,7 @@ func (l *memLog) Headers(
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
-	hs, fault := l.appends[q], l.fault
+	hs, injected := l.appends[q], l.err
 	at := func(ts record.Micros) int {
 		i, _ := slices.BinarySearchFunc(hs, ts, func(h record.Header, ts record.Micros) int {
 			return cmp.Compare(h.TS, ts)
@@ -88,8 +88,8 @@ func (l *memLog) Headers(
 	}
 	part := slices.Clone(hs[at(from):max(at(from), at(before))])
 	return func(yield func(record.Header, error) bool) {
-		if fault != nil {
-			yield(record.Header{}, fault)
+		if injected != nil {
+			yield(record.Header{}, injected)
 			return
 		}
 		for _, h := range part {

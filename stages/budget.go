@@ -8,45 +8,44 @@ import (
 	"sync"
 )
 
-// Budget is the limit for the memory that the sinks of a node hold together, in bytes (contract
-// B3).
+// Budget limits the total memory of all sinks of a node, in bytes (contract B3).
 //
-// Whoever needs memory takes all of it in one request, and asks for no more while holding it. So no
-// two can wait for each other. Requests are granted to the owner (a sink, with its bucket) whose
-// last grant is the oldest, and in order within one: an owner whose requests pile up because its
-// bucket does not answer delays another by one grant at most.
+// A caller acquires all that it needs in one request and no more while holding it, which rules out
+// deadlock. The next grant goes to the least recently served owner (a sink), and each owner's
+// requests are served in order. So an owner whose requests pile up because its bucket hangs delays
+// another by at most one grant.
 //
 // Invariants:
 //
-//  1. Used is the sum of what was granted and not given back. It is at most Limit.
+//  1. Used is the sum of what was granted and not released. It is at most Limit.
 //  2. A request larger than Limit counts as one of Limit: it is granted when nothing else is held,
 //     so every request gets its turn.
-//  3. The request whose turn it is waits for room and no other passes it, so that large ones do not
-//     starve.
+//  3. No request overtakes the one that is next, even if that must wait for capacity, so large
+//     requests do not starve.
 type Budget struct {
-	limit int64
-	held  func(bytes int64)
+	limit    int64
+	onChange func(bytes int64)
 
-	mu      sync.Mutex
-	used    int64
-	owners  []any // that wait, in the order in which they came
-	waiting map[any][]*request
-	served  map[any]uint64 // number of the owner's last grant
-	grants  uint64
+	mu        sync.Mutex
+	used      int64
+	owners    []any // owners with waiting requests, in arrival order
+	waiting   map[any][]*request
+	lastGrant map[any]uint64 // sequence number of each owner's last grant
+	grants    uint64
 }
 
 type request struct {
 	bytes   int64
-	granted chan struct{} // closed when it is
+	granted chan struct{} // closed when the request is granted
 }
 
-// NewBudget returns a budget of that many bytes, at least 1. held is called with the sum each time
-// it changes, in order and under the budget's lock; it may be nil.
-func NewBudget(limit int64, held func(bytes int64)) *Budget {
-	if held == nil {
-		held = func(int64) {}
+// NewBudget returns a budget of limit bytes, at least 1. onChange, if not nil, is called with the
+// bytes in use after every change, under the budget's lock.
+func NewBudget(limit int64, onChange func(bytes int64)) *Budget {
+	if onChange == nil {
+		onChange = func(int64) {}
 	}
-	return &Budget{limit: max(1, limit), held: held, waiting: map[any][]*request{}, served: map[any]uint64{}}
+	return &Budget{limit: max(1, limit), onChange: onChange, waiting: map[any][]*request{}, lastGrant: map[any]uint64{}}
 }
 
 // Limit is the number of bytes that may be held.
@@ -59,18 +58,18 @@ func (b *Budget) Used() int64 {
 	return b.used
 }
 
-// Waiting reports whether somebody waits for memory.
+// Waiting reports whether any request is blocked.
 func (b *Budget) Waiting() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.owners) > 0
 }
 
-// Acquire waits until it is the owner's turn and there is room, and returns the bytes that it
-// charged, which Give takes back. It fails only with the cause of ctx, and then holds nothing.
+// Acquire blocks until the request is granted, and returns the amount to pass to Release. If ctx
+// ends first, it returns the cause and holds nothing.
 func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged int64, err error) {
 	if bytes < 0 {
-		return 0, fmt.Errorf("budget: %d bytes are asked for", bytes)
+		return 0, fmt.Errorf("budget: negative request of %d bytes", bytes)
 	}
 	r := &request{bytes: min(bytes, b.limit), granted: make(chan struct{})}
 	b.mu.Lock()
@@ -91,13 +90,13 @@ func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged i
 	case <-r.granted:
 		b.charge(-r.bytes)
 	default:
-		b.withdraw(owner, r)
+		b.dequeue(owner, r)
 	}
 	b.grant()
 	return 0, context.Cause(ctx)
 }
 
-// Release gives bytes back that Take charged.
+// Release returns the bytes that Acquire charged.
 func (b *Budget) Release(charged int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -108,38 +107,38 @@ func (b *Budget) Release(charged int64) {
 // charge changes the sum of what is held. The caller holds the lock.
 func (b *Budget) charge(bytes int64) {
 	if b.used += bytes; b.used < 0 {
-		panic(fmt.Sprintf("budget: %d bytes more were given back than taken", -b.used))
+		panic(fmt.Sprintf("budget: released %d bytes more than acquired", -b.used))
 	}
-	b.held(b.used)
+	b.onChange(b.used)
 }
 
-// grant grants requests in turn while there is room. The caller holds the lock.
+// grant serves waiting requests while there is capacity. The caller holds the lock.
 func (b *Budget) grant() {
 	for len(b.owners) > 0 {
-		owner := b.turn()
+		owner := b.nextOwner()
 		r := b.waiting[owner][0]
 		if b.used+r.bytes > b.limit {
 			return
 		}
 		b.charge(r.bytes)
 		b.grants++
-		b.served[owner] = b.grants
+		b.lastGrant[owner] = b.grants
 		close(r.granted)
-		b.withdraw(owner, r)
+		b.dequeue(owner, r)
 	}
 	if b.used == 0 {
-		clear(b.served) // nobody waits: there are no turns to remember, nor owners that may be gone
+		clear(b.lastGrant) // the budget is idle: drop references to owners that may be gone
 	}
 }
 
-// turn returns the waiting owner whose last grant is the oldest. The caller holds the lock.
-func (b *Budget) turn() any {
-	return slices.MinFunc(b.owners, func(x, y any) int { return cmp.Compare(b.served[x], b.served[y]) })
+// nextOwner returns the waiting owner whose last grant is the oldest. The caller holds the lock.
+func (b *Budget) nextOwner() any {
+	return slices.MinFunc(b.owners, func(x, y any) int { return cmp.Compare(b.lastGrant[x], b.lastGrant[y]) })
 }
 
-// withdraw removes a request from its owner's line, and the owner with the last of them. The caller
-// holds the lock.
-func (b *Budget) withdraw(owner any, r *request) {
+// dequeue removes a request from its owner's queue, and the owner if that was its last request. The
+// caller holds the lock.
+func (b *Budget) dequeue(owner any, r *request) {
 	rest := slices.DeleteFunc(b.waiting[owner], func(x *request) bool { return x == r })
 	if len(rest) > 0 {
 		b.waiting[owner] = rest

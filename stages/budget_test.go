@@ -15,17 +15,17 @@ import (
 	"queen/stages"
 )
 
-// taker asks for memory in a goroutine of its own.
-type taker struct {
+// request is an Acquire call that runs on its own goroutine.
+type request struct {
 	charged int64
 	err     error
 	done    bool
 	cancel  context.CancelCauseFunc
 }
 
-func take(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()) *taker {
+func startAcquire(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()) *request {
 	ctx, cancel := context.WithCancelCause(t.Context())
-	x := &taker{cancel: cancel}
+	x := &request{cancel: cancel}
 	go func() {
 		x.charged, x.err = b.Acquire(ctx, owner, bytes)
 		x.done = true
@@ -39,15 +39,15 @@ func take(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()
 
 // Requests for one bucket may pile up, but one for another bucket is served as soon as memory is
 // returned.
-func TestBudgetGoesRound(t *testing.T) {
+func TestBudgetIsFairBetweenOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
 		var order []string
-		held := take(t, b, "dead", 100, nil)
+		held := startAcquire(t, b, "dead", 100, nil)
 		for i := range 3 {
-			take(t, b, "dead", 60, func() { order = append(order, fmt.Sprint("dead", i)) })
+			startAcquire(t, b, "dead", 60, func() { order = append(order, fmt.Sprint("dead", i)) })
 		}
-		take(t, b, "well", 60, func() { order = append(order, "well") })
+		startAcquire(t, b, "healthy", 60, func() { order = append(order, "healthy") })
 		if !held.done || !b.Waiting() || b.Used() != 100 {
 			t.Fatalf("held %v, waiting %v, used %d", held.done, b.Waiting(), b.Used())
 		}
@@ -56,7 +56,7 @@ func TestBudgetGoesRound(t *testing.T) {
 			synctest.Wait()
 			b.Release(60)
 		}
-		if got := strings.Join(order, " "); got != "well dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
+		if got := strings.Join(order, " "); got != "healthy dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
 			t.Errorf("order %s, used %d", got, b.Used())
 		}
 	})
@@ -64,14 +64,14 @@ func TestBudgetGoesRound(t *testing.T) {
 
 // Small requests can overtake a large one at most once per other owner, so the large one is served.
 // A request above the limit gets all memory.
-func TestBudgetDoesNotStarveTheLarge(t *testing.T) {
+func TestBudgetDoesNotStarveLargeRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
-		small := take(t, b, "a", 30, nil)
-		large := take(t, b, "a", 1000, nil)
-		same := take(t, b, "a", 10, nil)
-		other := take(t, b, "b", 10, nil)
-		again := take(t, b, "b", 10, nil)
+		small := startAcquire(t, b, "a", 30, nil)
+		large := startAcquire(t, b, "a", 1000, nil)
+		same := startAcquire(t, b, "a", 10, nil)
+		other := startAcquire(t, b, "b", 10, nil)
+		again := startAcquire(t, b, "b", 10, nil)
 		if large.done || same.done || !other.done || again.done {
 			t.Fatalf("large %v, same owner %v, other owner %v and %v", large.done, same.done, other.done, again.done)
 		}
@@ -94,9 +94,9 @@ func TestBudgetCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held []int64
 		b, gone := stages.NewBudget(100, func(bytes int64) { held = append(held, bytes) }), errors.New("gone")
-		first := take(t, b, "a", 90, nil)
-		large := take(t, b, "a", 50, nil)
-		small := take(t, b, "b", 10, nil)
+		first := startAcquire(t, b, "a", 90, nil)
+		large := startAcquire(t, b, "a", 50, nil)
+		small := startAcquire(t, b, "b", 10, nil)
 		large.cancel(gone)
 		synctest.Wait()
 		if !errors.Is(large.err, gone) || large.charged != 0 || !small.done || b.Used() != 100 {
@@ -105,26 +105,27 @@ func TestBudgetCancel(t *testing.T) {
 		b.Release(first.charged)
 		b.Release(small.charged)
 		if b.Used() != 0 || b.Waiting() || !slices.Equal(held, []int64{90, 100, 10, 0}) {
-			t.Errorf("used %d, told %v", b.Used(), held)
+			t.Errorf("used %d, onChange got %v", b.Used(), held)
 		}
 		if _, err := b.Acquire(t.Context(), "a", -1); err == nil {
-			t.Error("a negative request was taken")
+			t.Error("a negative request was granted")
 		}
 	})
 }
 
 // In random sequences of requests, cancels and returns, the limit is never exceeded, every request
 // is served, and in the end nothing is held.
-func TestBudgetHolds(t *testing.T) {
+func TestBudgetNeverExceedsLimit(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			b := stages.NewBudget(100, nil)
-			var most, served, ended atomic.Int64
+			var peak, served, ended atomic.Int64
 			var all []context.CancelCauseFunc
 			for i := range 200 {
-				owner, bytes, holds := fmt.Sprint(rng.IntN(5)), rng.Int64N(150),
-					time.Duration(rng.IntN(1000))*time.Millisecond
+				owner := fmt.Sprint(rng.IntN(5))
+				bytes := rng.Int64N(150)
+				holds := time.Duration(rng.IntN(1000)) * time.Millisecond
 				ctx, cancel := context.WithCancelCause(t.Context())
 				all = append(all, cancel)
 				go func() {
@@ -133,7 +134,7 @@ func TestBudgetHolds(t *testing.T) {
 					if err != nil {
 						return
 					}
-					for was := most.Load(); b.Used() > was && !most.CompareAndSwap(was, b.Used()); was = most.Load() {
+					for was := peak.Load(); b.Used() > was && !peak.CompareAndSwap(was, b.Used()); was = peak.Load() {
 					}
 					served.Add(1)
 					<-time.After(holds)
@@ -147,9 +148,9 @@ func TestBudgetHolds(t *testing.T) {
 				}
 			}
 			<-time.After(time.Hour)
-			if most.Load() > 100 || b.Used() != 0 || b.Waiting() || served.Load() < 150 || ended.Load() != 200 {
-				t.Errorf("seed %d: most %d, used %d, served %d, ended %d",
-					seed, most.Load(), b.Used(), served.Load(), ended.Load())
+			if peak.Load() > 100 || b.Used() != 0 || b.Waiting() || served.Load() < 150 || ended.Load() != 200 {
+				t.Errorf("seed %d: peak %d, used %d, served %d, ended %d",
+					seed, peak.Load(), b.Used(), served.Load(), ended.Load())
 			}
 		})
 	}

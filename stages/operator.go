@@ -9,21 +9,21 @@ import (
 	"github.com/reugn/go-streams"
 )
 
-// errGone is the error of a stage that ended its goroutine instead of returning.
-var errGone = errors.New("ended its goroutine")
+// errGoexit is the error of a stage that called runtime.Goexit instead of returning.
+var errGoexit = errors.New("called runtime.Goexit")
 
-// operator is one source, stage or sink of a pipeline, with the edge in front of it. Its
-// constructors return it as the interface for its role.
+// operator runs one source, stage or sink on its own goroutine, and owns its input channel. Source,
+// Via and Sink return it as the go-streams interface for its role.
 type operator struct {
-	run             *Pipeline
+	pipeline        *Pipeline
 	name            string
 	inType, outType reflect.Type // nil: a source has no input, a sink no output
-	in              chan any     // the edge in front; nil for a source
-	out             chan<- any   // the edge behind: the next box's in; nil for a sink
-	outside         chan any     // out, when it was asked for from outside
-	prev, next      *operator    // neighbours, if they are boxes too
+	in              chan any     // nil for a source
+	out             chan<- any   // the input of the next operator; nil for a sink
+	external        chan any     // the same channel as out, if Out created it
+	prev, next      *operator    // nil if the neighbor is not an operator of this package
 	work            func(ctx context.Context) error
-	done            chan struct{} // closed when the box has ended
+	done            chan struct{} // closed when the operator has ended
 	started         bool
 }
 
@@ -33,135 +33,136 @@ var (
 	_ streams.Sink   = (*operator)(nil)
 )
 
-// In returns the edge in front of the box, for an outlet from outside of this package. The sender
-// closes it.
-func (b *operator) In() chan<- any { return b.in }
+// In returns the input channel, for an external sender. The sender must close it.
+func (op *operator) In() chan<- any { return op.in }
 
-// Out returns the edge behind the box, for an inlet from outside of this package. Asking for it
-// starts the boxes up to here.
-func (b *operator) Out() <-chan any {
-	if b.outside == nil {
-		b.outside = make(chan any)
-		b.join(b.outside, nil)
-		b.start()
+// Out returns the output channel, for an external receiver. It starts this operator and those
+// upstream.
+func (op *operator) Out() <-chan any {
+	if op.external == nil {
+		op.external = make(chan any)
+		op.connect(op.external, nil)
+		op.start()
 	}
-	return b.outside
+	return op.external
 }
 
-// Via joins the next flow. If that is not a box, it has started already, so Via starts the boxes up
-// to here.
-func (b *operator) Via(f streams.Flow) streams.Flow {
-	next, ours := f.(*operator)
-	b.join(f.In(), next)
-	if !ours {
-		b.start()
+// Via connects the next flow. An external flow is already running, so in that case Via starts this
+// operator and those upstream.
+func (op *operator) Via(f streams.Flow) streams.Flow {
+	next, isOperator := f.(*operator)
+	op.connect(f.In(), next)
+	if !isOperator {
+		op.start()
 	}
 	return f
 }
 
-// To joins the sink, starts the pipeline and waits until the sink has ended.
-func (b *operator) To(s streams.Sink) {
-	next, ours := s.(*operator)
-	b.join(s.In(), next)
-	b.start()
-	if ours {
+// To connects the sink, starts the pipeline and waits until the sink has finished.
+func (op *operator) To(s streams.Sink) {
+	next, isOperator := s.(*operator)
+	op.connect(s.In(), next)
+	op.start()
+	if isOperator {
 		next.start()
 	}
 	s.AwaitCompletion()
 }
 
-// AwaitCompletion waits until the box has ended.
-func (b *operator) AwaitCompletion() { <-b.done }
+// AwaitCompletion waits until the operator has ended.
+func (op *operator) AwaitCompletion() { <-op.done }
 
-// join sets the edge behind b; next is nil when the receiver is not a box. A mistake stops the run
-// before it starts.
-func (b *operator) join(edge chan<- any, next *operator) {
+// connect sets the output channel. next is nil for an external receiver. A wiring error fails the
+// pipeline before it starts.
+func (op *operator) connect(ch chan<- any, next *operator) {
 	switch {
-	case b.out != nil:
-		b.run.Fail(fmt.Errorf("pipeline: %s is joined twice: to %s and to %s", b.name, b.next.label(), next.label()))
-		if next == nil || next.prev == nil { // nobody else will ever close this edge
-			close(edge)
+	case op.out != nil:
+		op.pipeline.Fail(fmt.Errorf("pipeline: %s has two outputs: %s and %s", op.name, op.next.label(), next.label()))
+		if next == nil || next.prev == nil { // the channel has no other sender to close it
+			close(ch)
 		}
 		return
 	case next == nil:
 	case next.prev != nil:
-		b.run.Fail(fmt.Errorf("pipeline: %s is joined twice: behind %s and behind %s",
-			next.name, next.prev.name, b.name))
-		edge, next = make(chan any), nil // an edge to nowhere: the run has failed, nothing is sent
-	case next.run != b.run:
-		b.run.Fail(fmt.Errorf("pipeline: %s and %s belong to different runs", b.name, next.name))
-		next.run.Fail(fmt.Errorf("pipeline: %s and %s belong to different runs", b.name, next.name))
-	case !b.outType.AssignableTo(next.inType):
-		b.run.Fail(fmt.Errorf("pipeline: %s gives %v, %s wants %v", b.name, b.outType, next.name, next.inType))
+		op.pipeline.Fail(fmt.Errorf("pipeline: %s has two inputs: %s and %s",
+			next.name, next.prev.name, op.name))
+		ch = make(chan any) // unused: the pipeline has failed, so nothing is sent
+		next = nil
+	case next.pipeline != op.pipeline:
+		op.pipeline.Fail(fmt.Errorf("pipeline: %s and %s belong to different pipelines", op.name, next.name))
+		next.pipeline.Fail(fmt.Errorf("pipeline: %s and %s belong to different pipelines", op.name, next.name))
+	case !op.outType.AssignableTo(next.inType):
+		op.pipeline.Fail(fmt.Errorf("pipeline: %s emits %v, but %s expects %v",
+			op.name, op.outType, next.name, next.inType))
 	}
-	b.out = edge
-	b.next = next
+	op.out = ch
+	op.next = next
 	if next != nil {
-		next.prev = b
+		next.prev = op
 	}
 }
 
-// label returns the name of a box, or a name for a neighbour that is none.
-func (b *operator) label() string {
-	if b == nil {
-		return "a flow from outside"
+// label returns the operator's name for error messages. A nil operator is an external flow.
+func (op *operator) label() string {
+	if op == nil {
+		return "an external flow"
 	}
-	return b.name
+	return op.name
 }
 
-// start starts the box and all boxes in front of it.
-func (b *operator) start() {
-	for ; b != nil && !b.started; b = b.prev {
-		b.started = true
-		b.run.boxes.Add(1)
-		go b.live()
+// start starts the operator and all those upstream.
+func (op *operator) start() {
+	for ; op != nil && !op.started; op = op.prev {
+		op.started = true
+		op.pipeline.operators.Add(1)
+		go op.run()
 	}
 }
 
-// live is the box's goroutine: it works, discards the rest of the input, and closes the edge
-// behind.
-func (b *operator) live() {
-	defer b.run.boxes.Done()
-	defer close(b.done)
+// run is the operator's goroutine. It does the work, discards any remaining input and closes the
+// output.
+func (op *operator) run() {
+	defer op.pipeline.operators.Done()
+	defer close(op.done)
 	defer func() {
-		if b.out != nil {
-			close(b.out)
+		if op.out != nil {
+			close(op.out)
 		}
 	}()
 	defer func() {
-		if b.in != nil {
-			for v := range b.in { // nothing in front may block for ever
+		if op.in != nil {
+			for v := range op.in { // unblock the upstream sender
 				discard(v)
 			}
 		}
 	}()
-	err := errGone
+	err := errGoexit
 	defer func() {
 		if err != nil {
-			b.run.Fail(fmt.Errorf("%s: %w", b.name, err))
+			op.pipeline.Fail(fmt.Errorf("%s: %w", op.name, err))
 		}
 	}()
-	err = b.try()
+	err = op.callWork()
 }
 
-// try works unless the run has stopped already.
-func (b *operator) try() error {
-	ctx := b.run.ctx
+// callWork calls work unless the pipeline has already stopped, and converts a panic to an error.
+func (op *operator) callWork() error {
+	ctx := op.pipeline.ctx
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	return CatchPanic(func() error { return b.work(ctx) })
+	return CatchPanic(func() error { return op.work(ctx) })
 }
 
-// send passes v to the edge behind, or fails with the reason why the run stopped. It takes
-// ownership of v either way.
-func (b *operator) send(ctx context.Context, v any) error {
+// send passes v downstream, or returns the reason why the pipeline stopped. It takes ownership of v
+// either way.
+func (op *operator) send(ctx context.Context, v any) error {
 	if ctx.Err() != nil {
 		discard(v)
 		return context.Cause(ctx)
 	}
 	select {
-	case b.out <- v:
+	case op.out <- v:
 		return nil
 	case <-ctx.Done():
 		discard(v)
@@ -169,8 +170,7 @@ func (b *operator) send(ctx context.Context, v any) error {
 	}
 }
 
-// discard drops an element that nobody will work on, and releases its memory if it has some to give
-// back (Chunk).
+// discard drops an unprocessed element, calling its Release method if it has one (see Chunk).
 func discard(v any) {
 	if r, ok := v.(interface{ Release() }); ok {
 		r.Release()

@@ -12,7 +12,7 @@ import (
 )
 
 func TestWiringMistakes(t *testing.T) {
-	text := step[string, string]{do: func(_ context.Context, in string, emit func(string) error) error {
+	text := funcStage[string, string]{do: func(_ context.Context, in string, emit func(string) error) error {
 		return emit(in)
 	}}
 	ran := func(context.Context, int) error { t.Error("something ran"); return nil }
@@ -22,35 +22,35 @@ func TestWiringMistakes(t *testing.T) {
 	}{
 		"type": {
 			func(run *Pipeline) {
-				Source(run, "numbers", count(3)).Via(Via(run, "text", text, 1)).To(Sink(run, "end", ran))
+				Source(run, "numbers", countTo(3)).Via(Via(run, "text", text, 1)).To(Sink(run, "end", ran))
 			},
-			"pipeline: numbers gives int, text wants string",
+			"pipeline: numbers emits int, but text expects string",
 		},
-		"twice behind": {
+		"two outputs": {
 			func(run *Pipeline) {
-				src, end := Source(run, "numbers", count(3)), Sink(run, "end", ran)
-				src.Via(Via(run, "a", pass(1), 1))
-				src.Via(Via(run, "b", pass(1), 1)).To(end)
+				src, end := Source(run, "numbers", countTo(3)), Sink(run, "end", ran)
+				src.Via(Via(run, "a", passThrough(1), 1))
+				src.Via(Via(run, "b", passThrough(1), 1)).To(end)
 			},
-			"pipeline: numbers is joined twice: to a and to b",
+			"pipeline: numbers has two outputs: a and b",
 		},
-		"twice in front": {
+		"two inputs": {
 			func(run *Pipeline) {
-				end := Via(run, "a", pass(1), 1)
-				Source(run, "one", count(3)).Via(end)
-				Source(run, "two", count(3)).Via(end).To(Sink(run, "end", ran))
+				end := Via(run, "a", passThrough(1), 1)
+				Source(run, "one", countTo(3)).Via(end)
+				Source(run, "two", countTo(3)).Via(end).To(Sink(run, "end", ran))
 			},
-			"pipeline: a is joined twice: behind one and behind two",
+			"pipeline: a has two inputs: one and two",
 		},
-		"two runs": {
+		"two pipelines": {
 			func(run *Pipeline) {
 				other := NewPipeline(t.Context())
-				Source(run, "numbers", count(3)).Via(Via(other, "a", pass(1), 1)).To(Sink(other, "end", ran))
+				Source(run, "numbers", countTo(3)).Via(Via(other, "a", passThrough(1), 1)).To(Sink(other, "end", ran))
 				if err := other.Wait(); err == nil {
 					t.Error("no error in the other run")
 				}
 			},
-			"pipeline: numbers and a belong to different runs",
+			"pipeline: numbers and a belong to different pipelines",
 		},
 	} {
 		run := NewPipeline(t.Context())
@@ -69,16 +69,18 @@ func TestInterfaceElements(t *testing.T) {
 	}
 	got := ""
 	Source(run, "errors", gen).
-		Via(Via(run, "print", step[any, string]{do: func(_ context.Context, in any, emit func(string) error) error {
-			return emit(fmt.Sprint(in))
-		}}, 0)).
+		Via(Via(run, "print", funcStage[any, string]{
+			do: func(_ context.Context, in any, emit func(string) error) error {
+				return emit(fmt.Sprint(in))
+			},
+		}, 0)).
 		To(Sink(run, "end", func(_ context.Context, in string) error { got += in + ";"; return nil }))
 	if err := run.Wait(); err != nil || got != "<nil>;x;" {
 		t.Errorf("%q %v", got, err)
 	}
 }
 
-// foreignSink is a sink as go-streams makes them.
+// foreignSink is a plain go-streams sink.
 type foreignSink struct {
 	in   chan any
 	done chan struct{}
@@ -98,33 +100,34 @@ func TestForeignFlows(t *testing.T) {
 				sink.got = append(sink.got, v)
 			}
 		}()
-		fault := errors.New("fault")
-		Source(run, "numbers", count(10)).
+		injected := errors.New("injected")
+		Source(run, "numbers", countTo(10)).
 			Via(flow.NewMap(func(i int) any { return i * 2 }, 1)).
-			Via(Via(run, "a", step[int, int]{do: func(_ context.Context, in int, emit func(int) error) error {
+			Via(Via(run, "a", funcStage[int, int]{do: func(_ context.Context, in int, emit func(int) error) error {
 				if fail && in == 6 {
-					return fault
+					return injected
 				}
 				return emit(in)
 			}}, 1)).
 			Via(flow.NewPassThrough()).
 			To(sink)
 		err := run.Wait()
-		if fail != errors.Is(err, fault) || !fail && fmt.Sprint(sink.got) != "[0 2 4 6 8 10 12 14 16 18]" {
+		if fail != errors.Is(err, injected) || !fail && fmt.Sprint(sink.got) != "[0 2 4 6 8 10 12 14 16 18]" {
 			t.Errorf("%v %v", sink.got, err)
 		}
 	}
 	run := NewPipeline(t.Context())
-	Source(run, "numbers", count(3)).
+	Source(run, "numbers", countTo(3)).
 		Via(flow.NewMap(func(i int) any { return "x" }, 1)).
-		Via(Via(run, "a", pass(1), 1)).
+		Via(Via(run, "a", passThrough(1), 1)).
 		To(Sink(run, "end", func(context.Context, int) error { return nil }))
-	if err := run.Wait(); err == nil || err.Error() != "a: got a string, wants a int" {
+	if err := run.Wait(); err == nil || err.Error() != "a: got an element of type string, want int" {
 		t.Error(err)
 	}
 }
 
-// foreignSource is a source that does not know the run: it only ends when somebody reads it.
+// foreignSource is a plain go-streams source. It ignores cancellation, and ends only when all its
+// elements are read.
 type foreignSource chan any
 
 func (s foreignSource) Out() <-chan any { return s }
@@ -133,10 +136,10 @@ func (s foreignSource) Via(f streams.Flow) streams.Flow {
 	return f
 }
 
-// A stopped stage keeps receiving, because a sender before it may not know the run and would block.
-func TestStoppedStageTakesTheRest(t *testing.T) {
+// A stopped stage keeps receiving, because an external sender ignores cancellation and would block.
+func TestStoppedStageDiscardsRemainingInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run, fault := NewPipeline(t.Context()), errors.New("fault")
+		run, injected := NewPipeline(t.Context()), errors.New("injected")
 		src, sent := make(foreignSource), 0
 		go func() {
 			defer close(src)
@@ -145,39 +148,39 @@ func TestStoppedStageTakesTheRest(t *testing.T) {
 				sent++
 			}
 		}()
-		fail := func(context.Context, int) error { return fault }
-		src.Via(Via(run, "a", pass(1), 1)).To(Sink(run, "end", fail))
-		if err := run.Wait(); !errors.Is(err, fault) || sent != 1000 {
+		fail := func(context.Context, int) error { return injected }
+		src.Via(Via(run, "a", passThrough(1), 1)).To(Sink(run, "end", fail))
+		if err := run.Wait(); !errors.Is(err, injected) || sent != 1000 {
 			t.Errorf("%d elements taken, %v", sent, err)
 		}
 	})
 }
 
 // A reader outside of the run that stopped reading does not block the end of a cancelled run.
-func TestNobodyReads(t *testing.T) {
-	run, fault := NewPipeline(t.Context()), errors.New("fault")
-	out := Source(run, "numbers", count(0)).Out()
+func TestStalledReaderDoesNotBlockCancel(t *testing.T) {
+	run, injected := NewPipeline(t.Context()), errors.New("injected")
+	out := Source(run, "numbers", countTo(0)).Out()
 	<-out
-	run.Fail(fault)
-	if err := run.Wait(); err != fault {
+	run.Fail(injected)
+	if err := run.Wait(); err != injected {
 		t.Error(err)
 	}
 }
 
 // After a cancel, a stage is not called again, not even to drain.
 func TestNoDrainAfterCancel(t *testing.T) {
-	fault := errors.New("fault")
+	injected := errors.New("injected")
 	run := NewPipeline(t.Context())
 	drained := func(context.Context, func(int) error) error { t.Error("drained"); return nil }
 	do := func(_ context.Context, in int, emit func(int) error) error {
-		run.Fail(fault)
+		run.Fail(injected)
 		return nil
 	}
-	Source(run, "numbers", count(10)).
-		Via(Via(run, "a", step[int, int]{do: do, drain: drained}, 0)).
-		Via(Via(run, "b", step[int, int]{do: do, drain: drained}, 0)).
+	Source(run, "numbers", countTo(10)).
+		Via(Via(run, "a", funcStage[int, int]{do: do, drain: drained}, 0)).
+		Via(Via(run, "b", funcStage[int, int]{do: do, drain: drained}, 0)).
 		To(Sink(run, "end", func(context.Context, int) error { return nil }))
-	if err := run.Wait(); err != fault {
+	if err := run.Wait(); err != injected {
 		t.Error(err)
 	}
 }
@@ -186,11 +189,11 @@ func TestNoDrainAfterCancel(t *testing.T) {
 func TestFanOut(t *testing.T) {
 	run := NewPipeline(t.Context())
 	var sums [2]int
-	parts := flow.FanOut(Source(run, "numbers", count(10)), 2)
+	parts := flow.FanOut(Source(run, "numbers", countTo(10)), 2)
 	ended := make(chan struct{})
 	for i, part := range parts {
 		go func() {
-			part.Via(Via(run, "a", pass(0), 1)).
+			part.Via(Via(run, "a", passThrough(0), 1)).
 				To(Sink(run, "end", func(_ context.Context, in int) error { sums[i] += in; return nil }))
 			ended <- struct{}{}
 		}()

@@ -1,5 +1,3 @@
-// Package stages has the runtime that joins stages into a pipeline, the memory budget, and the
-// values that flow between the stages of the sink.
 package stages
 
 import (
@@ -9,13 +7,13 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// AppendSize is what a filling window remembers of an append: 16 bytes, whatever the append holds.
+// AppendSize is all that the window stage needs to know about an append.
 type AppendSize struct {
 	TS     record.Micros
 	Weight int64
 }
 
-// Reason says which rule closed a window.
+// Reason identifies the rule that closed a window.
 type Reason string
 
 // The closing rules, in the order in which they are tried.
@@ -25,15 +23,15 @@ const (
 	Age      Reason = "age"
 	Pressure Reason = "pressure"
 	Drain    Reason = "drain"
-	Redo     Reason = "redo" // the end was decided earlier: the intent says where
+	Redo     Reason = "redo" // an existing intent fixes the end
 )
 
-// Window is one cut: the records with Start <= ts < End.
+// Window is the K-th time range of a queue: the records with Start <= ts < End.
 type Window struct {
 	K     uint64
 	Start record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
-	// tStart in keys and manifest: Start, or the last boundary stepped over, or the floored first
-	// stamp
+	// KeyStart is the tStart in keys and the manifest: Start, the last boundary skipped while the
+	// window was empty, or the first timestamp rounded down to a boundary.
 	KeyStart record.Micros
 	End      record.Micros
 	Weight   int64 // bytes, as seen while it filled; 0 in a redo
@@ -41,24 +39,23 @@ type Window struct {
 	Reason   Reason
 }
 
-// Batch is what the source passes to the window stage: appends in stamp order, and the ceiling
-// below which it has read everything. An empty batch with a higher ceiling is how time passes for a
-// window.
+// Batch is what the source passes to the window stage: appends in timestamp order, and a watermark.
+// An empty batch with a higher watermark advances time.
 type Batch struct {
 	Appends   []AppendSize
 	Watermark record.Micros // safe time minus guard: everything below it has been passed on
 }
 
-// Job is one window on its way to the bucket, from the moment its intent is applied here.
+// Job is a window to be written to the bucket. It exists once its intent is applied on this node.
 type Job struct {
 	Queue   sinkapi.QueueInfo
 	Intent  sinkapi.Intent
 	Redo    bool           // the intent was found, not written, by this run
-	Listing record.Listing // empty when Finished is set; its Parts are sorted by name
-	// Listing.Appends in the order of the object: partition name bytes, then stamp; used up by
-	// encoding
+	Listing record.Listing // empty when Finished is set; its Partitions are sorted by name
+	// Sorted is Listing.Appends in object order: bytewise by partition name, then by timestamp.
+	// Encoding modifies it.
 	Sorted   []record.Append
-	Finished *Uploaded // an earlier life uploaded all of it: only the pointer has to move
+	Finished *Uploaded // set if an earlier attempt uploaded everything, so only the commit remains
 }
 
 // Object names one of the data objects of a window whose layout makes several.
@@ -71,11 +68,10 @@ type Object struct {
 // of the next. It belongs to its receiver, which releases it once nothing reads Data any more.
 type Chunk struct {
 	Job *Job
-	// which object it is of; nil = the only one of the window (or, with End and without Data, none:
-	// the window holds nothing)
+	// Object is nil if the window has a single object, or has none (EndOfJob without Data).
 	Object      *Object
 	Data        []byte
-	Buffer      *Buffer // the memory of Data; nil = it need not be given back
+	Buffer      *Buffer // backs Data; nil if there is nothing to release
 	EndOfObject bool    // the last chunk of its object, and another object follows; Stats is set
 	EndOfJob    bool    // the last chunk of the job, and of its object; Stats is set
 	Stats       Stats   // of the object
@@ -100,6 +96,6 @@ type Uploaded struct {
 	Lost     []record.Range
 }
 
-// Now returns the wall clock. The sink uses it for what people read (committedAt, sinceMs,
-// checkedAt) and for its own lease deadline through the monotonic part; never for a window.
+// Now returns the wall clock. The sink uses it for informational times (committedAt, sinceMs,
+// checkedAt) and, through the monotonic reading, for its lease deadline; never for window bounds.
 type Now func() time.Time

@@ -13,12 +13,18 @@ import (
 	"queen/stages"
 )
 
-// Rules say when a window closes (contract S5).
+// Rules determine when a window closes (contract S5).
 type Rules struct {
-	Target     int64         // weight in bytes, at least 1: close where the records below reach it
-	MaxAge     time.Duration // log clock from the stamp of the first record; 0 or less: close at every ceiling
-	Align      Align         // boundaries that no window crosses
-	MaxAppends int64         // appends a window may hold unless one stamp alone has more (contract B3); 0 = any number
+	// Target is the weight in bytes at which a window closes, at least 1.
+	Target int64
+	// MaxAge is measured on the log clock from the first record. If it is not positive, a window
+	// closes at every watermark.
+	MaxAge time.Duration
+	// Align sets the boundaries that no window crosses.
+	Align Align
+	// MaxAppends limits the appends in a window, unless a single timestamp has more (contract B3).
+	// Zero means no limit.
+	MaxAppends int64
 }
 
 // Align is the calendar unit that no window crosses, spelled as in QUEEN_S3_ALIGN and in an intent.
@@ -54,61 +60,60 @@ func (a Align) floor(t record.Micros) record.Micros {
 // Cutter is the window stage of one queue: Batches in, Windows out. It is pure: no clock, no I/O,
 // no goroutine.
 //
-// A window is filled without a pipeline (Fill), and closed in one (Do). What the cutter keeps does
-// not grow with the window: the sums over all appends below the ceiling, and one (stamp, weight,
-// count) for each stamp at or above it. There is at most one of those when the source keeps to its
-// ceiling: the stamp that it is in the middle of. The sums are enough because every closing rule
-// can be decided when a new stamp turns up, from what lies below it.
+// Fill adds to a window without a pipeline; Do also closes windows. Memory use is constant: the
+// cutter keeps totals of the appends below the watermark, and one (timestamp, weight, count) per
+// timestamp at or above it. Package source leaves at most one of those, the timestamp it is still
+// reading. Totals suffice because every closing rule can be decided from them when the next
+// timestamp arrives.
 //
 // Invariants:
 //
-//  1. Windows tile: Start of a window is the End of the one before, k counts up by one, and no
-//     window is empty.
-//  2. An end is never above the ceiling of the batch that closed it (a redo's end was below one
+//  1. Windows are contiguous: each starts at the End of the previous one, k increases by one, and
+//     none is empty.
+//  2. An end is never above the watermark of the batch that closed it (a redo's end was below one
 //     when it was first decided).
-//  3. A window never splits a stamp: its records are exactly those with Start <= ts < End.
-//  4. Ceiling, then marks, only go up; a mark below an earlier ceiling is an error, for its window
-//     may be gone.
-//  5. Which records share a window depends on the sequence of marks alone, not on how it was cut
+//  3. A window never splits a timestamp: its records are exactly those with Start <= ts < End.
+//  4. Watermarks and timestamps never decrease. An append below an earlier watermark is an error,
+//     because its window may already be closed.
+//  5. Which records share a window depends on the sequence of appends alone, not on how it was cut
 //     into batches, as long as only size, boundary and MaxAppends close.
 //
-// For each stamp s at or below the ceiling, in order, and then for the ceiling itself:
+// For each timestamp s at or below the watermark, in order, and then for the watermark itself:
 //
-//	a boundary b in (start, s]:  something open? close at b : step to the last boundary at or below s, in memory
-//	open weight >= Target:       close at s       (below a boundary this comes first, so its reason is Size)
-//	open + s over MaxAppends:    close at s
-//	s below the ceiling:         s joins the open window
-//	ceiling only:                age, pressure, drain: close at the ceiling
+//	boundary b in (start, s]:   close at b; if empty, move start to the last boundary <= s
+//	open weight >= Target:      close at s (or at b, with reason Size)
+//	open + s over MaxAppends:   close at s
+//	s below the watermark:      add s to the open window
+//	at the watermark only:      close there for age, pressure or drain
 //
-// Age waits while a stamp lies exactly at the ceiling: that is what a source shows in the middle of
-// a look, and a backlog must not be cut by age before it has been read up to the ceiling (contract
-// B7).
+// The age rule is suspended while a timestamp equals the watermark. That means the source is still
+// reading, and a backlog must not be cut by age before it has been read completely (contract B7).
 type Cutter struct {
 	rules Rules
 
-	mu       sync.Mutex // Do and Drain run on one goroutine; status, Force and Limit come from others
-	k        uint64     // number of the next window
-	position record.Micros
-	start    record.Micros // position, or the last boundary stepped over; Beginning until the first stamp is known
-	boundary record.Micros // the first boundary above start; the last moment there is when there is none
-	filter   record.Micros // marks below it belong to windows of an earlier life
-	redo     *sinkapi.Intent
-	force    stages.Reason // "" = none
-	paused   bool          // Do closes nothing
-	ceiling  record.Micros
-	open     sums    // appends below the ceiling
-	held     []group // stamps at or above the ceiling, in order
+	mu         sync.Mutex // Do and Drain run on one goroutine; Status, Force and SetMaxAppends on others
+	k          uint64     // number of the next window
+	position   record.Micros
+	start      record.Micros // position, or the last boundary skipped; Beginning until the first append
+	boundary   record.Micros // the first boundary above start, or math.MaxInt64 if there is none
+	skipBefore record.Micros // earlier appends belong to windows that were already cut
+	redo       *sinkapi.Intent
+	force      stages.Reason // "" = none
+	paused     bool          // Do closes nothing
+	watermark  record.Micros
+	open       totals           // appends below the watermark
+	pending    []timestampGroup // timestamps at or above the watermark, in order
 }
 
-// sums is what is kept of the open window.
-type sums struct {
-	first   record.Micros // stamp of the first append; meaningless when there is none
+// totals summarizes the open window.
+type totals struct {
+	first   record.Micros // timestamp of the first append; meaningless when there is none
 	weight  int64
 	appends int64
 }
 
-// group is one stamp that has not joined the open window yet.
-type group struct {
+// timestampGroup sums the appends of one timestamp that is not in the open window yet.
+type timestampGroup struct {
 	ts      record.Micros
 	weight  int64
 	appends int64
@@ -130,48 +135,49 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	case nextK < 1:
 		return nil, fmt.Errorf("window: k counts from 1")
 	case redo != nil && redo.K != nextK:
-		return nil, fmt.Errorf("window: the intent to redo is of window %d, the next window is %d", redo.K, nextK)
+		return nil, fmt.Errorf("window: the intent to redo is for window %d, the next window is %d", redo.K, nextK)
 	case redo != nil && redo.End <= position:
 		return nil, fmt.Errorf("window: the intent to redo ends at %d, the position is %d", redo.End, position)
 	}
-	c := &Cutter{rules: rules, k: nextK, position: position, ceiling: record.Beginning, filter: position}
+	c := &Cutter{rules: rules, k: nextK, position: position, watermark: record.Beginning, skipBefore: position}
 	c.startAt(position)
 	if redo != nil {
-		c.redo, c.filter = redo, redo.End
+		c.redo = redo
+		c.skipBefore = redo.End
 	}
 	return c, nil
 }
 
-// From returns the stamp from which the source has to read: the position, or the end of the window
-// that is redone, or the ceiling up to which it has been filled.
+// From returns the timestamp from which the source has to read: the position, or the end of the
+// window that is redone, or the watermark up to which it has been filled.
 func (c *Cutter) From() record.Micros {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return max(c.filter, c.ceiling)
+	return max(c.skipBefore, c.watermark)
 }
 
 // Fill takes a batch like Do, but closes nothing: due reports whether Do would emit a window now,
 // whatever batch it gets. So a window can fill without a pipeline.
 func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
-	if err := c.take(in); err != nil {
+	if err := c.addBatch(in); err != nil {
 		return false, err
 	}
 	c.mu.Lock()
 	if due = c.redo != nil; !due {
-		_, due = c.decide()
+		_, due = c.findCut()
 	}
 	c.mu.Unlock()
-	c.trim()
+	c.shrinkPending()
 	return due, nil
 }
 
-// Do takes the marks of a batch and emits every window that they and the batch's ceiling close.
+// Do takes the appends of a batch and emits every window that they and the batch's watermark close.
 func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window) error) error {
-	if err := c.take(in); err != nil {
+	if err := c.addBatch(in); err != nil {
 		return err
 	}
 	for !c.isPaused() {
-		w, ok := c.next()
+		w, ok := c.nextWindow()
 		if !ok {
 			break
 		}
@@ -179,12 +185,12 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 			return err
 		}
 	}
-	c.trim()
+	c.shrinkPending()
 	return nil
 }
 
-// Pause(true) makes Do close nothing, as Fill does. After Pause(false) the next batch closes what
-// has become due. Drain ignores it.
+// SetPaused controls whether Do, like Fill, leaves windows open. After unpausing, the next batch
+// closes those that have become due. It does not affect Drain.
 func (c *Cutter) Pause(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -197,15 +203,15 @@ func (c *Cutter) isPaused() bool {
 	return c.paused
 }
 
-// Drain emits at most one window, and only one that is to be redone or that Force asked for. What
-// stays open is filled further, or cut by the next pipeline, whose source begins at From: stamps at
-// or above the ceiling, which may have come in part, are forgotten here and read again.
+// Drain emits at most one window: a redo, or one requested by Force. Anything else stays open for
+// Fill or the next pipeline. Timestamps at or above the watermark may be incomplete, so they are
+// dropped; the next source starts at From and reads them again.
 func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error {
 	c.mu.Lock()
 	wanted := c.force != "" || c.redo != nil
 	c.mu.Unlock()
 	if wanted {
-		if w, ok := c.next(); ok {
+		if w, ok := c.nextWindow(); ok {
 			if err := emit(w); err != nil {
 				return err
 			}
@@ -213,105 +219,105 @@ func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held = slices.DeleteFunc(c.held, func(g group) bool { return g.ts >= c.ceiling })
+	c.pending = slices.DeleteFunc(c.pending, func(g timestampGroup) bool { return g.ts >= c.watermark })
 	return nil
 }
 
-// Force asks for a close at the ceiling, with that reason (Pressure or Drain), at the next batch or
-// at the drain. The next close of any reason fulfils it; so does finding nothing open.
-func (c *Cutter) Force(why stages.Reason) {
+// Force requests that the next batch or Drain close the window at the watermark, with the given
+// reason (Pressure or Drain). The request is cleared by any close, or if the window is empty.
+func (c *Cutter) Force(reason stages.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.force = why
+	c.force = reason
 }
 
-// Limit changes how many appends a window may hold (Rules.MaxAppends), the open one too.
+// SetMaxAppends changes Rules.MaxAppends, also for the open window.
 func (c *Cutter) Limit(appends int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rules.MaxAppends = appends
 }
 
-// take adds the marks of a batch to the held stamps and raises the ceiling.
-func (c *Cutter) take(in stages.Batch) error {
+// addBatch adds the appends of a batch to pending and advances the watermark.
+func (c *Cutter) addBatch(in stages.Batch) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	low := c.ceiling
-	if n := len(c.held); n > 0 {
-		low = max(low, c.held[n-1].ts)
+	low := c.watermark
+	if n := len(c.pending); n > 0 {
+		low = max(low, c.pending[n-1].ts)
 	}
 	for _, m := range in.Appends {
 		if m.TS < low {
-			return fmt.Errorf("window %d: a mark at %d came after %d", c.k, m.TS, low)
+			return fmt.Errorf("window %d: an append at %d came after %d", c.k, m.TS, low)
 		}
 		low = m.TS
-		if m.TS < c.filter {
+		if m.TS < c.skipBefore {
 			continue
 		}
-		if n := len(c.held); n > 0 && c.held[n-1].ts == m.TS {
-			c.held[n-1].weight += m.Weight
-			c.held[n-1].appends++
+		if n := len(c.pending); n > 0 && c.pending[n-1].ts == m.TS {
+			c.pending[n-1].weight += m.Weight
+			c.pending[n-1].appends++
 			continue
 		}
-		c.held = append(c.held, group{ts: m.TS, weight: m.Weight, appends: 1})
+		c.pending = append(c.pending, timestampGroup{ts: m.TS, weight: m.Weight, appends: 1})
 	}
-	if in.Watermark < c.ceiling {
-		return fmt.Errorf("window %d: the ceiling went back from %d to %d", c.k, c.ceiling, in.Watermark)
+	if in.Watermark < c.watermark {
+		return fmt.Errorf("window %d: the watermark went back from %d to %d", c.k, c.watermark, in.Watermark)
 	}
-	c.ceiling = in.Watermark
+	c.watermark = in.Watermark
 	return nil
 }
 
-// next returns the next window that is due, if there is one.
-func (c *Cutter) next() (stages.Window, bool) {
+// nextWindow returns the next window that is due, if there is one.
+func (c *Cutter) nextWindow() (stages.Window, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.redo != nil {
-		return c.again(), true
+		return c.takeRedo(), true
 	}
-	x, ok := c.decide()
+	x, ok := c.findCut()
 	if !ok {
 		return stages.Window{}, false
 	}
-	return c.close(x), true
+	return c.closeWindow(x), true
 }
 
 // cut is where the open window has to close, and why.
 type cut struct {
-	end record.Micros
-	why stages.Reason
+	end    record.Micros
+	reason stages.Reason
 }
 
-// decide lets held stamps join the open window up to the first close that is due, and returns that
-// close. Asked again, it returns the same.
-func (c *Cutter) decide() (cut, bool) {
+// findCut moves pending timestamps into the open window until a cut is due, and returns that cut.
+// It is idempotent.
+func (c *Cutter) findCut() (cut, bool) {
 	taken := 0
-	defer func() { c.held = c.held[taken:] }()
-	for _, g := range c.held {
-		if g.ts > c.ceiling {
+	defer func() { c.pending = c.pending[taken:] }()
+	for _, g := range c.pending {
+		if g.ts > c.watermark {
 			break
 		}
-		if x, ok := c.before(g); ok {
+		if x, ok := c.cutBefore(g); ok {
 			return x, true
 		}
-		if g.ts == c.ceiling {
+		if g.ts == c.watermark {
 			break
 		}
-		c.join(g)
+		c.addToWindow(g)
 		taken++
 	}
-	return c.atCeiling(len(c.held) > taken && c.held[taken].ts == c.ceiling)
+	return c.cutAtWatermark(len(c.pending) > taken && c.pending[taken].ts == c.watermark)
 }
 
-// trim frees the memory that the stamps of a batch took.
-func (c *Cutter) trim() {
+// shrinkPending frees the capacity that the last batch added to pending.
+func (c *Cutter) shrinkPending() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.held = slices.Clone(c.held)
+	c.pending = slices.Clone(c.pending)
 }
 
-// again is the window of the open intent.
-func (c *Cutter) again() stages.Window {
+// takeRedo returns the window of the open intent and advances past it.
+func (c *Cutter) takeRedo() stages.Window {
 	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.redo.Start, End: c.redo.End, Reason: stages.Redo}
 	c.position = w.End
 	c.redo = nil
@@ -320,57 +326,57 @@ func (c *Cutter) again() stages.Window {
 	return w
 }
 
-// before reports whether the open window has to close before stamp g joins it, and steps over
-// boundaries below g if nothing is open.
-func (c *Cutter) before(g group) (cut, bool) {
+// cutBefore reports whether the open window must close before g is added. If the window is empty,
+// it skips the boundaries up to g.
+func (c *Cutter) cutBefore(g timestampGroup) (cut, bool) {
 	if c.open.appends == 0 {
-		c.step(g.ts)
+		c.skipBoundaries(g.ts)
 		return cut{}, false
 	}
-	if x, ok := c.bySize(g.ts); ok {
+	if x, ok := c.cutBySizeOrBoundary(g.ts); ok {
 		return x, true
 	}
 	if limit := c.rules.MaxAppends; limit > 0 && c.open.appends+g.appends > limit {
-		return cut{end: g.ts, why: stages.Pressure}, true
+		return cut{end: g.ts, reason: stages.Pressure}, true
 	}
 	return cut{}, false
 }
 
-// atCeiling tries the rules that close at the ceiling. reading says that the source is in the
-// middle of the stamp there.
-func (c *Cutter) atCeiling(reading bool) (cut, bool) {
+// cutAtWatermark applies the rules that close at the watermark. reading means that the source may
+// have more appends with exactly that timestamp.
+func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
 		if c.start != record.Beginning {
-			c.step(c.ceiling)
+			c.skipBoundaries(c.watermark)
 		}
 		if !reading {
 			c.force = ""
 		}
 		return cut{}, false
 	}
-	if x, ok := c.bySize(c.ceiling); ok {
+	if x, ok := c.cutBySizeOrBoundary(c.watermark); ok {
 		return x, true
 	}
 	switch limit := c.rules.MaxAppends; {
-	case !reading && c.ceiling.Sub(c.open.first) >= c.rules.MaxAge:
-		return cut{end: c.ceiling, why: stages.Age}, true
+	case !reading && c.watermark.Sub(c.open.first) >= c.rules.MaxAge:
+		return cut{end: c.watermark, reason: stages.Age}, true
 	case limit > 0 && c.open.appends >= limit:
-		return cut{end: c.ceiling, why: stages.Pressure}, true
+		return cut{end: c.watermark, reason: stages.Pressure}, true
 	case c.force != "":
-		return cut{end: c.ceiling, why: c.force}, true
+		return cut{end: c.watermark, reason: c.force}, true
 	default:
 		return cut{}, false
 	}
 }
 
-// bySize closes the open window at limit if it weighs enough, or at the boundary if limit is at or
-// past it.
-func (c *Cutter) bySize(limit record.Micros) (cut, bool) {
+// cutBySizeOrBoundary returns a cut at limit if the window has reached its target weight, or at the
+// boundary if limit is at or past it.
+func (c *Cutter) cutBySizeOrBoundary(limit record.Micros) (cut, bool) {
 	switch {
 	case c.open.weight >= c.rules.Target:
-		return cut{end: min(limit, c.boundary), why: stages.Size}, true
+		return cut{end: min(limit, c.boundary), reason: stages.Size}, true
 	case limit >= c.boundary:
-		return cut{end: c.boundary, why: stages.Boundary}, true
+		return cut{end: c.boundary, reason: stages.Boundary}, true
 	default:
 		return cut{}, false
 	}
@@ -385,17 +391,17 @@ func (c *Cutter) startAt(t record.Micros) {
 	}
 }
 
-// step moves the start of an empty window to the last boundary at or below t: the stretch between
-// holds nothing, so it needs neither an object nor a row. A queue that starts at the beginning
-// starts at its first stamp.
-func (c *Cutter) step(t record.Micros) {
+// skipBoundaries moves the start of an empty window to the last boundary at or below t. The skipped
+// range has no records, so it needs no object or commit. For a queue read from the beginning, the
+// first timestamp determines the start.
+func (c *Cutter) skipBoundaries(t record.Micros) {
 	if c.start == record.Beginning || t >= c.boundary {
 		c.startAt(c.rules.Align.floor(t))
 	}
 }
 
-// join adds a stamp to the open window.
-func (c *Cutter) join(g group) {
+// addToWindow adds a timestamp to the open window.
+func (c *Cutter) addToWindow(g timestampGroup) {
 	if c.open.appends == 0 {
 		c.open.first = g.ts
 	}
@@ -403,8 +409,8 @@ func (c *Cutter) join(g group) {
 	c.open.appends += g.appends
 }
 
-// close returns the open window, ended at a cut, and opens the next one there.
-func (c *Cutter) close(x cut) stages.Window {
+// closeWindow returns the open window, ended at a cut, and opens the next one there.
+func (c *Cutter) closeWindow(x cut) stages.Window {
 	w := stages.Window{
 		K:        c.k,
 		Start:    c.position,
@@ -412,12 +418,61 @@ func (c *Cutter) close(x cut) stages.Window {
 		End:      x.end,
 		Weight:   c.open.weight,
 		Appends:  c.open.appends,
-		Reason:   x.why,
+		Reason:   x.reason,
 	}
 	c.k++
 	c.position = x.end
 	c.startAt(x.end)
-	c.open = sums{}
+	c.open = totals{}
 	c.force = ""
 	return w
+}
+
+// Status describes the open window.
+type Status struct {
+	K uint64 // the window's number
+	// Start is the KeyStart that the window will have, or Beginning if that is not known yet.
+	Start   record.Micros
+	First   record.Micros // timestamp of its first append; meaningless when Appends is 0
+	Weight  int64         // bytes of all appends received and not yet cut
+	Appends int64         // the number of those appends
+	Ceiling record.Micros // of the last batch
+}
+
+// Status returns the state of the cutter.
+func (c *Cutter) Status() Status {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := Status{
+		K:       c.k,
+		Start:   c.start,
+		First:   c.open.first,
+		Weight:  c.open.weight,
+		Appends: c.open.appends,
+		Ceiling: c.watermark,
+	}
+	if s.Appends == 0 && len(c.pending) > 0 {
+		s.First = c.pending[0].ts
+	}
+	for _, g := range c.pending {
+		s.Weight += g.weight
+		s.Appends += g.appends
+	}
+	return s
+}
+
+// Open reports whether the cutter holds appends, or a window that is to be redone: time alone may
+// make a window due.
+func (c *Cutter) Open() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.open.appends > 0 || len(c.pending) > 0 || c.redo != nil
+}
+
+// Wanted reports whether Drain would emit a window: one that is to be redone, or one that Force
+// asked for.
+func (c *Cutter) Wanted() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.redo != nil || c.force != "" && c.open.appends > 0
 }

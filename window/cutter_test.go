@@ -16,16 +16,17 @@ import (
 	"queen/stages"
 )
 
-// Transcripts in testdata/transcripts: one cutter a "rules", fed by "batch".
+// TestCutter runs testdata/transcripts. Each "rules" command creates a cutter, and "batch" feeds
+// it.
 //
-//	rules target=<bytes> age=<duration> align=<hour|day|none> [max-appends=<n>] [position=<t>] [k=<n>]
-//	      [redo=(<tStart>,<tEnd>)]
-//	batch ceiling=<t>            marks below it, as <t>:<weight>[x<count>], any number a line
-//	force why=<reason>
+//	rules target=<bytes> age=<duration> align=<hour|day|none> [max-appends=<n>]
+//	      [position=<t>] [k=<n>] [redo=(<tStart>,<tEnd>)]
+//	batch watermark=<t>    followed by lines of appends, each <t>:<weight>[x<count>]
+//	force reason=<reason>
 //	drain
 //
 // A <t> is microseconds, "begin", or hours:minutes[:seconds] of the day after the epoch, with "d+"
-// in front for later days. The answer lists the windows and then what is open.
+// in front for later days. The output lists the windows and then what is open.
 func TestCutter(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		var c *Cutter
@@ -34,21 +35,21 @@ func TestCutter(t *testing.T) {
 			var err error
 			emit := func(w stages.Window) error {
 				fmt.Fprintf(&out, "window %d: %s <= ts < %s shown %s weight %d (%s)\n",
-					w.K, show(w.Start), show(w.End), show(w.KeyStart), w.Weight, w.Reason)
+					w.K, formatTime(w.Start), formatTime(w.End), formatTime(w.KeyStart), w.Weight, w.Reason)
 				return nil
 			}
 			switch d.Cmd {
 			case "rules":
 				c, err = newCutter(t, d)
 				if err == nil {
-					return fmt.Sprintf("reads from %s\n", show(c.From()))
+					return fmt.Sprintf("reads from %s\n", formatTime(c.From()))
 				}
 			case "batch":
 				err = c.Do(t.Context(), parseBatch(t, d), emit)
 			case "force":
-				var why string
-				d.ScanArgs(t, "why", &why)
-				c.Force(stages.Reason(why))
+				var reason string
+				d.ScanArgs(t, "reason", &reason)
+				c.Force(stages.Reason(reason))
 			case "drain":
 				err = c.Drain(t.Context(), emit)
 			default:
@@ -57,21 +58,21 @@ func TestCutter(t *testing.T) {
 			if err != nil {
 				return out.String() + "error: " + err.Error() + "\n"
 			}
-			return out.String() + state(c)
+			return out.String() + formatState(c)
 		})
 	})
 }
 
-func state(c *Cutter) string {
+func formatState(c *Cutter) string {
 	s := c.Status()
 	if s.Appends == 0 {
 		if c.Open() {
 			return "not idle\n"
 		}
-		return fmt.Sprintf("empty: k %d from %s\n", s.K, show(s.Start))
+		return fmt.Sprintf("empty: k %d from %s\n", s.K, formatTime(s.Start))
 	}
 	return fmt.Sprintf("open: k %d from %s first %s weight %d appends %d\n",
-		s.K, show(s.Start), show(s.First), s.Weight, s.Appends)
+		s.K, formatTime(s.Start), formatTime(s.First), s.Weight, s.Appends)
 }
 
 func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
@@ -100,9 +101,9 @@ func newCutter(t *testing.T, d *datadriven.TestData) (*Cutter, error) {
 }
 
 func parseBatch(t *testing.T, d *datadriven.TestData) stages.Batch {
-	var ceiling string
-	d.ScanArgs(t, "ceiling", &ceiling)
-	b := stages.Batch{Watermark: parseTime(t, ceiling)}
+	var watermark string
+	d.ScanArgs(t, "watermark", &watermark)
+	b := stages.Batch{Watermark: parseTime(t, watermark)}
 	for _, field := range strings.Fields(d.Input) {
 		field, times, _ := strings.Cut(field, "x")
 		i := strings.LastIndexByte(field, ':')
@@ -135,8 +136,8 @@ func parseTime(t *testing.T, s string) record.Micros {
 		return parseTime(t, clock).Add(time.Duration(n) * 24 * time.Hour)
 	}
 	if h, rest, ok := strings.Cut(s, ":"); ok {
-		d, err := time.ParseDuration(h + "h" + strings.Replace(rest, ":", "m",
-			1) + map[bool]string{true: "s", false: "m"}[strings.Contains(rest, ":")])
+		minutes, seconds, _ := strings.Cut(rest, ":")
+		d, err := time.ParseDuration(h + "h" + minutes + "m0" + seconds + "s")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -149,8 +150,8 @@ func parseTime(t *testing.T, s string) record.Micros {
 	return record.Micros(n)
 }
 
-// show writes small stamps as numbers, and others as days and hours.
-func show(m record.Micros) string {
+// formatTime writes small timestamps as numbers, and others as days and hours.
+func formatTime(m record.Micros) string {
 	switch {
 	case m == record.Beginning:
 		return "begin"
@@ -165,7 +166,7 @@ func show(m record.Micros) string {
 	return clock
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRejectsInvalidArguments(t *testing.T) {
 	good := Rules{Target: 1, Align: None}
 	for name, c := range map[string]struct {
 		rules    Rules
@@ -193,9 +194,9 @@ func TestEmitError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	marks := []stages.AppendSize{{TS: 1, Weight: 1}, {TS: 2, Weight: 1}}
+	appends := []stages.AppendSize{{TS: 1, Weight: 1}, {TS: 2, Weight: 1}}
 	n := 0
-	err = c.Do(context.Background(), stages.Batch{Appends: marks, Watermark: 9}, func(stages.Window) error {
+	err = c.Do(context.Background(), stages.Batch{Appends: appends, Watermark: 9}, func(stages.Window) error {
 		n++
 		return stop
 	})

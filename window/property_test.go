@@ -15,10 +15,10 @@ import (
 
 // trial is one random queue: what was pushed, and the rules for its windows.
 type trial struct {
-	rules    Rules
-	position record.Micros
-	marks    []stages.AppendSize
-	ceiling  record.Micros // above all marks
+	rules     Rules
+	position  record.Micros
+	appends   []stages.AppendSize
+	watermark record.Micros // above all appends
 }
 
 func newTrial(rng *rand.Rand) trial {
@@ -38,7 +38,7 @@ func newTrial(rng *rand.Rand) trial {
 	}
 	for range rng.IntN(200) {
 		switch rng.IntN(8) {
-		case 0, 1, 2, 3: // the same stamp again
+		case 0, 1, 2, 3: // the same timestamp again
 		case 4, 5:
 			ts++
 		case 6:
@@ -50,43 +50,44 @@ func newTrial(rng *rand.Rand) trial {
 				ts = ts.Add(time.Hour - 1).Floor(time.Hour) // exactly on a boundary
 			}
 		}
-		tr.marks = append(tr.marks, stages.AppendSize{TS: ts, Weight: rng.Int64N(20)})
+		tr.appends = append(tr.appends, stages.AppendSize{TS: ts, Weight: rng.Int64N(20)})
 	}
-	tr.ceiling = ts.Add(time.Duration(rng.Int64N(int64(2*time.Hour)))) + 1
+	tr.watermark = ts.Add(time.Duration(rng.Int64N(int64(2*time.Hour)))) + 1
 	return tr
 }
 
-// asSource makes batches like package source: in the middle of a look, the ceiling is the stamp of
-// the last mark.
-func (tr trial) asSource(rng *rand.Rand) []stages.Batch {
+// sourceBatches splits the appends like package source: in all batches but the last, the watermark
+// is the timestamp of the last append.
+func (tr trial) sourceBatches(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
-	rest := tr.marks
+	rest := tr.appends
 	for len(rest) > 0 {
 		n := 1 + rng.IntN(len(rest))
 		out = append(out, stages.Batch{Appends: rest[:n], Watermark: rest[n-1].TS})
 		rest = rest[n:]
 	}
-	return append(out, stages.Batch{Watermark: tr.ceiling})
+	return append(out, stages.Batch{Watermark: tr.watermark})
 }
 
-// anyhow splits the marks anywhere, with any ceiling that a batch may have, even below marks in it.
-func (tr trial) anyhow(rng *rand.Rand) []stages.Batch {
+// arbitraryBatches splits the appends anywhere, with any watermark that a batch may have, even
+// below appends in it.
+func (tr trial) arbitraryBatches(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
-	rest, low := tr.marks, record.Beginning
+	rest, low := tr.appends, record.Beginning
 	for len(rest) > 0 {
 		n := rng.IntN(min(len(rest), 9) + 1)
 		b := stages.Batch{Appends: rest[:n]}
 		rest = rest[n:]
-		high := tr.ceiling
+		high := tr.watermark
 		if len(rest) > 0 {
 			high = rest[0].TS
 		}
-		from := max(low, tr.marks[0].TS.Add(-time.Hour))
+		from := max(low, tr.appends[0].TS.Add(-time.Hour))
 		b.Watermark = from + record.Micros(rng.Int64N(max(int64(high-from), 0)+1))
 		low = b.Watermark
 		out = append(out, b)
 	}
-	return append(out, stages.Batch{Watermark: tr.ceiling})
+	return append(out, stages.Batch{Watermark: tr.watermark})
 }
 
 // run cuts windows and checks the rules for every window, whatever closed it.
@@ -117,7 +118,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 		}
 		err = c.Do(t.Context(), b, func(w stages.Window) error {
 			if w.End > b.Watermark {
-				t.Errorf("window %+v ends above the ceiling %d", w, b.Watermark)
+				t.Errorf("window %+v ends above the watermark %d", w, b.Watermark)
 			}
 			if w.Start != end || w.K != k || w.KeyStart < w.Start || w.KeyStart >= w.End {
 				t.Errorf("window %+v comes after %d, k %d", w, end, k)
@@ -131,12 +132,12 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			t.Fatal(err)
 		}
 		if fill && due != (k > before) {
-			t.Errorf("ceiling %d: due %v, %d windows", b.Watermark, due, k-before)
+			t.Errorf("watermark %d: due %v, %d windows", b.Watermark, due, k-before)
 		}
 	}
 	s := c.Status()
 	var weight, n int64
-	for _, m := range tr.marks {
+	for _, m := range tr.appends {
 		if m.TS >= end {
 			weight, n = weight+m.Weight, n+1
 		}
@@ -149,7 +150,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 
 func (tr trial) checkContent(t *testing.T, w stages.Window) {
 	var weight, n int64
-	for _, m := range tr.marks {
+	for _, m := range tr.appends {
 		if m.TS < w.Start || m.TS >= w.End {
 			continue
 		}
@@ -164,12 +165,12 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 	}
 }
 
-// content returns the stamps of each window.
+// content returns the timestamps of each window.
 func (tr trial) content(windows []stages.Window) [][]record.Micros {
 	var out [][]record.Micros
 	for _, w := range windows {
 		var in []record.Micros
-		for _, m := range tr.marks {
+		for _, m := range tr.appends {
 			if m.TS >= w.Start && m.TS < w.End {
 				in = append(in, m.TS)
 			}
@@ -179,7 +180,7 @@ func (tr trial) content(windows []stages.Window) [][]record.Micros {
 	return out
 }
 
-// want computes the windows by size, boundary and number of appends, without ceilings or batches.
+// want computes the windows by size, boundary and number of appends, without watermarks or batches.
 func (tr trial) want() [][]record.Micros {
 	var out [][]record.Micros
 	var open []record.Micros
@@ -188,7 +189,7 @@ func (tr trial) want() [][]record.Micros {
 		limit := int(tr.rules.MaxAppends)
 		return weight >= tr.rules.Target || limit > 0 && len(open)+more > limit
 	}
-	for rest := tr.marks; len(rest) > 0; {
+	for rest := tr.appends; len(rest) > 0; {
 		ts, n := rest[0].TS, 1
 		for n < len(rest) && rest[n].TS == ts {
 			n++
@@ -205,7 +206,7 @@ func (tr trial) want() [][]record.Micros {
 	}
 	if len(open) > 0 {
 		u := tr.rules.Align.unit()
-		if full(1) || u > 0 && tr.ceiling >= tr.rules.Align.floor(open[0]).Add(u) {
+		if full(1) || u > 0 && tr.watermark >= tr.rules.Align.floor(open[0]).Add(u) {
 			out = append(out, open)
 		}
 	}
@@ -216,33 +217,35 @@ func checkTrial(t *testing.T, seed uint64) {
 	rng := rand.New(rand.NewPCG(seed, 17))
 	tr := newTrial(rng)
 	want := tr.want()
-	first := tr.run(t, tr.asSource(rng))
+	first := tr.run(t, tr.sourceBatches(rng))
 	if got := tr.content(first); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
-		t.Errorf("as a source cuts: %s", cmp.Diff(want, got))
+		t.Errorf("with source batches: %s", cmp.Diff(want, got))
 	}
 	for range 3 {
-		if again := tr.run(t, tr.asSource(rng)); !slices.Equal(first, again) {
-			t.Errorf("cut otherwise: %s", cmp.Diff(first, again))
+		if again := tr.run(t, tr.sourceBatches(rng)); !slices.Equal(first, again) {
+			t.Errorf("with different batches: %s", cmp.Diff(first, again))
 		}
-		if got := tr.content(tr.run(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
-			t.Errorf("cut anyhow: %s", cmp.Diff(want, got))
+		if got := tr.content(tr.run(t, tr.arbitraryBatches(rng))); !slices.EqualFunc(want, got,
+			slices.Equal[[]record.Micros]) {
+			t.Errorf("with arbitrary batches: %s", cmp.Diff(want, got))
 		}
-		if got := tr.content(tr.fill(t, tr.anyhow(rng))); !slices.EqualFunc(want, got, slices.Equal[[]record.Micros]) {
+		if got := tr.content(tr.fill(t, tr.arbitraryBatches(rng))); !slices.EqualFunc(want, got,
+			slices.Equal[[]record.Micros]) {
 			t.Errorf("filled first: %s", cmp.Diff(want, got))
 		}
 	}
 	tr.rules.MaxAge = time.Duration(rng.Int64N(int64(30 * time.Minute)))
-	tr.run(t, tr.asSource(rng))
-	batches := tr.anyhow(rng)
+	tr.run(t, tr.sourceBatches(rng))
+	batches := tr.arbitraryBatches(rng)
 	if run, filled := tr.run(t, batches), tr.fill(t, batches); !slices.Equal(run, filled) {
 		t.Errorf("closed by age, filled first: %s", cmp.Diff(run, filled))
 	}
 }
 
-// However a sequence is split into batches, windows tile, have whole stamps of one calendar unit,
-// and end below the ceiling. If only size, boundary and number of appends close them, they always
-// have the same records.
-func TestAnyCutting(t *testing.T) {
+// However a sequence is split into batches, windows are contiguous, have whole timestamps of one
+// calendar unit, and end below the watermark. If only size, boundary and number of appends close
+// them, they always have the same records.
+func TestWindowsAreIndependentOfBatching(t *testing.T) {
 	for seed := range uint64(2000) {
 		checkTrial(t, seed)
 		if t.Failed() {
@@ -251,15 +254,15 @@ func TestAnyCutting(t *testing.T) {
 	}
 }
 
-// FuzzCutting checks the rules of TestAnyCutting for any seed: windows tile the sequence, and have
-// the same records however it is split into batches.
+// FuzzCutting checks the rules of TestWindowsAreIndependentOfBatching for any seed: windows are
+// contiguous, and have the same records however it is split into batches.
 func FuzzCutting(f *testing.F) {
 	f.Add(uint64(1))
 	f.Fuzz(checkTrial)
 }
 
 // The memory of a cutter does not grow with the window.
-func TestMemory(t *testing.T) {
+func TestCutterMemoryIsConstant(t *testing.T) {
 	c, err := New(Rules{Target: math.MaxInt64, MaxAge: math.MaxInt64, Align: None}, 0, 1, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -276,8 +279,8 @@ func TestMemory(t *testing.T) {
 		if err := c.Do(t.Context(), b, none); err != nil {
 			t.Fatal(err)
 		}
-		if len(c.held) != 1 || cap(c.held) > 8 {
-			t.Fatalf("%d stamps held, room for %d", len(c.held), cap(c.held))
+		if len(c.pending) != 1 || cap(c.pending) > 8 {
+			t.Fatalf("%d timestamps held, capacity for %d", len(c.pending), cap(c.pending))
 		}
 	}
 }

@@ -23,90 +23,91 @@ func (SortStage) Do(_ context.Context, job *stages.Job, emit func(*stages.Job) e
 // Drain does nothing, because the stage keeps no jobs.
 func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-// Sort puts a listing in the order of the object: partition name as bytes, then stamp, then offset.
-// Two incarnations of one name are one partition here and interleave by stamp. Parts is sorted too,
-// by name and then by id, and the appends point to the new places: so Part falls only between
-// incarnations of one name, and within a name (Seg, Off) rises.
+// Sort puts a listing in object order: bytewise by partition name, then by timestamp and offset.
+// Incarnations of one name count as one partition and interleave by timestamp. l.Partitions is
+// sorted too, by name and id, and the appends are updated to the new indexes. So Append.Partition
+// decreases only between incarnations of one name, and within a name (Seg, Off) increases.
 //
-// It works in place: the result is l.Appends itself, l.Parts is changed in place too, and beside
-// them 4 bytes an append (record.AppendBytes) and 36 bytes a partition (record.PartitionBytes) are
-// held while it runs. Within a partition, stamp order is the order of places, which is that of a
-// listing; so ranking the names and one stable counting sort by rank is all of the work. A listing
-// in another order is sorted correctly too, only slower.
+// Sort works in place and returns l.Appends. It needs 4 bytes of scratch space per append and 36
+// per partition (see record.AppendBytes and record.PartitionBytes). A listing is already in
+// timestamp order, so it suffices to rank the names and do one stable counting sort by rank. A
+// listing in any other order is sorted correctly too, but more slowly.
 func Sort(l record.Listing) []record.Append {
-	now, ranks := rank(l)
-	next, inOrder := count(l.Appends, now, ranks)
-	place := places(l.Appends, ranks, next)
+	newIndex, ranks := rankPartitions(l)
+	next, inOrder := countByRank(l.Appends, newIndex, ranks)
+	place := destinations(l.Appends, ranks, next)
 	permute(l.Appends, place)
 	if !inOrder {
 		slices.SortFunc(l.Appends, func(a, b record.Append) int {
-			return cmp.Or(cmp.Compare(ranks[a.Partition], ranks[b.Partition]), comparePlaces(a, b))
+			return cmp.Or(cmp.Compare(ranks[a.Partition], ranks[b.Partition]), compareLogOrder(a, b))
 		})
 	}
 	return l.Appends
 }
 
-func comparePlaces(a, b record.Append) int {
+func compareLogOrder(a, b record.Append) int {
 	return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 }
 
-// named is a partition while the names are sorted: eight bytes of its name after the common prefix
-// of all names, and its old place. The key is an array, since with an integer the struct would take
+// nameKey is the sort key of a partition: the eight bytes of its name after the prefix common to
+// all names, and its original index. The key is an array because a uint64 would pad the struct to
 // 16 bytes.
-type named struct {
-	key [8]byte
-	at  uint32
+type nameKey struct {
+	key   [8]byte
+	index uint32
 }
 
-// rank sorts the partitions by name and id, and returns the new place of each, and the rank of the
-// name at each new place. Names of many partitions mostly differ in a few bytes after a common
-// prefix, so most of the work is to sort keys.
-func rank(l record.Listing) (now, ranks []uint32) {
+// rankPartitions sorts the partitions by name and id. It returns the new index for each old index,
+// and the rank of the name at each new index. Names usually differ within a few bytes after a
+// common prefix, so sorting the keys does most of the work.
+func rankPartitions(l record.Listing) (newIndex, ranks []uint32) {
 	order := sortNames(l.Partitions)
-	now = make([]uint32, len(order))
+	newIndex = make([]uint32, len(order))
 	ranks = make([]uint32, len(order))
 	for i, o := range order {
-		now[o.at] = uint32(i)
+		newIndex[o.index] = uint32(i)
 	}
-	gather(l.Partitions, order)
+	reorderPartitions(l.Partitions, order)
 	for i := 1; i < len(ranks); i++ {
 		ranks[i] = ranks[i-1]
 		if l.Partitions[i].Name != l.Partitions[i-1].Name {
 			ranks[i]++
 		}
 	}
-	return now, ranks
+	return newIndex, ranks
 }
 
-// gather moves the partitions to their places, following the cycles; it overwrites order.
-func gather(parts []record.Partition, order []named) {
+// reorderPartitions applies order to parts in place, cycle by cycle. It overwrites order.
+func reorderPartitions(parts []record.Partition, order []nameKey) {
 	for i := range order {
 		first := parts[i]
 		at := i
-		for from := int(order[at].at); from != i; from = int(order[at].at) {
-			parts[at], order[at].at = parts[from], uint32(at)
+		for from := int(order[at].index); from != i; from = int(order[at].index) {
+			parts[at] = parts[from]
+			order[at].index = uint32(at)
 			at = from
 		}
-		parts[at], order[at].at = first, uint32(at)
+		parts[at] = first
+		order[at].index = uint32(at)
 	}
 }
 
-// sortNames returns the old places of the partitions, ordered by name and id.
-func sortNames(parts []record.Partition) []named {
+// sortNames returns the keys of the partitions, ordered by name and id.
+func sortNames(parts []record.Partition) []nameKey {
 	common := commonPrefix(parts)
-	order := make([]named, len(parts))
+	order := make([]nameKey, len(parts))
 	for i := range parts {
 		copy(order[i].key[:], parts[i].Name[common:])
-		order[i].at = uint32(i)
+		order[i].index = uint32(i)
 	}
 	order = sortKeys(order)
 	for first, i := 0, 1; i <= len(order); i++ {
 		if i < len(order) && order[i].key == order[first].key {
 			continue
 		}
-		slices.SortFunc(order[first:i], func(a, b named) int {
-			p := &parts[a.at]
-			q := &parts[b.at]
+		slices.SortFunc(order[first:i], func(a, b nameKey) int {
+			p := &parts[a.index]
+			q := &parts[b.index]
 			return cmp.Or(cmp.Compare(p.Name, q.Name), cmp.Compare(p.ID, q.ID))
 		})
 		first = i
@@ -114,16 +115,15 @@ func sortNames(parts []record.Partition) []named {
 	return order
 }
 
-// sortKeys sorts by key, byte by byte from the last one on, and leaves out the bytes that are the
-// same in all.
-func sortKeys(order []named) []named {
+// sortKeys is an LSD radix sort that skips the bytes that are equal in all keys.
+func sortKeys(order []nameKey) []nameKey {
 	var differs [8]byte
 	for i := range order {
 		for b := range differs {
 			differs[b] |= order[i].key[b] ^ order[0].key[b]
 		}
 	}
-	other := make([]named, len(order))
+	other := make([]nameKey, len(order))
 	for b := 7; b >= 0; b-- {
 		if differs[b] == 0 {
 			continue
@@ -162,10 +162,10 @@ func commonPrefix(parts []record.Partition) int {
 	return len(common)
 }
 
-// count points the appends to where their partitions are now, and returns the place of the first
-// append of each name. inOrder says that they are in the order of their places, so that a stable
-// sort by name is all that is needed.
-func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder bool) {
+// countByRank updates the appends to the new partition indexes, and returns the sorted index of the
+// first append of each name. inOrder reports that the appends are in log order, so a stable sort by
+// name suffices.
+func countByRank(appends []record.Append, newIndex, ranks []uint32) (next []uint32, inOrder bool) {
 	names := 0
 	if n := len(ranks); n > 0 {
 		names = int(ranks[n-1]) + 1
@@ -175,7 +175,7 @@ func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder
 	var last uint64
 	for i := range appends {
 		a := &appends[i]
-		a.Partition = now[a.Partition]
+		a.Partition = newIndex[a.Partition]
 		next[ranks[a.Partition]+1]++
 		at := uint64(a.Seg)<<32 | uint64(a.Off)
 		inOrder = inOrder && at >= last
@@ -187,8 +187,8 @@ func count(appends []record.Append, now, ranks []uint32) (next []uint32, inOrder
 	return next, inOrder
 }
 
-// places returns the places of a stable sort by rank; it overwrites next.
-func places(appends []record.Append, ranks, next []uint32) []uint32 {
+// destinations returns the index of each append after a stable sort by rank. It overwrites next.
+func destinations(appends []record.Append, ranks, next []uint32) []uint32 {
 	place := make([]uint32, len(appends))
 	for i := range appends {
 		r := ranks[appends[i].Partition]
@@ -198,7 +198,7 @@ func places(appends []record.Append, ranks, next []uint32) []uint32 {
 	return place
 }
 
-// permute moves each append to its place, following the cycles; it overwrites place.
+// permute moves append i to index place[i], cycle by cycle. It overwrites place.
 func permute(appends []record.Append, place []uint32) {
 	for i := range appends {
 		for place[i] != uint32(i) {

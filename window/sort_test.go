@@ -13,9 +13,9 @@ import (
 	"queen/internal/record"
 )
 
-// listing returns n appends in stamp order over parts partitions. Every tenth name has two
-// incarnations, which Sum distinguishes.
-func listing(rng *rand.Rand, n, parts int) record.Listing {
+// randomListing returns n appends in timestamp order over parts partitions. Every tenth name has
+// two incarnations, which Checksum distinguishes.
+func randomListing(rng *rand.Rand, n, parts int) record.Listing {
 	l := record.Listing{K: 1, Partitions: make([]record.Partition, parts)}
 	for i := range l.Partitions {
 		name := i * 7919
@@ -38,18 +38,18 @@ func clone(l record.Listing) record.Listing {
 	return l
 }
 
-// sorted returns the expected result of Sort, computed by comparing names.
-func sorted(l record.Listing) record.Listing {
+// referenceSort returns the expected result of Sort, computed by comparing names.
+func referenceSort(l record.Listing) record.Listing {
 	l = clone(l)
-	was := slices.Clone(l.Partitions)
+	original := slices.Clone(l.Partitions)
 	slices.SortStableFunc(l.Appends, func(a, b record.Append) int {
-		return cmp.Or(cmp.Compare(was[a.Partition].Name, was[b.Partition].Name), comparePlaces(a, b))
+		return cmp.Or(cmp.Compare(original[a.Partition].Name, original[b.Partition].Name), compareLogOrder(a, b))
 	})
 	slices.SortFunc(l.Partitions, func(a, b record.Partition) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	for i := range l.Appends {
-		l.Appends[i].Partition = uint32(slices.Index(l.Partitions, was[l.Appends[i].Partition]))
+		l.Appends[i].Partition = uint32(slices.Index(l.Partitions, original[l.Appends[i].Partition]))
 	}
 	return l
 }
@@ -58,13 +58,13 @@ func TestSort(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for _, n := range []int{0, 1, 2, 17, 5000} {
 		for _, parts := range []int{1, 3, 300} {
-			l := listing(rng, n, parts)
-			want := sorted(l)
+			l := randomListing(rng, n, parts)
+			want := referenceSort(l)
 			shuffled := clone(l)
 			rng.Shuffle(n, func(i, j int) {
 				shuffled.Appends[i], shuffled.Appends[j] = shuffled.Appends[j], shuffled.Appends[i]
 			})
-			for what, l := range map[string]record.Listing{"in stamp order": l, "in any order": shuffled} {
+			for what, l := range map[string]record.Listing{"in timestamp order": l, "in any order": shuffled} {
 				if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 					t.Errorf("%d appends %s, %d partitions: %s", n, what, parts, d)
 				}
@@ -118,8 +118,8 @@ func TestSortLongNames(t *testing.T) {
 	for _, a := range Sort(l) {
 		got = append(got, l.Partitions[a.Partition].Name)
 	}
-	if want := []string{"", "aaaaaaa", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaaaaay", "aaaaaaaaaaz",
-		"b"}; !slices.Equal(got, want) {
+	want := []string{"", "aaaaaaa", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaaaaay", "aaaaaaaaaaz", "b"}
+	if !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }
@@ -140,7 +140,7 @@ func TestSortRandomNames(t *testing.T) {
 				})
 				l.Appends = append(l.Appends, record.Append{Partition: uint32(i), Off: uint32(i)})
 			}
-			want := sorted(l)
+			want := referenceSort(l)
 			if d := gocmp.Diff(want.Appends, Sort(l)); d != "" {
 				t.Fatal(d)
 			}
@@ -154,7 +154,7 @@ func TestSortRandomNames(t *testing.T) {
 // Besides the listing, Sort takes 4 bytes per append, as record.AppendBytes says.
 func TestSortScratch(t *testing.T) {
 	const appends, parts = 1 << 20, 10
-	l := listing(rand.New(rand.NewPCG(1, 2)), appends, parts)
+	l := randomListing(rand.New(rand.NewPCG(1, 2)), appends, parts)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	Sort(l)
@@ -169,7 +169,7 @@ func BenchmarkSort(b *testing.B) {
 	for _, appends := range []int{300_000, 2_000_000} {
 		for _, parts := range []int{100, 100_000} {
 			b.Run(fmt.Sprintf("%d/%d", appends, parts), func(b *testing.B) {
-				l := listing(rand.New(rand.NewPCG(1, 2)), appends, parts)
+				l := randomListing(rand.New(rand.NewPCG(1, 2)), appends, parts)
 				work := clone(l)
 				b.ReportAllocs()
 				for b.Loop() {

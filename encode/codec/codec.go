@@ -1,10 +1,8 @@
-// Package codec has the compressors of data objects. Each writes exactly one frame or member for an
-// object of any size, by one streaming path. The same input gives the same bytes, whatever the
-// sizes of the writes, the number of cores or the node: every option is a constant here, and
-// Encoder names it together with the library's version.
+// Package codec compresses data objects. Each codec streams an object of any size into exactly one
+// zstd frame or gzip member. The output is independent of write sizes, core count and node: every
+// option is a constant, and Codec.Encoder identifies the options and the library version.
 //
-// What a node reads back for itself is not compressed here. encode/registry.go says which format
-// uses which codec.
+// encode/registry.go pairs formats with codecs.
 package codec
 
 import (
@@ -23,25 +21,25 @@ type Codec interface {
 	Suffix() string      // what follows the format in a key's extension: ".zst", ".gz" or nothing
 	ContentType() string // of a compressed object; "" when the format decides
 	Level() int          // the level as recorded in an intent
-	Encoder() string     // library, version and every option that shapes bytes
-	// what one object's Writer holds at most, bytes; it is fullest when w blocks and the data does
-	// not compress
+	Encoder() string     // library, version and every option that affects the output
+	// Memory is the peak size of one Writer in bytes, reached when the output blocks and the data
+	// is incompressible.
 	Memory() int64
 	// Writer starts an object. Nothing else may write to w until Close or Abort has returned.
 	Writer(w io.Writer) (Writer, error)
 }
 
-// Writer compresses one object. Its goroutines have ended when Close or Abort returned.
+// Writer compresses one object. Close and Abort wait for its goroutines to exit.
 type Writer interface {
 	io.Writer
 	Close() error // ends the frame
 	Abort()       // writes nothing more and frees what it holds
 }
 
-// List returns all codecs, the default first. The codecs of one list reuse their encoders
-// (spare.go), so keep the list to write many objects. They observe the pace, which may be nil.
-func List(pace *CPULimiter) []Codec {
-	return []Codec{zstdCodec{spare: &encoderPool{}, pace: pace}, gzipCodec{spare: &encoderPool{}}, plain{}}
+// List returns all codecs, the default first. They pool their encoders, so reuse the list across
+// objects. limiter may be nil.
+func List(limiter *CPULimiter) []Codec {
+	return []Codec{zstdCodec{pool: &encoderPool{}, limiter: limiter}, gzipCodec{pool: &encoderPool{}}, plainCodec{}}
 }
 
 // Find returns the codec of this name.
@@ -51,5 +49,5 @@ func Find(name string) (Codec, error) {
 			return c, nil
 		}
 	}
-	return nil, fmt.Errorf("compression %q: not known to this version", name)
+	return nil, fmt.Errorf("unknown compression %q", name)
 }

@@ -18,8 +18,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// text returns n bytes that compress like lines.
-func text(n int) []byte {
+// sampleText returns n bytes that compress like lines.
+func sampleText(n int) []byte {
 	r := rand.New(rand.NewPCG(1, 2))
 	var b bytes.Buffer
 	for b.Len() < n {
@@ -58,10 +58,10 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 
 // P19: neither the size of the writes nor the number of processors changes the bytes, also with
 // io.Copy.
-func TestP19WriteSizes(t *testing.T) {
+func TestOutputIsIndependentOfWriteSizes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
-		data := text(n)
+		data := sampleText(n)
 		for _, c := range List(nil) {
 			want := compress(t, c, data, nil)
 			for i := range 9 {
@@ -95,9 +95,9 @@ func TestP19WriteSizes(t *testing.T) {
 	}
 }
 
-// Strict readers refuse a second frame or member, a truncated object and a flipped bit.
+// Strict readers reject a second frame or member, a truncated object and a flipped bit.
 func TestStrictReaders(t *testing.T) {
-	data := text(300_000)
+	data := sampleText(300_000)
 	for _, c := range List(nil) {
 		if c.Name() == "none" {
 			continue
@@ -135,12 +135,12 @@ func TestAbort(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := w.Write(text(n)); err != nil {
+			if _, err := w.Write(sampleText(n)); err != nil {
 				t.Fatal(err)
 			}
 			w.Abort()
 			before := out.Len()
-			_, _ = w.Write(text(100))
+			_, _ = w.Write(sampleText(100))
 			if out.Len() != before {
 				t.Errorf("%s writes after Abort", c.Name())
 			}
@@ -173,7 +173,7 @@ func TestFind(t *testing.T) {
 // P19: FuzzChunks checks that the bytes do not depend on the pieces in which the data is written,
 // that they are one frame, and that they decompress to the data.
 func FuzzChunks(f *testing.F) {
-	f.Add(text(1000), []byte{1, 200, 7})
+	f.Add(sampleText(1000), []byte{1, 200, 7})
 	f.Add([]byte{}, []byte{0})
 	f.Add(bytes.Repeat([]byte("a"), 5000), []byte{255})
 	f.Fuzz(func(t *testing.T, piece, sizes []byte) {
@@ -205,10 +205,10 @@ func FuzzChunks(f *testing.F) {
 }
 
 // FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one
-// frame: an extra byte after it is refused.
+// frame: an extra byte after it is rejected.
 func FuzzReaders(f *testing.F) {
 	for i, c := range List(nil) {
-		f.Add(i, compress(f, c, text(1000), nil))
+		f.Add(i, compress(f, c, sampleText(1000), nil))
 	}
 	f.Fuzz(func(t *testing.T, which int, data []byte) {
 		all := List(nil)
@@ -222,17 +222,16 @@ func FuzzReaders(f *testing.F) {
 			return
 		}
 		if _, err := decompress(c, append(bytes.Clone(data), 'x')); err == nil {
-			t.Errorf("%s: a byte behind the end was accepted", c.Name())
+			t.Errorf("%s: a byte after the end was accepted", c.Name())
 		}
 	})
 }
 
-// A panic of the writer below becomes an error of the object, also on the compressor's own
-// goroutine.
-func TestPanicOfTheObject(t *testing.T) {
-	data := text(9 << 20)
+// A panic in the underlying writer becomes an error, even on the compressor's own goroutine.
+func TestWriterPanicBecomesError(t *testing.T) {
+	data := sampleText(9 << 20)
 	for _, c := range List(nil) {
-		w, err := c.Writer(panics{})
+		w, err := c.Writer(panickingWriter{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,9 +246,9 @@ func TestPanicOfTheObject(t *testing.T) {
 	}
 }
 
-type panics struct{}
+type panickingWriter struct{}
 
-func (panics) Write(p []byte) (int, error) {
+func (panickingWriter) Write(p []byte) (int, error) {
 	if len(p) > 100 { // not the header, which the caller writes
 		panic("in the object")
 	}

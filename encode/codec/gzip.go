@@ -12,10 +12,10 @@ const (
 	gzipID    = "klauspost/compress " + libVersion + " gzip 6"
 )
 
-// gzipMemory is what an encoder holds: its tables and its window.
+// gzipMemory is the size of an encoder's tables and window.
 const gzipMemory = 5 << 18
 
-type gzipCodec struct{ spare *encoderPool }
+type gzipCodec struct{ pool *encoderPool }
 
 var _ Codec = gzipCodec{}
 
@@ -26,9 +26,9 @@ func (gzipCodec) Level() int          { return gzipLevel }
 func (gzipCodec) Encoder() string     { return gzipID }
 func (gzipCodec) Memory() int64       { return gzipMemory }
 
-// Writer makes one member whose header names neither time nor file.
+// Writer starts a gzip member with no time or file name in its header.
 func (c gzipCodec) Writer(w io.Writer) (Writer, error) {
-	return c.spare.writer(w, func(w io.Writer) (compressor, error) {
+	return c.pool.writer(w, func(w io.Writer) (compressor, error) {
 		z, err := gzip.NewWriterLevel(w, gzipLevel)
 		if err != nil {
 			return nil, fmt.Errorf("gzip encoder: %w", err)

@@ -14,13 +14,13 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// stuck is an object whose writes block.
-type stuck struct {
-	pass int64 // number of bytes that pass before
+// blockingWriter accepts some bytes, then blocks until wait is closed, and fails.
+type blockingWriter struct {
+	pass int64 // bytes accepted before it blocks
 	wait chan struct{}
 }
 
-func (s *stuck) Write(p []byte) (int, error) {
+func (s *blockingWriter) Write(p []byte) (int, error) {
 	if s.pass -= int64(len(p)); s.pass < 0 {
 		<-s.wait
 		return 0, io.ErrClosedPipe
@@ -28,21 +28,21 @@ func (s *stuck) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func noise(n int) []byte {
+func randomBytes(n int) []byte {
 	r := rand.NewChaCha8([32]byte{1})
 	out := make([]byte, n)
 	_, _ = r.Read(out)
 	return out
 }
 
-// An encoder takes as much memory as Memory says, and little more. It takes most when the data does
-// not compress and the upload hangs, so that all buffers are full.
-func TestMemoryIsKnown(t *testing.T) {
+// An encoder's peak memory is close to Memory. The peak occurs when the data is incompressible and
+// the upload hangs, so that all buffers are full.
+func TestMemoryMatchesEstimate(t *testing.T) {
 	for _, c := range List(nil) {
 		synctest.Test(t, func(t *testing.T) {
-			data := noise(24 << 20)
+			data := randomBytes(24 << 20)
 			before := heaptest.Live()
-			object := &stuck{pass: 9 << 20, wait: make(chan struct{})}
+			object := &blockingWriter{pass: 9 << 20, wait: make(chan struct{})}
 			w, err := c.Writer(object)
 			if err != nil {
 				t.Fatal(err)
@@ -55,12 +55,12 @@ func TestMemoryIsKnown(t *testing.T) {
 				}
 			}()
 			synctest.Wait()
-			took := heaptest.Live() - before
+			used := heaptest.Live() - before
 			close(object.wait)
 			<-done
 			w.Abort()
-			if took > c.Memory()+64<<10 || took < c.Memory()*3/4 {
-				t.Errorf("%s took %d bytes, Memory says %d", c.Name(), took, c.Memory())
+			if used > c.Memory()+64<<10 || used < c.Memory()*3/4 {
+				t.Errorf("%s took %d bytes, Memory says %d", c.Name(), used, c.Memory())
 			}
 			runtime.KeepAlive(data)
 		})
@@ -69,9 +69,9 @@ func TestMemoryIsKnown(t *testing.T) {
 
 // Encoders are reused: later objects allocate almost nothing, and after a while without objects
 // nothing is kept.
-func TestEncodersAreUsedAgain(t *testing.T) {
+func TestEncodersArePooled(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test runs the garbage collector
-	data := text(3 << 20)
+	data := sampleText(3 << 20)
 	for _, c := range List(nil) {
 		if c.Name() == "none" {
 			continue
@@ -99,7 +99,7 @@ func TestEncodersAreUsedAgain(t *testing.T) {
 			t.Errorf("%s: %d bytes for the first object, %d for another", c.Name(), first, least)
 		}
 		if idle := heaptest.Live() - before; idle > 64<<10 {
-			t.Errorf("%s: %d bytes are kept for nothing", c.Name(), idle)
+			t.Errorf("%s: %d bytes are retained while idle", c.Name(), idle)
 		}
 		runtime.KeepAlive(c)
 	}
@@ -116,7 +116,7 @@ func allocated(fn func()) int64 {
 
 // A reused encoder writes the same bytes as a new one, even after other objects have failed.
 func TestReusedEncoders(t *testing.T) {
-	big, raw := text(2<<20+77), noise(2<<20+1)
+	big, raw := sampleText(2<<20+77), randomBytes(2<<20+1)
 	objects := [][]byte{big, nil, []byte("x"), big[:128<<10], raw, big[1<<20:], big[:128<<10+1], big[77:], big}
 	for i, c := range List(nil) {
 		for n, data := range objects {
@@ -125,14 +125,14 @@ func TestReusedEncoders(t *testing.T) {
 				t.Errorf("%s: object %d of %d bytes differs", c.Name(), n, len(data))
 			}
 			if n%3 == 1 {
-				fail(t, c, raw)
+				failObjects(t, c, raw)
 			}
 		}
 	}
 }
 
-// fail starts two objects: one is aborted, and the writes of the other fail.
-func fail(t *testing.T, c Codec, data []byte) {
+// failObjects starts two objects: one is aborted, and the writes of the other fail.
+func failObjects(t *testing.T, c Codec, data []byte) {
 	t.Helper()
 	w, err := c.Writer(io.Discard)
 	if err != nil {
@@ -140,21 +140,21 @@ func fail(t *testing.T, c Codec, data []byte) {
 	}
 	_, _ = w.Write(data)
 	w.Abort()
-	refused := &stuck{pass: 100, wait: make(chan struct{})}
-	close(refused.wait)
-	if w, err = c.Writer(refused); err != nil {
+	broken := &blockingWriter{pass: 100, wait: make(chan struct{})}
+	close(broken.wait)
+	if w, err = c.Writer(broken); err != nil {
 		t.Fatal(err)
 	}
 	_, werr := w.Write(data)
 	if cerr := w.Close(); werr == nil && cerr == nil {
-		t.Errorf("%s: an object that nobody takes was written", c.Name())
+		t.Errorf("%s: no error although the output failed", c.Name())
 	}
 }
 
-// An encoder writes the same bytes after its position counter has started again. That happens after
-// some 1.5 GiB, or 3,000 objects, however small.
-func TestEncodersThatStartAgain(t *testing.T) {
-	data := text(700)
+// An encoder writes the same bytes after its position counter wraps around, which happens after
+// about 1.5 GiB or 3,000 objects of any size.
+func TestOutputSurvivesCounterWraparound(t *testing.T) {
+	data := sampleText(700)
 	for i, c := range List(nil) {
 		want := compress(t, List(nil)[i], data, nil)
 		for n := range rounds.Of(8000, 300) {
@@ -166,7 +166,7 @@ func TestEncodersThatStartAgain(t *testing.T) {
 }
 
 // The Writer of an object that has ended cannot write to the next object.
-func TestEndedWriters(t *testing.T) {
+func TestClosedWriterCannotAffectNextObject(t *testing.T) {
 	for _, c := range List(nil) {
 		if c.Name() == "none" {
 			continue
@@ -178,7 +178,7 @@ func TestEndedWriters(t *testing.T) {
 		if err := old.Close(); err != nil {
 			t.Fatal(err)
 		}
-		data := text(1000)
+		data := sampleText(1000)
 		want := compress(t, c, data, nil)
 		got := compress(t, c, data, func(w io.Writer) error {
 			if _, err := old.Write(data); err == nil {
@@ -201,7 +201,7 @@ func TestEndedWriters(t *testing.T) {
 func BenchmarkObjects(b *testing.B) {
 	for _, n := range []int{1000, 200_000, 24 << 20} {
 		for _, c := range List(nil) {
-			data := text(n)
+			data := sampleText(n)
 			b.Run(fmt.Sprintf("%s of %d bytes", c.Name(), n), func(b *testing.B) {
 				b.ReportAllocs()
 				b.SetBytes(int64(n))

@@ -2,26 +2,26 @@ package codec
 
 import "io"
 
-// plain stores an object as it is.
-type plain struct{}
+// plainCodec stores an object uncompressed.
+type plainCodec struct{}
 
-var _ Codec = plain{}
+var _ Codec = plainCodec{}
 
-func (plain) Name() string        { return "none" }
-func (plain) Suffix() string      { return "" }
-func (plain) ContentType() string { return "" }
-func (plain) Level() int          { return 0 }
-func (plain) Encoder() string     { return "plain" }
-func (plain) Memory() int64       { return 0 }
+func (plainCodec) Name() string        { return "none" }
+func (plainCodec) Suffix() string      { return "" }
+func (plainCodec) ContentType() string { return "" }
+func (plainCodec) Level() int          { return 0 }
+func (plainCodec) Encoder() string     { return "plain" }
+func (plainCodec) Memory() int64       { return 0 }
 
-func (plain) Writer(w io.Writer) (Writer, error) {
-	return &through{gate: gate{w: w}}, nil
+func (plainCodec) Writer(w io.Writer) (Writer, error) {
+	return &plainWriter{abortableWriter: abortableWriter{w: w}}, nil
 }
 
-// through is the Writer of an object that is stored as it is.
-type through struct{ gate }
+// plainWriter is the Writer of plainCodec.
+type plainWriter struct{ abortableWriter }
 
-var _ Writer = (*through)(nil)
+var _ Writer = (*plainWriter)(nil)
 
-func (*through) Close() error { return nil }
-func (t *through) Abort()     { t.shut.Store(true) }
+func (*plainWriter) Close() error { return nil }
+func (t *plainWriter) Abort()     { t.aborted.Store(true) }

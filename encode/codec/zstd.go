@@ -7,9 +7,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Options of the zstd encoder that shape bytes. Jobs of four windows are compressed in parallel
-// inside one frame; the concurrency must be a constant of at least 2, because with 1 the library
-// silently falls back to another stream.
+// These options affect the output. Jobs of four zstd windows are compressed in parallel within one
+// frame. The concurrency must be a constant of at least 2, because with 1 the library silently
+// switches to a mode that writes different bytes.
 const (
 	zstdLevel       = zstd.SpeedDefault // level 3
 	zstdConcurrency = 2
@@ -17,16 +17,16 @@ const (
 	zstdID          = "klauspost/compress " + libVersion + " zstd default w512k jobs"
 )
 
-// zstdMemory is what an encoder holds: three of the library's encoders (7 MiB), five jobs' input
-// (10 MiB), and four jobs' output (10 MiB when nothing can be saved).
+// zstdMemory is the peak size of an encoder: three block encoders (7 MiB), the input of five jobs
+// (10 MiB), and the output of four (10 MiB for incompressible data).
 const zstdMemory = 28 << 20
 
-// zstdJob is the input of a job: four windows, as the library has it.
-const zstdJob = 4 * zstdWindow
+// zstdJobBytes is the input size of a job, which the library fixes at four windows.
+const zstdJobBytes = 4 * zstdWindow
 
 type zstdCodec struct {
-	spare *encoderPool
-	pace  *CPULimiter // nil = none
+	pool    *encoderPool
+	limiter *CPULimiter // may be nil
 }
 
 var _ Codec = zstdCodec{}
@@ -38,16 +38,16 @@ func (zstdCodec) Level() int          { return 3 }
 func (zstdCodec) Encoder() string     { return zstdID }
 func (zstdCodec) Memory() int64       { return zstdMemory }
 
-// Writer makes one frame.
+// Writer starts a zstd frame.
 func (c zstdCodec) Writer(w io.Writer) (Writer, error) {
-	if c.pace == nil {
-		return c.frame(w)
+	if c.limiter == nil {
+		return c.newFrame(w)
 	}
-	return c.pace.writer(w, zstdJob, c.frame)
+	return c.limiter.writer(w, zstdJobBytes, c.newFrame)
 }
 
-func (c zstdCodec) frame(w io.Writer) (Writer, error) {
-	return c.spare.writer(w, func(w io.Writer) (compressor, error) {
+func (c zstdCodec) newFrame(w io.Writer) (Writer, error) {
+	return c.pool.writer(w, func(w io.Writer) (compressor, error) {
 		e, err := zstd.NewWriter(w,
 			zstd.WithEncoderLevel(zstdLevel),
 			zstd.WithEncoderConcurrency(zstdConcurrency),

@@ -1,9 +1,8 @@
-// Package jsonl is the line format of data objects: one record a line, compressed or not
+// Package jsonl writes data objects as JSON Lines: one record per line, optionally compressed
 // (docs/formats.md 7.2).
 //
-// The writer (line.go) appends bytes and never goes through a JSON library, so that a payload stays
-// the producer's own text. The reader (decode.go) is strict: it accepts exactly what the writer
-// writes. Uploads and keys are up to package upload. encode/registry.go lists this format.
+// Lines are built by appending bytes, without a JSON library, so that each payload remains exactly
+// the producer's text.
 package jsonl
 
 import (
@@ -15,7 +14,7 @@ import (
 	"queen/stages"
 )
 
-// version is that of the line format in encoder ids: a change of any byte of a line changes it.
+// version identifies the line format in encoder ids. Increment it when any byte of a line changes.
 const version = "jsonl/1"
 
 // writerID names the build family in manifests and intents; it does not change with the compression
@@ -57,19 +56,19 @@ func (f Format) Writer() string {
 	return writerID + "+" + f.codec.Name()
 }
 
-// Encoder names everything that shapes bytes: two binaries with the same Encoder write the same
-// bytes for the same rows (contract B1).
+// Encoder identifies everything that affects the output: two binaries with the same Encoder write
+// the same bytes for the same rows (contract B1).
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
-// Memory is what encoding one object takes at most, in bytes: the compressor.
+// Memory is the peak memory for encoding one object, in bytes, which is that of the compressor.
 func (f Format) Memory() int64 { return f.codec.Memory() }
 
 // Codec is the compressor.
 func (f Format) Codec() codec.Codec { return f.codec }
 
-// Encode writes the object of these rows to w. It fails before the first byte when the rows are out
-// of order. One goroutine at a time writes to w, and none after Encode has returned. If Encode
-// returns an error, what was written is not an object.
+// Encode writes the rows to w as one object. If they are out of order, it fails before writing
+// anything. Writes to w are never concurrent, and end before Encode returns. After an error, the
+// caller must discard the output.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {
@@ -79,7 +78,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	if err := rows.Pump(ctx, z, r, newLines); err != nil {
+	if err := rows.Pump(ctx, z, r, newLineFormatter); err != nil {
 		z.Abort()
 		return stages.Stats{}, err
 	}

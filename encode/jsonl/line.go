@@ -11,30 +11,30 @@ import (
 	"queen/internal/record"
 )
 
-// lines formats appends. What is the same for all records of a partition (its escaped name) or of
-// an append (the stamp) is built only once: with one record per append, anything more would cost as
-// much as the rest of the line.
-type lines struct {
+// lineFormatter formats appends as lines. It caches the text that all records of a partition (the
+// escaped name) or of an append (the timestamp) share, which otherwise costs as much as the rest of
+// the line.
+type lineFormatter struct {
 	partition string
 	prefix    []byte // {"partition":"…","offset":
 	middle    []byte // ","ts":"…","payload":
-	day       int64  // the day that date holds
+	day       int64  // days since the epoch of the cached date
 	date      []byte // YYYY-MM-DDT
 
-	escaped   []byte // the transaction id of the record being written, if that needs it
-	room      rows.Room
-	each      func(record.Record, error) bool // record, bound once
-	dst       []byte                          // of the append being written
+	escaped   []byte // scratch space for escaping a transaction id
+	reserve   rows.Room
+	yield     func(record.Record, error) bool // appendRecord, bound once
+	dst       []byte                          // output of the current Append call
 	next, end int64
 	flags     uint32
 	err       error
 }
 
-var _ rows.Formatter = (*lines)(nil)
+var _ rows.Formatter = (*lineFormatter)(nil)
 
-func newLines(room rows.Room) rows.Formatter {
-	l := &lines{room: room}
-	l.each = l.record
+func newLineFormatter(reserve rows.Room) rows.Formatter {
+	l := &lineFormatter{reserve: reserve}
+	l.yield = l.appendRecord
 	return l
 }
 
@@ -50,7 +50,7 @@ const (
 
 // Append writes the lines of one append, byte for byte as docs/formats.md 7.2 says. The payload is
 // copied, never parsed and printed (contract S9).
-func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
+func (l *lineFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name
 		l.prefix = append(l.prefix[:0], partPartition...)
@@ -66,39 +66,40 @@ func (l *lines) Append(dst []byte, name string, h *record.Header, body record.Bo
 	l.end = h.Base + int64(h.Count)
 	l.flags = h.Flags
 	l.err = nil
-	body.Records()(l.each)
-	dst, l.dst = l.dst, nil
+	body.Records()(l.yield)
+	dst = l.dst
+	l.dst = nil
 	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("partition %q: %d records where %d are due: %w",
+		l.err = fmt.Errorf("partition %q: got %d records, expected %d: %w",
 			name, l.next-h.Base, h.Count, record.ErrCorrupt)
 	}
 	return dst, l.err
 }
 
-// record writes one line and reports whether to go on. It is the loop body of Append, kept as one
-// function value with its state in l: a loop would allocate each variable it shares with the
-// iterator, for every append.
-func (l *lines) record(rec record.Record, err error) bool {
+// appendRecord writes one line and reports whether to continue. It is the loop body of Append,
+// written as a method because a range-over-func loop would heap-allocate its captured variables for
+// every append.
+func (l *lineFormatter) appendRecord(rec record.Record, err error) bool {
 	if err != nil {
 		l.err = fmt.Errorf("partition %q, offset %d: %w", l.partition, l.next, err)
 		return false
 	}
 	if rec.Offset != l.next || l.next == l.end {
-		l.err = fmt.Errorf("partition %q: offset %d where %d is due, below %d: %w",
+		l.err = fmt.Errorf("partition %q: got offset %d, expected %d (the append ends before %d): %w",
 			l.partition, rec.Offset, l.next, l.end, record.ErrCorrupt)
 		return false
 	}
 	l.next++
 	txID := rec.TxID
-	if !clean(txID) {
+	if !isPlain(txID) {
 		l.escaped = jsontext.AppendEscaped(l.escaped[:0], txID)
 		txID = l.escaped
 	}
 	payload := max(rows.PayloadLen(&rec), len(partNull))
 	dst := l.dst
-	if need := len(l.prefix) + maxInt + len(partTxID) + len(txID) + len(l.middle) + payload +
-		len(partEnd); cap(dst)-len(dst) < need {
-		if dst, l.err = l.room(dst, need); l.err != nil {
+	size := len(l.prefix) + maxOffsetLen + len(partTxID) + len(txID) + len(l.middle) + payload + len(partEnd)
+	if cap(dst)-len(dst) < size {
+		if dst, l.err = l.reserve(dst, size); l.err != nil {
 			return false
 		}
 	}
@@ -116,11 +117,11 @@ func (l *lines) record(rec record.Record, err error) bool {
 	return true
 }
 
-// maxInt is the most bytes that an offset takes.
-const maxInt = 20
+// maxOffsetLen is the maximum length of an offset in decimal.
+const maxOffsetLen = 20
 
-// clean reports whether s needs no escaping. It tests eight bytes at a time.
-func clean(s []byte) bool {
+// isPlain reports whether s needs no escaping. It tests eight bytes at a time.
+func isPlain(s []byte) bool {
 	if len(s) < 8 {
 		for _, c := range s {
 			if c < 0x20 || c == '"' || c == '\\' {
@@ -129,17 +130,17 @@ func clean(s []byte) bool {
 		}
 		return true
 	}
-	found := escapes(s[len(s)-8:])
+	found := escapeMask(s[len(s)-8:])
 	for ; len(s) >= 8; s = s[8:] {
-		found |= escapes(s)
+		found |= escapeMask(s)
 	}
 	return found == 0
 }
 
-// escapes is not 0 when one of the first eight bytes of s has to be escaped: each test is of eight
-// bytes at once, and sets the high bit of a byte that is below a bound, or equal to one (as 0 after
-// an exclusive or).
-func escapes(s []byte) uint64 {
+// escapeMask is nonzero if any of the first eight bytes of s needs escaping. It tests them as one
+// word: each subtraction sets the high bit of the bytes that are below 0x20, or that the XOR with a
+// quote or backslash made zero.
+func escapeMask(s []byte) uint64 {
 	const ones, high = 0x0101010101010101, 0x8080808080808080
 	x := binary.LittleEndian.Uint64(s)
 	quote := x ^ ones*'"'
@@ -147,8 +148,8 @@ func escapes(s []byte) uint64 {
 	return ((x-ones*0x20)&^x | (quote-ones)&^quote | (slash-ones)&^slash) & high
 }
 
-// appendPayload copies the producer's text. Line breaks between its tokens become spaces, one for
-// one. Only appends that may hold any are searched.
+// appendPayload copies the producer's text, replacing each CR and LF between tokens with a space.
+// It searches only if the flags allow for line breaks.
 func appendPayload(dst, payload []byte, flags uint32) []byte {
 	if len(payload) == 0 {
 		return append(dst, partNull...)
@@ -169,12 +170,12 @@ const dayMicros = 24 * 60 * 60 * 1_000_000
 
 // appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only
 // once a day.
-func (l *lines) appendTS(dst []byte, ts record.Micros) []byte {
+func (l *lineFormatter) appendTS(dst []byte, ts record.Micros) []byte {
 	day := int64(ts) / dayMicros
-	in := int64(ts) % dayMicros
-	if in < 0 {
-		day = day - 1
-		in = in + dayMicros
+	timeOfDay := int64(ts) % dayMicros
+	if timeOfDay < 0 {
+		day--
+		timeOfDay += dayMicros
 	}
 	if l.date == nil || day != l.day {
 		l.day = day
@@ -182,16 +183,16 @@ func (l *lines) appendTS(dst []byte, ts record.Micros) []byte {
 		l.date = l.date[:bytes.IndexByte(l.date, 'T')+1]
 	}
 	dst = append(dst, l.date...)
-	sec := uint32(in / 1_000_000)
-	micros := uint32(in % 1_000_000)
-	dst = appendPair(dst, sec/3600)
-	dst = appendPair(append(dst, ':'), sec/60%60)
-	dst = appendPair(append(dst, ':'), sec%60)
-	dst = appendPair(append(dst, '.'), micros/10_000)
-	dst = appendPair(dst, micros/100%100)
-	dst = appendPair(dst, micros%100)
+	sec := uint32(timeOfDay / 1_000_000)
+	micros := uint32(timeOfDay % 1_000_000)
+	dst = appendTwoDigits(dst, sec/3600)
+	dst = appendTwoDigits(append(dst, ':'), sec/60%60)
+	dst = appendTwoDigits(append(dst, ':'), sec%60)
+	dst = appendTwoDigits(append(dst, '.'), micros/10_000)
+	dst = appendTwoDigits(dst, micros/100%100)
+	dst = appendTwoDigits(dst, micros%100)
 	return append(dst, 'Z')
 }
 
-// appendPair appends n, below 100, with two digits.
-func appendPair(dst []byte, n uint32) []byte { return append(dst, byte('0'+n/10), byte('0'+n%10)) }
+// appendTwoDigits appends n, below 100, with two digits.
+func appendTwoDigits(dst []byte, n uint32) []byte { return append(dst, byte('0'+n/10), byte('0'+n%10)) }

@@ -8,24 +8,24 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 )
 
-// scratch holds one batch for the library, which copies all of it.
-type scratch struct {
-	texts  [batchRows]parquet.ByteArray
-	levels [batchRows]int16
-	ints   [batchRows]int64
-	names  []byte
+// batchBuffers holds one batch of values. The library copies them, so the buffers are reused.
+type batchBuffers struct {
+	strings [batchRows]parquet.ByteArray
+	levels  [batchRows]int16
+	ints    [batchRows]int64
+	names   []byte
 }
 
-// writeGroup writes the group that is gathered, column by column.
+// writeGroup writes the current row group, column by column.
 func (e *encoder) writeGroup() error {
-	if e.groups++; e.groups > mostGroups {
-		return fmt.Errorf("the window needs more than %d row groups, which a Parquet file cannot number", mostGroups)
+	if e.groups++; e.groups > maxGroups {
+		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
 	}
 	out, err := e.w.AppendRowGroupChecked()
 	if err != nil {
 		return err
 	}
-	for place, write := range []func(file.ColumnChunkWriter) error{
+	for index, write := range []func(file.ColumnChunkWriter) error{
 		partitionColumn: e.writePartitions,
 		offsetColumn:    e.writeInts(func(s *span, nth int64) int64 { return s.base + nth }),
 		txIDColumn:      e.writeTxIDs,
@@ -40,46 +40,46 @@ func (e *encoder) writeGroup() error {
 			return fmt.Errorf("column %s: %w", column.Descr().Name(), err)
 		}
 		if n := column.RowsWritten(); n != e.group.rows {
-			return fmt.Errorf("column %d: the Parquet library took %d of %d values", place, n, e.group.rows)
+			return fmt.Errorf("column %d: the Parquet library accepted %d of %d values", index, n, e.group.rows)
 		}
 	}
 	e.written += int64(e.group.rows)
 	return out.Close()
 }
 
-// page counts what is in the page that is being filled. The library never ends one by itself
-// (properties), so that where it ends does not depend on how values are handed over.
-type page struct{ rows, bytes int }
+// pageSize tracks the size of the current page. We end pages ourselves (see properties), so that
+// page boundaries do not depend on how values are batched.
+type pageSize struct{ rows, bytes int }
 
-// full reports whether the next value, of so many bytes, belongs to the next page.
-func (p *page) full(size int) bool {
+// full reports whether a value of the given size must start a new page.
+func (p *pageSize) full(size int) bool {
 	return p.rows == pageRows || p.rows > 0 && p.bytes+size > pageBytes
 }
 
-func (p *page) add(size int) {
+func (p *pageSize) add(size int) {
 	p.rows++
 	p.bytes += size
 }
 
-// texts writes a column of strings.
-type texts struct {
-	to       *file.ByteArrayColumnChunkWriter
-	scratch  *scratch
+// stringColumn writes a column of strings.
+type stringColumn struct {
+	w        *file.ByteArrayColumnChunkWriter
+	scratch  *batchBuffers
 	optional bool // an empty value is NULL
-	page     page
-	rows, n  int // of the batch: rows, and values among them
+	page     pageSize
+	rows, n  int // rows and non-NULL values in the current batch
 }
 
-func (e *encoder) texts(c file.ColumnChunkWriter, optional bool) (*texts, error) {
+func (e *encoder) newStringColumn(c file.ColumnChunkWriter, optional bool) (*stringColumn, error) {
 	to, ok := c.(*file.ByteArrayColumnChunkWriter)
 	if !ok {
-		return nil, fmt.Errorf("%T is no column of strings", c)
+		return nil, fmt.Errorf("%T is not a string column", c)
 	}
-	return &texts{to: to, scratch: &e.scratch, optional: optional}, nil
+	return &stringColumn{w: to, scratch: &e.scratch, optional: optional}, nil
 }
 
-// add adds a value, which must stay as it is until the batch is written.
-func (t *texts) add(v []byte) error {
+// add appends v to the batch. v must not change until the batch is flushed.
+func (t *stringColumn) add(v []byte) error {
 	size := 4 + len(v)
 	if t.optional && len(v) == 0 {
 		size = 0
@@ -88,14 +88,14 @@ func (t *texts) add(v []byte) error {
 		if err := t.flush(); err != nil {
 			return err
 		}
-		if err := t.to.FlushCurrentPage(); err != nil {
+		if err := t.w.FlushCurrentPage(); err != nil {
 			return err
 		}
-		t.page = page{}
+		t.page = pageSize{}
 	}
 	t.page.add(size)
 	if size > 0 {
-		t.scratch.texts[t.n] = v
+		t.scratch.strings[t.n] = v
 		t.n++
 		t.scratch.levels[t.rows] = 1
 	} else {
@@ -108,7 +108,7 @@ func (t *texts) add(v []byte) error {
 }
 
 // flush writes the batch.
-func (t *texts) flush() error {
+func (t *stringColumn) flush() error {
 	if t.rows == 0 {
 		return nil
 	}
@@ -116,31 +116,31 @@ func (t *texts) flush() error {
 	if t.optional {
 		levels = t.scratch.levels[:t.rows]
 	}
-	n, err := t.to.WriteBatch(t.scratch.texts[:t.n], levels, nil)
+	n, err := t.w.WriteBatch(t.scratch.strings[:t.n], levels, nil)
 	if err == nil && n != int64(t.n) {
-		err = fmt.Errorf("the Parquet library took %d of %d values", n, t.n)
+		err = fmt.Errorf("the Parquet library accepted %d of %d values", n, t.n)
 	}
-	clear(t.scratch.texts[:t.n])
+	clear(t.scratch.strings[:t.n])
 	t.rows = 0
 	t.n = 0
 	return err
 }
 
 func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
-	t, err := e.texts(c, false)
+	t, err := e.newStringColumn(c, false)
 	if err != nil {
 		return err
 	}
-	if e.group.names > dictionaryBytes {
-		t.to.FallbackToPlain()
+	if e.group.nameBytes > dictionaryBytes {
+		t.w.FallbackToPlain()
 	}
-	if e.scratch.names == nil { // the library takes a nil name for NULL
+	if e.scratch.names == nil { // the library treats a nil name as NULL
 		e.scratch.names = make([]byte, 0, 64<<10)
 	}
 	names := e.scratch.names[:0]
 	for _, s := range e.group.spans {
 		name := e.rows.List.Partitions[s.part].Name
-		if len(names)+len(name) > cap(names) { // what is in use stays where it is
+		if len(names)+len(name) > cap(names) { // the batch still references the old buffer
 			names = make([]byte, 0, max(64<<10, len(name)))
 		}
 		names = append(names, name...)
@@ -158,22 +158,22 @@ func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
 	return t.flush()
 }
 
-// writeInts writes a column that follows from the spans.
-func (e *encoder) writeInts(of func(s *span, nth int64) int64) func(file.ColumnChunkWriter) error {
+// writeInts returns a function that writes a column whose values are derived from the spans.
+func (e *encoder) writeInts(valueAt func(s *span, nth int64) int64) func(file.ColumnChunkWriter) error {
 	return func(c file.ColumnChunkWriter) error {
 		to, ok := c.(*file.Int64ColumnChunkWriter)
 		if !ok {
-			return fmt.Errorf("%T is no column of integers", c)
+			return fmt.Errorf("%T is not an integer column", c)
 		}
 		batch := e.scratch.ints[:0]
-		var p page
+		var p pageSize
 		flush := func() error {
 			if len(batch) == 0 {
 				return nil
 			}
 			n, err := to.WriteBatch(batch, nil, nil)
 			if err == nil && n != int64(len(batch)) {
-				err = fmt.Errorf("the Parquet library took %d of %d values", n, len(batch))
+				err = fmt.Errorf("the Parquet library accepted %d of %d values", n, len(batch))
 			}
 			batch = batch[:0]
 			return err
@@ -184,10 +184,10 @@ func (e *encoder) writeInts(of func(s *span, nth int64) int64) func(file.ColumnC
 					if err := errors.Join(flush(), to.FlushCurrentPage()); err != nil {
 						return err
 					}
-					p = page{}
+					p = pageSize{}
 				}
 				p.add(8)
-				if batch = append(batch, of(&e.group.spans[i], nth)); len(batch) == batchRows {
+				if batch = append(batch, valueAt(&e.group.spans[i], nth)); len(batch) == batchRows {
 					if err := flush(); err != nil {
 						return err
 					}
@@ -199,16 +199,16 @@ func (e *encoder) writeInts(of func(s *span, nth int64) int64) func(file.ColumnC
 }
 
 func (e *encoder) writeTxIDs(c file.ColumnChunkWriter) error {
-	t, err := e.texts(c, false)
+	t, err := e.newStringColumn(c, false)
 	if err != nil {
 		return err
 	}
 	if e.txIDs != nil {
-		return t.from(e.txIDs, e.group.rows)
+		return t.copyFrom(e.txIDs, e.group.rows)
 	}
 	for rest := e.group.txIDs; len(rest) > 0; {
 		var v []byte
-		if v, rest, err = value(rest); err != nil {
+		if v, rest, err = cutValue(rest); err != nil {
 			return err
 		}
 		if err := t.add(v); err != nil {
@@ -219,23 +219,23 @@ func (e *encoder) writeTxIDs(c file.ColumnChunkWriter) error {
 }
 
 func (e *encoder) writePayloads(c file.ColumnChunkWriter) error {
-	t, err := e.texts(c, true)
+	t, err := e.newStringColumn(c, true)
 	if err != nil {
 		return err
 	}
-	return t.from(e.payload, e.group.rows)
+	return t.copyFrom(e.payload, e.group.rows)
 }
 
-// from writes the next values of a stream. A batch ends with each piece, since the piece is not
-// valid after that.
-func (t *texts) from(s *stream, n int) error {
+// copyFrom writes the next n values of s. It flushes at the end of each piece, because reading the
+// next piece invalidates the values.
+func (t *stringColumn) copyFrom(s *stream, n int) error {
 	for range n {
 		if len(s.piece) == 0 {
 			if err := t.flush(); err != nil {
 				return err
 			}
 		}
-		v, err := s.value()
+		v, err := s.nextValue()
 		if err != nil {
 			return err
 		}

@@ -15,39 +15,39 @@ import (
 
 // encoder writes one object.
 //
-//	ids      ---> group: spans, transaction ids ---> partition, offset, transaction_id, ts ---+
-//	payloads -----------------------------------------------------------------> payload ------+---> the next group
+//	ids      --> row group (spans, transaction ids) --> partition, offset, transaction_id, ts
+//	payloads -----------------------------------------> payload
 //
 // Invariants:
-//   - Both streams go over the window once and are read ahead while columns are written; the
-//     payloads of a group are read after its other columns are written. So each body is read twice,
-//     however the groups are cut.
+//   - Each of the two streams makes one pass over the window, reading ahead while columns are
+//     written. The payloads of a row group are consumed after its other columns are written. So
+//     each body is read twice, wherever the groups end.
 //   - Where a group ends depends on its records alone. A record that does not fit stays in the
 //     stream.
-//   - Only the spans of a group and at most heldTxIDs bytes of its transaction ids are held. If a
-//     group has more, a third stream begins at its first record, and all transaction ids from there
-//     on come from that stream.
+//   - Only the spans of a group and at most maxBufferedTxIDs bytes of its transaction ids are
+//     buffered. If a group has more, a third stream starts at its first record and supplies all
+//     transaction ids from there on.
 type encoder struct {
 	rows    rows.Rows
 	w       *file.Writer
 	ids     idReader
 	payload *stream
-	txIDs   *stream // nil: they are held in the group
-	group   group
+	txIDs   *stream // nil while they are buffered in the group
+	group   rowGroup
 	groups  int
 	written int64 // records
-	scratch scratch
+	scratch batchBuffers
 }
 
-// group is the row group that is being gathered.
-type group struct {
-	spans  []span
-	txIDs  []byte // in the second shape (records.go); unused once there is a third stream
-	rows   int
-	weight int
-	first  int // place in the window of the append of its first record,
-	skip   int // and how many records of that are in the group before
-	names  int // bytes of a dictionary of its partition names
+// rowGroup is the row group being collected.
+type rowGroup struct {
+	spans       []span
+	txIDs       []byte // in the values encoding (records.go); unused once there is a third stream
+	rows        int
+	weight      int
+	firstAppend int // index of the append that contains the group's first record
+	skip        int // records of that append that belong to earlier groups
+	nameBytes   int // size of a dictionary of the group's partition names
 }
 
 // span is the records of one append in a group.
@@ -60,11 +60,11 @@ type span struct {
 
 // encode writes the object; Format.Encode has checked the order of the rows.
 func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
-	node, err := message()
+	node, err := recordSchema()
 	if err != nil {
 		return err
 	}
-	kv, err := pairs(r)
+	kv, err := footerMetadata(r)
 	if err != nil {
 		return err
 	}
@@ -75,14 +75,14 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 	}
 	e := &encoder{rows: r, w: out}
 	defer e.close()
-	e.ids = idReader{s: e.read(ctx, 0, 1, ids), last: id{at: -1}}
-	e.payload = e.read(ctx, 0, r.Readers-1, values(payloads))
+	e.ids = idReader{s: e.startStream(ctx, 0, 1, newIDFormatter), last: idRecord{appendIndex: -1}}
+	e.payload = e.startStream(ctx, 0, r.Readers-1, valueFormatter(payloadField))
 	for {
-		if err := e.gather(ctx); err != nil {
+		if err := e.collectGroup(ctx); err != nil {
 			return err
 		}
 		if e.group.rows == 0 {
-			return e.end()
+			return e.finish()
 		}
 		if err := e.writeGroup(); err != nil {
 			return err
@@ -90,15 +90,15 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 	}
 }
 
-// read starts to read the window from an append on, with the given number of readers, at least one.
-func (e *encoder) read(ctx context.Context, from, readers int, f func(rows.Room) rows.Formatter) *stream {
+// startStream starts reading the window at append index from, with at least one reader.
+func (e *encoder) startStream(ctx context.Context, from, readers int, f func(rows.Room) rows.Formatter) *stream {
 	r := e.rows
 	r.Appends = r.Appends[from:]
 	r.Readers = readers
-	return open(ctx, r, f)
+	return openStream(ctx, r, f)
 }
 
-// close ends all reading.
+// close stops all streams.
 func (e *encoder) close() {
 	for _, s := range []*stream{e.ids.s, e.payload, e.txIDs} {
 		if s != nil {
@@ -107,10 +107,10 @@ func (e *encoder) close() {
 	}
 }
 
-// gather fills the next group. It stays empty when all records are written.
-func (e *encoder) gather(ctx context.Context) error {
+// collectGroup fills the next group. It stays empty when all records are written.
+func (e *encoder) collectGroup(ctx context.Context) error {
 	g := &e.group
-	*g = group{spans: g.spans[:0], txIDs: g.txIDs[:0]}
+	*g = rowGroup{spans: g.spans[:0], txIDs: g.txIDs[:0]}
 	for g.rows < groupRows {
 		if err := e.ids.next(); errors.Is(err, io.EOF) {
 			return nil
@@ -118,77 +118,78 @@ func (e *encoder) gather(ctx context.Context) error {
 			return err
 		}
 		rec := &e.ids.last
-		part := e.rows.Appends[rec.at].Partition
+		part := e.rows.Appends[rec.appendIndex].Partition
 		name := e.rows.List.Partitions[part].Name
-		weight := record.Weight(len(rec.txID), len(name), rec.payload)
+		weight := record.Weight(len(rec.txID), len(name), rec.payloadLen)
 		if g.rows > 0 && g.weight+weight > groupWeight {
 			e.ids.unread = true
 			return nil
 		}
 		if g.rows == 0 {
-			g.first = rec.at
-			g.skip = rec.nth
+			g.firstAppend = rec.appendIndex
+			g.skip = rec.index
 		}
-		if g.rows == 0 || rec.nth == 0 {
-			e.begin(rec, part, name)
+		if g.rows == 0 || rec.index == 0 {
+			e.startSpan(rec, part, name)
 		}
 		g.spans[len(g.spans)-1].count++
 		g.rows++
 		g.weight += weight
-		if err := e.hold(ctx, rec.txID); err != nil {
+		if err := e.bufferTxID(ctx, rec.txID); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// begin begins the span of a record's append.
-func (e *encoder) begin(rec *id, part uint32, name string) {
+// startSpan starts a span at rec.
+func (e *encoder) startSpan(rec *idRecord, part uint32, name string) {
 	g := &e.group
 	if g.rows == 0 || e.rows.List.Partitions[g.spans[len(g.spans)-1].part].Name != name {
-		g.names += 4 + len(name)
+		g.nameBytes += 4 + len(name)
 	}
 	g.spans = append(g.spans, span{ts: rec.ts, base: rec.offset, part: part})
 }
 
-// hold keeps a transaction id, or starts the third stream, which reads all ids of the group again.
-func (e *encoder) hold(ctx context.Context, txID []byte) error {
+// bufferTxID buffers a transaction id. If the buffer is full, it starts the third stream instead,
+// which reads the group's ids again.
+func (e *encoder) bufferTxID(ctx context.Context, txID []byte) error {
 	g := &e.group
 	if e.txIDs != nil {
 		return nil
 	}
-	if len(g.txIDs)+binary.MaxVarintLen32+len(txID) <= heldTxIDs {
+	if len(g.txIDs)+binary.MaxVarintLen32+len(txID) <= maxBufferedTxIDs {
 		if cap(g.txIDs) == 0 {
-			// a growing slice takes its memory twice for a while
-			g.txIDs = make([]byte, 0, min(heldTxIDs, max(4<<10, e.rows.List.Weight)))
+			// Preallocate, because growing the slice would briefly double its memory.
+			g.txIDs = make([]byte, 0, min(maxBufferedTxIDs, max(4<<10, e.rows.List.Weight)))
 		}
 		g.txIDs = append(binary.AppendUvarint(g.txIDs, uint64(len(txID))), txID...)
 		return nil
 	}
 	g.txIDs = nil
-	e.txIDs = e.read(ctx, g.first, 1, values(txIDs))
+	e.txIDs = e.startStream(ctx, g.firstAppend, 1, valueFormatter(txIDField))
 	for range g.skip {
-		if _, err := e.txIDs.value(); err != nil {
+		if _, err := e.txIDs.nextValue(); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// end writes the footer, when all records that were listed are written and nothing else was read.
-func (e *encoder) end() error {
+// finish verifies that exactly the listed records were written, and writes the footer.
+func (e *encoder) finish() error {
 	for _, s := range []*stream{e.payload, e.txIDs} {
 		if s == nil {
 			continue
 		}
-		if err := s.more(); err == nil {
-			return fmt.Errorf("a record was read at one time and not at another: %w", record.ErrCorrupt)
+		if err := s.fill(); err == nil {
+			return fmt.Errorf("two reads of the window returned different records: %w", record.ErrCorrupt)
 		} else if !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
 	if e.written != e.rows.List.Records {
-		return fmt.Errorf("%d records were read where %d are listed: %w",
+		return fmt.Errorf("read %d records, but the listing has %d: %w",
 			e.written, e.rows.List.Records, record.ErrCorrupt)
 	}
 	if err := e.w.Close(); err != nil {

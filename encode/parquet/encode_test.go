@@ -18,13 +18,13 @@ import (
 	"queen/stages"
 )
 
-// A group with more transaction ids than fit in memory is written from a third reading, which
-// starts within an append and continues through the later groups.
+// If the transaction ids of a group exceed the buffer, a third stream supplies them. It starts
+// within an append and continues through the later groups.
 func TestLongTransactionIDs(t *testing.T) {
 	w := &window{}
 	base := int64(0)
 	for i, n := range []int{70_000, 50_000, 3} {
-		records := same(n, "", "1")
+		records := repeatRecord(n, "", "1")
 		for j := range records {
 			records[j].TxID = fmt.Appendf(nil, "%d-%d", i, j)
 			if i == 1 && j > 40_000 {
@@ -48,12 +48,12 @@ func TestLongTransactionIDs(t *testing.T) {
 			bodies.Add(int32(len(as)))
 			return read(ctx, as, into)
 		}
-		object := write(t, snappy(), r)
+		object := mustEncode(t, snappy(), r)
 		reads[len(w.bodies)] = int(bodies.Load())
 		roundTrip(t, snappy(), w, object)
 	}
 	if reads[3] != 8 || reads[2] != 4 {
-		t.Errorf("%d reads of 3 bodies, the last two of them thrice, and %d of 2", reads[3], reads[2])
+		t.Errorf("got %d reads of 3 bodies and %d of 2, want 8 and 4", reads[3], reads[2])
 	}
 }
 
@@ -62,12 +62,12 @@ func TestLongTransactionIDs(t *testing.T) {
 func TestRandomWindows(t *testing.T) {
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
-		w := random(r)
+		w := randomWindow(r)
 		f := List()[seed%2]
-		object := write(t, f, w.rows(1+r.IntN(5)))
+		object := mustEncode(t, f, w.rows(1+r.IntN(5)))
 		roundTrip(t, f, w, object)
-		if again := write(t, f, w.rows(1+r.IntN(5))); !bytes.Equal(object, again) {
-			t.Errorf("seed %d: other bytes", seed)
+		if again := mustEncode(t, f, w.rows(1+r.IntN(5))); !bytes.Equal(object, again) {
+			t.Errorf("seed %d: output differs", seed)
 		}
 	}
 }
@@ -83,8 +83,9 @@ var (
 	}
 )
 
-// random returns a window of odd names, ids and payloads, with appends of one record and of many.
-func random(r *rand.Rand) *window {
+// randomWindow returns a window of odd names, ids and payloads, with appends of one record and of
+// many.
+func randomWindow(r *rand.Rand) *window {
 	w := &window{}
 	for _, name := range oddNames {
 		if r.IntN(3) == 0 || name == "" && r.IntN(2) == 0 {
@@ -100,7 +101,7 @@ func random(r *rand.Rand) *window {
 				}
 				switch r.IntN(200) {
 				case 0:
-					rec.Payload = []byte(text(2 + r.IntN(1<<r.IntN(22))))
+					rec.Payload = []byte(jsonString(2 + r.IntN(1<<r.IntN(22))))
 				case 1:
 					rec.TxID = bytes.Repeat([]byte("x"), r.IntN(65_536))
 				}
@@ -113,14 +114,14 @@ func random(r *rand.Rand) *window {
 	return w
 }
 
-// failing is a writer that fails at a given byte.
-type failing struct {
+// failingWriter is a writer that fails at a given byte.
+type failingWriter struct {
 	left  int
-	err   error // nil = it takes less than it was given, without an error
+	err   error // nil means a short write without an error
 	panic bool
 }
 
-func (f *failing) Write(p []byte) (int, error) {
+func (f *failingWriter) Write(p []byte) (int, error) {
 	if f.left -= len(p); f.left >= 0 {
 		return len(p), nil
 	}
@@ -135,43 +136,45 @@ func (f *failing) Write(p []byte) (int, error) {
 func TestWriterErrors(t *testing.T) {
 	w := &window{}
 	for i := range 21 {
-		w.add("p", record.Micros(i+1), int64(5_000*i), same(5_000, "tx", "1")...)
+		w.add("p", record.Micros(i+1), int64(5_000*i), repeatRecord(5_000, "tx", "1")...)
 	}
 	boom := errors.New("boom")
-	size := len(write(t, zstd(), w.rows(2)))
-	places := []int{0, 1, 3, 4, 5, 1000, size / 2, size - 9, size - 8, size - 4, size - 1}
+	size := len(mustEncode(t, zstd(), w.rows(2)))
+	offsets := []int{0, 1, 3, 4, 5, 1000, size / 2, size - 9, size - 8, size - 4, size - 1}
 	for step := size / 11; step < size; step += size / 11 {
-		places = append(places, step)
+		offsets = append(offsets, step)
 	}
-	for _, at := range places {
-		if _, err := zstd().Encode(t.Context(), &failing{left: at, err: boom}, w.rows(2)); !errors.Is(err, boom) {
+	for _, at := range offsets {
+		if _, err := zstd().Encode(t.Context(), &failingWriter{left: at, err: boom}, w.rows(2)); !errors.Is(err, boom) {
 			t.Errorf("byte %d of %d: %v", at, size, err)
 		}
-		if _, err := zstd().Encode(t.Context(), &failing{left: at}, w.rows(2)); !errors.Is(err, io.ErrShortWrite) {
+		if _, err := zstd().Encode(t.Context(), &failingWriter{left: at}, w.rows(2)); !errors.Is(err,
+			io.ErrShortWrite) {
 			t.Errorf("short at byte %d of %d: %v", at, size, err)
 		}
 		var p *stages.PanicError
-		if _, err := zstd().Encode(t.Context(), &failing{left: at, panic: true}, w.rows(2)); !errors.As(err, &p) &&
+		if _, err := zstd().Encode(t.Context(), &failingWriter{left: at, panic: true}, w.rows(2)); !errors.As(err,
+			&p) &&
 			(err == nil || !strings.Contains(err.Error(), "in the writer")) {
 			t.Errorf("a panic at byte %d of %d: %v", at, size, err)
 		}
 	}
-	if _, err := zstd().Encode(t.Context(), &failing{left: size, err: boom}, w.rows(2)); err != nil {
-		t.Errorf("behind the last byte: %v", err)
+	if _, err := zstd().Encode(t.Context(), &failingWriter{left: size, err: boom}, w.rows(2)); err != nil {
+		t.Errorf("after the last byte: %v", err)
 	}
 }
 
 // Records that were not listed, or that changed since the first reading, fail the window before its
 // footer is written.
 func TestRecordsAreCounted(t *testing.T) {
-	fresh := func() *window {
+	newWindow := func() *window {
 		w := &window{}
 		for i := range 3 {
-			w.add("p", record.Micros(i+1), int64(10*i), same(10, "tx", "1")...)
+			w.add("p", record.Micros(i+1), int64(10*i), repeatRecord(10, "tx", "1")...)
 		}
 		return w
 	}
-	whole := write(t, zstd(), fresh().rows(1))
+	whole := mustEncode(t, zstd(), newWindow().rows(1))
 	for name, change := range map[string]func(w *window, r *rows.Rows){
 		"one more is listed":  func(_ *window, r *rows.Rows) { r.List.Records++ },
 		"one less is listed":  func(_ *window, r *rows.Rows) { r.List.Records-- },
@@ -191,7 +194,7 @@ func TestRecordsAreCounted(t *testing.T) {
 			}
 		},
 	} {
-		w := fresh()
+		w := newWindow()
 		r := w.rows(1)
 		change(w, &r)
 		var out bytes.Buffer
@@ -204,11 +207,11 @@ func TestRecordsAreCounted(t *testing.T) {
 	}
 }
 
-// Rows out of order are refused before the first byte is written.
-func TestOrderIsRefused(t *testing.T) {
+// Rows out of order are rejected before the first byte is written.
+func TestUnsortedAppendsAreRejected(t *testing.T) {
 	w := &window{}
-	w.add("a", 1, 0, same(1, "t", "1")...)
-	w.add("b", 1, 0, same(1, "t", "1")...)
+	w.add("a", 1, 0, repeatRecord(1, "t", "1")...)
+	w.add("b", 1, 0, repeatRecord(1, "t", "1")...)
 	r := w.rows(1)
 	r.Appends[0], r.Appends[1] = r.Appends[1], r.Appends[0]
 	var out bytes.Buffer

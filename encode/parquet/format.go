@@ -1,10 +1,8 @@
-// Package parquet is the column format of data objects (docs/formats.md 7.4).
+// Package parquet writes data objects as Parquet files (docs/formats.md 7.4).
 //
-// The writer uses arrow-go's low-level column writers (columns.go), never arrow's record batches.
-// In a row group the ids come before the payloads, so each body is read twice: encode.go joins the
-// two readings, and the payloads of a group are never in memory together. The reader is in
-// internal/parquetfile. Uploads and keys are up to package upload. encode/registry.go lists this
-// format.
+// It uses arrow-go's low-level column writers instead of record batches. In a row group the id
+// columns precede the payloads, so each body is read twice and the payloads of a group are never
+// all in memory. The matching reader is internal/parquetfile.
 package parquet
 
 import (
@@ -20,19 +18,18 @@ import (
 	"queen/stages"
 )
 
-// Versions of the libraries that shape bytes, as go.mod requires them. They are part of every
+// Versions of the libraries that affect the output, as go.mod requires them. They are part of every
 // encoder id; a test compares them with the build.
 const (
 	arrowVersion    = "v18.8.0"
 	compressVersion = "v1.20.4"
 )
 
-// layoutVersion is that of the layout in encoder ids: a change of where pages or row groups end, of
-// an encoding or of the footer changes it.
+// layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
+// boundaries, an encoding or the footer change.
 const layoutVersion = "parquet/1"
 
-// writerID names the build family in manifests: the library's major version, as go.mod's path of it
-// says.
+// writerID names the build family in manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "
 
 // Format is Parquet with one codec.
@@ -45,11 +42,12 @@ type Format struct {
 
 // List returns all Parquet formats, the default first.
 func List() []Format {
+	const library = "klauspost/compress " + compressVersion
 	return []Format{
-		{"zstd", pagecodec.Level, compress.Codecs.Zstd, "klauspost/compress " + compressVersion + " " + pagecodec.ID},
-		// Its encoder is different assembly code on each architecture, and nobody promises that all
-		// find the same matches.
-		{"snappy", 0, compress.Codecs.Snappy, "klauspost/compress " + compressVersion + " snappy " + runtime.GOARCH},
+		{name: "zstd", level: pagecodec.Level, codec: compress.Codecs.Zstd, id: library + " " + pagecodec.ID},
+		// The snappy encoder has separate assembly for each architecture, with no guarantee of
+		// identical output.
+		{name: "snappy", codec: compress.Codecs.Snappy, id: library + " snappy " + runtime.GOARCH},
 	}
 }
 
@@ -71,39 +69,40 @@ func (Format) ContentType() string { return "application/vnd.apache.parquet" }
 // Writer is the value of `writer` in manifests.
 func (f Format) Writer() string { return writerID + f.name }
 
-// Encoder names everything that shapes bytes: two binaries with the same Encoder write the same
-// bytes for the same rows (contract B1).
+// Encoder identifies everything that affects the output: two binaries with the same Encoder write
+// the same bytes for the same rows (contract B1).
 func (f Format) Encoder() string {
 	return fmt.Sprintf("%s groups %d rows %d weight, pages %d rows %d bytes, arrow-go %s, %s",
 		layoutVersion, groupRows, groupWeight, pageRows, pageBytes,
 		arrowVersion, f.id)
 }
 
-// Memory is what encoding one object takes at most, in bytes, besides what rows.Memory says for its
-// readers: the ids of a row group, a page in each of its three forms (values, page, compressed
-// page) or the dictionary of partition names, the compressor, and the buffers of the readers that
-// JSONL does not have. A record larger than a page takes up to eight times its size on top of that
-// (contract section 4): as it was read, in the page's values, which grow to the next power of two
-// and are moved there, as a page, and compressed.
+// Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers the
+// ids of a row group, three copies of a page (values, page, compressed page) or the partition
+// dictionary, the compressor, and the buffers of the additional streams.
+//
+// A record larger than a page needs up to eight times its size in addition (contract section 4):
+// the read buffer, the value buffer while it grows to the next power of two, the page, and the
+// compressed page.
 func (Format) Memory() int64 {
-	ids := max(heldTxIDs, moreBuffers*rows.BufferBytes) // held, or of the reader that reads them once more
+	ids := max(maxBufferedTxIDs, extraBuffers*rows.BufferBytes) // buffered, or read by the third stream
 	return int64(ids + spansBytes + max(3*(pageBytes+pageSlack), dictionaryMemory) + pagecodec.Memory + footerMemory +
-		moreBuffers*rows.BufferBytes)
+		extraBuffers*rows.BufferBytes)
 }
 
-// Encode writes the object of these rows to w. It fails before the first byte when the rows are out
-// of order. Only the caller's goroutine writes to w. If Encode returns an error, what was written
-// is not an object.
+// Encode writes the rows to w as one object. If they are out of order, it fails before writing
+// anything. Only the caller's goroutine writes to w. After an error, the caller must discard the
+// output.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	o := &object{w: w}
-	// The library reports some errors by a panic, which must end this window and not the broker.
+	o := &stickyErrorWriter{w: w}
+	// The library reports some errors by panicking, which must fail only this window.
 	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r) })
 	if o.err != nil {
-		err = o.err // whatever the library made of it
+		err = o.err // the library may have dropped or replaced it
 	}
 	if err != nil {
 		return stages.Stats{}, err
@@ -111,13 +110,13 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	return stats, nil
 }
 
-// object passes the bytes on to w. It keeps w's first error, since the library drops some.
-type object struct {
+// stickyErrorWriter remembers the first error of w, because the library ignores some write errors.
+type stickyErrorWriter struct {
 	w   io.Writer
 	err error
 }
 
-func (o *object) Write(p []byte) (int, error) {
+func (o *stickyErrorWriter) Write(p []byte) (int, error) {
 	if o.err != nil {
 		return 0, o.err
 	}

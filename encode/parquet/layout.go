@@ -11,38 +11,41 @@ import (
 	"queen/internal/record"
 )
 
-// Where row groups and pages end. All of it shapes bytes, so it is constant, whatever memory a node
-// has.
+// Limits of row groups and pages. They affect the output, so they must not depend on the node.
 const (
-	groupRows = 100_000 // a row group ends with this many records,
-	// or before the one that takes its weight (record.Weight) above this, unless it is the only one
+	// A row group ends at groupRows records, or before the record that would take its weight
+	// (record.Weight) above groupWeight. It has at least one record.
+	groupRows   = 100_000
 	groupWeight = 16 << 20
-	pageRows    = 20_000  // a page ends with this many values,
-	pageBytes   = 1 << 20 // or before the one that takes their PLAIN form above this, unless it is the only one
-	// dictionaryBytes is how long the dictionary of the partition names of a group may be, PLAIN. A
-	// group of more has no dictionary at all: the library would mix both in one chunk, and lists
-	// the encodings of such a chunk in the random order of a map.
+	// A page ends at pageRows values, or before the value that would take its PLAIN size above
+	// pageBytes. It has at least one value.
+	pageRows  = 20_000
+	pageBytes = 1 << 20
+	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. Above it, the group
+	// uses no dictionary: the library would otherwise mix two encodings in one chunk and list them
+	// in random map order.
 	dictionaryBytes = 1 << 20
-	statsBytes      = 1024 // a window with a partition name longer than this, or empty, has no statistics of the names
+	// statsBytes is the maximum length of a partition name in statistics; see omitNameStats.
+	statsBytes = 1024
 )
 
-// Values that decide about memory, not about bytes.
+// These values affect memory use but not the output.
 const (
 	batchRows = 1024 // values handed to the library at a time
-	// transaction ids of a group that are held, bytes; of a group with more, they are read once
-	// more
-	heldTxIDs   = 4 << 20
-	spansBytes  = groupRows * (32 + 8) // a span for each append; a slice that grows has its last quarter twice
-	pageSlack   = 64 << 10             // levels, and what a codec may add to what it cannot compress
-	moreBuffers = 2                    // besides those of rows.Memory: the separate reader of the ids has two
-	// dictionaryMemory is the library's dictionary at its worst: names so short that a group of
-	// different ones fills it.
+	// maxBufferedTxIDs limits the bytes of transaction ids buffered per group. Beyond it, they are
+	// read again.
+	maxBufferedTxIDs = 4 << 20
+	spansBytes       = groupRows * (32 + 8) // one span per append, plus a quarter for slice growth
+	pageSlack        = 64 << 10             // definition levels, and codec overhead for incompressible data
+	extraBuffers     = 2                    // of the id stream, in addition to rows.Memory
+	// dictionaryMemory is the library's dictionary in the worst case: full of short, distinct
+	// names.
 	dictionaryMemory = 8 << 20
-	footerMemory     = 2 << 20 // 4 KiB a row group, until the footer is written
-	mostGroups       = 1<<15 - 1
+	footerMemory     = 2 << 20 // 4 KiB per row group, until the footer is written
+	maxGroups        = 1<<15 - 1
 )
 
-// The columns, by their place in a row group.
+// Column indexes.
 const (
 	partitionColumn = iota
 	offsetColumn
@@ -51,8 +54,8 @@ const (
 	payloadColumn
 )
 
-// message is the schema: message queen_record.
-func message() (*schema.GroupNode, error) {
+// recordSchema returns the schema, message queen_record.
+func recordSchema() (*schema.GroupNode, error) {
 	text := schema.StringLogicalType{}
 	fields := make(schema.FieldList, payloadColumn+1)
 	for i, c := range []struct {
@@ -77,17 +80,17 @@ func message() (*schema.GroupNode, error) {
 	return schema.NewGroupNode("queen_record", parquet.Repetitions.Required, fields, -1)
 }
 
-// unbounded reports whether a partition of the window has the empty name, or one that is too long
-// for statistics. The broker makes none. The library would leave the empty one out of the lowest
-// and highest name of a row group, and readers would then skip the group that holds it.
-func unbounded(r rows.Rows) bool {
+// omitNameStats reports whether a partition name is empty or too long for statistics. The broker
+// creates no such names. The library would ignore an empty name when computing a row group's
+// minimum, and readers would then wrongly skip that group.
+func omitNameStats(r rows.Rows) bool {
 	return slices.ContainsFunc(r.List.Partitions, func(p record.Partition) bool {
 		return p.Name == "" || len(p.Name) > statsBytes
 	})
 }
 
-// properties sets all options of the library, so that none of its defaults shapes bytes. Pages are
-// ended by columns.go.
+// properties sets every option explicitly, so that the output does not depend on library defaults.
+// The page size is effectively unlimited because columns.go ends the pages.
 func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 	return parquet.NewWriterProperties(
 		parquet.WithCreatedBy("queen-s3"),
@@ -105,7 +108,7 @@ func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 		parquet.WithEncodingFor("offset", parquet.Encodings.DeltaBinaryPacked),
 		parquet.WithEncodingFor("ts", parquet.Encodings.DeltaBinaryPacked),
 		parquet.WithStats(true),
-		parquet.WithStatsFor("partition", !unbounded(r)),
+		parquet.WithStatsFor("partition", !omitNameStats(r)),
 		parquet.WithStatsFor("transaction_id", false),
 		parquet.WithStatsFor("payload", false),
 		parquet.WithMaxStatsSize(statsBytes),
@@ -114,8 +117,8 @@ func (f Format) properties(r rows.Rows) *parquet.WriterProperties {
 	)
 }
 
-// pairs are the footer's key and value pairs, in their order.
-func pairs(r rows.Rows) (metadata.KeyValueMetadata, error) {
+// footerMetadata returns the footer's key-value pairs, in order.
+func footerMetadata(r rows.Rows) (metadata.KeyValueMetadata, error) {
 	kv := metadata.NewKeyValueMetadata()
 	for _, pair := range [][2]string{{"queen.envelope", "1"}, {"queen.queue", r.Queue}, {"queen.tenant", r.Tenant}} {
 		if err := kv.Append(pair[0], pair[1]); err != nil {

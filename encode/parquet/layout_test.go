@@ -21,7 +21,7 @@ func TestLayout(t *testing.T) {
 		record.Record{TxID: []byte("t2")})
 	w.add("é", 11, 7, record.Record{TxID: []byte("t3"), Payload: []byte("null")})
 	for _, f := range List() {
-		object := write(t, f, w.rows(1))
+		object := mustEncode(t, f, w.rows(1))
 		got := describe(t, object)
 		codec := strings.ToUpper(f.Compression())
 		want := `version 1 by queen-s3, [queen.envelope queen.queue queen.tenant] = [1 orders 00000000-0000-0000-0000-000000000001]
@@ -29,7 +29,8 @@ required group field_id=-1 queen_record {
   required byte_array field_id=-1 partition (String);
   required int64 field_id=-1 offset;
   required byte_array field_id=-1 transaction_id (String);
-  required int64 field_id=-1 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, force_set_converted_type=false));
+  required int64 field_id=-1 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, ` +
+			`is_from_converted_type=false, force_set_converted_type=false));
   optional byte_array field_id=-1 payload (String);
 }
 group 0: 3 rows
@@ -44,21 +45,22 @@ group 0: 3 rows
 		}
 		roundTrip(t, f, w, object)
 	}
-	object := write(t, zstd(), (&window{}).rows(1))
-	if got := opened(t, object); got.NumRows() != 0 || got.NumRowGroups() != 0 || string(object[:4]) != "PAR1" ||
+	object := mustEncode(t, zstd(), (&window{}).rows(1))
+	if got := openObject(t, object); got.NumRows() != 0 || got.NumRowGroups() != 0 || string(object[:4]) != "PAR1" ||
 		string(object[len(object)-4:]) != "PAR1" {
 		t.Errorf("no rows: %d rows in %d groups", got.NumRows(), got.NumRowGroups())
 	}
 }
 
-// The footer has both kinds of type annotations, because some readers know only one: without UTF8,
-// a string equals nothing for them. The root has no repetition, which some readers refuse.
+// The footer has both converted and logical types, because some readers support only one: without
+// UTF8, their string comparisons never match. The root has no repetition, because some readers
+// reject one.
 func TestAnnotations(t *testing.T) {
 	w := &window{}
-	w.add("a", 10, 0, same(1, "t", "1")...)
+	w.add("a", 10, 0, repeatRecord(1, "t", "1")...)
 	for _, f := range List() {
 		var got strings.Builder
-		for _, e := range opened(t, write(t, f, w.rows(1))).MetaData().FileMetaData.Schema {
+		for _, e := range openObject(t, mustEncode(t, f, w.rows(1))).MetaData().FileMetaData.Schema {
 			fmt.Fprintf(&got, "%s: repetition %v, converted %v",
 				e.GetName(), e.IsSetRepetitionType(), e.IsSetConvertedType())
 			if e.IsSetConvertedType() {
@@ -83,7 +85,7 @@ payload: repetition true, converted true UTF8, logical true
 // dictionary and 1 a data page of version 1.
 func describe(t *testing.T, object []byte) string {
 	t.Helper()
-	f := opened(t, object)
+	f := openObject(t, object)
 	m := f.MetaData()
 	var out bytes.Buffer
 	fmt.Fprintf(&out, "version %d by %s, %v = %v\n%s\n",
@@ -127,14 +129,14 @@ func statsOf(t *testing.T, f *file.Reader, g, c int) string {
 	return fmt.Sprintf("%+q to %+q, %d null", s.EncodeMin(), s.EncodeMax(), s.NullCount())
 }
 
-type pageSeen struct {
+type pageInfo struct {
 	kind, values, bytes int
 	encoding            parquet.Encoding
 }
 
-func (p pageSeen) String() string { return fmt.Sprintf("%d:%s:%d", p.kind, p.encoding, p.values) }
+func (p pageInfo) String() string { return fmt.Sprintf("%d:%s:%d", p.kind, p.encoding, p.values) }
 
-func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageSeen) {
+func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageInfo) {
 	t.Helper()
 	r, err := f.RowGroup(g).GetColumnPageReader(c)
 	if err != nil {
@@ -142,7 +144,7 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageSeen) {
 	}
 	for r.Next() {
 		p := r.Page()
-		seen := pageSeen{values: int(p.NumValues()), bytes: len(p.Data()), encoding: parquet.Encoding(p.Encoding())}
+		seen := pageInfo{values: int(p.NumValues()), bytes: len(p.Data()), encoding: parquet.Encoding(p.Encoding())}
 		if _, ok := p.(*file.DataPageV1); ok {
 			seen.kind = 1
 		} else if _, ok := p.(*file.DictionaryPage); !ok {
@@ -157,7 +159,7 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageSeen) {
 }
 
 // The records alone decide where row groups end, not the appends or the way they are read.
-func TestGroups(t *testing.T) {
+func TestRowGroupsDependOnlyOnRecords(t *testing.T) {
 	const one = groupWeight - 64 - 1 - 1 // the payload of a record that fills a group
 	for name, c := range map[string]struct {
 		appends []int // number of records in each
@@ -176,12 +178,12 @@ func TestGroups(t *testing.T) {
 		w := &window{}
 		base := int64(0)
 		for i, n := range c.appends {
-			w.add("p", record.Micros(i+1), base, same(n, "t", c.payload)...)
+			w.add("p", record.Micros(i+1), base, repeatRecord(n, "t", c.payload)...)
 			base += int64(n)
 		}
 		var first []byte
 		for _, readers := range []int{1, 4} {
-			object := write(t, snappy(), w.rows(readers))
+			object := mustEncode(t, snappy(), w.rows(readers))
 			if got := groupsOf(t, object); !slices.Equal(got, c.groups) {
 				t.Errorf("%s: groups of %v rows, want %v", name, got, c.groups)
 			}
@@ -189,7 +191,7 @@ func TestGroups(t *testing.T) {
 				first = object
 			}
 			if !bytes.Equal(first, object) {
-				t.Errorf("%s: %d readers write other bytes", name, readers)
+				t.Errorf("%s: %d readers change the output", name, readers)
 			}
 		}
 	}
@@ -197,17 +199,17 @@ func TestGroups(t *testing.T) {
 
 // A page ends before a value that would take it above 1 MiB, or at 20,000 values. Each chunk has
 // one encoding.
-func TestPages(t *testing.T) {
+func TestPagesRespectLimits(t *testing.T) {
 	w := &window{}
 	for i := range 30 {
-		w.add("p", record.Micros(i+1), int64(3*i), record.Record{Payload: []byte(text(100_000))},
-			record.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(text(300_000 + i))},
+		w.add("p", record.Micros(i+1), int64(3*i), record.Record{Payload: []byte(jsonString(100_000))},
+			record.Record{TxID: []byte(strings.Repeat("x", 60_000)), Payload: []byte(jsonString(300_000 + i))},
 			record.Record{})
 	}
-	w.add("q", 100, 0, record.Record{Payload: []byte(text(3 << 20))}, record.Record{Payload: []byte("1")})
-	w.add("r", 200, 0, same(90_000, "t", "")...)
-	f := opened(t, write(t, zstd(), w.rows(2)))
-	var large, most int
+	w.add("q", 100, 0, record.Record{Payload: []byte(jsonString(3 << 20))}, record.Record{Payload: []byte("1")})
+	w.add("r", 200, 0, repeatRecord(90_000, "t", "")...)
+	f := openObject(t, mustEncode(t, zstd(), w.rows(2)))
+	var large, peak int
 	for g := range f.NumRowGroups() {
 		for c := range f.RowGroup(g).NumColumns() {
 			pages := pagesOf(t, f, g, c)
@@ -217,7 +219,7 @@ func TestPages(t *testing.T) {
 					continue
 				}
 				rows += p.values
-				most = max(most, p.values)
+				peak = max(peak, p.values)
 				if p.values < 1 || p.values > pageRows || p.bytes > pageBytes+8<<10 && p.values > 1 ||
 					p.encoding != pages[0].encoding {
 					t.Errorf("group %d, column %d, page %d: %d bytes, %s among %v", g, c, i, p.bytes, p, pages)
@@ -231,10 +233,10 @@ func TestPages(t *testing.T) {
 			}
 		}
 	}
-	if large != 1 || most != pageRows {
-		t.Errorf("%d pages of one large record, and at most %d values in one", large, most)
+	if large != 1 || peak != pageRows {
+		t.Errorf("%d pages of one large record, and at most %d values in one", large, peak)
 	}
-	roundTrip(t, zstd(), w, write(t, zstd(), w.rows(3)))
+	roundTrip(t, zstd(), w, mustEncode(t, zstd(), w.rows(3)))
 }
 
 // The statistics of each group match its values, although the buffers of the values are reused.
@@ -242,9 +244,9 @@ func TestStatistics(t *testing.T) {
 	w := &window{}
 	for p := range 3_000 {
 		w.add(fmt.Sprintf("%06d-%s", p, strings.Repeat("n", p%50)), record.Micros(1_000_000-p), int64(10*p),
-			same(100, "t", "1")...)
+			repeatRecord(100, "t", "1")...)
 	}
-	f := opened(t, write(t, zstd(), w.rows(4)))
+	f := openObject(t, mustEncode(t, zstd(), w.rows(4)))
 	row := 0
 	for g := range f.NumRowGroups() {
 		first, last := row/100, (row+int(f.RowGroup(g).NumRows())-1)/100
@@ -270,15 +272,15 @@ func TestStatistics(t *testing.T) {
 func TestNamesWithoutStatistics(t *testing.T) {
 	for name, w := range map[string]*window{"empty": {}, "long": {}} {
 		if name == "empty" {
-			w.add("", 1, 0, same(30_000, "t", "1")...)
-			w.add("a", 2, 0, same(90_000, "t", "1")...)
+			w.add("", 1, 0, repeatRecord(30_000, "t", "1")...)
+			w.add("a", 2, 0, repeatRecord(90_000, "t", "1")...)
 		} else {
-			w.add(strings.Repeat("a", statsBytes+1), 1, 0, same(1, "t", "1")...)
-			w.add("b", 1, 0, same(1, "t", "1")...)
+			w.add(strings.Repeat("a", statsBytes+1), 1, 0, repeatRecord(1, "t", "1")...)
+			w.add("b", 1, 0, repeatRecord(1, "t", "1")...)
 		}
-		object := write(t, zstd(), w.rows(1))
+		object := mustEncode(t, zstd(), w.rows(1))
 		for g := range groupsOf(t, object) {
-			if got := statsOf(t, opened(t, object), g, partitionColumn); got != "no statistics" {
+			if got := statsOf(t, openObject(t, object), g, partitionColumn); got != "no statistics" {
 				t.Errorf("%s: %s", name, got)
 			}
 		}
@@ -288,22 +290,23 @@ func TestNamesWithoutStatistics(t *testing.T) {
 
 // A group whose names exceed the limit of the dictionary is written without one. A chunk with both
 // would list its encodings in random order.
-func TestDictionary(t *testing.T) {
+func TestOversizedDictionaryFallsBackToPlain(t *testing.T) {
 	for _, c := range []struct {
 		partitions int
 		want       string
 	}{{20_000, "PLAIN_DICTIONARY"}, {30_000, "PLAIN"}} {
 		w := &window{}
 		for p := range c.partitions {
-			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), record.Micros(p), 0, same(1, "t", "1")...)
+			w.add(fmt.Sprintf("customer-with-a-name-of-40-bytes-%07d", p), record.Micros(p), 0,
+				repeatRecord(1, "t", "1")...)
 		}
-		first := write(t, zstd(), w.rows(2))
+		first := mustEncode(t, zstd(), w.rows(2))
 		for range 16 {
-			if !bytes.Equal(first, write(t, zstd(), w.rows(2))) {
-				t.Fatalf("%d partitions: other bytes", c.partitions)
+			if !bytes.Equal(first, mustEncode(t, zstd(), w.rows(2))) {
+				t.Fatalf("%d partitions: output differs", c.partitions)
 			}
 		}
-		for _, p := range pagesOf(t, opened(t, first), 0, partitionColumn) {
+		for _, p := range pagesOf(t, openObject(t, first), 0, partitionColumn) {
 			if p.encoding.String() != c.want {
 				t.Errorf("%d partitions: %s", c.partitions, p)
 			}

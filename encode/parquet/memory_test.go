@@ -13,21 +13,22 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// stuck lets some bytes through and then blocks until it is released. After that it takes the rest.
-type stuck struct {
+// blockingWriter lets some bytes through and then blocks until it is released. After that it takes
+// the rest.
+type blockingWriter struct {
 	pass int
 	wait chan struct{}
 }
 
-func (s *stuck) Write(p []byte) (int, error) {
+func (s *blockingWriter) Write(p []byte) (int, error) {
 	if s.pass -= len(p); s.pass < 0 {
 		<-s.wait
 	}
 	return len(p), nil
 }
 
-// noisy returns a window with this number of appends, whose text does not compress.
-func noisy(appends, records, txID, payload int, names bool) *window {
+// incompressibleWindow returns a window with this number of appends, whose text does not compress.
+func incompressibleWindow(appends, records, txID, payload int, names bool) *window {
 	r := rand.NewChaCha8([32]byte{1})
 	fill := func(n int) []byte {
 		b := make([]byte, n)
@@ -49,20 +50,20 @@ func noisy(appends, records, txID, payload int, names bool) *window {
 	return w
 }
 
-// held returns the most memory that encoding a window takes when the upload blocks, after each of
-// these numbers of bytes.
-func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
+// peakMemory encodes w once for each of passes, blocking the upload after that many bytes, and
+// returns the largest live heap seen.
+func peakMemory(t *testing.T, w *window, readers int, passes ...int) (peak int64) {
 	for _, pass := range passes {
 		synctest.Test(t, func(t *testing.T) {
 			before := heaptest.Live()
-			to := &stuck{pass: pass, wait: make(chan struct{})}
+			to := &blockingWriter{pass: pass, wait: make(chan struct{})}
 			done := make(chan error, 1)
 			go func() {
 				_, err := zstd().Encode(t.Context(), to, w.rows(readers))
 				done <- err
 			}()
 			synctest.Wait()
-			most = max(most, heaptest.Live()-before)
+			peak = max(peak, heaptest.Live()-before)
 			close(to.wait)
 			if err := <-done; err != nil {
 				t.Error(err)
@@ -70,28 +71,28 @@ func held(t *testing.T, w *window, readers int, passes ...int) (most int64) {
 		})
 	}
 	runtime.KeepAlive(w)
-	return most
+	return peak
 }
 
 // Encoding takes no more memory than Memory and rows.Memory say, wherever the upload blocks. The
 // memory of the records themselves belongs to the test.
-func TestMemoryIsKnown(t *testing.T) {
+func TestMemoryMatchesEstimate(t *testing.T) {
 	const readers = 4
 	for _, c := range []struct {
 		name string
 		w    func() *window
 	}{
-		{"payloads", func() *window { return noisy(200, 100, 36, 1000, false) }},
-		{"transaction ids", func() *window { return noisy(200, 100, 1000, 8, false) }},
-		{"small records", func() *window { return noisy(250_000, 1, 8, 1, false) }},
-		{"many partitions", func() *window { return noisy(120_000, 1, 36, 60, true) }},
+		{"payloads", func() *window { return incompressibleWindow(200, 100, 36, 1000, false) }},
+		{"transaction ids", func() *window { return incompressibleWindow(200, 100, 1000, 8, false) }},
+		{"small records", func() *window { return incompressibleWindow(250_000, 1, 8, 1, false) }},
+		{"many partitions", func() *window { return incompressibleWindow(120_000, 1, 36, 60, true) }},
 	}[:rounds.Of(4, 1)] {
 		name, w := c.name, c.w()
-		object := len(write(t, snappy(), w.rows(readers)))
-		most := held(t, w, readers, 1000, object/5, object/2, object*3/4)
-		t.Logf("%s: %d KiB of %d", name, most>>10, (zstd().Memory()+rows.Memory(readers))>>10)
-		if limit := zstd().Memory() + rows.Memory(readers); most > limit || most < limit/5 {
-			t.Errorf("%s: %d bytes are held, %d are promised", name, most, limit)
+		object := len(mustEncode(t, snappy(), w.rows(readers)))
+		peak := peakMemory(t, w, readers, 1000, object/5, object/2, object*3/4)
+		t.Logf("%s: %d KiB of %d", name, peak>>10, (zstd().Memory()+rows.Memory(readers))>>10)
+		if limit := zstd().Memory() + rows.Memory(readers); peak > limit || peak < limit/5 {
+			t.Errorf("%s: %d bytes are held, the limit is %d", name, peak, limit)
 		}
 	}
 }
@@ -100,11 +101,11 @@ func TestMemoryIsKnown(t *testing.T) {
 // section 4).
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10
-	w := noisy(3, 1, 36, size, false)
-	object := len(write(t, snappy(), w.rows(2)))
-	most := held(t, w, 2, 1000, object/3, object/2, object*3/4)
-	t.Logf("%d MiB, %.1f times the record", most>>20, float64(most)/size)
-	if limit := zstd().Memory() + rows.Memory(2) + 8*size; most > limit || most < 3*size {
-		t.Errorf("%d bytes are held, at most %d are promised", most, limit)
+	w := incompressibleWindow(3, 1, 36, size, false)
+	object := len(mustEncode(t, snappy(), w.rows(2)))
+	peak := peakMemory(t, w, 2, 1000, object/3, object/2, object*3/4)
+	t.Logf("%d MiB, %.1f times the record", peak>>20, float64(peak)/size)
+	if limit := zstd().Memory() + rows.Memory(2) + 8*size; peak > limit || peak < 3*size {
+		t.Errorf("%d bytes are held, want at most %d", peak, limit)
 	}
 }

@@ -10,103 +10,112 @@ import (
 	"queen/internal/record"
 )
 
-// The workers of a stream pass records on as bytes in one of two shapes, which never leave the
-// process:
+// A stream carries records in one of two internal encodings, which never leave the process:
 //
-//	ids     for each append: stamp (8), base offset (8), count (4); for each record of it: length of its transaction id (uvarint), length of its
-//	        payload (uvarint), the transaction id
-//	values  for each record: length (uvarint) and bytes of the one value that is needed
+//	ids     per append: timestamp (8 bytes), base offset (8), count (4); then per record:
+//	        transaction id length (uvarint), payload length (uvarint), transaction id
+//	values  per record: length (uvarint) and bytes of one field
 //
-// A record is always whole in one piece of the stream. The fields of its append are in the piece of
-// its first record.
-const headBytes = 8 + 8 + 4
+// A record never spans two pieces of a stream, and an append's header is in the same piece as its
+// first record.
 
-// walk goes over the records of an append and checks them against its header. Each shape uses it.
-type walk struct {
-	room      rows.Room
-	each      func(record.Record, error) bool // record, bound once: a loop would allocate for each append
-	one       func(record.Record) error       // appends a record to dst
+// appendHeaderBytes is the size of the per-append fields of the ids encoding.
+const appendHeaderBytes = 8 + 8 + 4
+
+// streamFormatter checks the records of an append against its header, and encodes them.
+type streamFormatter struct {
+	reserve   rows.Room
+	yield     func(record.Record, error) bool // appendRecord, bound once to avoid an allocation per append
+	encode    func(record.Record) error       // appends a record to dst
 	dst       []byte
 	h         *record.Header
 	next, end int64
 	err       error
 }
 
-func (l *walk) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
-	l.dst, l.h, l.next, l.end, l.err = dst, h, h.Base, h.Base+int64(h.Count), nil
-	body.Records()(l.each)
-	dst, l.dst, l.h = l.dst, nil, nil
-	if l.err == nil && l.next != l.end {
-		l.err = fmt.Errorf("%d records where %d are due: %w", l.next-h.Base, h.Count, record.ErrCorrupt)
+func (f *streamFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
+	f.dst = dst
+	f.h = h
+	f.next = h.Base
+	f.end = h.Base + int64(h.Count)
+	f.err = nil
+	body.Records()(f.yield)
+	dst = f.dst
+	f.dst = nil
+	f.h = nil
+	if f.err == nil && f.next != f.end {
+		f.err = fmt.Errorf("got %d records, expected %d: %w", f.next-h.Base, h.Count, record.ErrCorrupt)
 	}
-	if l.err != nil {
-		return dst, fmt.Errorf("partition %q: %w", name, l.err)
+	if f.err != nil {
+		return dst, fmt.Errorf("partition %q: %w", name, f.err)
 	}
 	return dst, nil
 }
 
-func (l *walk) record(rec record.Record, err error) bool {
+func (f *streamFormatter) appendRecord(rec record.Record, err error) bool {
 	switch {
 	case err != nil:
-		l.err = fmt.Errorf("offset %d: %w", l.next, err)
-	case rec.Offset != l.next || l.next == l.end:
-		l.err = fmt.Errorf("offset %d where %d is due, below %d: %w", rec.Offset, l.next, l.end, record.ErrCorrupt)
+		f.err = fmt.Errorf("offset %d: %w", f.next, err)
+	case rec.Offset != f.next || f.next == f.end:
+		f.err = fmt.Errorf("got offset %d, expected %d (the append ends before %d): %w",
+			rec.Offset, f.next, f.end, record.ErrCorrupt)
 	default:
-		l.err = l.one(rec)
-		l.next++
+		f.err = f.encode(rec)
+		f.next++
 	}
-	return l.err == nil
+	return f.err == nil
 }
 
-// need makes room for n more bytes in dst.
-func (l *walk) need(n int) (err error) {
-	if cap(l.dst)-len(l.dst) < n {
-		l.dst, err = l.room(l.dst, n)
+// grow ensures that dst has capacity for n more bytes.
+func (f *streamFormatter) grow(n int) (err error) {
+	if cap(f.dst)-len(f.dst) < n {
+		f.dst, err = f.reserve(f.dst, n)
 	}
 	return err
 }
 
-// ids makes the first shape.
-func ids(room rows.Room) rows.Formatter {
-	l := &walk{room: room}
-	l.each = l.record
-	l.one = func(rec record.Record) error {
-		if err := l.need(headBytes + 2*binary.MaxVarintLen32 + len(rec.TxID)); err != nil {
+// newIDFormatter returns a formatter for the ids encoding.
+func newIDFormatter(reserve rows.Room) rows.Formatter {
+	f := &streamFormatter{reserve: reserve}
+	f.yield = f.appendRecord
+	f.encode = func(rec record.Record) error {
+		if err := f.grow(appendHeaderBytes + 2*binary.MaxVarintLen32 + len(rec.TxID)); err != nil {
 			return err
 		}
-		if rec.Offset == l.h.Base {
-			l.dst = binary.LittleEndian.AppendUint64(l.dst, uint64(l.h.TS))
-			l.dst = binary.LittleEndian.AppendUint64(l.dst, uint64(l.h.Base))
-			l.dst = binary.LittleEndian.AppendUint32(l.dst, uint32(l.h.Count))
+		if rec.Offset == f.h.Base {
+			f.dst = binary.LittleEndian.AppendUint64(f.dst, uint64(f.h.TS))
+			f.dst = binary.LittleEndian.AppendUint64(f.dst, uint64(f.h.Base))
+			f.dst = binary.LittleEndian.AppendUint32(f.dst, uint32(f.h.Count))
 		}
-		l.dst = binary.AppendUvarint(l.dst, uint64(len(rec.TxID)))
-		l.dst = binary.AppendUvarint(l.dst, uint64(rows.PayloadLen(&rec)))
-		l.dst = append(l.dst, rec.TxID...)
+		f.dst = binary.AppendUvarint(f.dst, uint64(len(rec.TxID)))
+		f.dst = binary.AppendUvarint(f.dst, uint64(rows.PayloadLen(&rec)))
+		f.dst = append(f.dst, rec.TxID...)
 		return nil
 	}
-	return l
+	return f
 }
 
-// values makes the second shape. A value may be in scratch, which belongs to its worker.
-func values(of func(rec *record.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
-	return func(room rows.Room) rows.Formatter {
-		l := &walk{room: room}
-		l.each = l.record
+// valueFormatter returns a constructor of formatters for the values encoding. field selects the
+// value, and may build it in scratch, which is private to each worker.
+func valueFormatter(field func(rec *record.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
+	return func(reserve rows.Room) rows.Formatter {
+		f := &streamFormatter{reserve: reserve}
+		f.yield = f.appendRecord
 		var scratch []byte
-		l.one = func(rec record.Record) error {
-			v := of(&rec, &scratch)
-			if err := l.need(binary.MaxVarintLen32 + len(v)); err != nil {
+		f.encode = func(rec record.Record) error {
+			v := field(&rec, &scratch)
+			if err := f.grow(binary.MaxVarintLen32 + len(v)); err != nil {
 				return err
 			}
-			l.dst = binary.AppendUvarint(l.dst, uint64(len(v)))
-			l.dst = append(l.dst, v...)
+			f.dst = binary.AppendUvarint(f.dst, uint64(len(v)))
+			f.dst = append(f.dst, v...)
 			return nil
 		}
-		return l
+		return f
 	}
 }
 
-func payloads(rec *record.Record, scratch *[]byte) []byte {
+func payloadField(rec *record.Record, scratch *[]byte) []byte {
 	if !rec.Encrypted {
 		return rec.Payload
 	}
@@ -114,48 +123,48 @@ func payloads(rec *record.Record, scratch *[]byte) []byte {
 	return *scratch
 }
 
-func txIDs(rec *record.Record, _ *[]byte) []byte { return rec.TxID }
+func txIDField(rec *record.Record, _ *[]byte) []byte { return rec.TxID }
 
-// errShape is a bug between the two sides of a stream.
-var errShape = errors.New("parquet: a piece of records cannot be read")
+// errMalformedPiece indicates a bug: the two ends of a stream disagree on the encoding.
+var errMalformedPiece = errors.New("parquet: malformed internal record stream")
 
-// value takes the next value off the front of a text of the second shape.
-func value(text []byte) (v, rest []byte, err error) {
+// cutValue splits the first value off text, which is in the values encoding.
+func cutValue(text []byte) (v, rest []byte, err error) {
 	n, size := binary.Uvarint(text)
 	if size <= 0 || n > uint64(len(text)-size) {
-		return nil, nil, errShape
+		return nil, nil, errMalformedPiece
 	}
 	return text[size : size+int(n)], text[size+int(n):], nil
 }
 
-// value takes the next value of a stream of the second shape. It is valid until the next piece is
+// nextValue reads from a stream in the values encoding. The result is valid until the next piece is
 // read.
-func (s *stream) value() (v []byte, err error) {
-	if err := s.more(); err != nil {
+func (s *stream) nextValue() (v []byte, err error) {
+	if err := s.fill(); err != nil {
 		if errors.Is(err, io.EOF) {
-			err = fmt.Errorf("a record was read at one time and not at another: %w", record.ErrCorrupt)
+			err = fmt.Errorf("two reads of the window returned different records: %w", record.ErrCorrupt)
 		}
 		return nil, err
 	}
-	v, s.piece, err = value(s.piece)
+	v, s.piece, err = cutValue(s.piece)
 	return v, err
 }
 
-// id is a record of the first shape.
-type id struct {
-	at      int // place of its append in the window
-	nth     int // place in its append
-	left    int // records of the append that come after it
-	ts      record.Micros
-	offset  int64
-	txID    []byte // valid until the next one is read
-	payload int    // bytes
+// idRecord is one record of the ids encoding.
+type idRecord struct {
+	appendIndex int // index of its append in the window
+	index       int // index within its append
+	remaining   int // records of the append that come after it
+	ts          record.Micros
+	offset      int64
+	txID        []byte // valid until the next one is read
+	payloadLen  int    // bytes
 }
 
-// idReader reads the first shape.
+// idReader decodes a stream in the ids encoding.
 type idReader struct {
 	s      *stream
-	last   id
+	last   idRecord
 	unread bool // last was put back
 }
 
@@ -165,34 +174,36 @@ func (r *idReader) next() error {
 		r.unread = false
 		return nil
 	}
-	if err := r.s.more(); err != nil {
-		if r.last.left > 0 && errors.Is(err, io.EOF) {
-			err = errShape
+	if err := r.s.fill(); err != nil {
+		if r.last.remaining > 0 && errors.Is(err, io.EOF) {
+			err = errMalformedPiece
 		}
 		return err
 	}
 	p := r.s.piece
-	if r.last.left > 0 {
-		r.last.left--
-		r.last.nth++
+	if r.last.remaining > 0 {
+		r.last.remaining--
+		r.last.index++
 		r.last.offset++
 	} else {
-		if len(p) < headBytes {
-			return errShape
+		if len(p) < appendHeaderBytes {
+			return errMalformedPiece
 		}
-		r.last.at++
-		r.last.nth = 0
+		r.last.appendIndex++
+		r.last.index = 0
 		r.last.ts = record.Micros(binary.LittleEndian.Uint64(p))
 		r.last.offset = int64(binary.LittleEndian.Uint64(p[8:]))
-		r.last.left = int(binary.LittleEndian.Uint32(p[16:])) - 1
-		p = p[headBytes:]
+		r.last.remaining = int(binary.LittleEndian.Uint32(p[16:])) - 1
+		p = p[appendHeaderBytes:]
 	}
 	tx, n := binary.Uvarint(p)
 	payload, m := binary.Uvarint(p[max(n, 0):])
 	if n <= 0 || m <= 0 || tx > uint64(len(p)-n-m) {
-		return errShape
+		return errMalformedPiece
 	}
 	p = p[n+m:]
-	r.last.txID, r.last.payload, r.s.piece = p[:tx], int(payload), p[tx:]
+	r.last.txID = p[:tx]
+	r.last.payloadLen = int(payload)
+	r.s.piece = p[tx:]
 	return nil
 }

@@ -8,30 +8,29 @@ import (
 	"queen/stages"
 )
 
-// stream reads the bodies of a window once, from front to back. rows.Pump pushes what it has read,
-// and the column writers take it when they need it. So the reading is no further ahead than the
-// pump's buffers.
+// stream is one sequential pass over the bodies of a window. It adapts rows.Pump, which pushes
+// data, to the column writers, which pull it. Read-ahead is bounded by the pump's buffers.
 type stream struct {
 	pieces chan []byte   // from the pump, in order; closed when it has ended
-	free   chan struct{} // signals that the last piece is read
+	free   chan struct{} // signals that the current piece has been consumed
 	err    error         // of the pump, once pieces is closed
 	held   bool          // the pump waits for free
-	piece  []byte        // what is left of the present piece
+	piece  []byte        // the unread part of the current piece
 	cancel context.CancelFunc
 }
 
-// open starts to read the rows as f formats them. The stream must be closed.
-func open(ctx context.Context, r rows.Rows, f func(rows.Room) rows.Formatter) *stream {
+// openStream starts to read the rows as f formats them. The stream must be closed.
+func openStream(ctx context.Context, r rows.Rows, f func(rows.Room) rows.Formatter) *stream {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &stream{pieces: make(chan []byte), free: make(chan struct{}, 1), cancel: cancel}
-	hand := writerFunc(func(p []byte) (int, error) {
+	sender := writerFunc(func(p []byte) (int, error) {
 		select {
 		case s.pieces <- p:
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
 		}
 		select {
-		case <-s.free: // the pump needs the piece for what comes next
+		case <-s.free: // the pump reuses p after Write returns
 			return len(p), nil
 		case <-ctx.Done():
 			return 0, context.Cause(ctx)
@@ -39,7 +38,7 @@ func open(ctx context.Context, r rows.Rows, f func(rows.Room) rows.Formatter) *s
 	})
 	go func() {
 		defer close(s.pieces)
-		s.err = stages.CatchPanic(func() error { return rows.Pump(ctx, hand, r, f) })
+		s.err = stages.CatchPanic(func() error { return rows.Pump(ctx, sender, r, f) })
 	}()
 	return s
 }
@@ -48,9 +47,9 @@ type writerFunc func(p []byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// more makes sure that piece holds something, and returns io.EOF when all is read. What piece held
-// before must not be touched any more.
-func (s *stream) more() error {
+// fill ensures that piece is not empty, or returns io.EOF at the end of the stream. It may
+// invalidate values read earlier.
+func (s *stream) fill() error {
 	for len(s.piece) == 0 {
 		if s.held {
 			s.held = false
@@ -69,7 +68,7 @@ func (s *stream) more() error {
 	return nil
 }
 
-// close ends the reading; its goroutines have ended when it returns.
+// close stops the stream and waits for its goroutines to exit.
 func (s *stream) close() {
 	s.cancel()
 	for range s.pieces {

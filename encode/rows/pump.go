@@ -11,60 +11,57 @@ import (
 const (
 	// BufferBytes is the size of a buffer that rows are formatted into.
 	BufferBytes = 5 << 18
-	// runTarget is how many bytes the rows of a run should take when they are formatted: few enough
-	// that hardly any run needs a second buffer.
-	runTarget = 1 << 20
-	// lineBytes is about what a record takes in a line besides its weight (record.Weight): names of
-	// members, stamp and offset. It is an estimate that decides where runs end, and limits nothing.
-	lineBytes = 40
+	// taskTargetBytes is the target size of a task's formatted rows, small enough that almost every
+	// task fits in one buffer.
+	taskTargetBytes = 1 << 20
+	// lineOverhead estimates the bytes of a line beyond the record's weight (record.Weight): field
+	// names, timestamp and offset. It is used only to size tasks and buffers.
+	lineOverhead = 40
 )
 
-// Memory is what Pump holds at most with this many readers, in bytes: a buffer for each, and one
-// that is being written. A record that does not fit a buffer comes on top of it, one at a time.
+// Memory is the peak memory of Pump in bytes: one buffer per reader, and one being written. At most
+// one record that is larger than a buffer is held in addition.
 func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
-// Room makes room for n more bytes after dst. It returns dst, or an empty buffer if dst is full:
-// then the content of dst has been passed on, which may have taken a wait. Its error ends the
-// window, and a formatter returns it unchanged.
+// ReserveFunc returns a buffer with capacity for n more bytes: dst itself or, after flushing dst,
+// an empty one. Flushing may block. An error fails the window, and the formatter must return it.
 type Room func(dst []byte, n int) ([]byte, error)
 
-// Formatter appends the bytes of one append to dst. Each worker has its own, so it may keep scratch
-// space. It must check that the body holds exactly the records that the header names. Before each
-// record it asks Room for what the record takes at most, and appends no more than that. h is valid
-// until Append returns.
+// Formatter appends the encoding of one append to dst. Each worker has its own, so it may keep
+// scratch space. It must check that the body has exactly the records that the header declares, and
+// must reserve space for each record with its ReserveFunc. h is valid until Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }
 
-// Pump reads, formats and writes all rows to w, in order. The bytes that w sees do not depend on
-// Readers.
+// Pump reads and formats rows concurrently, and writes them to w in order. The output does not
+// depend on r.Readers.
 //
-// Invariants of the loop:
-//   - Appends are cut into runs that take about 1 MiB when they are formatted, always at the same
-//     places.
-//   - Appends are in order within a run, which its worker sees, and from run to run, which the
-//     caller's goroutine sees.
-//   - A worker formats its run into its buffer. When that is full, or the run ends, it waits until
-//     it is the run's turn, and swaps it for the one that was written last. So there are Readers+1
-//     buffers, whatever a run turns out to take, and no worker waits for a buffer.
-//   - A record that does not fit a buffer is formatted when it is its run's turn and the last such
-//     record is written: there is one at a time.
-//   - Runs reach w in order, on the caller's goroutine; only reading and formatting is done by the
-//     workers. They take runs in order too, so the run whose turn it is always has a worker.
-//   - The first error of any worker, of w or of ctx ends the loop at once and is what Pump returns.
+// Invariants:
+//   - Appends are split deterministically into tasks of about 1 MiB of formatted output.
+//   - Workers check the order of appends within a task; the caller's goroutine checks it between
+//     tasks.
+//   - A worker formats its task into its own buffer. When the buffer is full or the task ends, it
+//     waits until all earlier tasks are written, then swaps the buffer for the one written last. So
+//     there are always Readers+1 buffers, and no worker waits for a free one.
+//   - A record larger than a buffer is formatted only after everything before it is written, so at
+//     most one is in memory.
+//   - Only the caller's goroutine writes to w, in task order. Workers also take tasks in order, so
+//     the task to be written next always has a worker.
+//   - The first error from a worker, w or ctx stops everything and is returned.
 //   - When Pump returns, all its goroutines have ended.
 func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Formatter) error {
 	readers := max(r.Readers, 1)
 	ctx, cancel := context.WithCancelCause(ctx)
-	p := &pump{rows: r, tasks: make(chan *run, readers+1), fail: cancel, written: make(chan []byte, 1)}
-	p.measure()
+	p := &pump{rows: r, tasks: make(chan *task, readers+1), fail: cancel, written: make(chan []byte, 1)}
+	p.chooseSizes()
 	var workers sync.WaitGroup
 	for range readers {
-		k := &worker{p: p}
-		k.f = newFormatter(func(dst []byte, n int) ([]byte, error) { return k.room(ctx, dst, n) })
-		workers.Go(func() { k.work(ctx) })
+		wk := &worker{pump: p}
+		wk.formatter = newFormatter(func(dst []byte, n int) ([]byte, error) { return wk.reserve(ctx, dst, n) })
+		workers.Go(func() { wk.work(ctx) })
 	}
-	err := p.drive(ctx, w, readers+1)
+	err := p.dispatch(ctx, w, readers+1)
 	if err != nil {
 		cancel(err)
 	}
@@ -74,111 +71,112 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Form
 	return err
 }
 
-type run struct {
+// task is a range of consecutive appends that one worker formats.
+type task struct {
 	appends     []record.Append
-	first, last sequence   // its ends, as far as it is formatted
-	seen        byte       // what touch read, so that the compiler keeps the loads
+	first, last sortKey    // of its first and last append, set by the worker
+	prefetched  byte       // keeps the compiler from removing the loads in prefetchNames
 	pieces      chan piece // its formatted rows, in order
 }
 
-// piece is some of the formatted rows of a run.
+// piece is one buffer of a task's formatted rows.
 type piece struct {
 	out []byte
-	end bool // of the run
+	end bool // the last piece of the task
 }
 
 type pump struct {
-	rows    Rows
-	cut     int64 // bytes of frames that make a run
-	buffer  int   // size of a buffer, bytes
-	tasks   chan *run
-	written chan []byte // to the worker whose piece was taken: the buffer that was written last, nil = none yet
-	// for a record that fits no buffer; belongs to the worker whose turn it is, until it passes it
-	// on
-	large []byte
-	fail  context.CancelCauseFunc
+	rows        Rows
+	taskBytes   int64 // frame bytes per task
+	bufferBytes int   // capacity of each buffer
+	tasks       chan *task
+	written     chan []byte // returns the last written buffer (nil at first) to the worker that sent a piece
+	// oversized holds a record that is larger than a buffer. It belongs to the worker of the task
+	// being written.
+	oversized []byte
+	fail      context.CancelCauseFunc
 }
 
-// measure decides where runs end and how large buffers are. Frames of small records take several
-// times as much when they are formatted.
-func (p *pump) measure() {
+// chooseSizes sets the task and buffer sizes. Frames of small records grow severalfold when
+// formatted.
+func (p *pump) chooseSizes() {
 	var frames int64
 	for i := range p.rows.Appends {
 		frames += int64(p.rows.Appends[i].Len)
 	}
-	lines := max(frames, p.rows.List.Weight+lineBytes*p.rows.List.Records)
-	p.cut = int64(runTarget * (float64(frames) / float64(max(lines, 1))))
-	p.buffer = int(min(BufferBytes, lines+lines/4+4<<10)) // a small window takes little
+	lines := max(frames, p.rows.List.Weight+lineOverhead*p.rows.List.Records)
+	p.taskBytes = int64(taskTargetBytes * (float64(frames) / float64(max(lines, 1))))
+	p.bufferBytes = int(min(BufferBytes, lines+lines/4+4<<10)) // small windows get small buffers
 }
 
-// drive gives runs to the workers, at most `ahead` at a time, and writes each when its turn comes.
-func (p *pump) drive(ctx context.Context, w io.Writer, ahead int) error {
+// dispatch keeps up to maxInFlight tasks with the workers, and writes their output in order.
+func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error {
 	rest := p.rows.Appends
-	free := make([]*run, ahead)
+	free := make([]*task, maxInFlight)
 	for i := range free {
-		free[i] = &run{pieces: make(chan piece)}
+		free[i] = &task{pieces: make(chan piece)}
 	}
-	var flight []*run
-	o := output{w: w, p: p}
-	for len(rest) > 0 || len(flight) > 0 {
+	var inFlight []*task
+	o := taskWriter{w: w, p: p}
+	for len(rest) > 0 || len(inFlight) > 0 {
 		for len(rest) > 0 && len(free) > 0 {
 			t := free[len(free)-1]
 			free = free[:len(free)-1]
-			n := p.next(rest)
+			n := p.nextTaskLen(rest)
 			t.appends = rest[:n]
 			rest = rest[n:]
-			t.first = sequence{}
-			t.last = sequence{}
-			flight = append(flight, t)
-			p.tasks <- t // never blocks: there is room for all runs
+			t.first = sortKey{}
+			t.last = sortKey{}
+			inFlight = append(inFlight, t)
+			p.tasks <- t // never blocks: the channel has capacity for all tasks
 		}
-		t := flight[0]
+		t := inFlight[0]
 		if err := o.write(ctx, t); err != nil {
 			return err
 		}
-		flight = append(flight[:0], flight[1:]...)
+		inFlight = append(inFlight[:0], inFlight[1:]...)
 		free = append(free, t)
 	}
 	return nil
 }
 
-// next returns how many of the appends make the next run: at least one.
-func (p *pump) next(appends []record.Append) int {
+// nextTaskLen returns how many of the appends form the next task: at least one.
+func (p *pump) nextTaskLen(appends []record.Append) int {
 	var length int64
 	for i := range appends {
-		if length += int64(appends[i].Len); length > p.cut && i > 0 {
+		if length += int64(appends[i].Len); length > p.taskBytes && i > 0 {
 			return i
 		}
 	}
 	return len(appends)
 }
 
-// output is where the runs go.
-type output struct {
+// taskWriter writes the output of tasks and checks the order between them.
+type taskWriter struct {
 	w     io.Writer
 	p     *pump
-	last  sequence
-	spare []byte // what was written last
+	last  sortKey
+	spare []byte // the buffer written last
 }
 
-// write writes a run, piece by piece.
-func (o *output) write(ctx context.Context, t *run) error {
-	for begun := false; ; begun = true {
+// write writes all pieces of a task.
+func (o *taskWriter) write(ctx context.Context, t *task) error {
+	for started := false; ; started = true {
 		var next piece
 		select {
 		case next = <-t.pieces:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
-		if cap(next.out) <= o.p.buffer { // a larger one is not replaced
-			o.p.written <- o.spare // before anything else: the worker of this piece waits for it alone
+		if cap(next.out) <= o.p.bufferBytes { // the oversized buffer is not swapped
+			o.p.written <- o.spare // must come first: the worker waits for this without watching ctx
 			o.spare = next.out[:0]
 		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if !begun {
-			if err := o.last.follow(t.first, t.first); err != nil {
+		if !started {
+			if err := o.last.advanceOver(t.first, t.first); err != nil {
 				return err
 			}
 		}

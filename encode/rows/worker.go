@@ -8,69 +8,69 @@ import (
 	"queen/stages"
 )
 
-// worker reads and formats one run after the other.
+// worker reads and formats one task at a time.
 type worker struct {
-	p     *pump
-	f     Formatter
-	t     *run   // the one that it is at
-	spare []byte // its buffer, nil = none yet
+	pump      *pump
+	formatter Formatter
+	task      *task  // the current task
+	buf       []byte // nil until first needed
 }
 
-func (k *worker) work(ctx context.Context) {
-	for t := range k.p.tasks {
+func (w *worker) work(ctx context.Context) {
+	for t := range w.pump.tasks {
 		if ctx.Err() != nil {
 			continue
 		}
-		k.t = t
-		// A panic below ends this window and not the broker.
-		if err := stages.CatchPanic(func() error { return k.format(ctx) }); err != nil {
-			k.p.fail(err)
+		w.task = t
+		// A panic must fail only this window, not crash the broker.
+		if err := stages.CatchPanic(func() error { return w.format(ctx) }); err != nil {
+			w.pump.fail(err)
 		}
 	}
 }
 
-// touchNames is how many names are loaded together. With many partitions, their names are scattered
-// in memory; this way their cache misses overlap.
-const touchNames = 32
+// prefetchBatch is the number of partition names prefetched together. With many partitions the
+// names are scattered in memory, and loading them together overlaps the cache misses.
+const prefetchBatch = 32
 
-// touch loads a byte of the names of the next appends.
-func (t *run) touch(parts []record.Partition, i int) {
-	for _, a := range t.appends[i:min(i+touchNames, len(t.appends))] {
+// prefetchNames loads a byte of the names of the next appends.
+func (t *task) prefetchNames(parts []record.Partition, i int) {
+	for _, a := range t.appends[i:min(i+prefetchBatch, len(t.appends))] {
 		if name := parts[a.Partition].Name; name != "" {
-			t.seen ^= name[0]
+			t.prefetched ^= name[0]
 		}
 	}
 }
 
-// format reads and formats the run.
-func (k *worker) format(ctx context.Context) error {
-	t := k.t
+// format reads and formats the current task.
+func (w *worker) format(ctx context.Context) error {
+	t := w.task
 	next := 0
-	out := k.spare[:0]
-	var h record.Header // one for all appends, since it is passed by address
-	var at sequence
-	err := k.p.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
+	out := w.buf[:0]
+	var h record.Header // declared once, because it escapes to the heap
+	var key sortKey
+	err := w.pump.rows.Read(ctx, t.appends, func(i int, body record.Body) error {
 		if i != next || i >= len(t.appends) {
 			return fmt.Errorf("read appends: got append %d of %d, expected %d: %w",
 				i, len(t.appends), next, record.ErrCorrupt)
 		}
-		if i%touchNames == 0 {
-			t.touch(k.p.rows.List.Partitions, i)
+		if i%prefetchBatch == 0 {
+			t.prefetchNames(w.pump.rows.List.Partitions, i)
 		}
-		part := &k.p.rows.List.Partitions[t.appends[i].Partition]
+		part := &w.pump.rows.List.Partitions[t.appends[i].Partition]
 		h = body.Header()
 		if h.Partition != part.ID || h.Count < 1 {
 			return fmt.Errorf("read append %d of partition %d (%q): got %d records of partition %d: %w",
 				i, part.ID, part.Name, h.Count, h.Partition, record.ErrCorrupt)
 		}
-		if err := at.next(part.Name, &h); err != nil {
+		if err := key.advance(part.Name, &h); err != nil {
 			return err
 		}
 		if i == 0 {
-			t.first = at
+			t.first = key
 		}
 		var err error
-		out, err = k.f.Append(out, part.Name, &h, body)
+		out, err = w.formatter.Append(out, part.Name, &h, body)
 		next++
 		return err
 	})
@@ -80,47 +80,47 @@ func (k *worker) format(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.last = at
-	return k.hand(ctx, out, true)
+	t.last = key
+	return w.flush(ctx, out, true)
 }
 
-// room is Room for the run that the worker is at.
-func (k *worker) room(ctx context.Context, dst []byte, n int) ([]byte, error) {
+// reserve implements ReserveFunc for the current task.
+func (w *worker) reserve(ctx context.Context, dst []byte, n int) ([]byte, error) {
 	if cap(dst)-len(dst) >= n {
 		return dst, nil
 	}
 	if len(dst) > 0 {
-		if err := k.hand(ctx, dst, false); err != nil {
+		if err := w.flush(ctx, dst, false); err != nil {
 			return nil, err
 		}
 	}
-	if n <= k.p.buffer {
-		if k.spare == nil {
-			k.spare = make([]byte, 0, k.p.buffer)
+	if n <= w.pump.bufferBytes {
+		if w.buf == nil {
+			w.buf = make([]byte, 0, w.pump.bufferBytes)
 		}
-		return k.spare[:0], nil
+		return w.buf[:0], nil
 	}
-	// The piece is taken when it is the run's turn and everything before it is written.
-	if err := k.hand(ctx, k.spare[:0], false); err != nil {
+	// Flushing an empty piece waits until all earlier output is written, which frees the oversized
+	// buffer.
+	if err := w.flush(ctx, w.buf[:0], false); err != nil {
 		return nil, err
 	}
-	if cap(k.p.large) < n {
-		k.p.large = nil
-		k.p.large = make([]byte, 0, n)
+	if cap(w.pump.oversized) < n {
+		w.pump.oversized = nil
+		w.pump.oversized = make([]byte, 0, n)
 	}
-	return k.p.large[:0], nil
+	return w.pump.oversized[:0], nil
 }
 
-// hand waits until it is the run's turn and everything before out is written or being written, and
-// passes out on.
-func (k *worker) hand(ctx context.Context, out []byte, end bool) error {
+// flush hands out to the writer. It blocks until all earlier output is written.
+func (w *worker) flush(ctx context.Context, out []byte, end bool) error {
 	select {
-	case k.t.pieces <- piece{out: out, end: end}:
+	case w.task.pieces <- piece{out: out, end: end}:
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	if cap(out) <= k.p.buffer {
-		k.spare = <-k.p.written
+	if cap(out) <= w.pump.bufferBytes {
+		w.buf = <-w.pump.written
 	}
 	return nil
 }

@@ -15,17 +15,17 @@ const (
 	Object
 )
 
-// Value is one checked value, cut out of the text that holds it. The zero Value stands for an
-// absent one: its Text is nil.
+// Value is one validated JSON value within a larger text. The zero Value means absent; its Text is
+// nil.
 type Value struct {
 	Text   []byte // the value's own bytes, a slice of the whole text; no white space around it
 	Offset int    // where it starts in the whole text
-	Breaks bool   // a raw CR or LF stands between its tokens
+	Breaks bool   // there is a raw CR or LF between its tokens
 
 	plain bool // a string that is known to hold no escape
 }
 
-// Kind says what the value is; 0 for the zero Value.
+// Kind returns the kind of the value, or 0 for the zero Value.
 func (v Value) Kind() Kind {
 	if len(v.Text) == 0 {
 		return 0
@@ -48,7 +48,7 @@ func (v Value) Kind() Kind {
 // Absent reports whether the value was not there or is null.
 func (v Value) Absent() bool { return len(v.Text) == 0 || v.Text[0] == 'n' }
 
-// Scan checks that b is one value with nothing but white space around it, and cuts it.
+// Scan validates that b is a single value, optionally surrounded by white space, and returns it.
 func Scan(b []byte) (Value, error) {
 	c := NewCursor(b)
 	v, err := c.Value()
@@ -61,13 +61,12 @@ func Scan(b []byte) (Value, error) {
 	return v, nil
 }
 
-// Cursor walks a text once, front to back. Value cuts one whole value; Object and Array step into
-// one level and call back for each member or element, which the callback must consume by exactly
-// one call of Value, Object or Array. Everything that the cursor has passed is checked, so a text
-// is valid when the walk and then End succeed. After an error it is of no further use.
+// Cursor reads a text in one pass. Value consumes a whole value. Object and Array descend one level
+// and invoke a callback for each member or element, which must consume it with exactly one call of
+// Value, Object or Array. Everything consumed is validated, so the text is valid if End then
+// succeeds. After an error, the cursor must be reset.
 //
-// Depth: a Value may be MaxDepth deep from itself; levels entered by Object and Array are the
-// caller's own and are not counted.
+// MaxDepth applies to each Value separately; levels entered with Object and Array do not count.
 type Cursor struct {
 	b   []byte
 	pos int
@@ -79,19 +78,22 @@ func NewCursor(b []byte) *Cursor { return &Cursor{b: b} }
 
 // Reset starts at the first byte of another text, as NewCursor does. The zero Cursor may be reset
 // too.
-func (c *Cursor) Reset(b []byte) { c.b, c.pos = b, 0 }
+func (c *Cursor) Reset(b []byte) {
+	c.b = b
+	c.pos = 0
+}
 
-// Offset is the position in the text: between calls, right behind what was consumed.
+// Offset returns the position of the first byte that has not been consumed.
 func (c *Cursor) Offset() int { return c.pos }
 
-// Value checks and cuts the next value.
+// Value validates and returns the next value.
 func (c *Cursor) Value() (Value, error) {
-	start, _ := space(c.b, c.pos)
-	if end := quick(c.b, start); end > 0 {
+	start, _ := skipSpace(c.b, c.pos)
+	if end := plainStringEnd(c.b, start); end > 0 {
 		c.pos = end
 		return Value{Text: c.b[start:end:end], Offset: start, plain: true}, nil
 	}
-	end, breaks, err := scan(c.b, start, &c.st)
+	end, breaks, err := scanValue(c.b, start, &c.st)
 	if err != nil {
 		return Value{}, err
 	}
@@ -102,7 +104,7 @@ func (c *Cursor) Value() (Value, error) {
 // Peek returns the kind of the next value without consuming it, and its offset. Kind 0 means that
 // none can start there.
 func (c *Cursor) Peek() (Kind, int) {
-	c.pos, _ = space(c.b, c.pos)
+	c.pos, _ = skipSpace(c.b, c.pos)
 	if c.pos >= len(c.b) {
 		return 0, c.pos
 	}
@@ -113,19 +115,19 @@ func (c *Cursor) Peek() (Kind, int) {
 	return 0, c.pos
 }
 
-// Object steps into the object that comes next and calls member for each of its members, with the
+// Object enters the object that comes next and calls member for each of its members, with the
 // cursor before the member's value. Name decodes it.
 func (c *Cursor) Object(member func(name Name) error) error {
 	return c.walk('{', func(int) error {
 		start := c.pos
-		if end := quick(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
+		if end := plainStringEnd(c.b, start); end > 0 && end+1 < len(c.b) && c.b[end] == ':' && c.b[end+1] > ' ' {
 			c.pos = end + 1
 			return member(Name{Raw: c.b[start+1 : end-1 : end-1], Offset: start, plain: true})
 		}
 		if start < len(c.b) && c.b[start] != '"' {
 			return &Error{Offset: start, Reason: "a member name in quotes was expected"}
 		}
-		next, _, err := name(c.b, start, false)
+		next, _, err := scanName(c.b, start, false)
 		if err != nil {
 			return err
 		}
@@ -138,24 +140,24 @@ func (c *Cursor) Object(member func(name Name) error) error {
 	})
 }
 
-// Array steps into the array that comes next and calls element for each element, with the cursor
+// Array enters the array that comes next and calls element for each element, with the cursor
 // before it.
 func (c *Cursor) Array(element func(i int) error) error { return c.walk('[', element) }
 
 func (c *Cursor) walk(open byte, item func(i int) error) error {
-	c.pos, _ = space(c.b, c.pos)
+	c.pos, _ = skipSpace(c.b, c.pos)
 	if c.pos >= len(c.b) {
 		return &Error{Offset: c.pos, Reason: reasonEnd}
 	}
 	if start := c.pos; c.b[start] != open {
-		if _, err := c.Value(); err != nil { // a fault of grammar comes before one of shape
+		if _, err := c.Value(); err != nil { // syntax errors take precedence over type errors
 			return err
 		}
 		return &Error{Offset: start, Reason: "'" + string(open) + "' was expected"}
 	}
-	c.pos, _ = space(c.b, c.pos+1)
-	shut := open + 2 // '{' '}' and '[' ']' are two apart
-	if c.pos < len(c.b) && c.b[c.pos] == shut {
+	c.pos, _ = skipSpace(c.b, c.pos+1)
+	closer := open + 2 // '{' '}' and '[' ']' are two apart
+	if c.pos < len(c.b) && c.b[c.pos] == closer {
 		c.pos++
 		return nil
 	}
@@ -163,32 +165,32 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 		if err := item(i); err != nil {
 			return err
 		}
-		c.pos, _ = space(c.b, c.pos)
+		c.pos, _ = skipSpace(c.b, c.pos)
 		if c.pos >= len(c.b) {
 			return &Error{Offset: c.pos, Reason: reasonEnd}
 		}
 		switch c.b[c.pos] {
-		case shut:
+		case closer:
 			c.pos++
 			return nil
 		case ',':
-			c.pos, _ = space(c.b, c.pos+1)
+			c.pos, _ = skipSpace(c.b, c.pos+1)
 		default:
-			return &Error{Offset: c.pos, Reason: "',' or '" + string(shut) + "' was expected"}
+			return &Error{Offset: c.pos, Reason: "',' or '" + string(closer) + "' was expected"}
 		}
 	}
 }
 
 // End checks that nothing but white space is left.
 func (c *Cursor) End() error {
-	c.pos, _ = space(c.b, c.pos)
+	c.pos, _ = skipSpace(c.b, c.pos)
 	if c.pos < len(c.b) {
 		return &Error{Offset: c.pos, Reason: "nothing more was expected"}
 	}
 	return nil
 }
 
-// Name is a member's name as it stands in the text.
+// Name is a member's name as it appears in the text.
 type Name struct {
 	Raw    []byte // between the quotes, escapes not decoded
 	Offset int    // of the opening quote

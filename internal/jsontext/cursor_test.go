@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestCursorCuts(t *testing.T) {
+func TestCursorExtractsValues(t *testing.T) {
 	body := ` {"items":[ {"queue":"o\u0072ders","payload": {"t":42.00} }, {"p\u0061yload":null}],"x":[1,[2]] } `
 	c := NewCursor([]byte(body))
 	var got []string

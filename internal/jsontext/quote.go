@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// Unquote decodes a string value: the bytes of its text, which are a slice of the value when it
-// holds no escape. It fails when the value is not a string, or holds a surrogate escape without its
-// other half: such a text has no UTF-8 form, and replacing it would make two names one.
+// Unquote decodes a string value. If it has no escapes, the result aliases v.Text. Unquote fails if
+// the value is not a string or has an unpaired surrogate escape, which has no UTF-8 form; replacing
+// it could make two distinct names equal.
 func (v Value) Unquote() ([]byte, error) {
 	if v.Kind() != String {
 		return nil, &Error{Offset: v.Offset, Reason: "a string was expected"}
@@ -35,7 +35,7 @@ func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 			continue
 		}
 		if s[i+1] != 'u' {
-			dst = append(dst, plain(s[i+1]))
+			dst = append(dst, unescapeByte(s[i+1]))
 			i += 2
 			continue
 		}
@@ -55,8 +55,8 @@ func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 	return dst, true
 }
 
-// plain is what a one-letter escape stands for.
-func plain(c byte) byte {
+// unescapeByte returns the byte that a one-letter escape represents.
+func unescapeByte(c byte) byte {
 	switch c {
 	case 'b':
 		return '\b'
@@ -73,7 +73,7 @@ func plain(c byte) byte {
 }
 
 func hex4(s []byte) rune {
-	return rune(hex(s[0])<<12 | hex(s[1])<<8 | hex(s[2])<<4 | hex(s[3]))
+	return rune(hexValue(s[0])<<12 | hexValue(s[1])<<8 | hexValue(s[2])<<4 | hexValue(s[3]))
 }
 
 // AppendQuoted appends s as a JSON string, escaped as AppendEscaped does; bytes of s that are not
@@ -109,9 +109,9 @@ func validPrefix[T string | []byte](s T) int {
 
 const hexDigits = "0123456789abcdef"
 
-// AppendEscaped appends s as the inside of a JSON string. Escaped are the quote, the backslash, \b
-// \f \n \r \t and other bytes below 0x20 as \u00xx with lower-case digits, and nothing else
-// (docs/formats.md 7.2): not what encoding/json escapes besides, and no byte is replaced.
+// AppendEscaped appends s as the contents of a JSON string. It escapes only the quote, the
+// backslash, \b \f \n \r \t, and other bytes below 0x20 as lower-case \u00xx (docs/formats.md 7.2).
+// Unlike encoding/json, it leaves every other byte unchanged.
 func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 	start := 0
 	for i := 0; i < len(s); i++ {

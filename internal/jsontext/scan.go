@@ -11,9 +11,9 @@ import (
 // encoding/json.
 const MaxDepth = 10_000
 
-// Error says where and why a text was refused.
+// Error reports where and why a text was rejected.
 type Error struct {
-	Offset int    // byte offset of the fault in the text given to the Cursor; its length when the text ends too early
+	Offset int    // byte offset in the Cursor's text; its length if the text is truncated
 	Reason string // lower case, without the offset
 }
 
@@ -44,10 +44,10 @@ func (s *stack) set(depth int, object bool) {
 	}
 }
 
-func (s *stack) object(depth int) bool { return s[depth>>6]>>(depth&63)&1 != 0 }
+func (s *stack) isObject(depth int) bool { return s[depth>>6]>>(depth&63)&1 != 0 }
 
-// space steps over white space from i and reports whether a CR or LF was among it.
-func space(b []byte, i int) (next int, breaks bool) {
+// skipSpace consumes white space from i and reports whether a CR or LF was among it.
+func skipSpace(b []byte, i int) (next int, breaks bool) {
 	for i < len(b) {
 		switch b[i] {
 		case ' ', '\t':
@@ -61,43 +61,42 @@ func space(b []byte, i int) (next int, breaks bool) {
 	return i, breaks
 }
 
-// scan checks the value that starts at i (no white space before it) and returns where it ends. It
-// loops and keeps its levels in st, so depth costs one bit a level and no Go stack. Most texts are
-// strings without special bytes, and no white space between tokens: the loop itself steps over
-// those. The functions below do the rest, and find all errors.
-func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
+// scanValue validates the value that starts exactly at i and returns its end. It is iterative and
+// tracks nesting in st, at one bit per level. The common case, plain strings with no white space
+// between tokens, is handled inline; the functions below handle the rest and report all errors.
+func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	depth := 0      // levels open; level n is bit n-1
-	object := false // what the innermost one is
+	object := false // whether the innermost level is an object
 	key := false
 	for {
 		// Here a value or, when key is set, a member's name must start.
 		if key {
-			if next := quick(b, i); next > 0 && next+1 < len(b) && b[next] == ':' && b[next+1] > ' ' {
+			if next := plainStringEnd(b, i); next > 0 && next+1 < len(b) && b[next] == ':' && b[next+1] > ' ' {
 				i = next + 1
-			} else if i, breaks, err = name(b, i, breaks); err != nil {
+			} else if i, breaks, err = scanName(b, i, breaks); err != nil {
 				return i, breaks, err
 			}
-			key = false
 		}
-		if next := quick(b, i); next > 0 {
+		if next := plainStringEnd(b, i); next > 0 {
 			i = next
 		} else {
 			var opened bool
-			if i, opened, err = atom(b, i, depth, st); err != nil {
+			if i, opened, err = scanToken(b, i, depth, st); err != nil {
 				return i, breaks, err
 			}
 			if opened {
 				depth++
 				var nl bool
-				i, nl = space(b, i)
+				i, nl = skipSpace(b, i)
 				breaks = breaks || nl
-				object = st.object(depth - 1)
-				if i >= len(b) || b[i] != closing(object) {
+				object = st.isObject(depth - 1)
+				if i >= len(b) || b[i] != closingBracket(object) {
 					key = object
 					continue
 				}
-				i, depth = i+1, depth-1 // empty
-				object = depth > 0 && st.object(depth-1)
+				i++ // an empty object or array
+				depth--
+				object = depth > 0 && st.isObject(depth-1)
 			}
 		}
 		if depth > 0 && i+1 < len(b) && b[i] == ',' && b[i+1] > ' ' {
@@ -105,52 +104,52 @@ func scan(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 			key = object
 			continue
 		}
-		i, depth, breaks, err = after(b, i, depth, breaks, st)
+		i, depth, breaks, err = scanAfterValue(b, i, depth, breaks, st)
 		if depth == 0 || err != nil {
 			return i, breaks, err
 		}
-		object = st.object(depth - 1)
+		object = st.isObject(depth - 1)
 		key = object
 	}
 }
 
-// quick returns the place after the string that starts at i, if there is one without special bytes;
-// else 0.
-func quick(b []byte, i int) int {
+// plainStringEnd is the fast path for strings: it returns the index after the string that starts at
+// i if that has no special bytes, and otherwise 0.
+func plainStringEnd(b []byte, i int) int {
 	if i >= len(b) || b[i] != '"' {
 		return 0
 	}
-	if i = skip(b, i+1); i < len(b) && b[i] == '"' {
+	if i = skipPlain(b, i+1); i < len(b) && b[i] == '"' {
 		return i + 1
 	}
 	return 0
 }
 
-func closing(object bool) byte {
+func closingBracket(object bool) byte {
 	if object {
 		return '}'
 	}
 	return ']'
 }
 
-// after steps over what may follow a value: closing brackets, then either the end of the whole
-// value (depth 0) or a comma and the white space behind it.
-func after(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, error) {
+// scanAfterValue consumes what may follow a value: closing brackets, then either the end of the
+// whole value (depth 0) or a comma and the white space after it.
+func scanAfterValue(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, error) {
 	for depth > 0 {
 		var nl bool
-		i, nl = space(b, i)
+		i, nl = skipSpace(b, i)
 		breaks = breaks || nl
 		if i >= len(b) {
 			return i, depth, breaks, &Error{Offset: i, Reason: reasonEnd}
 		}
-		object := st.object(depth - 1)
+		object := st.isObject(depth - 1)
 		switch b[i] {
 		case ',':
-			i, nl = space(b, i+1)
+			i, nl = skipSpace(b, i+1)
 			return i, depth, breaks || nl, nil
-		case closing(object):
-			i = i + 1
-			depth = depth - 1
+		case closingBracket(object):
+			i++
+			depth--
 		default:
 			if object {
 				return i, depth, breaks, &Error{Offset: i, Reason: "',' or '}' was expected"}
@@ -161,38 +160,38 @@ func after(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, erro
 	return i, depth, breaks, nil
 }
 
-// name steps over a member's name, its colon and the white space up to the value.
-func name(b []byte, i int, breaks bool) (int, bool, error) {
+// scanName consumes a member's name, its colon and the white space up to the value.
+func scanName(b []byte, i int, breaks bool) (int, bool, error) {
 	if i >= len(b) {
 		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
 	}
 	if b[i] != '"' {
 		return i, breaks, &Error{Offset: i, Reason: "a member name in quotes was expected"}
 	}
-	i, err := text(b, i)
+	i, err := scanString(b, i)
 	if err != nil {
 		return i, breaks, err
 	}
-	i, nl := space(b, i)
+	i, nl := skipSpace(b, i)
 	if i >= len(b) {
 		return i, breaks, &Error{Offset: i, Reason: reasonEnd}
 	}
 	if b[i] != ':' {
 		return i, breaks, &Error{Offset: i, Reason: "':' was expected"}
 	}
-	i, nl2 := space(b, i+1)
+	i, nl2 := skipSpace(b, i+1)
 	return i, breaks || nl || nl2, nil
 }
 
-// atom steps over a scalar, or over the bracket that opens an object or array (opened), which it
-// notes as level depth.
-func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) {
+// scanToken consumes a scalar or an opening bracket. For a bracket it returns opened and records
+// the level in st.
+func scanToken(b []byte, i, depth int, st *stack) (next int, opened bool, err error) {
 	if i >= len(b) {
 		return i, false, &Error{Offset: i, Reason: reasonEnd}
 	}
 	switch c := b[i]; c {
 	case '"':
-		i, err = text(b, i)
+		i, err = scanString(b, i)
 	case '{', '[':
 		if depth == MaxDepth {
 			return i, false, &Error{Offset: i, Reason: reasonDepth}
@@ -200,13 +199,13 @@ func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) 
 		st.set(depth, c == '{')
 		return i + 1, true, nil
 	case 't':
-		i, err = literal(b, i, "true")
+		i, err = scanLiteral(b, i, "true")
 	case 'f':
-		i, err = literal(b, i, "false")
+		i, err = scanLiteral(b, i, "false")
 	case 'n':
-		i, err = literal(b, i, "null")
+		i, err = scanLiteral(b, i, "null")
 	case '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9':
-		i, err = number(b, i)
+		i, err = scanNumber(b, i)
 	case 0xef:
 		if i == 0 && len(b) >= 3 && b[1] == 0xbb && b[2] == 0xbf {
 			return i, false, &Error{Offset: i, Reason: reasonBOM}
@@ -218,7 +217,7 @@ func atom(b []byte, i, depth int, st *stack) (next int, opened bool, err error) 
 	return i, false, err
 }
 
-func literal(b []byte, i int, word string) (int, error) {
+func scanLiteral(b []byte, i int, word string) (int, error) {
 	for k := 0; k < len(word); k++ {
 		if i+k >= len(b) {
 			return i + k, &Error{Offset: i + k, Reason: reasonEnd}
@@ -230,8 +229,8 @@ func literal(b []byte, i int, word string) (int, error) {
 	return i + len(word), nil
 }
 
-// number steps over a number: minus, digits without a leading zero, fraction, exponent.
-func number(b []byte, i int) (int, error) {
+// scanNumber consumes a number: minus, digits without a leading zero, fraction, exponent.
+func scanNumber(b []byte, i int) (int, error) {
 	if b[i] == '-' {
 		i++
 	}
@@ -241,11 +240,11 @@ func number(b []byte, i int) (int, error) {
 		if i < len(b) && b[i]-'0' < 10 {
 			return i, &Error{Offset: i, Reason: reasonNumber}
 		}
-	} else if i, err = digits(b, i); err != nil {
+	} else if i, err = scanDigits(b, i); err != nil {
 		return i, err
 	}
 	if i < len(b) && b[i] == '.' {
-		if i, err = digits(b, i+1); err != nil {
+		if i, err = scanDigits(b, i+1); err != nil {
 			return i, err
 		}
 	}
@@ -254,13 +253,13 @@ func number(b []byte, i int) (int, error) {
 		if i < len(b) && (b[i] == '+' || b[i] == '-') {
 			i++
 		}
-		return digits(b, i)
+		return scanDigits(b, i)
 	}
 	return i, nil
 }
 
-// digits steps over one digit or more.
-func digits(b []byte, i int) (int, error) {
+// scanDigits consumes one digit or more.
+func scanDigits(b []byte, i int) (int, error) {
 	start := i
 	for i < len(b) && b[i]-'0' < 10 {
 		i++
@@ -279,37 +278,37 @@ const (
 	highs = 0x8080808080808080
 )
 
-// special marks, with the high bit of each byte of w, a byte that text must look at: a quote, a
-// backslash, a control character or one outside ASCII. The lowest mark is exact; marks above it may
-// be false, because a borrow runs upwards.
-func special(w uint64) uint64 {
+// specialMask sets the high bit of each byte of w that scanString must inspect: a quote, a
+// backslash, a control character or a non-ASCII byte. Only the lowest set bit is exact, because
+// borrows propagate upwards.
+func specialMask(w uint64) uint64 {
 	quote := w ^ ones*'"'
 	slash := w ^ ones*'\\'
 	return ((w - ones*0x20) | (quote - ones) | (slash - ones) | w) & highs
 }
 
-// skip returns the place of the first byte from i on that text must look at; at the end of b it may
-// be one before that.
-func skip(b []byte, i int) int {
+// skipPlain returns the index of the first special byte at or after i. Near the end of b it may
+// stop earlier.
+func skipPlain(b []byte, i int) int {
 	for range 2 { // most strings are short
 		if i+8 > len(b) {
 			return i
 		}
-		if m := special(binary.LittleEndian.Uint64(b[i:])); m != 0 {
+		if m := specialMask(binary.LittleEndian.Uint64(b[i:])); m != 0 {
 			return i + bits.TrailingZeros64(m)>>3
 		}
 		i += 8
 	}
 	for i+32 <= len(b) { // four words at a time up to the first special byte, which in long strings is mostly the end
 		w := b[i : i+32]
-		if special(binary.LittleEndian.Uint64(w))|special(binary.LittleEndian.Uint64(w[8:]))|
-			special(binary.LittleEndian.Uint64(w[16:]))|special(binary.LittleEndian.Uint64(w[24:])) != 0 {
+		if specialMask(binary.LittleEndian.Uint64(w))|specialMask(binary.LittleEndian.Uint64(w[8:]))|
+			specialMask(binary.LittleEndian.Uint64(w[16:]))|specialMask(binary.LittleEndian.Uint64(w[24:])) != 0 {
 			break
 		}
 		i += 32
 	}
 	for i+8 <= len(b) {
-		if m := special(binary.LittleEndian.Uint64(b[i:])); m != 0 {
+		if m := specialMask(binary.LittleEndian.Uint64(b[i:])); m != 0 {
 			return i + bits.TrailingZeros64(m)>>3
 		}
 		i += 8
@@ -317,11 +316,11 @@ func skip(b []byte, i int) int {
 	return i
 }
 
-// text steps over the string that starts with the quote at i.
-func text(b []byte, i int) (int, error) {
+// scanString consumes the string that starts with the quote at i.
+func scanString(b []byte, i int) (int, error) {
 	i++
 	for {
-		i = skip(b, i)
+		i = skipPlain(b, i)
 		if i >= len(b) {
 			return i, &Error{Offset: i, Reason: reasonEnd}
 		}
@@ -330,7 +329,7 @@ func text(b []byte, i int) (int, error) {
 			return i + 1, nil
 		case c == '\\':
 			var err error
-			if i, err = escape(b, i); err != nil {
+			if i, err = scanEscape(b, i); err != nil {
 				return i, err
 			}
 		case c < 0x20:
@@ -347,9 +346,9 @@ func text(b []byte, i int) (int, error) {
 	}
 }
 
-// escape steps over the escape that starts with the backslash at i. A lone surrogate is grammar, so
-// it passes.
-func escape(b []byte, i int) (int, error) {
+// scanEscape consumes the escape that starts with the backslash at i. Lone surrogates are valid
+// JSON syntax and are accepted.
+func scanEscape(b []byte, i int) (int, error) {
 	i++
 	if i >= len(b) {
 		return i, &Error{Offset: i, Reason: reasonEnd}
@@ -362,7 +361,7 @@ func escape(b []byte, i int) (int, error) {
 			if i+k >= len(b) {
 				return i + k, &Error{Offset: i + k, Reason: reasonEnd}
 			}
-			if hex(b[i+k]) < 0 {
+			if hexValue(b[i+k]) < 0 {
 				return i + k, &Error{Offset: i + k, Reason: reasonEscape}
 			}
 		}
@@ -371,8 +370,8 @@ func escape(b []byte, i int) (int, error) {
 	return i, &Error{Offset: i, Reason: reasonEscape}
 }
 
-// hex returns the value of a hexadecimal digit, or -1.
-func hex(c byte) int {
+// hexValue returns the value of a hexadecimal digit, or -1.
+func hexValue(c byte) int {
 	switch {
 	case c-'0' < 10:
 		return int(c - '0')

@@ -46,7 +46,7 @@ func TestScanAccepts(t *testing.T) {
 	}
 }
 
-func TestScanRefuses(t *testing.T) {
+func TestScanRejects(t *testing.T) {
 	for _, c := range []struct {
 		in     string
 		offset int
@@ -113,7 +113,7 @@ func TestDepth(t *testing.T) {
 	}
 	for _, b := range [][]byte{nest(MaxDepth), objects(MaxDepth)} {
 		if _, err := Scan(b); err != nil {
-			t.Errorf("depth %d refused: %v", MaxDepth, err)
+			t.Errorf("depth %d rejected: %v", MaxDepth, err)
 		}
 	}
 	for _, b := range [][]byte{

@@ -1,12 +1,10 @@
 // Package pagecodec is the zstd codec of Parquet pages. It replaces arrow-go's own, for the whole
 // process.
 //
-// The encoder of arrow-go has a window of 8 MiB, for pages of 1 MiB, and so holds 18 MB. Its
-// decoder unpacks up to 64 GB, even if a page claims to be small. This codec holds a quarter, and
-// stops where the page ends according to its header. arrow-go can be changed only through a global
-// table, which its documentation wants to be written by an init function. So every package that
-// writes or reads Parquet imports this one. The format itself is in encode/parquet, which writes
-// it, and internal/parquetfile, which reads it.
+// arrow-go's encoder uses an 8 MiB window for 1 MiB pages and so holds 18 MB, and its decoder
+// expands up to 64 GB whatever size a page declares. This codec needs a quarter of the memory and
+// stops at the declared size. arrow-go accepts codecs only through a global table that must be set
+// in an init function, so both encode/parquet and internal/parquetfile import this package.
 package pagecodec
 
 import (
@@ -18,16 +16,15 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// Options that shape the bytes of a page. ID names them, and the level that WriterProperties must
-// ask for.
+// These options affect the bytes of a page. ID identifies them, and Level is the level that
+// WriterProperties must request.
 const (
 	Level  = 3
 	window = 1 << 20
 	ID     = "zstd default w1m pages"
 )
 
-// Memory is what a working encoder holds, in bytes: history of two windows, the tables, and a
-// block.
+// Memory is the size of an active encoder in bytes: two windows of history, the tables and a block.
 const Memory = 5 << 20
 
 func init() { compress.RegisterCodec(compress.Codecs.Zstd, &codec{}) }
@@ -49,7 +46,7 @@ func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 			zstd.WithEncoderConcurrency(1),
 			zstd.WithEncoderCRC(true), zstd.WithZeroFrames(true))
 		if err != nil {
-			panic(err) // the options are constants; arrow-go recovers, and takes errors in no other way
+			panic(err) // the options are constants; the interface has no error result, and arrow-go recovers
 		}
 	}
 	defer c.encoders.Put(z)
@@ -57,7 +54,7 @@ func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 	z.ResetContentSize(out, int64(len(src)))
 	_, err := z.Write(src)
 	if err = errors.Join(err, z.Close()); err != nil {
-		panic(err) // a buffer takes everything
+		panic(err) // writes to a bytes.Buffer cannot fail
 	}
 	z.Reset(nil)
 	return out.Bytes()
@@ -66,8 +63,8 @@ func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 // Encode implements compress.Codec.
 func (c *codec) Encode(dst, src []byte) []byte { return c.EncodeLevel(dst, src, Level) }
 
-// CompressBound is more than an encoder ever writes: what cannot be compressed is stored in blocks
-// of 128 KiB.
+// CompressBound returns an upper bound for the compressed size of n bytes. Incompressible data is
+// stored in raw blocks of 128 KiB.
 func (c *codec) CompressBound(n int64) int64 { return n + n>>8 + 64 }
 
 // Decode implements compress.Codec; for an invalid frame it panics, as the library expects.
@@ -79,7 +76,7 @@ func (c *codec) Decode(dst, src []byte) []byte {
 	return out
 }
 
-// DecodeWithError unpacks a frame into dst, which has the length that the page header names. A
+// DecodeWithError decompresses a frame into dst, which has the length that the page header names. A
 // larger frame is an error.
 func (c *codec) DecodeWithError(dst, src []byte) ([]byte, error) {
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true))

@@ -9,14 +9,14 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/compress"
 )
 
-func noise(n int) []byte {
+func randomBytes(n int) []byte {
 	r := rand.NewChaCha8([32]byte{1})
 	out := make([]byte, n)
 	_, _ = r.Read(out)
 	return out
 }
 
-func ours(t *testing.T) *codec {
+func registeredCodec(t *testing.T) *codec {
 	t.Helper()
 	c, err := compress.GetCodec(compress.Codecs.Zstd)
 	if err != nil {
@@ -30,9 +30,9 @@ func ours(t *testing.T) *codec {
 }
 
 func TestRoundTrip(t *testing.T) {
-	z := ours(t)
+	z := registeredCodec(t)
 	for _, data := range [][]byte{
-		nil, []byte("a"), bytes.Repeat([]byte("queen "), 400_000), noise(300), noise(5 << 20),
+		nil, []byte("a"), bytes.Repeat([]byte("queen "), 400_000), randomBytes(300), randomBytes(5 << 20),
 	} {
 		packed := z.Encode(make([]byte, 0, z.CompressBound(int64(len(data)))), data)
 		if int64(len(packed)) > z.CompressBound(int64(len(data))) {
@@ -43,36 +43,36 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("%d bytes came back as %d, %v", len(data), len(got), err)
 		}
 		if again := z.EncodeLevel(nil, data, 19); !bytes.Equal(again, packed) {
-			t.Errorf("%d bytes: another level, another encoder or no room gives other bytes", len(data))
+			t.Errorf("%d bytes: the output depends on the level, encoder or buffer", len(data))
 		}
 	}
 }
 
 // A frame with more data than its page declares gives an error, without allocating for it.
-func TestBomb(t *testing.T) {
-	z := ours(t)
+func TestDecompressionBombIsRejected(t *testing.T) {
+	z := registeredCodec(t)
 	bomb := z.Encode(nil, make([]byte, 256<<20))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	if got, err := z.DecodeWithError(make([]byte, 1000), bomb); err == nil {
-		t.Errorf("%d bytes were unpacked into 1,000", len(got))
+		t.Errorf("%d bytes were decompressed into 1,000", len(got))
 	}
 	runtime.ReadMemStats(&after)
-	if took := after.TotalAlloc - before.TotalAlloc; took > 16<<20 {
-		t.Errorf("%d bytes were allocated", took)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 16<<20 {
+		t.Errorf("%d bytes were allocated", allocated)
 	}
 }
 
 // An encoder holds as much memory as its constant says.
 func TestMemory(t *testing.T) {
 	z := &codec{}
-	data, out := noise(8<<20), make([]byte, 9<<20)
+	data, out := randomBytes(8<<20), make([]byte, 9<<20)
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	z.Encode(out, data)
 	runtime.ReadMemStats(&after)
-	if took := int64(after.TotalAlloc - before.TotalAlloc); took > Memory || took < Memory/2 {
-		t.Errorf("an encoder took %d bytes, %d are promised", took, Memory)
+	if allocated := int64(after.TotalAlloc - before.TotalAlloc); allocated > Memory || allocated < Memory/2 {
+		t.Errorf("an encoder took %d bytes, the limit is %d", allocated, Memory)
 	}
 }

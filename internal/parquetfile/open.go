@@ -1,9 +1,9 @@
 // Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what
 // docs/formats.md 7.4 says, even where a general reader accepts more.
 //
-// It uses arrow-go's column readers, and shares no code with encode/parquet but the codec of pages,
-// so that a mistake of the writer cannot hide itself. A damaged or hostile file can make it hold no
-// more than the largest page that the lake may have.
+// It uses arrow-go's column readers and shares only the page codec with encode/parquet, so it does
+// not inherit the writer's bugs. Even for a corrupt or malicious file, memory is bounded by the
+// largest page that the format allows.
 package parquetfile
 
 import (
@@ -20,7 +20,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
-	_ "queen/internal/pagecodec" // zstd that stops where a page says it ends
+	_ "queen/internal/pagecodec" // bounds zstd output by the declared page size
 )
 
 // Limits of the format, and so of memory.
@@ -41,8 +41,8 @@ type File struct {
 // Open reads the footer of an object of size bytes, whose pages are compressed as compression says:
 // zstd or snappy.
 func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
-	defer recovered(&err)
-	footer, err := checkEnds(r, size)
+	defer recoverAsError(&err)
+	footer, err := locateFooter(r, size)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 	if err := f.checkFooter(); err != nil {
 		return nil, err
 	}
-	if err := checkSpelling(r, f.ids.MetaData(), footer, size); err != nil {
+	if err := checkCanonicalFooter(r, f.ids.MetaData(), footer, size); err != nil {
 		return nil, err
 	}
 	codec, known := map[string]compress.Compression{
@@ -72,26 +72,26 @@ func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 		"snappy": compress.Codecs.Snappy,
 	}[compression]
 	if !known {
-		return nil, fmt.Errorf("no Parquet object is compressed with %q", compression)
+		return nil, fmt.Errorf("unsupported Parquet compression %q", compression)
 	}
 	return f, f.checkGroups(codec, footer)
 }
 
-// recovered turns a panic of the library into an error.
-func recovered(err *error) {
+// recoverAsError turns a panic of the library into an error.
+func recoverAsError(err *error) {
 	if r := recover(); r != nil {
-		*err = fmt.Errorf("the Parquet library gave up: %v", r)
+		*err = fmt.Errorf("the Parquet library panicked: %v", r)
 	}
 }
 
-// checkEnds returns where the footer begins. The library would allocate whatever length a file
-// claims.
-func checkEnds(r io.ReaderAt, size int64) (int64, error) {
+// locateFooter checks the magic bytes and the footer length, and returns the footer's offset. The
+// library would allocate whatever length a file declares.
+func locateFooter(r io.ReaderAt, size int64) (int64, error) {
 	const magic = "PAR1"
 	var head [4]byte
 	var tail [8]byte
 	if size < int64(len(head)+len(tail)) {
-		return 0, fmt.Errorf("%d bytes are no Parquet file", size)
+		return 0, fmt.Errorf("%d bytes are too few for a Parquet file", size)
 	}
 	if _, err := r.ReadAt(head[:], 0); err != nil {
 		return 0, err
@@ -100,19 +100,19 @@ func checkEnds(r io.ReaderAt, size int64) (int64, error) {
 		return 0, err
 	}
 	if string(head[:]) != magic || string(tail[4:]) != magic {
-		return 0, fmt.Errorf("has %q and %q at its ends, not %s", head, tail[4:], magic)
+		return 0, fmt.Errorf("invalid magic bytes %q and %q, expected %s", head, tail[4:], magic)
 	}
 	length := int64(uint32(tail[0]) | uint32(tail[1])<<8 | uint32(tail[2])<<16 | uint32(tail[3])<<24)
 	at := size - int64(len(tail)) - length
 	if length > maxFooter || at < int64(len(head)) {
-		return 0, fmt.Errorf("has a footer of %d bytes", length)
+		return 0, fmt.Errorf("invalid footer length %d", length)
 	}
 	return at, nil
 }
 
-// checkSpelling checks that the footer is exactly what its values are written as. So it has no
-// unknown member, and none twice.
-func checkSpelling(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) error {
+// checkCanonicalFooter checks that the footer re-serializes to the same bytes, which rules out
+// unknown and duplicate fields.
+func checkCanonicalFooter(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) error {
 	want, err := m.Serialize(context.Background())
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func checkSpelling(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) 
 		return err
 	}
 	if !bytes.Equal(got, want) {
-		return errors.New("its footer is not what its values are written as")
+		return errors.New("the footer is not in canonical form")
 	}
 	return nil
 }
@@ -130,52 +130,68 @@ func checkSpelling(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) 
 func (f *File) checkFooter() error {
 	m := f.ids.MetaData()
 	if m.GetVersion() != 1 || m.GetCreatedBy() != "queen-s3" {
-		return fmt.Errorf("is of version %d and created by %q", m.GetVersion(), m.GetCreatedBy())
+		return fmt.Errorf("unexpected format version %d or creator %q", m.GetVersion(), m.GetCreatedBy())
 	}
 	pairs := m.KeyValueMetadata()
 	keys := pairs.Keys()
 	values := pairs.Values()
 	if !slices.Equal(keys, []string{"queen.envelope", "queen.queue", "queen.tenant"}) || values[0] != "1" {
-		return fmt.Errorf("has the pairs %q = %q in its footer", keys, values)
+		return fmt.Errorf("unexpected footer metadata %q = %q", keys, values)
 	}
-	f.Queue, f.Tenant, f.Records = values[1], values[2], m.GetNumRows()
+	f.Queue = values[1]
+	f.Tenant = values[2]
+	f.Records = m.GetNumRows()
 	return checkSchema(m)
 }
 
-// column is what the format says of a column.
-type column struct {
-	name, kind, repeated, logical string
-	converted                     string
-	encoding                      parquet.Encoding
-	stats                         bool
+// columnSpec describes a column as the format requires it.
+type columnSpec struct {
+	name, physical, repetition, logical string
+	converted                           string
+	encoding                            parquet.Encoding
+	stats                               bool
 }
 
-var columns = [...]column{
-	{"partition", "BYTE_ARRAY", "required", "String", "UTF8", parquet.Encodings.Plain, true},
-	{"offset", "INT64", "required", "None", "NONE", parquet.Encodings.DeltaBinaryPacked, true},
-	{"transaction_id", "BYTE_ARRAY", "required", "String", "UTF8", parquet.Encodings.Plain, false},
-	{"ts", "INT64", "required",
-		"Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, " +
+var columns = [...]columnSpec{
+	{
+		name: "partition", physical: "BYTE_ARRAY", repetition: "required", logical: "String", converted: "UTF8",
+		encoding: parquet.Encodings.Plain, stats: true,
+	},
+	{
+		name: "offset", physical: "INT64", repetition: "required", logical: "None", converted: "NONE",
+		encoding: parquet.Encodings.DeltaBinaryPacked, stats: true,
+	},
+	{
+		name: "transaction_id", physical: "BYTE_ARRAY", repetition: "required", logical: "String", converted: "UTF8",
+		encoding: parquet.Encodings.Plain,
+	},
+	{
+		name: "ts", physical: "INT64", repetition: "required", converted: "TIMESTAMP_MICROS",
+		logical: "Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, " +
 			"force_set_converted_type=false)",
-		"TIMESTAMP_MICROS", parquet.Encodings.DeltaBinaryPacked, true},
-	{"payload", "BYTE_ARRAY", "optional", "String", "UTF8", parquet.Encodings.Plain, false},
+		encoding: parquet.Encodings.DeltaBinaryPacked, stats: true,
+	},
+	{
+		name: "payload", physical: "BYTE_ARRAY", repetition: "optional", logical: "String", converted: "UTF8",
+		encoding: parquet.Encodings.Plain,
+	},
 }
 
 func checkSchema(m *metadata.FileMetaData) error {
 	if m.Schema.Root().Name() != "queen_record" || m.NumSchemaElements() != len(columns)+1 ||
 		m.Schema.NumColumns() != len(columns) {
-		return fmt.Errorf("has the schema %s", m.Schema)
+		return fmt.Errorf("unexpected schema %s", m.Schema)
 	}
 	for i, want := range columns {
 		c := m.Schema.Column(i)
-		got := column{
-			name:      c.Path(),
-			kind:      c.PhysicalType().String(),
-			repeated:  c.SchemaNode().RepetitionType().String(),
-			logical:   c.LogicalType().String(),
-			converted: c.ConvertedType().String(),
-			encoding:  want.encoding,
-			stats:     want.stats,
+		got := columnSpec{
+			name:       c.Path(),
+			physical:   c.PhysicalType().String(),
+			repetition: c.SchemaNode().RepetitionType().String(),
+			logical:    c.LogicalType().String(),
+			converted:  c.ConvertedType().String(),
+			encoding:   want.encoding,
+			stats:      want.stats,
 		}
 		if got != want {
 			return fmt.Errorf("column %d is %+v, not %+v", i, got, want)
@@ -184,8 +200,8 @@ func checkSchema(m *metadata.FileMetaData) error {
 	return nil
 }
 
-// checkGroups checks that row groups are of the sizes they may have, and that their chunks fill the
-// file from its head to the footer.
+// checkGroups checks the sizes of the row groups, and that their chunks cover the file without gaps
+// up to the footer.
 func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	m := f.ids.MetaData()
 	at := int64(4)
@@ -196,7 +212,7 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 			return fmt.Errorf("row group %d has %d rows and %d columns", g, n, group.NumColumns())
 		}
 		if group.FileOffset() != at || int(group.Ordinal()) != g {
-			return fmt.Errorf("row group %d says that it is number %d at byte %d, not %d",
+			return fmt.Errorf("row group %d has ordinal %d and offset %d, expected offset %d",
 				g, group.Ordinal(), group.FileOffset(), at)
 		}
 		rows += group.NumRows()
@@ -220,21 +236,22 @@ func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	return nil
 }
 
-func checkChunk(chunk *metadata.ColumnChunkMetaData, place int, codec compress.Compression, at, rows int64) error {
-	want := columns[place]
+func checkChunk(chunk *metadata.ColumnChunkMetaData, index int, codec compress.Compression, at, rows int64) error {
+	want := columns[index]
 	begin := chunk.DataPageOffset()
 	encodings := []parquet.Encoding{want.encoding, parquet.Encodings.RLE}
 	if chunk.HasDictionaryPage() {
 		begin = chunk.DictionaryPageOffset()
 		encodings = []parquet.Encoding{parquet.Encodings.PlainDict, parquet.Encodings.Plain, parquet.Encodings.RLE}
-		if place != 0 || chunk.DataPageOffset() <= begin {
-			return errors.New("has a dictionary")
+		if index != 0 || chunk.DataPageOffset() <= begin {
+			return errors.New("unexpected dictionary page")
 		}
 	}
 	switch {
 	case begin != at || chunk.TotalCompressedSize() < 1:
 		return fmt.Errorf("has %d bytes at byte %d, expected at %d", chunk.TotalCompressedSize(), begin, at)
-	case chunk.PathInSchema().String() != want.name || chunk.Type().String() != want.kind || chunk.FileOffset() != at:
+	case chunk.PathInSchema().String() != want.name || chunk.Type().String() != want.physical ||
+		chunk.FileOffset() != at:
 		return fmt.Errorf("is %s of %s, at byte %d", chunk.PathInSchema(), chunk.Type(), chunk.FileOffset())
 	case chunk.NumValues() != rows:
 		return fmt.Errorf("has %d values, expected %d", chunk.NumValues(), rows)
@@ -242,19 +259,19 @@ func checkChunk(chunk *metadata.ColumnChunkMetaData, place int, codec compress.C
 		return fmt.Errorf("is compressed with %s", chunk.Compression())
 	case !slices.Equal(chunk.Encodings(), encodings):
 		return fmt.Errorf("has the encodings %v, expected %v", chunk.Encodings(), encodings)
-	case !pagesAre(chunk, encodings[0]):
-		return fmt.Errorf("has pages %v", chunk.EncodingStats())
+	case !pagesMatch(chunk, encodings[0]):
+		return fmt.Errorf("unexpected page encodings %v", chunk.EncodingStats())
 	case chunk.HasIndexPage() || chunk.GetColumnIndexLocation() != nil || chunk.GetOffsetIndexLocation() != nil ||
 		chunk.BloomFilterOffset() > 0 ||
 		chunk.CryptoMetadata() != nil || chunk.FilePath() != "":
-		return errors.New("has an index, a filter, a key or a file of its own")
+		return errors.New("unexpected index, bloom filter, encryption or external file")
 	}
 	return nil
 }
 
-// pagesAre reports whether all pages of a chunk have one encoding, and whether there is a
+// pagesMatch reports whether all pages of a chunk have one encoding, and whether there is a
 // dictionary exactly if the chunk says so.
-func pagesAre(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bool {
+func pagesMatch(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bool {
 	dictionaries := 0
 	data := 0
 	for _, s := range chunk.EncodingStats() {
@@ -270,8 +287,9 @@ func pagesAre(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bo
 	return data == 1 && (dictionaries == 1) == chunk.HasDictionaryPage()
 }
 
-// bounds returns the statistics of a chunk, PLAIN; nil if there are none.
-func bounds(chunk *metadata.ColumnChunkMetaData) (low, high []byte, nulls int64, err error) {
+// chunkStats returns the PLAIN-encoded minimum and maximum of a chunk, or nil if it has none, and
+// its null count.
+func chunkStats(chunk *metadata.ColumnChunkMetaData) (low, high []byte, nulls int64, err error) {
 	if set, err := chunk.StatsSet(); err != nil || !set {
 		return nil, nil, 0, err
 	}
@@ -280,7 +298,8 @@ func bounds(chunk *metadata.ColumnChunkMetaData) (low, high []byte, nulls int64,
 		return nil, nil, 0, err
 	}
 	if s.HasMinMax() {
-		low, high = s.EncodeMin(), s.EncodeMax()
+		low = s.EncodeMin()
+		high = s.EncodeMax()
 	}
 	return low, high, s.NullCount(), nil
 }

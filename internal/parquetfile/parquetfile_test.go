@@ -17,8 +17,8 @@ import (
 	"queen/internal/testutil/rowstest"
 )
 
-// object returns a file with appends of one record each, from the sorted partitions.
-func object(t testing.TB, codec string, names []string, payloads ...string) []byte {
+// encodeObject returns a file with appends of one record each, from the sorted partitions.
+func encodeObject(t testing.TB, codec string, names []string, payloads ...string) []byte {
 	t.Helper()
 	f, err := encode.Lookup("parquet", codec)
 	if err != nil {
@@ -54,7 +54,7 @@ func object(t testing.TB, codec string, names []string, payloads ...string) []by
 	return out.Bytes()
 }
 
-func read(data []byte, codec string) (n int64, err error) {
+func countRows(data []byte, codec string) (n int64, err error) {
 	f, err := parquetfile.Open(bytes.NewReader(data), int64(len(data)), codec)
 	if err != nil {
 		return 0, err
@@ -68,23 +68,23 @@ func read(data []byte, codec string) (n int64, err error) {
 	return n, nil
 }
 
-var small = []string{`{"a":1}`, "", "null", `"é"`}
+var smallPayloads = []string{`{"a":1}`, "", "null", `"é"`}
 
 func TestOpen(t *testing.T) {
 	for _, codec := range []string{"zstd", "snappy"} {
-		data := object(t, codec, []string{"a", "b"}, small...)
+		data := encodeObject(t, codec, []string{"a", "b"}, smallPayloads...)
 		f, err := parquetfile.Open(bytes.NewReader(data), int64(len(data)), codec)
 		if err != nil || f.Queue != "q" || f.Tenant != "t" || f.Records != 8 {
 			t.Fatalf("%+v, %v", f, err)
 		}
-		if n, err := read(data, codec); n != 8 || err != nil {
+		if n, err := countRows(data, codec); n != 8 || err != nil {
 			t.Errorf("%s: %d rows, %v", codec, n, err)
 		}
 	}
-	if _, err := read(object(t, "zstd", []string{"a"}, small...), "snappy"); err == nil {
+	if _, err := countRows(encodeObject(t, "zstd", []string{"a"}, smallPayloads...), "snappy"); err == nil {
 		t.Error("zstd is read as snappy")
 	}
-	if _, err := read(object(t, "zstd", []string{"a"}, small...), "gzip"); err == nil ||
+	if _, err := countRows(encodeObject(t, "zstd", []string{"a"}, smallPayloads...), "gzip"); err == nil ||
 		!strings.Contains(err.Error(), `"gzip"`) {
 		t.Errorf("gzip: %v", err)
 	}
@@ -92,34 +92,34 @@ func TestOpen(t *testing.T) {
 
 // Every changed, removed or added byte is detected, except in statistics in page headers, which the
 // library writes and no reader needs, and in sizes that it only adds up.
-func TestEveryByteCounts(t *testing.T) {
-	good := object(t, "zstd", []string{"a", "b"}, small...)
-	unseen := 0
+func TestCorruptBytesAreDetected(t *testing.T) {
+	good := encodeObject(t, "zstd", []string{"a", "b"}, smallPayloads...)
+	undetected := 0
 	for at := range good {
 		bad := bytes.Clone(good)
 		bad[at] ^= 0x10
-		if _, err := read(bad, "zstd"); err == nil {
-			unseen++
+		if _, err := countRows(bad, "zstd"); err == nil {
+			undetected++
 		}
-		if n, err := read(good[:at], "zstd"); err == nil {
+		if n, err := countRows(good[:at], "zstd"); err == nil {
 			t.Errorf("%d bytes of %d are read as %d rows", at, len(good), n)
 		}
 	}
-	if unseen > len(good)/5 {
-		t.Errorf("%d of %d changed bytes are not noticed", unseen, len(good))
+	if undetected > len(good)/5 {
+		t.Errorf("%d of %d changed bytes are not noticed", undetected, len(good))
 	}
-	if _, err := read(append(bytes.Clone(good), 0), "zstd"); err == nil {
-		t.Error("a byte behind the end is not noticed")
+	if _, err := countRows(append(bytes.Clone(good), 0), "zstd"); err == nil {
+		t.Error("a byte after the end is not noticed")
 	}
 }
 
-// A footer that claims to be very large is refused before anything is allocated.
-func TestLargeClaims(t *testing.T) {
-	data := object(t, "zstd", []string{"a"}, small...)
+// A footer that claims to be very large is rejected before anything is allocated.
+func TestOversizedFooterIsRejected(t *testing.T) {
+	data := encodeObject(t, "zstd", []string{"a"}, smallPayloads...)
 	for _, length := range []uint32{1 << 31, 1<<32 - 1, 65 << 20, uint32(len(data))} {
 		bad := bytes.Clone(data)
 		binary.LittleEndian.PutUint32(bad[len(bad)-8:], length)
-		if _, err := read(bad, "zstd"); err == nil || !strings.Contains(err.Error(), "has a footer of") {
+		if _, err := countRows(bad, "zstd"); err == nil || !strings.Contains(err.Error(), "invalid footer length") {
 			t.Errorf("%d: %v", length, err)
 		}
 	}
@@ -138,7 +138,7 @@ func TestSpool(t *testing.T) {
 		t.Errorf("%q, %v", got, err)
 	}
 	boom := errors.New("boom")
-	if _, err := parquetfile.Spool(failing{boom}); !errors.Is(err, boom) {
+	if _, err := parquetfile.Spool(failingReader{boom}); !errors.Is(err, boom) {
 		t.Error(err)
 	}
 	if left, err := os.ReadDir(os.TempDir()); err != nil || len(left) > 0 {
@@ -149,9 +149,9 @@ func TestSpool(t *testing.T) {
 	}
 }
 
-type failing struct{ err error }
+type failingReader struct{ err error }
 
-func (f failing) Read([]byte) (int, error) { return 0, f.err }
+func (f failingReader) Read([]byte) (int, error) { return 0, f.err }
 
 // Files with some bytes changed, moved or duplicated give an error or rows, within the promised
 // memory. This repeats the search of FuzzOpen in every run.
@@ -159,7 +159,7 @@ func TestHostileFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 1_500 {
 		codec := []string{"zstd", "snappy"}[i%2]
-		data := object(t, codec, []string{"a", "b"}, small...)
+		data := encodeObject(t, codec, []string{"a", "b"}, smallPayloads...)
 		for range 1 + r.IntN(4) {
 			at := r.IntN(len(data) - 8)
 			if i%3 == 0 { // the footer decides what is allocated
@@ -174,42 +174,43 @@ func TestHostileFiles(t *testing.T) {
 				copy(data[at:], data[r.IntN(len(data)-8):][:8])
 			}
 		}
-		bounded(t, data, codec)
+		checkBoundedRead(t, data, codec)
 	}
 }
 
-func bounded(t *testing.T, data []byte, codec string) {
+func checkBoundedRead(t *testing.T, data []byte, codec string) {
 	t.Helper()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
-	n, err := read(data, codec)
+	n, err := countRows(data, codec)
 	runtime.ReadMemStats(&after)
-	if took := after.TotalAlloc - before.TotalAlloc; took > mostAllocated {
-		t.Errorf("%d bytes are allocated for a file of %d", took, len(data))
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > maxAllocated {
+		t.Errorf("%d bytes are allocated for a file of %d", allocated, len(data))
 	}
 	if err == nil && n > int64(len(data))<<10 {
 		t.Errorf("%d rows of a file of %d bytes", n, len(data))
 	}
 }
 
-// mostAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns
+// maxAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns
 // and of the payload at their largest, compressed and uncompressed, and what the library makes of
 // them.
-const mostAllocated = 256 << 20
+const maxAllocated = 256 << 20
 
-// FuzzOpen checks that a damaged or hostile file gives an error or its rows, never a panic, and
+// FuzzOpen checks that a corrupt or hostile file gives an error or its rows, never a panic, and
 // takes no more memory than the largest pages that a lake may have.
 func FuzzOpen(f *testing.F) {
 	for _, codec := range []string{"zstd", "snappy"} {
-		f.Add(object(f, codec, []string{"a", "b"}, small...), codec == "zstd")
-		f.Add(object(f, codec, nil), codec == "zstd")
-		f.Add(object(f, codec, []string{"", "é"}, strings.Repeat("[", 60)+strings.Repeat("]", 60)), codec == "zstd")
+		f.Add(encodeObject(f, codec, []string{"a", "b"}, smallPayloads...), codec == "zstd")
+		f.Add(encodeObject(f, codec, nil), codec == "zstd")
+		f.Add(encodeObject(f, codec, []string{"", "é"}, strings.Repeat("[", 60)+strings.Repeat("]", 60)),
+			codec == "zstd")
 	}
 	f.Add([]byte("PAR1\x00\x00\x00\x00PAR1"), true)
 	f.Fuzz(func(t *testing.T, data []byte, zstd bool) {
 		if len(data) > 64<<10 {
 			return
 		}
-		bounded(t, data, map[bool]string{true: "zstd", false: "snappy"}[zstd])
+		checkBoundedRead(t, data, map[bool]string{true: "zstd", false: "snappy"}[zstd])
 	})
 }

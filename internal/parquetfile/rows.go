@@ -25,8 +25,8 @@ type Row struct {
 	Payload   []byte
 }
 
-// maxStats is how long a name may be in statistics.
-const maxStats = 1024
+// maxStatsBytes is the maximum length of a name in statistics.
+const maxStatsBytes = 1024
 
 // Rows reads all records. The first error ends the sequence and names the row, counted from 1.
 func (f *File) Rows() iter.Seq2[Row, error] {
@@ -42,7 +42,7 @@ func (f *File) Rows() iter.Seq2[Row, error] {
 				return
 			}
 		}
-		if err := errors.Join(r.finish(), r.end()); err != nil {
+		if err := errors.Join(r.finishGroup(), r.checkNameStats()); err != nil {
 			yield(Row{}, err)
 		}
 	}
@@ -50,39 +50,39 @@ func (f *File) Rows() iter.Seq2[Row, error] {
 
 // reader is the state of Rows.
 type reader struct {
-	file   *File
-	group  int   // the next one
-	left   int64 // rows left in the present one
-	begins bool  // none of them is read yet
-	chunks [len(columns)]*metadata.ColumnChunkMetaData
-	texts  [len(columns)]*texts // nil for integers
-	ints   [len(columns)]*ints
-	name   string // of the last row
-	low    [len(columns)]int64
-	high   [len(columns)]int64
-	names  [2]string // lowest and highest of the group
-	// a name was seen with which a file has no statistics of its names: the empty one, or one that
-	// is too long
-	odd   bool
-	named int // row groups with statistics of their names
+	file     *File
+	group    int   // index of the next row group
+	left     int64 // unread rows of the current group
+	firstRow bool  // no row of the current group has been read
+	chunks   [len(columns)]*metadata.ColumnChunkMetaData
+	strings  [len(columns)]*stringColumn // nil for integers
+	ints     [len(columns)]*intColumn
+	name     string // of the last row
+	low      [len(columns)]int64
+	high     [len(columns)]int64
+	names    [2]string // lowest and highest of the group
+	// omitNameStats is set after an empty or overlong partition name, which requires a file without
+	// name statistics.
+	omitNameStats   bool
+	groupsWithStats int // row groups that have partition name statistics
 }
 
 func (r *reader) next() (row Row, err error) {
-	defer recovered(&err)
+	defer recoverAsError(&err)
 	if r.left == 0 {
-		if err := errors.Join(r.finish(), r.open()); err != nil {
+		if err := errors.Join(r.finishGroup(), r.openGroup()); err != nil {
 			return Row{}, err
 		}
 	}
 	r.left--
-	name, _, err := r.texts[0].next()
+	name, _, err := r.strings[0].next()
 	if err != nil {
 		return Row{}, err
 	}
 	if row.Offset, err = r.ints[1].next(); err != nil {
 		return Row{}, err
 	}
-	tx, _, err := r.texts[2].next()
+	tx, _, err := r.strings[2].next()
 	if err != nil {
 		return Row{}, err
 	}
@@ -90,7 +90,7 @@ func (r *reader) next() (row Row, err error) {
 	if err != nil {
 		return Row{}, err
 	}
-	payload, there, err := r.texts[4].next()
+	payload, present, err := r.strings[4].next()
 	if err != nil {
 		return Row{}, err
 	}
@@ -100,22 +100,22 @@ func (r *reader) next() (row Row, err error) {
 	row.Partition = r.name
 	row.TxID = string(tx)
 	row.TS = record.Micros(ts)
-	if there {
+	if present {
 		row.Payload = payload
 	}
-	r.note(row)
-	return row, check(row)
+	r.updateStats(row)
+	return row, checkRow(row)
 }
 
-// check returns an error for a row that no producer can have sent.
-func check(row Row) error {
+// checkRow returns an error for a row that no producer can have sent.
+func checkRow(row Row) error {
 	switch {
 	case !utf8.ValidString(row.Partition) || !utf8.ValidString(row.TxID):
 		return errors.New("a name is not UTF-8")
 	case row.Offset < 0:
 		return fmt.Errorf("has offset %d", row.Offset)
 	case row.Payload != nil && len(row.Payload) == 0:
-		return errors.New("has an empty payload, which is no JSON; NULL stands for none")
+		return errors.New("empty payload: expected JSON or NULL")
 	case row.Payload != nil:
 		if !utf8.Valid(row.Payload) || !json.Valid(row.Payload) {
 			return errors.New("payload is not one JSON value")
@@ -124,22 +124,24 @@ func check(row Row) error {
 	return nil
 }
 
-// note keeps what the statistics of the group must say.
-func (r *reader) note(row Row) {
-	if r.begins {
+// updateStats adds a row to the expected statistics of the group.
+func (r *reader) updateStats(row Row) {
+	if r.firstRow {
 		r.names = [2]string{row.Partition, row.Partition}
 		r.low = [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}
 		r.high = [len(columns)]int64{1: row.Offset, 3: int64(row.TS)}
-		r.begins = false
+		r.firstRow = false
 	}
-	r.odd = r.odd || row.Partition == "" || len(row.Partition) > maxStats
+	r.omitNameStats = r.omitNameStats || row.Partition == "" || len(row.Partition) > maxStatsBytes
 	r.names = [2]string{min(r.names[0], row.Partition), max(r.names[1], row.Partition)}
-	r.low[1], r.high[1] = min(r.low[1], row.Offset), max(r.high[1], row.Offset)
-	r.low[3], r.high[3] = min(r.low[3], int64(row.TS)), max(r.high[3], int64(row.TS))
+	r.low[1] = min(r.low[1], row.Offset)
+	r.high[1] = max(r.high[1], row.Offset)
+	r.low[3] = min(r.low[3], int64(row.TS))
+	r.high[3] = max(r.high[3], int64(row.TS))
 }
 
-// open begins the next row group.
-func (r *reader) open() error {
+// openGroup begins the next row group.
+func (r *reader) openGroup() error {
 	f := r.file
 	if r.group == f.ids.NumRowGroups() {
 		return errors.New("there are no more row groups")
@@ -148,7 +150,7 @@ func (r *reader) open() error {
 	payloads := f.payloads.RowGroup(r.group)
 	r.group++
 	r.left = ids.NumRows()
-	r.begins = true
+	r.firstRow = true
 	for c := range columns {
 		from := ids
 		if columns[c].name == "payload" {
@@ -162,12 +164,18 @@ func (r *reader) open() error {
 		if err != nil {
 			return err
 		}
-		r.chunks[c], r.texts[c], r.ints[c] = chunk, nil, nil
+		r.chunks[c] = chunk
+		r.strings[c] = nil
+		r.ints[c] = nil
 		switch column := column.(type) {
 		case *file.ByteArrayColumnChunkReader:
-			r.texts[c] = &texts{from: column, name: columns[c].name, optional: columns[c].repeated == "optional"}
+			r.strings[c] = &stringColumn{
+				reader:   column,
+				name:     columns[c].name,
+				optional: columns[c].repetition == "optional",
+			}
 		case *file.Int64ColumnChunkReader:
-			r.ints[c] = &ints{from: column, name: columns[c].name}
+			r.ints[c] = &intColumn{reader: column, name: columns[c].name}
 		default:
 			return fmt.Errorf("column %s is read as %T", columns[c].name, column)
 		}
@@ -175,27 +183,28 @@ func (r *reader) open() error {
 	return nil
 }
 
-// finish ends the row group that is read, if any: nothing may be left in it, and its statistics are
-// those of its rows.
-func (r *reader) finish() (err error) {
-	defer recovered(&err)
+// finishGroup checks that the current row group, if any, has no extra values and that its
+// statistics match its rows.
+func (r *reader) finishGroup() (err error) {
+	defer recoverAsError(&err)
 	if r.group == 0 {
 		return nil
 	}
 	for c, column := range columns {
-		if r.texts[c] != nil && r.texts[c].more() || r.ints[c] != nil && r.ints[c].more() {
+		if r.strings[c] != nil && r.strings[c].more() || r.ints[c] != nil && r.ints[c].more() {
 			return fmt.Errorf("row group %d, column %s: has more values than rows", r.group-1, column.name)
 		}
-		low, high, nulls, err := bounds(r.chunks[c])
+		low, high, nulls, err := chunkStats(r.chunks[c])
 		if err != nil {
 			return fmt.Errorf("row group %d, column %s: %w", r.group-1, column.name, err)
 		}
-		wantLow, wantHigh, must := r.bounds(c)
+		wantLow, wantHigh, required := r.expectedStats(c)
 		if c == 0 && low != nil {
-			r.named++
+			r.groupsWithStats++
 		}
-		if there := low != nil; there && (string(low) != wantLow || string(high) != wantHigh || nulls != 0 ||
-			!column.stats) || !there && must {
+		present := low != nil
+		matches := column.stats && string(low) == wantLow && string(high) == wantHigh && nulls == 0
+		if present && !matches || !present && required {
 			return fmt.Errorf("row group %d, column %s: has statistics from %q to %q, its values are from %q to %q",
 				r.group-1, column.name, low, high, wantLow, wantHigh)
 		}
@@ -203,20 +212,22 @@ func (r *reader) finish() (err error) {
 	return nil
 }
 
-// end looks at the whole file.
-func (r *reader) end() error {
-	if want := r.file.ids.NumRowGroups(); r.named != want && !r.odd || r.named > 0 && r.odd {
-		return fmt.Errorf("%d of %d row groups have statistics of their partition names", r.named, want)
+// checkNameStats checks that every row group has partition name statistics, or none if they must be
+// omitted.
+func (r *reader) checkNameStats() error {
+	if want := r.file.ids.NumRowGroups(); r.groupsWithStats != want && !r.omitNameStats ||
+		r.groupsWithStats > 0 && r.omitNameStats {
+		return fmt.Errorf("%d of %d row groups have statistics of their partition names", r.groupsWithStats, want)
 	}
 	return nil
 }
 
-// bounds returns what the statistics of a column must say for the group that was read, and whether
-// it must have any.
-func (r *reader) bounds(c int) (low, high string, must bool) {
+// expectedStats returns the minimum and maximum of a column in the current group, and whether
+// statistics are required.
+func (r *reader) expectedStats(c int) (low, high string, required bool) {
 	switch {
 	case c == 0:
-		return r.names[0], r.names[1], false // end checks that
+		return r.names[0], r.names[1], false // see checkNameStats
 	case columns[c].stats:
 		plain := func(v int64) string { return string(binary.LittleEndian.AppendUint64(nil, uint64(v))) }
 		return plain(r.low[c]), plain(r.high[c]), true
@@ -224,28 +235,28 @@ func (r *reader) bounds(c int) (low, high string, must bool) {
 	return "", "", false
 }
 
-// batch is how many values of one page are read at a time.
-const batch = 1024
+// batchSize is how many values of one page are read at a time.
+const batchSize = 1024
 
-// texts reads a column of strings.
-type texts struct {
-	from     *file.ByteArrayColumnChunkReader
+// stringColumn reads a column of strings.
+type stringColumn struct {
+	reader   *file.ByteArrayColumnChunkReader
 	name     string
 	optional bool
-	values   [batch]parquet.ByteArray
-	levels   [batch]int16
-	rows, at int // rows that are read, and the place among them
-	value    int // the place among the values
+	values   [batchSize]parquet.ByteArray
+	levels   [batchSize]int16
+	rows, at int // size of the batch, and index of its next row
+	value    int // index of the next non-NULL value
 }
 
-func (t *texts) next() (v []byte, there bool, err error) {
+func (t *stringColumn) next() (v []byte, present bool, err error) {
 	if t.at == t.rows {
 		var levels []int16
 		if t.optional {
 			levels = t.levels[:]
 		}
-		n, values, err := t.from.ReadBatchInPage(batch, t.values[:], levels, nil)
-		if err == nil && (n < 1 || n > batch || values > int(n)) {
+		n, values, err := t.reader.ReadBatchInPage(batchSize, t.values[:], levels, nil)
+		if err == nil && (n < 1 || n > batchSize || values > int(n)) {
 			err = fmt.Errorf("ends early: %d levels of %d values", n, values)
 		}
 		if err != nil {
@@ -267,20 +278,20 @@ func (t *texts) next() (v []byte, there bool, err error) {
 	return v, true, nil
 }
 
-func (t *texts) more() bool { return t.at < t.rows || t.from.HasNext() }
+func (t *stringColumn) more() bool { return t.at < t.rows || t.reader.HasNext() }
 
-// ints reads a column of integers.
-type ints struct {
-	from     *file.Int64ColumnChunkReader
+// intColumn reads a column of integers.
+type intColumn struct {
+	reader   *file.Int64ColumnChunkReader
 	name     string
-	values   [batch]int64
+	values   [batchSize]int64
 	rows, at int
 }
 
-func (t *ints) next() (int64, error) {
+func (t *intColumn) next() (int64, error) {
 	if t.at == t.rows {
-		n, _, err := t.from.ReadBatch(batch, t.values[:], nil, nil)
-		if err == nil && (n < 1 || n > batch) {
+		n, _, err := t.reader.ReadBatch(batchSize, t.values[:], nil, nil)
+		if err == nil && (n < 1 || n > batchSize) {
 			err = fmt.Errorf("ends early: %d values", n)
 		}
 		if err != nil {
@@ -293,4 +304,4 @@ func (t *ints) next() (int64, error) {
 	return t.values[t.at-1], nil
 }
 
-func (t *ints) more() bool { return t.at < t.rows || t.from.HasNext() }
+func (t *intColumn) more() bool { return t.at < t.rows || t.reader.HasNext() }

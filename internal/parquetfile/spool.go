@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// Spooled is an object of a store that was copied to a disk: its footer comes last, but is read
-// first. The file has no name any more, and is gone when it is closed.
+// SpoolFile is a local copy of an object, needed because the footer comes last but is read first.
+// The file is already unlinked, so closing it frees its space.
 type Spooled struct {
 	*os.File
 	Size int64 // bytes

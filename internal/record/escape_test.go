@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestEsc(t *testing.T) {
+func TestEscapeName(t *testing.T) {
 	tests := []struct{ name, want string }{
 		{"", ""},
 		{"orders", "orders"},
@@ -37,27 +37,27 @@ func TestEsc(t *testing.T) {
 	}
 	for _, tt := range tests {
 		if got := EscapeName(tt.name); got != tt.want {
-			t.Errorf("Esc(%q) = %q, want %q", tt.name, got, tt.want)
+			t.Errorf("EscapeName(%q) = %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
 
-// FuzzEsc checks that an escaped name has only allowed bytes and % with two upper-case digits. It
-// decodes to the name, so no two names share it, and escaping the parts of a name gives the same
-// result.
-func FuzzEsc(f *testing.F) {
+// FuzzEscapeName checks that an escaped name has only allowed bytes and % with two upper-case
+// digits. It decodes to the name, so no two names share it, and escaping the parts of a name gives
+// the same result.
+func FuzzEscapeName(f *testing.F) {
 	f.Add("a b/ключ%2F~\x00")
 	escaped := regexp.MustCompile(`^([A-Za-z0-9._-]|%[0-9A-F]{2})*$`)
 	f.Fuzz(func(t *testing.T, name string) {
 		esc := EscapeName(name)
 		if !escaped.MatchString(esc) {
-			t.Fatalf("Esc(%q) = %q", name, esc)
+			t.Fatalf("EscapeName(%q) = %q", name, esc)
 		}
 		if back, err := url.PathUnescape(esc); err != nil || back != name {
-			t.Fatalf("Esc(%q) = %q decodes to %q, %v", name, esc, back, err)
+			t.Fatalf("EscapeName(%q) = %q decodes to %q, %v", name, esc, back, err)
 		}
 		if cut := len(name) / 2; EscapeName(name[:cut])+EscapeName(name[cut:]) != esc {
-			t.Fatalf("Esc(%q) = %q is not made of its parts", name, esc)
+			t.Fatalf("EscapeName(%q) = %q is not made of its parts", name, esc)
 		}
 	})
 }

@@ -14,35 +14,35 @@ const microsPerDay = int64(24 * time.Hour / time.Microsecond)
 // MicrosOf returns t rounded down to a microsecond.
 func MicrosOf(t time.Time) Micros { return Micros(t.UnixMicro()) }
 
-// Time returns the moment as a time.Time in UTC.
+// Time returns m as a time.Time in UTC.
 func (m Micros) Time() time.Time { return time.UnixMicro(int64(m)).UTC() }
 
-// ISO returns the moment as YYYY-MM-DDTHH:MM:SS.ffffffZ: UTC, always six digits. Years outside 0 to
-// 9999 come out with a sign or more digits, which ParseISO refuses.
+// ISO formats m as YYYY-MM-DDTHH:MM:SS.ffffffZ, in UTC. Years outside 0 to 9999 get a sign or more
+// digits, which ParseISO rejects.
 func (m Micros) ISO() string { return string(m.AppendISO(make([]byte, 0, isoSize))) }
 
 // AppendISO appends what ISO returns.
 func (m Micros) AppendISO(dst []byte) []byte {
 	day := floorDiv(int64(m), microsPerDay)
-	of := int64(m) - day*microsPerDay // in [0, a day), also where day*microsPerDay wrapped around
+	timeOfDay := int64(m) - day*microsPerDay // in [0, a day), also where day*microsPerDay wrapped around
 	year, month, date := time.Unix(day*86400, 0).UTC().Date()
 	if year < 0 || year > 9999 {
 		dst = fmt.Appendf(dst, "%05d", year)
 	} else {
-		dst = digits(dst, year, 4)
+		dst = appendDigits(dst, year, 4)
 	}
-	dst = digits(append(dst, '-'), int(month), 2)
-	dst = digits(append(dst, '-'), date, 2)
-	second := int(of / 1e6)
-	dst = digits(append(dst, 'T'), second/3600, 2)
-	dst = digits(append(dst, ':'), second/60%60, 2)
-	dst = digits(append(dst, ':'), second%60, 2)
-	dst = digits(append(dst, '.'), int(of%1e6), 6)
+	dst = appendDigits(append(dst, '-'), int(month), 2)
+	dst = appendDigits(append(dst, '-'), date, 2)
+	second := int(timeOfDay / 1e6)
+	dst = appendDigits(append(dst, 'T'), second/3600, 2)
+	dst = appendDigits(append(dst, ':'), second/60%60, 2)
+	dst = appendDigits(append(dst, ':'), second%60, 2)
+	dst = appendDigits(append(dst, '.'), int(timeOfDay%1e6), 6)
 	return append(dst, 'Z')
 }
 
-// digits appends v, which is not negative, as exactly n decimal digits.
-func digits(dst []byte, v, n int) []byte {
+// appendDigits appends v, which is not negative, as exactly n decimal digits.
+func appendDigits(dst []byte, v, n int) []byte {
 	at := len(dst)
 	dst = append(dst, "000000"[:n]...)
 	for i := at + n - 1; i >= at; i-- {
@@ -73,13 +73,13 @@ func ParseISO(s string) (Micros, error) {
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], f[6]*1000, time.UTC)
 	m := MicrosOf(t)
 	if m.ISO() != s { // the 30th of February, hour 24, second 60
-		return 0, fmt.Errorf("time %q: no such moment", s)
+		return 0, fmt.Errorf("time %q: invalid date or time", s)
 	}
 	return m, nil
 }
 
-// Add returns m + d, d in whole microseconds (rounded toward zero). Beginning stays Beginning, and
-// no sum leaves the range.
+// Add returns m + d, with d truncated to microseconds. It saturates on overflow, and Beginning
+// stays Beginning.
 func (m Micros) Add(d time.Duration) Micros {
 	if m == Beginning {
 		return Beginning
@@ -95,23 +95,22 @@ func (m Micros) Add(d time.Duration) Micros {
 	}
 }
 
-// Sub returns m - u, at most the longest and at least the shortest Duration (292 years).
+// Sub returns m - u, clamped to the range of a Duration (292 years).
 func (m Micros) Sub(u Micros) time.Duration {
-	const most = math.MaxInt64 / int64(time.Microsecond)
+	const maxMicros = math.MaxInt64 / int64(time.Microsecond)
 	d := int64(m) - int64(u)
 	switch {
-	case m >= u && (d < 0 || d > most):
+	case m >= u && (d < 0 || d > maxMicros):
 		return math.MaxInt64
-	case m < u && (d >= 0 || d < -most):
+	case m < u && (d >= 0 || d < -maxMicros):
 		return math.MinInt64
 	default:
 		return time.Duration(d) * time.Microsecond
 	}
 }
 
-// Floor returns the last multiple of unit, counted from the epoch, that is not above m: down also
-// for moments before the epoch. unit is at least a microsecond. What would fall below the range is
-// Beginning.
+// Floor rounds m down to a multiple of unit since the epoch, also for negative m. unit must be at
+// least a microsecond. On underflow it returns Beginning.
 func (m Micros) Floor(unit time.Duration) Micros {
 	u := int64(unit / time.Microsecond)
 	n := floorDiv(int64(m), u)

@@ -33,7 +33,7 @@ func TestISO(t *testing.T) {
 	}
 }
 
-func TestParseISORefuses(t *testing.T) {
+func TestParseISORejects(t *testing.T) {
 	for _, s := range []string{
 		"", "2026-10-03T06:37:37Z", "2026-10-03T06:37:37.50194Z", "2026-10-03T06:37:37.5019421Z",
 		"2026-10-03t06:37:37.501942Z",
@@ -72,7 +72,7 @@ func FuzzISO(f *testing.F) {
 }
 
 func TestAddSub(t *testing.T) {
-	const most = Micros(math.MaxInt64)
+	const maxMicros = Micros(math.MaxInt64)
 	for _, c := range []struct {
 		m    Micros
 		d    time.Duration
@@ -86,9 +86,9 @@ func TestAddSub(t *testing.T) {
 		{Beginning, time.Hour, Beginning},
 		{Beginning, -time.Hour, Beginning},
 		{Beginning + 1, -time.Hour, Beginning},
-		{most, time.Hour, most},
-		{most - 1, time.Hour, most},
-		{most, -time.Microsecond, most - 1},
+		{maxMicros, time.Hour, maxMicros},
+		{maxMicros - 1, time.Hour, maxMicros},
+		{maxMicros, -time.Microsecond, maxMicros - 1},
 	} {
 		if got := c.m.Add(c.d); got != c.want {
 			t.Errorf("%d + %v = %d, want %d", c.m, c.d, got, c.want)
@@ -104,9 +104,9 @@ func TestAddSub(t *testing.T) {
 		{0, Beginning, math.MaxInt64},
 		{Beginning, 0, math.MinInt64},
 		{Beginning, Beginning, 0},
-		{most, Beginning, math.MaxInt64},
-		{Beginning, most, math.MinInt64},
-		{most, -1, math.MaxInt64},
+		{maxMicros, Beginning, math.MaxInt64},
+		{Beginning, maxMicros, math.MinInt64},
+		{maxMicros, -1, math.MaxInt64},
 		{math.MaxInt64 / 1000, 0, math.MaxInt64 / 1000 * 1000},
 		{math.MaxInt64/1000 + 1, 0, math.MaxInt64},
 		{-math.MaxInt64/1000 - 1, 0, math.MinInt64},

@@ -8,29 +8,27 @@ import (
 	"math"
 )
 
-// Micros is a moment on the broker's log clock, in microseconds since the Unix epoch, UTC. No wall
-// clock ever becomes a Micros inside the sink: window bounds come from stamps and safe times only
-// (contract S5).
+// Micros is a time on the broker's log clock, in microseconds since the Unix epoch. The sink never
+// derives window bounds from the wall clock, only from record timestamps and safe times (contract
+// S5).
 type Micros int64
 
-// Beginning stands for "before every stamp": where a queue starts under `earliest`. Arithmetic on
-// it saturates.
+// Beginning precedes every timestamp. It is where a queue starts under `earliest`. Arithmetic on it
+// saturates.
 const Beginning = Micros(math.MinInt64)
 
 // DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
-// QueueID and PartitionID are counters of the replicated state and are never reused. A PartitionID
-// names one incarnation: a partition that is deleted and created again under its name has another
-// id.
-type (
-	QueueID     uint64
-	PartitionID uint64
-)
+// QueueID identifies a queue. It comes from a counter in the replicated state and is never reused.
+type QueueID uint64
 
-// Ref is where this node keeps the frame of one append. It is node-local: Gen is the generation of
-// the store, new at each boot, restore and rewrite, and a read through an old one fails with
-// ErrStaleRef.
+// PartitionID identifies one incarnation of a partition. Like a QueueID it is never reused, so a
+// partition that is deleted and recreated gets a new id.
+type PartitionID uint64
+
+// Ref locates the frame of one append on this node. Gen changes at every startup, restore and
+// rewrite of the store, and reading through an older Ref fails with ErrStaleRef.
 type Ref struct {
 	Gen uint32 // generation of the segment store
 	Seg uint32 // number of the segment file of the queue
@@ -40,7 +38,7 @@ type Ref struct {
 
 // Header describes one append (the records that one push put into one partition) without its body.
 type Header struct {
-	TS        Micros      // stamp of the push, the same in all its partitions
+	TS        Micros      // timestamp of the push, the same in all its partitions
 	Partition PartitionID // incarnation it went to
 	Base      int64       // offset of its first record
 	Count     int32       // records, at least 1; their offsets are Base .. Base+Count-1
@@ -60,8 +58,8 @@ type Record struct {
 	Offset  int64
 	TxID    []byte // transaction id as text; the message id where the producer sent none
 	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
-	// this node could not open it: Payload is the stored envelope, not the producer's text
-	// (contract S9)
+	// Encrypted is set if this node could not decrypt the payload. Payload is then the stored
+	// envelope (contract S9).
 	Encrypted bool
 }
 
@@ -83,8 +81,8 @@ type Body interface {
 	Records() iter.Seq2[Record, error]
 }
 
-// Range names records of one partition that are in no object because retention removed them first;
-// both ends are included.
+// Range is an inclusive range of offsets of one partition that retention removed before they were
+// mirrored.
 type Range struct {
 	Partition string
 	From, To  int64
@@ -93,17 +91,17 @@ type Range struct {
 // Append is one append of a Listing: where its frame is, and how to verify it. A window has
 // millions of them, so it holds no header: that is in the frame.
 type Append struct {
-	Partition uint32 // place of its partition in the listing's Parts
+	Partition uint32 // index into Listing.Partitions
 	Seg       uint32 // number of the segment file of the queue
 	Off       uint32 // bytes from the start of the file to the frame
 	Len       uint32 // bytes of the whole frame
-	// CRC32C of queue, partition, stamp, base, count, weight, flags and length, which the frame's
-	// header must repeat
+	// Checksum is the CRC32C of queue, partition, timestamp, base, count, weight, flags and length.
+	// The frame's header must match it.
 	Checksum uint32
 }
 
-// AppendBytes is what one append of a listing costs in memory, bytes: the Append, and 4 more while
-// the listing is made or sorted.
+// AppendBytes is the memory per append of a listing: the Append, plus 4 bytes while the listing is
+// built or sorted.
 const AppendBytes = 20 + 4
 
 // Partition is a partition of a Listing: one incarnation, and its name.
@@ -112,17 +110,16 @@ type Partition struct {
 	Name string
 }
 
-// PartitionBytes is what one partition of a listing costs at most in memory, bytes: the Part, and
-// 48 more while the listing is made (an index of partitions by id, when the ids are far apart) or
-// sorted. The bytes of its name are not included: Name refers to the broker's.
+// PartitionBytes is the peak memory per partition of a listing: the Partition, plus 48 bytes while
+// the listing is built (an index by id, if ids are sparse) or sorted. It excludes the name, whose
+// bytes are shared with the broker.
 const PartitionBytes = 24 + 48
 
-// Listing is the content of window K as one view of this node's applied state shows it, a view in
-// which the intent of K is the open one (design invariant 2). All stamps obey Start <= TS < End.
-// Within a queue, stamp order is the order of places, (Seg, Off): that of Appends, until they are
-// sorted.
+// Listing is the content of window K, read from one view of this node's applied state in which the
+// intent of K is open (design invariant 2). All timestamps satisfy Start <= TS < End. Until they
+// are sorted, Appends are in log order, (Seg, Off), which is also timestamp order.
 //
-// K = 0 is no window but a few appends picked out of the log.
+// A Listing with K = 0 is not a window but an arbitrary selection of appends.
 type Listing struct {
 	K            uint64
 	Start, End   Micros // [position, intent.tEnd)
@@ -132,12 +129,12 @@ type Listing struct {
 	Partitions   []Partition // each incarnation that has an append, once
 	Records      int64       // in all appends
 	Weight       int64       // of all appends, bytes
-	MinTS, MaxTS Micros      // lowest and highest stamp; meaningless when there is no append
+	MinTS, MaxTS Micros      // lowest and highest timestamp; meaningless when there is no append
 	Lost         []Range
 }
 
 // Errors that callers branch on.
 var (
 	ErrStaleRef = errors.New("stale reference") // the store was replaced or rewritten: list the window again
-	ErrCorrupt  = errors.New("damaged data")    // stored bytes do not match their checksum or description
+	ErrCorrupt  = errors.New("corrupt data")    // stored bytes do not match their checksum or description
 )

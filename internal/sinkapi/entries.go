@@ -11,12 +11,11 @@ import (
 	"queen/internal/record"
 )
 
-// This is the one reader of the sink's rows (docs/formats.md section 8), for everyone who decides
-// by them. Package commit goes on from what they say, and the broker lists a window by them. If the
-// two could read a row differently, that would break design invariant 2. It accepts only what is
-// specified there.
+// This file has the only parsers of the sink's KV entries (docs/formats.md section 8). Package
+// commit resumes from these entries and the broker lists windows by them; if the two parsed an
+// entry differently, design invariant 2 would break.
 
-// Pointer is the row that commits a window.
+// Pointer is the entry that commits a window.
 type Pointer struct {
 	K             uint64 // at least 1
 	End           record.Micros
@@ -26,7 +25,7 @@ type Pointer struct {
 	CommittedAtMs int64 // wall clock, milliseconds since the epoch
 }
 
-type pointerRow struct {
+type pointerJSON struct {
 	K             uint64          `json:"k"`
 	TEnd          json.RawMessage `json:"tEnd"`
 	Manifest      string          `json:"manifest"`
@@ -35,13 +34,13 @@ type pointerRow struct {
 	CommittedAtMs int64           `json:"committedAtMs"`
 }
 
-// Encode writes the row.
+// Encode returns the JSON value of the entry.
 func (p Pointer) Encode() ([]byte, error) {
 	tEnd, err := json.Marshal(p.End.ISO())
 	if err != nil {
 		return nil, err
 	}
-	return MarshalEntry(pointerRow{
+	return MarshalEntry(pointerJSON{
 		K:             p.K,
 		TEnd:          tEnd,
 		Manifest:      p.Manifest,
@@ -51,26 +50,26 @@ func (p Pointer) Encode() ([]byte, error) {
 	})
 }
 
-// ParsePointer reads a committed row. tEnd is what ISO writes, or an integer of microseconds as an
-// earlier product wrote it. Unknown members are ignored: bounds and manifest are all that a pointer
-// decides.
+// ParsePointer parses a commit pointer. tEnd is in the format of Micros.ISO, or an integer of
+// microseconds as an earlier product wrote it. Unknown fields are ignored, because only the bounds
+// and the manifest matter.
 func ParsePointer(value []byte) (Pointer, error) {
-	members, err := object(value)
+	members, err := parseObject(value)
 	if err != nil {
 		return Pointer{}, err
 	}
 	p := Pointer{}
-	if err := need(members, "k", &p.K); err != nil {
+	if err := requireField(members, "k", &p.K); err != nil {
 		return Pointer{}, err
 	}
 	if p.K == 0 {
 		return Pointer{}, errors.New("k is 0: windows are counted from 1")
 	}
 	var iso string
-	if need(members, "tEnd", &iso) == nil {
+	if requireField(members, "tEnd", &iso) == nil {
 		p.End, err = record.ParseISO(iso)
 	} else {
-		err = need(members, "tEnd", &p.End)
+		err = requireField(members, "tEnd", &p.End)
 	}
 	if err != nil {
 		return Pointer{}, err
@@ -79,7 +78,7 @@ func ParsePointer(value []byte) (Pointer, error) {
 		name string
 		into any
 	}{{"manifest", &p.Manifest}, {"records", &p.Records}, {"bytes", &p.Bytes}, {"committedAtMs", &p.CommittedAtMs}} {
-		if text, there := members[f.name]; there {
+		if text, ok := members[f.name]; ok {
 			if err := json.Unmarshal(text, f.into); err != nil {
 				return Pointer{}, fmt.Errorf("%s: %w", f.name, err)
 			}
@@ -88,18 +87,18 @@ func ParsePointer(value []byte) (Pointer, error) {
 	return p, nil
 }
 
-// ParseIntent reads an intent row. It fails if the row is not an object with k, tStart and tEnd:
-// nothing can have been uploaded under such a row, so it counts as absent. It does not fail for a
-// row of a newer binary, with members or types that are not known here: its bounds are read, and
-// Unknown says what is not known (contract B1).
+// ParseIntent parses an intent. It fails unless the value is an object with k, tStart and tEnd;
+// nothing can have been uploaded under such an entry, so it counts as absent. Unknown fields or
+// types, written by a newer binary, are not an error: the bounds are returned and Unknown is set
+// (contract B1).
 func ParseIntent(value []byte) (Intent, error) {
-	members, err := object(value)
+	members, err := parseObject(value)
 	if err != nil {
 		return Intent{}, err
 	}
 	var in Intent
-	if err := errors.Join(need(members, "k", &in.K), need(members, "tStart", &in.Start),
-		need(members, "tEnd", &in.End)); err != nil {
+	if err := errors.Join(requireField(members, "k", &in.K), requireField(members, "tStart", &in.Start),
+		requireField(members, "tEnd", &in.End)); err != nil {
 		return Intent{}, err
 	}
 	fields := map[string]any{
@@ -125,15 +124,16 @@ func ParseIntent(value []byte) (Intent, error) {
 		into, known := fields[name]
 		switch {
 		case !known:
-			in.Unknown = fmt.Sprintf("its member %q", name)
+			in.Unknown = fmt.Sprintf("field %q", name)
 		case json.Unmarshal(members[name], into) != nil:
-			in.Unknown = fmt.Sprintf("what its member %q holds", name)
+			in.Unknown = fmt.Sprintf("the value of field %q", name)
 		}
 	}
 	return in, nil
 }
 
-// Start is the row that says where a queue is read from, decided once (contract S11).
+// Start is the entry that records where mirroring of a queue starts, which is decided once
+// (contract S11).
 type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
@@ -142,11 +142,12 @@ type Start struct {
 	Wait record.Micros `json:"wait"`
 }
 
-// DefaultWait is used for a row without a wait, as an earlier build wrote it: two windows, the
+// DefaultWait is used for an entry without a wait, as an earlier build wrote it: two windows, the
 // guard and a minute under default settings.
 const DefaultWait = record.Micros((2*300 + 5 + 60) * 1_000_000)
 
-// StartAt returns the row of a queue that is read from t on; Beginning = from its first record.
+// StartAt returns the start entry of a queue that is read from t. Beginning means from its first
+// record.
 func StartAt(t, wait record.Micros) Start {
 	if t == record.Beginning {
 		return Start{Start: "earliest", Wait: wait}
@@ -154,40 +155,40 @@ func StartAt(t, wait record.Micros) Start {
 	return Start{Start: "latest", T: &t, Wait: wait}
 }
 
-// ParseWait reads how long retention waits from a start row.
+// ParseWait returns the Wait of a start entry, or DefaultWait if it is missing or invalid.
 func ParseWait(value []byte) record.Micros {
-	members, err := object(value)
+	members, err := parseObject(value)
 	wait := DefaultWait
-	if err != nil || need(members, "wait", &wait) != nil || wait < 0 {
+	if err != nil || requireField(members, "wait", &wait) != nil || wait < 0 {
 		return DefaultWait
 	}
 	return wait
 }
 
-// ParseStart reads a start row and returns where the queue starts: Beginning under earliest, the
-// row's stamp under latest.
+// ParseStart reads a start entry and returns where the queue starts: Beginning under earliest, the
+// entry's timestamp under latest.
 func ParseStart(value []byte) (record.Micros, error) {
-	members, err := object(value)
+	members, err := parseObject(value)
 	if err != nil {
 		return 0, err
 	}
-	var row Start
-	if err := need(members, "start", &row.Start); err != nil {
+	var entry Start
+	if err := requireField(members, "start", &entry.Start); err != nil {
 		return 0, err
 	}
-	_, stamped := members["t"]
+	_, hasTimestamp := members["t"]
 	switch {
-	case row.Start == "earliest" && !stamped:
+	case entry.Start == "earliest" && !hasTimestamp:
 		return record.Beginning, nil
-	case row.Start == "latest":
+	case entry.Start == "latest":
 		var t record.Micros
-		err := need(members, "t", &t)
+		err := requireField(members, "t", &t)
 		return t, err
 	}
-	return 0, errors.New("neither earliest nor latest with a stamp")
+	return 0, errors.New("neither earliest nor latest with a timestamp")
 }
 
-// MarshalEntry is compact JSON without the escapes that are meant for HTML pages.
+// MarshalEntry encodes v as compact JSON without HTML escaping.
 func MarshalEntry(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -198,23 +199,23 @@ func MarshalEntry(v any) ([]byte, error) {
 	return bytes.TrimRight(b.Bytes(), "\n"), nil
 }
 
-// object reads the members of a JSON object by their exact names, which encoding/json does not
-// compare exactly in a struct.
-func object(value []byte) (map[string]json.RawMessage, error) {
+// parseObject splits a JSON object into its members. Unlike decoding into a struct, this keeps
+// names case-sensitive.
+func parseObject(value []byte) (map[string]json.RawMessage, error) {
 	var members map[string]json.RawMessage
 	if err := json.Unmarshal(value, &members); err != nil {
-		return nil, fmt.Errorf("no JSON object: %w", err)
+		return nil, fmt.Errorf("not a JSON object: %w", err)
 	}
 	if members == nil {
-		return nil, errors.New("no JSON object: null")
+		return nil, errors.New("not a JSON object: null")
 	}
 	return members, nil
 }
 
-// need reads a member that must be there; null counts as missing.
-func need(members map[string]json.RawMessage, name string, into any) error {
-	text, there := members[name]
-	if !there || string(text) == "null" {
+// requireField decodes a required member; null counts as missing.
+func requireField(members map[string]json.RawMessage, name string, into any) error {
+	text, ok := members[name]
+	if !ok || string(text) == "null" {
 		return fmt.Errorf("%s is missing", name)
 	}
 	if err := json.Unmarshal(text, into); err != nil {

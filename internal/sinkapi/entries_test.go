@@ -9,8 +9,9 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// commit and the broker read the sink's rows with the same code: both accept and refuse the same.
-func TestRows(t *testing.T) {
+// commit and the broker read the sink's entries with the same code: both accept and reject the
+// same.
+func TestParseEntries(t *testing.T) {
 	pointer := func(text string) (string, error) {
 		p, err := sinkapi.ParsePointer([]byte(text))
 		return fmt.Sprintf("k=%d end=%d", p.K, p.End), err
@@ -30,8 +31,8 @@ func TestRows(t *testing.T) {
 	for _, c := range []struct {
 		read func(string) (string, error)
 		row  string
-		want string // for a row that is accepted
-		err  string // for one that is refused
+		want string // for an entry that is accepted
+		err  string // for one that is rejected
 	}{
 		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`,
 			"k=7 end=1795946400000005", ""},
@@ -47,8 +48,8 @@ func TestRows(t *testing.T) {
 		{pointer, `{"k":7,"tEnd":"soon"}`, "", "want YYYY"},
 		{pointer, `{"k":7,"tEnd":1.5}`, "", "tEnd: "},
 		{pointer, `{"k":7,"tEnd":1,"records":"many"}`, "", "records: "},
-		{pointer, `null`, "", "no JSON object"},
-		{pointer, `nonsense`, "", "no JSON object"},
+		{pointer, `null`, "", "not a JSON object"},
+		{pointer, `nonsense`, "", "not a JSON object"},
 
 		{start, `{"start":"earliest"}`, "beginning", ""},
 		{start, `{"start":"latest","t":17}`, "17", ""},
@@ -57,21 +58,21 @@ func TestRows(t *testing.T) {
 		{start, `{"start":"earliest","t":17}`, "", "neither"},
 		{start, `{"start":"somewhere","t":17}`, "", "neither"},
 		{start, `{"t":17}`, "", "start is missing"},
-		{start, `[]`, "", "no JSON object"},
+		{start, `[]`, "", "not a JSON object"},
 
 		{intent, `{"k":1,"tStart":2,"tEnd":3,"from":2,"at":"x","format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"hour",` +
 			`"prefix":"p","bucket":"b","endpoint":"e","writer":"w","encoder":"c","key":"f","notBefore":4}`,
 			"k=1 [2, 3)", ""},
 		{intent, `{"k":1,"tStart":2,"tEnd":3}`, "k=1 [2, 3)", ""},
-		{intent, `{"k":1,"tStart":2,"tEnd":3,"dictionary":"d"}`, `k=1 [2, 3) its member "dictionary"`, ""},
-		{intent, `{"k":1,"tStart":2,"tEnd":3,"Format":"jsonl"}`, `k=1 [2, 3) its member "Format"`, ""},
-		{intent, `{"k":1,"tStart":2,"tEnd":3,"format":["a","b"]}`, `k=1 [2, 3) what its member "format" holds`, ""},
-		{intent, `{"k":1,"tStart":2,"tEnd":3,"from":"the beginning"}`, `k=1 [2, 3) what its member "from" holds`, ""},
+		{intent, `{"k":1,"tStart":2,"tEnd":3,"dictionary":"d"}`, `k=1 [2, 3) field "dictionary"`, ""},
+		{intent, `{"k":1,"tStart":2,"tEnd":3,"Format":"jsonl"}`, `k=1 [2, 3) field "Format"`, ""},
+		{intent, `{"k":1,"tStart":2,"tEnd":3,"format":["a","b"]}`, `k=1 [2, 3) the value of field "format"`, ""},
+		{intent, `{"k":1,"tStart":2,"tEnd":3,"from":"the beginning"}`, `k=1 [2, 3) the value of field "from"`, ""},
 		{intent, `{"k":1,"tStart":null,"tEnd":3}`, "", "tStart is missing"},
 		{intent, `{"k":1,"tStart":2}`, "", "tEnd is missing"},
 		{intent, `{"k":"one","tStart":2,"tEnd":3}`, "", "k: "},
-		{intent, `{"k":1,"tStart":2,"tEnd":3`, "", "no JSON object"},
-		{intent, `17`, "", "no JSON object"},
+		{intent, `{"k":1,"tStart":2,"tEnd":3`, "", "not a JSON object"},
+		{intent, `17`, "", "not a JSON object"},
 	} {
 		got, err := c.read(c.row)
 		switch {
@@ -83,8 +84,8 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// Rows are read back as they were written.
-func TestRowsRoundTrip(t *testing.T) {
+// Entries are read back as they were written.
+func TestEntriesRoundTrip(t *testing.T) {
 	from := record.Micros(5)
 	p := sinkapi.Pointer{K: 9, End: 1795946400000005, Manifest: "a&b/9.json", Records: 3, Bytes: 4, CommittedAtMs: 5}
 	text, err := p.Encode()
@@ -121,9 +122,9 @@ func TestRowsRoundTrip(t *testing.T) {
 	}
 }
 
-// FuzzRows checks that reading a row gives a value or an error, never a panic. A pointer or an
-// intent keeps its meaning when its bounds are written as numbers.
-func FuzzRows(f *testing.F) {
+// FuzzEntries checks that reading an entry gives a value or an error, never a panic. A pointer or
+// an intent keeps its meaning when its bounds are written as numbers.
+func FuzzEntries(f *testing.F) {
 	f.Add([]byte(`{"k":7,"tEnd":"2026-10-03T06:37:37.501942Z","manifest":"m","records":3,"bytes":9,"committedAtMs":1}`))
 	f.Add([]byte(`{"k":7,"tEnd":1791009458377855}`))
 	f.Add([]byte(`{"k":-1,"tEnd":null}`))
@@ -144,11 +145,11 @@ func FuzzRows(f *testing.F) {
 			}
 		}
 		if at, err := sinkapi.ParseStart(text); err == nil {
-			row, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, 7))
+			entry, err := sinkapi.MarshalEntry(sinkapi.StartAt(at, 7))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if again, err := sinkapi.ParseStart(row); err != nil || again != at && at != record.Beginning {
+			if again, err := sinkapi.ParseStart(entry); err != nil || again != at && at != record.Beginning {
 				t.Errorf("%d and %d: %v", at, again, err)
 			}
 		}

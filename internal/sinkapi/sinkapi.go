@@ -1,5 +1,5 @@
 // Package sinkapi is the contract between the broker and the sink: the interfaces that the broker
-// implements for the sink (Log, Queues, KV, Applied) and the KV entries that both read (Intent,
+// implements for the sink (Log, Queues, KV, LocalKV) and the KV entries that both read (Intent,
 // Pointer, Start). The two never import each other, so each is tested without the other.
 package sinkapi
 
@@ -12,14 +12,16 @@ import (
 	"queen/internal/record"
 )
 
-// Intent is the row that fixes window k before anything is uploaded: bounds, and every value that
-// shapes bytes or keys (contract B1). Its JSON form is the row itself (docs/formats.md section 8).
+// Intent is the entry that fixes window k before anything is uploaded: bounds, and every value that
+// affects the output or keys (contract B1). Its JSON form is the entry itself (docs/formats.md
+// section 8).
 type Intent struct {
 	K     uint64         `json:"k"`
 	Start record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
 	End   record.Micros  `json:"tEnd"`
 	From  *record.Micros `json:"from,omitempty"` // position the window was cut from; nil = the beginning
-	// wall clock of the intent, ISO with six digits: the manifest's committedAt
+	// At is the wall-clock time of the intent, formatted like Micros.ISO. It becomes the manifest's
+	// committedAt.
 	At          string `json:"at"`
 	Format      string `json:"format"`      // jsonl
 	Compression string `json:"compression"` // effective codec: zstd, gzip, none
@@ -31,15 +33,13 @@ type Intent struct {
 	Endpoint    string `json:"endpoint"` // recorded only
 	Writer      string `json:"writer"`   // as in the manifest
 	Encoder     string `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
-	// Key is the fingerprint of the encryption key that the queue's payloads are sealed with
-	// (QueueInfo.Key); "" = none is.
+	// Key is the fingerprint of the queue's encryption key (QueueInfo.Key), or empty.
 	Key string `json:"key,omitempty"`
-	// NotBefore is set when an intent is rewritten for another encoder: nothing is sent under it
-	// until the safe time has reached it, so that requests of the first encoder's owner that are
-	// still in flight land first. 0 = never rewritten.
+	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
+	// time reaches it, so that the previous owner's in-flight requests finish first.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
-	// Unknown says what in the row this binary does not know, as part of a sentence; "" = nothing.
-	// Such a window is left to a node that knows it.
+	// Unknown describes a field of the entry that this binary does not understand, for error
+	// messages, or is empty. Such a window is left to a node that understands it.
 	Unknown string `json:"-"`
 }
 
@@ -50,44 +50,44 @@ type Position struct {
 	ID     [16]byte // of the incarnation, as users see it: a UUID
 }
 
-// PositionBytes is what a Position costs in memory, bytes. The bytes of its name are not included:
-// they are the broker's.
+// PositionBytes is the memory per Position. It excludes the name, whose bytes are shared with the
+// broker.
 const PositionBytes = 16 + 8 + 16
 
 // QueueInfo is what the sink needs to know about a queue.
 type QueueInfo struct {
 	ID         record.QueueID
 	Name       string
-	CreatedAt  record.Micros // when it was created: earlier stamps are of another queue of that name
+	CreatedAt  record.Micros // earlier timestamps belong to a previous queue with this name
 	Partitions int           // how many there were at the time of the call
-	// Key is the fingerprint of the encryption key that its sealed payloads are sealed with; "" =
-	// it holds none. Once set it stays.
+	// Key is the fingerprint of the key that encrypts the queue's payloads, or empty if none is
+	// encrypted. Once set, it never changes.
 	Key string
 }
 
-// Log is this node's applied state as a reader sees it. It takes no lease and moves no cursor. It
-// is bound to one tenant.
+// Log is read-only access to one tenant's records in this node's applied state.
 type Log interface {
-	// SafeTime returns this node's safe time: whatever it has not applied yet will be stamped above
-	// it. It never goes back.
+	// SafeTime returns this node's safe time: every append that it has not applied yet will have a
+	// later timestamp. It never decreases.
 	SafeTime() record.Micros
-	// ChangedQueues returns the queues with an append stamped at or after since, and the safe time
-	// that was taken before looking.
+	// ChangedQueues returns the queues that have an append with TS >= since, and the safe time as
+	// of before the search.
 	ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
-	// Headers yields the appends with from <= TS < before in stamp order. Bodies are not touched.
+	// Headers yields the appends with from <= TS < before in timestamp order. Bodies are not
+	// touched.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
 	// Listing lists window k of a queue from one view in which the intent of (sink, queue, k) is
 	// the open one; it fails with ErrNoIntent when this node has not applied that intent, or has
 	// applied its pointer.
 	Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error)
-	// Positions returns the partitions of a queue that had a record stamped below at, sorted by
-	// name (as bytes), each with the offset of its first record stamped at or above it, whether
-	// that exists already or comes next. The answer is the same on every node and at any time, if
-	// the safe time has reached `at` and retention has removed nothing stamped at or above it.
+	// Positions returns the partitions of a queue that had a record with TS < at, sorted bytewise
+	// by name. Each has the offset of its first record with TS >= at, which may not exist yet. The
+	// result is the same on every node and at any time, provided that the safe time has reached at
+	// and retention has removed nothing with TS >= at.
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
 	// Bodies calls into once for each append, in the order given; list is the listing that they
 	// belong to. It never skips one: a listing of another generation is an error (ErrStaleRef), and
-	// so is a frame that is damaged, or is not the one that was listed, or holds other records than
+	// so is a frame that is corrupt, or is not the one that was listed, or holds other records than
 	// its header says (ErrCorrupt). A Body is valid until into returns.
 	Bodies(
 		ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
@@ -122,31 +122,32 @@ type Op struct {
 	Value    []byte   // put, putIfAbsent: JSON text
 	TTL      time.Duration
 	Forever  bool    // put, putIfAbsent: exactly one of TTL (whole seconds) and Forever
-	Expect   *uint64 // put, delete: only if the live row has this version; 0 = only if there is none
-	Required bool    // if this operation loses, the whole batch writes nothing
+	Expect   *uint64 // put, delete: only if the live entry has this version; 0 = only if there is none
+	Required bool    // if its precondition fails, the whole batch writes nothing
 	Limit    int     // getPrefix: 1..1000
 	After    string  // getPrefix: only keys above this one; "" = from the first
 }
 
-// Entry is a live KV row.
+// Entry is a live KV entry.
 type Entry struct {
 	Key     string
 	Value   []byte
 	Version uint64
 }
 
-// Result answers the Op at the same index.
+// Result is the outcome of the Op at the same index.
 type Result struct {
 	Applied bool    // writes
 	Reason  string  // why a write was not applied: exists, absent, version
-	Entry   Entry   // get; writes: the row as it is now (Version 0 = there is none)
+	Entry   Entry   // get; writes: the entry as it is now (Version 0 = there is none)
 	Found   bool    // get
 	Entries []Entry // getMany, getPrefix
 	More    bool    // getPrefix: truncated
 }
 
-// Conflict says that a required operation lost and the batch wrote nothing. Where several lost,
-// Index is one of them: read all rows and decide from what they say.
+// Conflict reports that the precondition of a required operation failed, so the batch wrote
+// nothing. If several failed, Index is any one of them: read all the entries before deciding what
+// to do.
 type Conflict struct {
 	Index   int
 	Reason  string
@@ -157,31 +158,31 @@ type Conflict struct {
 // KV is the replicated document store, in the namespace queen-s3 of one tenant. Batches are atomic
 // and reads in them are linearizable.
 type KV interface {
-	// Batch runs ops as one log entry. Exactly one of results, lost and err is set. An err that
-	// wraps ErrOutcomeUnknown means that the batch may or may not have happened; any other err
-	// means that it has not.
-	Batch(ctx context.Context, ops []Op) (results []Result, lost *Conflict, err error)
+	// Batch runs ops as one log entry. Exactly one of results, conflict and err is set. If err
+	// wraps ErrOutcomeUnknown, the batch may have been applied; after any other error it was not.
+	Batch(ctx context.Context, ops []Op) (results []Result, conflict *Conflict, err error)
 }
 
-// LiveEntry is a live KV row as this node has applied it.
+// LiveEntry is a live KV entry as this node has applied it.
 type LiveEntry struct {
 	Entry
-	TTL time.Duration // time until it expires, on the led clock; negative = not known, or never
+	TTL time.Duration // time until it expires, on the TTL clock; negative = not known, or never
 }
 
-// LocalKV reads KV rows, of the same namespace and tenant as a KV, in this node's applied state. It
-// costs no log entry and never waits. The node may be behind, so what it shows only decides when to
-// ask the log (contract S7). Expired rows are left out. The caller owns the result.
+// LocalKV reads KV entries, of the same namespace and tenant as a KV, in this node's applied state.
+// It costs no log entry and never waits. The node may be behind, so what it shows only decides when
+// to ask the log (contract S7). Expired entries are left out. The caller owns the result.
 type LocalKV interface {
-	// Entries returns the live rows under keys, in any order; keys without one are left out.
+	// Entries returns the live entries under keys, in any order; keys without one are left out.
 	Entries(ctx context.Context, keys []string) ([]LiveEntry, error)
-	// Prefix returns all live rows whose keys begin with prefix, in byte order.
+	// Prefix returns all live entries whose keys begin with prefix, in byte order.
 	Prefix(ctx context.Context, prefix string) ([]LiveEntry, error)
 }
 
 // Errors that callers branch on.
 var (
-	// a write may or may not have happened: read the rows back
+	// ErrOutcomeUnknown means that a write may or may not have been applied: read the entries back.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
-	ErrNoIntent       = errors.New("intent not open on this node") // not applied here yet, or already committed
+	// ErrNoIntent means that an intent is not applied on this node yet, or is already committed.
+	ErrNoIntent = errors.New("intent not open on this node")
 )

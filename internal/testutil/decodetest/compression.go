@@ -31,7 +31,7 @@ func NewReader(compression string, r io.Reader) (io.ReadCloser, error) {
 const zstdReadWindow = 128 << 20
 
 func newZstdReader(r io.Reader) (io.ReadCloser, error) {
-	d, err := zstd.NewReader(&oneFrame{r: bufio.NewReaderSize(r, 64<<10)}, zstd.WithDecoderConcurrency(1),
+	d, err := zstd.NewReader(&singleFrameReader{r: bufio.NewReaderSize(r, 64<<10)}, zstd.WithDecoderConcurrency(1),
 		zstd.WithDecoderMaxWindow(zstdReadWindow))
 	if err != nil {
 		return nil, fmt.Errorf("zstd decoder: %w", err)

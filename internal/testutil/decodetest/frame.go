@@ -8,17 +8,17 @@ import (
 	"io"
 )
 
-// oneFrame passes the bytes of the first zstd frame on and fails with ErrTrailingData when anything
-// follows it. Decoders join frames silently, but several readers of data lakes stop at the end of
-// the first one, so an object must hold just one.
+// singleFrameReader reads the first zstd frame and returns ErrTrailingData if anything follows. The
+// zstd decoder concatenates frames silently, but several lake readers stop after the first, so an
+// object must have only one.
 //
 // It walks the frame's structure (RFC 8878: header, blocks with a length each, checksum) and
 // decodes nothing.
-type oneFrame struct {
-	r     *bufio.Reader
-	left  int // bytes of the current piece still to pass on
-	state int
-	sum   bool // a checksum follows the last block
+type singleFrameReader struct {
+	r           *bufio.Reader
+	left        int // unread bytes of the current section
+	state       int
+	hasChecksum bool // a checksum follows the last block
 }
 
 const (
@@ -30,7 +30,7 @@ const (
 
 const zstdMagic = 0xFD2FB528
 
-func (f *oneFrame) Read(p []byte) (int, error) {
+func (f *singleFrameReader) Read(p []byte) (int, error) {
 	for f.left == 0 {
 		if err := f.next(); err != nil {
 			return 0, err
@@ -41,8 +41,8 @@ func (f *oneFrame) Read(p []byte) (int, error) {
 	return n, noEOF(err)
 }
 
-// next measures the piece that begins here.
-func (f *oneFrame) next() error {
+// next determines the length of the next section: header, block or checksum.
+func (f *singleFrameReader) next() error {
 	switch f.state {
 	case atHeader:
 		return f.header()
@@ -53,7 +53,7 @@ func (f *oneFrame) next() error {
 		}
 		v := uint32(b[0]) | uint32(b[1])<<8 | uint32(b[2])<<16
 		f.left = 3 + int(v>>3)
-		if v>>1&3 == 1 { // a run of one byte: the length is that of the decoded data
+		if v>>1&3 == 1 { // an RLE block stores one byte; its header has the decoded length
 			f.left = 4
 		}
 		if v&1 == 1 {
@@ -62,7 +62,7 @@ func (f *oneFrame) next() error {
 		return nil
 	case atChecksum:
 		f.state = atEnd
-		if f.sum {
+		if f.hasChecksum {
 			f.left = 4
 		}
 		return nil
@@ -74,7 +74,7 @@ func (f *oneFrame) next() error {
 	}
 }
 
-func (f *oneFrame) header() error {
+func (f *singleFrameReader) header() error {
 	b, err := f.r.Peek(5)
 	if err != nil {
 		return noEOF(err)
@@ -84,7 +84,7 @@ func (f *oneFrame) header() error {
 	}
 	d := b[4]
 	single := d&0x20 != 0
-	f.sum = d&4 != 0
+	f.hasChecksum = d&4 != 0
 	f.left = 5 + []int{0, 1, 2, 4}[d&3] + []int{0, 2, 4, 8}[d>>6]
 	if !single {
 		f.left++
@@ -95,13 +95,13 @@ func (f *oneFrame) header() error {
 	return nil
 }
 
-// errCut wraps io.ErrUnexpectedEOF: the decoder would take the bare error before a frame for the
-// end of all frames.
-var errCut = fmt.Errorf("the compressed object is cut: %w", io.ErrUnexpectedEOF)
+// errTruncated wraps io.ErrUnexpectedEOF, because the decoder treats the unwrapped error at the
+// start of a frame as a clean end of input.
+var errTruncated = fmt.Errorf("the compressed object is truncated: %w", io.ErrUnexpectedEOF)
 
 func noEOF(err error) error {
 	if errors.Is(err, io.EOF) {
-		return errCut
+		return errTruncated
 	}
 	return err
 }

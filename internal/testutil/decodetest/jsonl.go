@@ -14,8 +14,8 @@ import (
 	"queen/internal/record"
 )
 
-// MaxLine is the limit for one line, in bytes. A record is at most a whole push (48 MiB), and
-// escaping the rest of the line adds less than what is left.
+// MaxLine is the maximum length of a line in bytes. It allows for a record as large as a whole push
+// (48 MiB) plus the other, escaped fields.
 const MaxLine = 64 << 20
 
 // decodeJSONL reads an object back, line by line. It accepts only what Encode can have written: the
@@ -87,7 +87,7 @@ func parseLine(line []byte) (row Row, err error) {
 	p.skip(`,"transactionId":"`)
 	row.TxID = p.str()
 	p.skip(`","ts":"`)
-	row.TS = p.stamp()
+	row.TS = p.timestamp()
 	p.skip(`","payload":`)
 	if p.err != nil {
 		return Row{}, fmt.Errorf("byte %d: %w", len(line)-len(p.rest), p.err)
@@ -103,7 +103,7 @@ func parseLine(line []byte) (row Row, err error) {
 	return row, nil
 }
 
-// parser takes a line apart; after its first error it does nothing.
+// parser consumes the fields of a line. After the first error, its methods do nothing.
 type parser struct {
 	rest []byte
 	err  error
@@ -196,17 +196,17 @@ func (p *parser) integer() int64 {
 	return v
 }
 
-const stampSize = len("2006-01-02T15:04:05.000000Z")
+const timestampLen = len("2006-01-02T15:04:05.000000Z")
 
-func (p *parser) stamp() record.Micros {
+func (p *parser) timestamp() record.Micros {
 	if p.err != nil {
 		return 0
 	}
-	ts, err := record.ParseISO(string(p.rest[:min(len(p.rest), stampSize)]))
+	ts, err := record.ParseISO(string(p.rest[:min(len(p.rest), timestampLen)]))
 	if err != nil {
 		p.fail(err.Error())
 		return 0
 	}
-	p.rest = p.rest[stampSize:]
+	p.rest = p.rest[timestampLen:]
 	return ts
 }

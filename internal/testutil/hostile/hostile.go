@@ -1,5 +1,5 @@
-// Package hostile has what fuzz tests of decoders share: flipping one bit, and a limit for what
-// decoding may allocate. It is for tests only and knows no format.
+// Package hostile helps fuzz tests feed malformed input to decoders: it flips bits and bounds
+// allocations.
 package hostile
 
 import (
@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// slack is what a decoder may allocate for any input, bytes: errors, maps, and what the runtime
-// itself allocates.
+// slack is the number of bytes that a decoder may allocate regardless of input size, for errors,
+// maps and the runtime.
 const slack = 128 << 10
 
-// Flip returns a copy of b with one bit changed; every number is a bit of b. An empty b is returned
-// as it is.
+// Flip returns a copy of b with one bit inverted. bit is taken modulo the number of bits in b. An
+// empty b is returned unchanged.
 func Flip(b []byte, bit uint32) []byte {
 	out := slices.Clone(b)
 	if len(out) > 0 {

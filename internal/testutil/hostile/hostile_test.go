@@ -25,14 +25,14 @@ func TestFlipChangesOneBit(t *testing.T) {
 	}
 }
 
-// note is a T that records whether it failed.
-type note struct {
+// recordingTB records a failure instead of failing the test.
+type recordingTB struct {
 	testing.TB
 	failed bool
 }
 
-func (n *note) Helper()               {}
-func (n *note) Errorf(string, ...any) { n.failed = true }
+func (n *recordingTB) Helper()               {}
+func (n *recordingTB) Errorf(string, ...any) { n.failed = true }
 
 var kept []byte
 
@@ -41,7 +41,7 @@ func TestBounded(t *testing.T) {
 		size int
 		bad  bool
 	}{{1000, false}, {slack + 4000, false}, {slack + 64<<10, true}, {10 << 20, true}} {
-		n := &note{TB: t}
+		n := &recordingTB{TB: t}
 		Bounded(n, 1000, 10, func() { kept = make([]byte, c.size) })
 		if n.failed != c.bad {
 			t.Errorf("%d bytes for 1000, ten times: failed %v", c.size, n.failed)

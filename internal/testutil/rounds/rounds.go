@@ -1,14 +1,14 @@
-// Package rounds says how many rounds a test runs: enough to meet rare cases, or with -short,
-// enough to meet each kind of case once. `make race` is short: the race detector makes a round ten
-// times slower, and one round shows a race as well as twenty.
+// Package rounds scales the iteration counts of tests: enough to hit rare cases by default, and
+// each kind of case once with -short. Race tests use -short, because the detector is ten times
+// slower and needs only one iteration to find a race.
 package rounds
 
 import "testing"
 
-// Of returns whole, or short with -short.
-func Of(whole, short int) int {
+// Of returns full, or short under -short.
+func Of(full, short int) int {
 	if testing.Short() {
 		return short
 	}
-	return whole
+	return full
 }

@@ -13,7 +13,7 @@ import (
 type Append struct {
 	H   record.Header
 	All []record.Record
-	Err error // after the records
+	Err error // if set, yielded after the records
 }
 
 var _ record.Body = Append{}

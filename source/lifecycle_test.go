@@ -19,16 +19,16 @@ import (
 // For an hour, a queue is busy at times and its pipeline sometimes fails. Every record is in
 // exactly one window, there is never more than one pipeline, none runs while the queue is idle, and
 // in the end nothing is left over.
-func TestLife(t *testing.T) {
+func TestEveryRecordIsInOneWindowDespiteFailures(t *testing.T) {
 	for seed := range uint64(20) {
-		synctest.Test(t, func(t *testing.T) { life(t, rand.New(rand.NewPCG(seed, 3))) })
+		synctest.Test(t, func(t *testing.T) { simulateQueue(t, rand.New(rand.NewPCG(seed, 3))) })
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)
 		}
 	}
 }
 
-func life(t *testing.T, rng *rand.Rand) {
+func simulateQueue(t *testing.T, rng *rand.Rand) {
 	const guard = 5 * time.Second
 	log, start := newLog(), time.Now()
 	clock := func() record.Micros { return record.Micros(0).Add(time.Since(start)) }
@@ -38,30 +38,30 @@ func life(t *testing.T, rng *rand.Rand) {
 		t.Fatal(err)
 	}
 	var windows []stages.Window
-	running, fault, luck := 0, errors.New("fault"), rand.New(rand.NewPCG(rng.Uint64(), 4))
+	running, injected, faults := 0, errors.New("injected"), rand.New(rand.NewPCG(rng.Uint64(), 4))
 	q := &queue{log: log, id: 1, guard: guard}
 	rules := window.Rules{Target: 200, MaxAge: time.Minute, Align: window.Hour, MaxAppends: 50}
 	position, k := record.Beginning, uint64(1)
-	adopt := func() { // as after every failure: the filled window is dropped
+	resetCutter := func() { // as after every failure: the filled window is dropped
 		if q.cutter, err = window.New(rules, position, k, nil); err != nil {
 			t.Error(err)
 		}
 	}
 	q.commit = func(w stages.Window) {
-		<-time.After(time.Duration(luck.Int64N(int64(20 * time.Second)))) // the upload
-		if luck.IntN(8) == 0 {
-			panic(fault)
+		<-time.After(time.Duration(faults.Int64N(int64(20 * time.Second)))) // the upload
+		if faults.IntN(8) == 0 {
+			panic(injected)
 		}
 		windows = append(windows, w)
 		position, k = w.End, w.K+1
 	}
 	var pipelines sync.WaitGroup
 	var wake func()
-	live := func() {
-		for q.live(ctx) != nil && ctx.Err() == nil {
+	runPipeline := func() {
+		for q.runWhileDue(ctx) != nil && ctx.Err() == nil {
 			q.feed.Close()
 			<-time.After(time.Second)
-			adopt()
+			resetCutter()
 			q.feed = d.Watch(q.id, q.cutter, wake)
 		}
 		running--
@@ -71,13 +71,13 @@ func life(t *testing.T, rng *rand.Rand) {
 		if running++; running > 1 {
 			t.Error("two pipelines")
 		}
-		pipelines.Go(live)
+		pipelines.Go(runPipeline)
 	}
-	adopt()
+	resetCutter()
 	q.feed = d.Watch(q.id, q.cutter, wake)
 	wake()
-	looks := make(chan struct{})
-	go func() { d.Run(ctx); close(looks) }()
+	stopped := make(chan struct{})
+	go func() { d.Run(ctx); close(stopped) }()
 
 	for time.Since(start) < time.Hour {
 		for range rng.IntN(300) {
@@ -95,7 +95,7 @@ func life(t *testing.T, rng *rand.Rand) {
 		}
 	}
 	cancel()
-	<-looks
+	<-stopped
 	pipelines.Wait()
 	checkWindows(t, log.appends[1], windows)
 }
@@ -118,7 +118,7 @@ func checkWindows(t *testing.T, appends []record.Header, windows []stages.Window
 	}
 }
 
-// Ten thousand idle or filling queues need no goroutines, and a look in which nothing moved reads
+// Ten thousand idle or filling queues need no goroutines, and a poll in which nothing changed reads
 // nothing.
 func TestIdleQueues(t *testing.T) {
 	log := newLog()
@@ -155,6 +155,6 @@ func TestIdleQueues(t *testing.T) {
 		t.Fatal(err)
 	}
 	if after := runtime.NumGoroutine(); after > before || log.reads != reads || reads > 40_000 {
-		t.Errorf("%d goroutines, were %d; %d reads in a quiet look after %d", after, before, log.reads-reads, reads)
+		t.Errorf("%d goroutines, were %d; %d reads in an idle poll after %d", after, before, log.reads-reads, reads)
 	}
 }

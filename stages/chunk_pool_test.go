@@ -7,46 +7,46 @@ import (
 	"testing/synctest"
 )
 
-func TestChunks(t *testing.T) {
+func TestChunkPoolTracksBuffers(t *testing.T) {
 	var c ChunkPool
 	a, b := c.Get(), c.Get()
 	if a == b || &a.Bytes()[0] == &b.Bytes()[0] || len(a.Bytes()) != ChunkBytes || c.InUse() != 2*ChunkBytes {
-		t.Errorf("two buffers of %d and %d bytes, %d out", len(a.Bytes()), len(b.Bytes()), c.InUse())
+		t.Errorf("two buffers of %d and %d bytes, %d in use", len(a.Bytes()), len(b.Bytes()), c.InUse())
 	}
 	Chunk{Buffer: a, Data: a.Bytes()[:3]}.Release()
 	Chunk{}.Release() // has nothing to release
 	if c.InUse() != ChunkBytes {
-		t.Errorf("%d bytes out", c.InUse())
+		t.Errorf("%d bytes in use", c.InUse())
 	}
 	again := c.Get()
 	if again == b {
-		t.Error("a buffer was given to two")
+		t.Error("a buffer was handed out twice")
 	}
 	Chunk{Buffer: again}.Release()
 	Chunk{Buffer: b}.Release()
 	defer func() {
 		if recover() == nil || c.InUse() != 0 {
-			t.Errorf("released twice, %d bytes out", c.InUse())
+			t.Errorf("released twice, %d bytes in use", c.InUse())
 		}
 	}()
 	Chunk{Buffer: b}.Release()
 }
 
-// passing passes its input on, and fails after the first element if it has an error.
-type passing struct{ err error }
+// forwardingStage emits its input, and then returns err.
+type forwardingStage struct{ err error }
 
-func (p passing) Do(_ context.Context, in Chunk, emit func(Chunk) error) error {
+func (p forwardingStage) Do(_ context.Context, in Chunk, emit func(Chunk) error) error {
 	if err := emit(in); err != nil {
 		return err
 	}
 	return p.err
 }
 
-func (passing) Drain(context.Context, func(Chunk) error) error { return nil }
+func (forwardingStage) Drain(context.Context, func(Chunk) error) error { return nil }
 
 // However a pipeline ends, elements between the stages and those that cannot be passed on are
 // released exactly once.
-func TestWhatIsThrownAwayIsReleased(t *testing.T) {
+func TestDiscardedElementsAreReleased(t *testing.T) {
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
 		stage  error // of the middle stage
@@ -73,8 +73,8 @@ func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 						}
 					}
 				}).
-					Via(Via(r, "first", passing{}, 3)).
-					Via(Via(r, "second", passing{c.stage}, 2)).
+					Via(Via(r, "first", forwardingStage{}, 3)).
+					Via(Via(r, "second", forwardingStage{c.stage}, 2)).
 					To(Sink(r, "end", func(ctx context.Context, in Chunk) error {
 						defer in.Release()
 						if c.end == nil {
@@ -86,7 +86,7 @@ func TestWhatIsThrownAwayIsReleased(t *testing.T) {
 					t.Errorf("got %v", err)
 				}
 				if made == 0 || pool.InUse() != 0 {
-					t.Errorf("%d bytes of %d chunks never came back", pool.InUse(), made)
+					t.Errorf("%d bytes of %d chunks were not released", pool.InUse(), made)
 				}
 				cancel(nil)
 			})

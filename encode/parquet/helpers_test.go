@@ -53,8 +53,8 @@ func (w *window) rows(readers int) rows.Rows {
 	}
 }
 
-// same returns n records with the same transaction id and payload.
-func same(n int, txID, payload string) []record.Record {
+// repeatRecord returns n records with the same transaction id and payload.
+func repeatRecord(n int, txID, payload string) []record.Record {
 	out := make([]record.Record, n)
 	for i := range out {
 		out[i] = record.Record{TxID: []byte(txID), Payload: []byte(payload)}
@@ -62,10 +62,10 @@ func same(n int, txID, payload string) []record.Record {
 	return out
 }
 
-// text returns a JSON string of n bytes.
-func text(n int) string { return `"` + strings.Repeat("x", n-2) + `"` }
+// jsonString returns a JSON string of n bytes.
+func jsonString(n int) string { return `"` + strings.Repeat("x", n-2) + `"` }
 
-func write(t testing.TB, f Format, r rows.Rows) []byte {
+func mustEncode(t testing.TB, f Format, r rows.Rows) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	stats, err := f.Encode(t.Context(), &out, r)
@@ -75,7 +75,7 @@ func write(t testing.TB, f Format, r rows.Rows) []byte {
 	return out.Bytes()
 }
 
-func opened(t testing.TB, object []byte) *file.Reader {
+func openObject(t testing.TB, object []byte) *file.Reader {
 	t.Helper()
 	f, err := file.NewParquetReader(bytes.NewReader(object))
 	if err != nil {
@@ -87,7 +87,7 @@ func opened(t testing.TB, object []byte) *file.Reader {
 // groupsOf returns the number of rows of each row group.
 func groupsOf(t testing.TB, object []byte) (out []int64) {
 	t.Helper()
-	f := opened(t, object)
+	f := openObject(t, object)
 	for g := range f.NumRowGroups() {
 		out = append(out, f.RowGroup(g).NumRows())
 	}
@@ -103,7 +103,7 @@ func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 		for _, want := range b.All {
 			got, err, more := next()
 			if err != nil || !more {
-				t.Fatalf("offset %d of %q: there is %v, %v", want.Offset, w.parts[b.H.Partition-1].Name, more, err)
+				t.Fatalf("offset %d of %q: more %v, error %v", want.Offset, w.parts[b.H.Partition-1].Name, more, err)
 			}
 			if got.Partition != w.parts[b.H.Partition-1].Name || got.Offset != want.Offset || got.TS != b.H.TS ||
 				got.TxID != string(want.TxID) ||
@@ -114,7 +114,7 @@ func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 		}
 	}
 	if got, err, more := next(); more {
-		t.Fatalf("there is one more: %+v, %v", got, err)
+		t.Fatalf("unexpected extra row: %+v, %v", got, err)
 	}
 }
 

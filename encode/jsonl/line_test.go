@@ -16,7 +16,7 @@ import (
 	"queen/internal/testutil/decodetest"
 )
 
-func plain(t testing.TB) Format {
+func plainFormat(t testing.TB) Format {
 	t.Helper()
 	c, err := codec.Find("none")
 	if err != nil {
@@ -39,7 +39,7 @@ func decode(f Format, text string) (out []decodetest.Row, err error) {
 }
 
 func TestDecodeIsStrict(t *testing.T) {
-	f := plain(t)
+	f := plainFormat(t)
 	if got, err := decode(f, goodLine+"\n"+goodLine+"\n"); err != nil || len(got) != 2 ||
 		string(got[1].Payload) != `{"a":1}` {
 		t.Fatalf("%+v %v", got, err)
@@ -47,23 +47,37 @@ func TestDecodeIsStrict(t *testing.T) {
 	if got, err := decode(f, ""); err != nil || len(got) != 0 {
 		t.Errorf("nothing: %v %v", got, err)
 	}
-	swap := func(old, new string) string { return strings.Replace(goodLine, old, new, 1) + "\n" }
+	swap := func(from, to string) string { return strings.Replace(goodLine, from, to, 1) + "\n" }
 	for name, bad := range map[string]string{
-		"no end of line": goodLine, "empty line": "\n", "carriage return": goodLine + "\r\n",
-		"space": swap(`":"p"`, `": "p"`),
-		"order": swap(`"offset":0,"transactionId":"t"`, `"transactionId":"t","offset":0`),
-		"float": swap(":0,", ":0.0,"), "zeros": swap(":0,", ":00,"),
-		"plus": swap(":0,", ":+0,"), "minus zero": swap(":0,", ":-0,"),
-		"too large": swap(":0,", ":9223372036854775808,"), "missing": swap(`"offset":0,`, ""),
-		"more": swap(`}}`, `},"x":1}`), "escaped slash": swap(`"p"`, `"\/"`), "upper-case hex": swap(`"p"`, `"\u001F"`),
-		"long form":       swap(`"p"`, `"\u000a"`),
-		"needless escape": swap(`"p"`, `"\u0041"`), "raw control": swap(`"p"`, "\"\x01\""),
-		"not UTF-8": swap(`"p"`, "\"\xff\""), "no closing quote": swap(`"p",`, `"p`),
-		"stamp short": swap(".501942Z", ".50194Z"), "stamp zone": swap("Z", "+"),
-		"30 February": swap("2026-10-03", "2026-02-30"), "hour 24": swap("T06", "T24"),
-		"payload": swap(`{"a":1}`, `{"a":1`), "no payload": swap(`{"a":1}`, ""),
-		"raw in string": swap(`{"a":1}`, "\"\x01\""), "cr in payload": swap(`{"a":1}`, "{\"a\":\r1}"),
-		"two payloads": swap(`{"a":1}`, `1 2`), "cut": goodLine[:50] + "\n",
+		"no end of line":   goodLine,
+		"empty line":       "\n",
+		"carriage return":  goodLine + "\r\n",
+		"space":            swap(`":"p"`, `": "p"`),
+		"order":            swap(`"offset":0,"transactionId":"t"`, `"transactionId":"t","offset":0`),
+		"float":            swap(":0,", ":0.0,"),
+		"zeros":            swap(":0,", ":00,"),
+		"plus":             swap(":0,", ":+0,"),
+		"minus zero":       swap(":0,", ":-0,"),
+		"too large":        swap(":0,", ":9223372036854775808,"),
+		"missing":          swap(`"offset":0,`, ""),
+		"more":             swap(`}}`, `},"x":1}`),
+		"escaped slash":    swap(`"p"`, `"\/"`),
+		"upper-case hex":   swap(`"p"`, `"\u001F"`),
+		"long form":        swap(`"p"`, `"\u000a"`),
+		"needless escape":  swap(`"p"`, `"\u0041"`),
+		"raw control":      swap(`"p"`, "\"\x01\""),
+		"not UTF-8":        swap(`"p"`, "\"\xff\""),
+		"no closing quote": swap(`"p",`, `"p`),
+		"timestamp short":  swap(".501942Z", ".50194Z"),
+		"timestamp zone":   swap("Z", "+"),
+		"30 February":      swap("2026-10-03", "2026-02-30"),
+		"hour 24":          swap("T06", "T24"),
+		"payload":          swap(`{"a":1}`, `{"a":1`),
+		"no payload":       swap(`{"a":1}`, ""),
+		"raw in string":    swap(`{"a":1}`, "\"\x01\""),
+		"cr in payload":    swap(`{"a":1}`, "{\"a\":\r1}"),
+		"two payloads":     swap(`{"a":1}`, `1 2`),
+		"cut":              goodLine[:50] + "\n",
 	} {
 		if got, err := decode(f, goodLine+"\n"+bad); err == nil {
 			t.Errorf("%s: accepted %+v", name, got)
@@ -75,7 +89,7 @@ func TestDecodeIsStrict(t *testing.T) {
 
 // A line may be longer than any buffer, but there is a limit.
 func TestLongLines(t *testing.T) {
-	f := plain(t)
+	f := plainFormat(t)
 	long := strings.Replace(goodLine, `{"a":1}`, `"`+strings.Repeat("x", 3<<20)+`"`, 1) + "\n"
 	got, err := decode(f, goodLine+"\n"+long+goodLine+"\n")
 	if err != nil || len(got) != 3 || len(got[1].Payload) != 3<<20+2 {
@@ -87,33 +101,33 @@ func TestLongLines(t *testing.T) {
 	}
 }
 
-// one is a window of one record.
-type one struct {
+// singleRecordBody is an append with one record.
+type singleRecordBody struct {
 	h record.Header
 	r record.Record
 }
 
-func (o one) Header() record.Header { return o.h }
+func (o singleRecordBody) Header() record.Header { return o.h }
 
-func (o one) Records() iter.Seq2[record.Record, error] {
+func (o singleRecordBody) Records() iter.Seq2[record.Record, error] {
 	return func(yield func(record.Record, error) bool) { yield(o.r, nil) }
 }
 
-// FuzzDecode checks that the writer gives back exactly the line that Decode accepts: each record
-// has only one spelling.
+// FuzzDecode checks that the encoding is canonical: any line that the decoder accepts is re-encoded
+// to the same bytes.
 func FuzzDecode(f *testing.F) {
 	f.Add(goodLine)
 	f.Add(strings.Replace(goodLine, `"p"`, `"\"\\\b\f\n\r\t\u0000\u001f/é"`, 1))
 	f.Add(strings.Replace(goodLine, `{"a":1}`, `null`, 1))
 	f.Add(strings.Replace(goodLine, "2026", "0000", 1))
 	f.Fuzz(func(t *testing.T, line string) {
-		got, err := decode(plain(t), line+"\n")
+		got, err := decode(plainFormat(t), line+"\n")
 		if err != nil || len(got) != 1 {
 			return
 		}
 		r := got[0]
 		h := record.Header{TS: r.TS, Base: r.Offset, Count: 1}
-		text, err := newLines(exactly).Append(nil, r.Partition, &h, one{
+		text, err := newLineFormatter(reserveExactly).Append(nil, r.Partition, &h, singleRecordBody{
 			h, record.Record{Offset: r.Offset, TxID: []byte(r.TxID), Payload: r.Payload},
 		})
 		if err != nil || string(text) != line+"\n" {
@@ -122,9 +136,9 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// exactly returns a buffer of the requested size, so that a line which needs more makes it grow
-// visibly.
-func exactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
+// reserveExactly returns a buffer of the requested size, so that a line which needs more makes it
+// grow visibly.
+func reserveExactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 
 // FuzzLine checks that any record becomes exactly one line, which is read back as that record.
 func FuzzLine(f *testing.F) {
@@ -134,25 +148,25 @@ func FuzzLine(f *testing.F) {
 		record.FlagEncrypted)
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
-		if ts < lowest || ts > highest || base == 1<<63-1 || !bytes.Equal([]byte(name),
-			bytes.ToValidUTF8([]byte(name), nil)) || !bytes.Equal([]byte(tx), bytes.ToValidUTF8([]byte(tx), nil)) {
+		if ts < lowest || ts > highest || base == 1<<63-1 ||
+			name != strings.ToValidUTF8(name, "") || tx != strings.ToValidUTF8(tx, "") {
 			return
 		}
 		_, bad := jsontext.Scan(payload)
-		sealed := bad != nil && len(payload) > 0 // no producer sent it
+		encrypted := bad != nil && len(payload) > 0 // invalid JSON can only be an undecrypted payload
 		h := record.Header{TS: record.Micros(ts), Base: base, Count: 1, Flags: record.FlagEncrypted | flags}
-		text, err := newLines(exactly).Append(nil, name, &h, one{
-			h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Encrypted: sealed},
+		text, err := newLineFormatter(reserveExactly).Append(nil, name, &h, singleRecordBody{
+			h, record.Record{Offset: base, TxID: []byte(tx), Payload: payload, Encrypted: encrypted},
 		})
-		if err != nil || cap(text)-len(text) > maxInt+len(partNull) {
+		if err != nil || cap(text)-len(text) > maxOffsetLen+len(partNull) {
 			t.Fatalf("%d bytes in a buffer of %d: %v", len(text), cap(text), err)
 		}
-		got, err := decode(plain(t), string(text))
+		got, err := decode(plainFormat(t), string(text))
 		if err != nil || len(got) != 1 || got[0].Partition != name || got[0].TxID != tx || got[0].Offset != base ||
 			int64(got[0].TS) != ts {
 			t.Fatalf("%q: %+v, %v", text, got, err)
 		}
-		if !samePayload(got[0].Payload, payload, sealed) {
+		if !samePayload(got[0].Payload, payload, encrypted) {
 			t.Errorf("%q came back as %s", payload, got[0].Payload)
 		}
 	})
@@ -160,8 +174,8 @@ func FuzzLine(f *testing.F) {
 
 // samePayload reports whether a line has the producer's text, with line breaks between tokens as
 // spaces, or a string of the stored bytes if the payload could not be opened.
-func samePayload(got, payload []byte, sealed bool) bool {
-	if sealed {
+func samePayload(got, payload []byte, encrypted bool) bool {
+	if encrypted {
 		var text string
 		return json.Unmarshal(got, &text) == nil && text == string([]rune(string(payload)))
 	}
@@ -169,9 +183,9 @@ func samePayload(got, payload []byte, sealed bool) bool {
 	return string(got) == cmp.Or(want, "null")
 }
 
-// The cached date is correct for every stamp, in any order of days.
-func TestStamps(t *testing.T) {
-	l := &lines{}
+// The cached date is correct for every timestamp, in any order of days.
+func TestCachedTimestampsMatchISO(t *testing.T) {
+	l := &lineFormatter{}
 	for _, ts := range []record.Micros{
 		0, -1, 1, 86_399_999_999, 86_400_000_000, -86_400_000_000, -86_400_000_001, 1791009457501942,
 		-62167219200000000, 253402300799999999, 1709164800000000, 5,
@@ -182,39 +196,39 @@ func TestStamps(t *testing.T) {
 	}
 }
 
-// clean accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every
+// isPlain accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every
 // position, next to various others.
-func TestClean(t *testing.T) {
+func TestIsPlainAgreesWithEscaping(t *testing.T) {
 	for n := range 20 {
 		for at := range n {
 			for c := range 256 {
 				for _, other := range []byte{0x20, 'x', 0x7f, 0x80, 0xff, 0x21, 0x23, 0x5b, 0x5d} {
 					s := bytes.Repeat([]byte{other}, n)
 					s[at] = byte(c)
-					if got, want := clean(s), bytes.Equal(jsontext.AppendEscaped(nil, s), s); got != want {
+					if got, want := isPlain(s), bytes.Equal(jsontext.AppendEscaped(nil, s), s); got != want {
 						t.Fatalf("%q: %v", s, got)
 					}
 				}
 			}
 		}
 	}
-	if !clean(nil) {
-		t.Error("nothing has to be escaped in nothing")
+	if !isPlain(nil) {
+		t.Error("isPlain(nil) = false")
 	}
 }
 
 func BenchmarkLines(b *testing.B) {
 	for _, n := range []int{1, 10, 100} {
 		b.Run(fmt.Sprintf("%d records an append", n), func(b *testing.B) {
-			payload := []byte(`{"order":123456,"status":"paid","total":42.00,"note":"` + strings.Repeat("n",
-				240) + `"}`)
-			body := many{h: record.Header{TS: 1791009457501942, Count: int32(n)}}
+			note := strings.Repeat("n", 240)
+			payload := []byte(`{"order":123456,"status":"paid","total":42.00,"note":"` + note + `"}`)
+			body := multiRecordBody{h: record.Header{TS: 1791009457501942, Count: int32(n)}}
 			for i := range n {
 				body.r = append(body.r, record.Record{
 					Offset: int64(i), TxID: []byte("01a1007b-855d-7001-8107-adfdabd3e51c"), Payload: payload,
 				})
 			}
-			l := newLines(func(dst []byte, n int) ([]byte, error) { return slices.Grow(dst, n), nil })
+			l := newLineFormatter(func(dst []byte, n int) ([]byte, error) { return slices.Grow(dst, n), nil })
 			var dst []byte
 			for b.Loop() {
 				dst, _ = l.Append(dst[:0], "cust-000123", &body.h, body)
@@ -225,14 +239,14 @@ func BenchmarkLines(b *testing.B) {
 	}
 }
 
-type many struct {
+type multiRecordBody struct {
 	h record.Header
 	r []record.Record
 }
 
-func (m many) Header() record.Header { return m.h }
+func (m multiRecordBody) Header() record.Header { return m.h }
 
-func (m many) Records() iter.Seq2[record.Record, error] {
+func (m multiRecordBody) Records() iter.Seq2[record.Record, error] {
 	return func(yield func(record.Record, error) bool) {
 		for _, r := range m.r {
 			if !yield(r, nil) {

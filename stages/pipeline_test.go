@@ -16,25 +16,25 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// step is a stage made of functions; a nil drain does nothing.
-type step[I, O any] struct {
+// funcStage is a stage made of functions; a nil drain does nothing.
+type funcStage[I, O any] struct {
 	do    func(ctx context.Context, in I, emit func(O) error) error
 	drain func(ctx context.Context, emit func(O) error) error
 }
 
-func (s step[I, O]) Do(ctx context.Context, in I, emit func(O) error) error {
+func (s funcStage[I, O]) Do(ctx context.Context, in I, emit func(O) error) error {
 	return s.do(ctx, in, emit)
 }
 
-func (s step[I, O]) Drain(ctx context.Context, emit func(O) error) error {
+func (s funcStage[I, O]) Drain(ctx context.Context, emit func(O) error) error {
 	if s.drain == nil {
 		return nil
 	}
 	return s.drain(ctx, emit)
 }
 
-// count emits 0 .. n-1, or numbers forever if n is 0.
-func count(n int) func(context.Context, func(int) error) error {
+// countTo emits 0 .. n-1, or numbers forever if n is 0.
+func countTo(n int) func(context.Context, func(int) error) error {
 	return func(_ context.Context, emit func(int) error) error {
 		for i := 0; n == 0 || i < n; i++ {
 			if err := emit(i); err != nil {
@@ -45,11 +45,11 @@ func count(n int) func(context.Context, func(int) error) error {
 	}
 }
 
-// pass is a stage that passes its input on, and emits its mark at the drain.
-func pass(mark int) Stage[int, int] {
-	return step[int, int]{
+// passThrough returns a stage that forwards its input and emits marker when it drains.
+func passThrough(marker int) Stage[int, int] {
+	return funcStage[int, int]{
 		do:    func(_ context.Context, in int, emit func(int) error) error { return emit(in) },
-		drain: func(_ context.Context, emit func(int) error) error { return emit(mark) },
+		drain: func(_ context.Context, emit func(int) error) error { return emit(marker) },
 	}
 }
 
@@ -57,9 +57,9 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 	for _, buffer := range []int{0, 1, 7} {
 		run := NewPipeline(t.Context())
 		var got []int
-		Source(run, "numbers", count(1000)).
-			Via(Via(run, "a", pass(-1), buffer)).
-			Via(Via(run, "b", pass(-2), buffer)).
+		Source(run, "numbers", countTo(1000)).
+			Via(Via(run, "a", passThrough(-1), buffer)).
+			Via(Via(run, "b", passThrough(-2), buffer)).
 			To(Sink(run, "end", func(_ context.Context, in int) error { got = append(got, in); return nil }))
 		if err := run.Wait(); err != nil {
 			t.Fatal(err)
@@ -77,13 +77,13 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 	}
 }
 
-// faulty runs an endless source through two stages into a sink. The part named at calls bad for its
-// 100th element, or at its drain.
-func faulty(t *testing.T, parent context.Context, at string, drains bool, bad func() error) error {
+// runWithFault runs a source through two stages into a sink. The operator named at calls inject for
+// element 100 or, if drains is set, in Drain.
+func runWithFault(t *testing.T, parent context.Context, at string, drains bool, inject func() error) error {
 	run := NewPipeline(parent)
 	maybe := func(name string, n int) error {
 		if name == at && n == 100 {
-			return bad()
+			return inject()
 		}
 		return nil
 	}
@@ -92,10 +92,10 @@ func faulty(t *testing.T, parent context.Context, at string, drains bool, bad fu
 		limit = 100
 	}
 	gen := func(ctx context.Context, emit func(int) error) error {
-		return count(limit)(ctx, func(i int) error { return errors.Join(maybe("source", i), emit(i)) })
+		return countTo(limit)(ctx, func(i int) error { return errors.Join(maybe("source", i), emit(i)) })
 	}
 	stage := func(name string) Stage[int, int] {
-		return step[int, int]{
+		return funcStage[int, int]{
 			do: func(_ context.Context, in int, emit func(int) error) error {
 				return errors.Join(maybe(name, in), emit(in))
 			},
@@ -109,35 +109,37 @@ func faulty(t *testing.T, parent context.Context, at string, drains bool, bad fu
 	return run.Wait()
 }
 
-func TestErrorInEachBox(t *testing.T) {
-	fault := errors.New("fault")
+func TestErrorInAnyOperatorStopsPipeline(t *testing.T) {
+	injected := errors.New("injected")
 	for _, name := range []string{"source", "a", "b", "sink"} {
-		err := faulty(t, t.Context(), name, false, func() error { return fault })
-		if !errors.Is(err, fault) || !strings.HasPrefix(err.Error(), name+": ") {
+		err := runWithFault(t, t.Context(), name, false, func() error { return injected })
+		if !errors.Is(err, injected) || !strings.HasPrefix(err.Error(), name+": ") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for _, name := range []string{"a", "b"} {
-		if err := faulty(t, t.Context(), name, true, func() error { return fault }); !errors.Is(err, fault) {
+		if err := runWithFault(t, t.Context(), name, true, func() error { return injected }); !errors.Is(err,
+			injected) {
 			t.Errorf("drain of %s: %v", name, err)
 		}
 	}
 }
 
-func TestPanicInEachBox(t *testing.T) {
+func TestPanicInAnyOperatorBecomesError(t *testing.T) {
 	for _, name := range []string{"source", "a", "b", "sink"} {
-		err := faulty(t, t.Context(), name, false, func() error { panic("boom") })
+		err := runWithFault(t, t.Context(), name, false, func() error { panic("boom") })
 		var p *PanicError
 		if !errors.As(err, &p) || err.Error() != name+": panic: boom" ||
-			!strings.Contains(string(p.Stack), "pipe_test.go") {
+			!strings.Contains(string(p.Stack), "pipeline_test.go") {
 			t.Errorf("%s: %v", name, err)
 		}
-		fault := errors.New("fault")
-		if err := faulty(t, t.Context(), name, false, func() error { panic(fault) }); !errors.Is(err, fault) {
+		injected := errors.New("injected")
+		if err := runWithFault(t, t.Context(), name, false, func() error { panic(injected) }); !errors.Is(err,
+			injected) {
 			t.Errorf("%s: %v", name, err)
 		}
-		err = faulty(t, t.Context(), name, false, func() error { runtime.Goexit(); return nil })
-		if !errors.Is(err, errGone) {
+		err = runWithFault(t, t.Context(), name, false, func() error { runtime.Goexit(); return nil })
+		if !errors.Is(err, errGoexit) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -147,14 +149,14 @@ func TestCancelFromOutside(t *testing.T) {
 	reason := errors.New("lease lost")
 	for _, name := range []string{"source", "a", "b", "sink"} {
 		parent, cancel := context.WithCancelCause(t.Context())
-		err := faulty(t, parent, name, false, func() error { cancel(reason); return nil })
+		err := runWithFault(t, parent, name, false, func() error { cancel(reason); return nil })
 		if err != reason {
 			t.Errorf("cancel in %s: %v", name, err)
 		}
 	}
 	parent, cancel := context.WithCancelCause(t.Context())
 	cancel(reason)
-	if err := faulty(t, parent, "source", true, func() error { return nil }); err != reason {
+	if err := runWithFault(t, parent, "source", true, func() error { return nil }); err != reason {
 		t.Errorf("cancelled before the start: %v", err)
 	}
 }
@@ -172,7 +174,7 @@ func TestFirstErrorWins(t *testing.T) {
 			return second
 		}
 		Source(run, "source", gen).
-			Via(Via(run, "a", pass(0), 0)).
+			Via(Via(run, "a", passThrough(0), 0)).
 			To(Sink(run, "sink", func(context.Context, int) error { return first }))
 		if err := run.Wait(); !errors.Is(err, first) || errors.Is(err, second) {
 			t.Error(err)
@@ -180,17 +182,17 @@ func TestFirstErrorWins(t *testing.T) {
 	})
 }
 
-// A slow sink slows the source down: the elements in between never exceed what edges and stages can
-// hold.
+// A slow sink slows the source down: the elements in flight never exceed the capacity of the
+// channels and stages.
 func TestBackPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const bufferA, bufferB, boxes = 5, 3, 4
+		const bufferA, bufferB, operators = 5, 3, 4
 		run := NewPipeline(t.Context())
-		var given, taken, most int
+		var sent, taken, peak int
 		gen := func(ctx context.Context, emit func(int) error) error {
 			for i := range 200 {
-				given++
-				most = max(most, given-taken)
+				sent++
+				peak = max(peak, sent-taken)
 				if err := emit(i); err != nil {
 					return err
 				}
@@ -199,21 +201,21 @@ func TestBackPressure(t *testing.T) {
 		}
 		sink := func(_ context.Context, in int) error {
 			if in < 200 {
-				<-time.After(time.Second) // everything before it comes to rest first
+				<-time.After(time.Second) // let everything upstream block first
 				synctest.Wait()
 				taken++
 			}
 			return nil
 		}
 		Source(run, "source", gen).
-			Via(Via(run, "a", pass(1000), bufferA)).
-			Via(Via(run, "b", pass(1000), bufferB)).
+			Via(Via(run, "a", passThrough(1000), bufferA)).
+			Via(Via(run, "b", passThrough(1000), bufferB)).
 			To(Sink(run, "sink", sink))
 		if err := run.Wait(); err != nil {
 			t.Fatal(err)
 		}
-		if most != bufferA+bufferB+boxes {
-			t.Errorf("%d elements in flight, want %d", most, bufferA+bufferB+boxes)
+		if peak != bufferA+bufferB+operators {
+			t.Errorf("%d elements in flight, want %d", peak, bufferA+bufferB+operators)
 		}
 	})
 }
@@ -225,8 +227,8 @@ func TestConcurrentRuns(t *testing.T) {
 		go func() {
 			defer func() { done <- struct{}{} }()
 			run, sum := NewPipeline(t.Context()), 0
-			Source(run, "numbers", count(100)).
-				Via(Via(run, "a", pass(r), 2)).
+			Source(run, "numbers", countTo(100)).
+				Via(Via(run, "a", passThrough(r), 2)).
 				To(Sink(run, "end", func(_ context.Context, in int) error { sum += in; return nil }))
 			if err := run.Wait(); err != nil || sum != 4950+r {
 				wrong.Add(1)
@@ -243,8 +245,8 @@ func TestConcurrentRuns(t *testing.T) {
 
 func BenchmarkEdge(b *testing.B) {
 	run := NewPipeline(b.Context())
-	Source(run, "numbers", count(max(b.N, 1))).
-		Via(Via(run, "a", pass(0), 4)).
+	Source(run, "numbers", countTo(max(b.N, 1))).
+		Via(Via(run, "a", passThrough(0), 4)).
 		To(Sink(run, "end", func(context.Context, int) error { return nil }))
 	if err := run.Wait(); err != nil {
 		b.Fatal(err)

@@ -17,19 +17,19 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// log is a sorted in-memory window.
-type log struct {
+// testWindow is a sorted in-memory window.
+type testWindow struct {
 	bodies []rowstest.Append
 	names  map[record.PartitionID]string
 }
 
-func (l *log) rows(readers int) Rows {
+func (l *testWindow) rows(readers int) Rows {
 	list := l.listing()
 	return Rows{Appends: list.Appends, List: &list, Read: l.read, Readers: readers, Queue: "orders", Tenant: "t"}
 }
 
 // listing returns the sorted listing of the window. Appends are located by their index in bodies.
-func (l *log) listing() record.Listing {
+func (l *testWindow) listing() record.Listing {
 	var list record.Listing
 	for i, b := range l.bodies {
 		part := slices.IndexFunc(list.Partitions, func(p record.Partition) bool { return p.ID == b.H.Partition })
@@ -50,12 +50,12 @@ func (l *log) listing() record.Listing {
 	return list
 }
 
-func (l *log) read(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
+func (l *testWindow) read(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 	return rowstest.Read(l.bodies)(ctx, appends, into)
 }
 
 // add appends one push to a partition.
-func (l *log) add(id record.PartitionID, name string, ts record.Micros, base int64, records ...record.Record) {
+func (l *testWindow) add(id record.PartitionID, name string, ts record.Micros, base int64, records ...record.Record) {
 	if l.names == nil {
 		l.names = map[record.PartitionID]string{}
 	}
@@ -77,11 +77,10 @@ func testRecord(txID, payload string) record.Record {
 	return record.Record{TxID: []byte(txID), Payload: []byte(payload)}
 }
 
-// large returns a window of some megabytes that is always the same: partitions with appends of 1 to
-// 20 records.
-func large(seed uint64, appends int) *log {
+// largeWindow returns a deterministic window of several megabytes, with 1 to 20 records per append.
+func largeWindow(seed uint64, appends int) *testWindow {
 	r := rand.New(rand.NewPCG(seed, 1))
-	l := &log{}
+	l := &testWindow{}
 	partitions := max(appends/40, 1)
 	for p := range partitions {
 		ts, base := record.Micros(1791007200000000), int64(r.IntN(1000))
@@ -100,9 +99,9 @@ func large(seed uint64, appends int) *log {
 	return l
 }
 
-// odd returns a small window with everything that is difficult in a line.
-func odd() *log {
-	l := &log{}
+// edgeCaseWindow returns a small window of unusual names, timestamps and payloads.
+func edgeCaseWindow() *testWindow {
+	l := &testWindow{}
 	l.add(1, "", 1791009457501942, 0, testRecord("t1",
 		`{ "a" : 1, "h":"<a>&", "n":9007199254740993123, "t":42.00, "u":"\u00e9\/", "ls":"`+"\u2028"+`" }`))
 	l.add(2, "a\"\\\x01\x1f\b\f\n\r\t/\x7f", -1, 5, testRecord("t\"2", "{\r\n \"a\":\r1\n}"), testRecord("t3", ""),
@@ -135,5 +134,5 @@ func collect(t *testing.T, seq iter.Seq2[decodetest.Row, error]) []decodetest.Ro
 	return out
 }
 
-// once returns one as the number of readers.
-func once() int { return 1 }
+// oneReader is the readers argument of New for sequential reads.
+func oneReader() int { return 1 }

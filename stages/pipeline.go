@@ -1,0 +1,191 @@
+package stages
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+
+	"github.com/reugn/go-streams"
+)
+
+// Stage is one step of a pipeline. The pipeline owns its goroutine and channels.
+//
+// Do is called for each input, in order, and Drain once after the last, all from one goroutine.
+// After an error, a panic or cancellation, neither is called again. emit sends a value downstream
+// and blocks while the channel is full. If emit fails, the pipeline is stopping and the stage must
+// return that error.
+//
+// Do takes ownership of its input and emit of its argument, even if they fail. An owner that
+// discards an element must call its Release method, if it has one.
+type Stage[I, O any] interface {
+	Do(ctx context.Context, in I, emit func(O) error) error
+	Drain(ctx context.Context, emit func(O) error) error
+}
+
+// Pipeline is one run of a chain of operators: a Source, stages added with Via, and a Sink. Each
+// operator has its own goroutine. See the package example.
+//
+//	         buffer 1               buffer 4              unbuffered
+//	+-----+    +-+    +-----------+  +-+-+-+-+  +-----------+    +----+
+//	| gen |--->| |--->| Do, Drain |->| | | | |->| Do, Drain |--->| fn |
+//	+-----+    +-+    +-----------+  +-+-+-+-+  +-----------+    +----+
+//	   |                    |                         |            |
+//	   +--------------------+-----------+-------------+------------+
+//	                                    v
+//	        first error or panic -> cancel with cause -> Wait returns it
+//
+// Invariants:
+//
+//  1. Order is preserved. Each operator holds at most one element, and each channel at most its
+//     buffer size.
+//  2. When gen returns nil, the pipeline drains: each stage processes its remaining input, runs
+//     Drain and closes its output. Nothing is lost.
+//  3. The first error or panic, or the end of the parent context, cancels all operators. Each then
+//     discards its input until the channel is closed, so that no sender blocks forever. Elements
+//     that are discarded or cannot be sent are released.
+//  4. Wait returns nil only if every stage processed all of its input and completed Drain.
+//  5. Nothing runs before To. Element types are checked first, and a mismatch fails the pipeline
+//     with an error that names both stages.
+//
+// Passing an element between operators costs about a microsecond, so send batches and chunks, never
+// single records.
+type Pipeline struct {
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	operators sync.WaitGroup
+	failed    atomic.Bool
+}
+
+// NewPipeline returns an empty pipeline that is cancelled when parent is. Wait frees its resources.
+func NewPipeline(parent context.Context) *Pipeline {
+	p := &Pipeline{}
+	p.ctx, p.cancel = context.WithCancelCause(parent)
+	return p
+}
+
+// Context returns the context that the stages receive. Its cause is the pipeline's first error.
+func (p *Pipeline) Context() context.Context { return p.ctx }
+
+// Fail stops the pipeline with err unless something else has stopped it before: the first one wins.
+// A nil err does nothing.
+func (p *Pipeline) Fail(err error) {
+	if err != nil {
+		p.failed.Store(true)
+		p.cancel(err)
+	}
+}
+
+// Wait waits for all goroutines of the pipeline and returns the first error, if any. Call it after
+// To has returned. Further calls return the same result.
+func (p *Pipeline) Wait() error {
+	p.operators.Wait()
+	var err error
+	if p.failed.Load() {
+		err = context.Cause(p.ctx)
+	}
+	p.cancel(nil)
+	return err
+}
+
+// PanicError is a recovered panic.
+type PanicError struct {
+	Value any
+	Stack []byte
+}
+
+// Error returns the panic value, without the stack.
+func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
+
+// Unwrap returns the value of the panic when it was an error.
+func (e *PanicError) Unwrap() error {
+	err, _ := e.Value.(error)
+	return err
+}
+
+// Source returns the first operator of a pipeline. gen is called once and ends the stream by
+// returning; a nil error drains the pipeline. gen must return soon after emit fails or ctx ends.
+func Source[O any](p *Pipeline, name string, gen func(ctx context.Context, emit func(O) error) error) streams.Source {
+	op := &operator{pipeline: p, name: name, outType: reflect.TypeFor[O](), done: make(chan struct{})}
+	op.work = func(ctx context.Context) error {
+		if err := gen(ctx, emitter[O](ctx, op)); err != nil {
+			return err
+		}
+		return context.Cause(ctx)
+	}
+	return op
+}
+
+// Via wraps a stage as a flow. buffer is the capacity of its input channel.
+func Via[I, O any](p *Pipeline, name string, stage Stage[I, O], buffer int) streams.Flow {
+	op := &operator{
+		pipeline: p,
+		name:     name,
+		inType:   reflect.TypeFor[I](),
+		outType:  reflect.TypeFor[O](),
+		in:       make(chan any, buffer),
+		done:     make(chan struct{}),
+	}
+	op.work = func(ctx context.Context) error {
+		emit := emitter[O](ctx, op)
+		err := forEachInput(ctx, op, func(in I) error { return stage.Do(ctx, in, emit) })
+		if err != nil {
+			return err
+		}
+		return stage.Drain(ctx, emit)
+	}
+	return op
+}
+
+// Sink returns the last operator of a pipeline, which calls fn for each element in order. Its input
+// is unbuffered.
+func Sink[I any](p *Pipeline, name string, fn func(ctx context.Context, in I) error) streams.Sink {
+	op := &operator{
+		pipeline: p,
+		name:     name,
+		inType:   reflect.TypeFor[I](),
+		in:       make(chan any),
+		done:     make(chan struct{}),
+	}
+	op.work = func(ctx context.Context) error {
+		return forEachInput(ctx, op, func(in I) error { return fn(ctx, in) })
+	}
+	return op
+}
+
+// emitter returns the emit function of an operator.
+func emitter[O any](ctx context.Context, op *operator) func(O) error {
+	return func(v O) error { return op.send(ctx, v) }
+}
+
+// forEachInput calls fn for every input element, until fn fails or the pipeline stops.
+func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) error {
+	for element := range op.in {
+		if ctx.Err() != nil {
+			discard(element)
+			break
+		}
+		in, ok := element.(I)
+		if !ok && (element != nil || op.inType.Kind() != reflect.Interface) {
+			return fmt.Errorf("got an element of type %T, want %v", element, op.inType)
+		}
+		if err := fn(in); err != nil {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// CatchPanic calls fn and turns a panic into a *PanicError with its stack. A panic can be caught
+// only on its own goroutine, so a stage that starts goroutines calls CatchPanic in each. If fn ends
+// its goroutine (runtime.Goexit), the caller has to report that.
+func CatchPanic(fn func() error) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = &PanicError{Value: p, Stack: debug.Stack()}
+		}
+	}()
+	return fn()
+}
