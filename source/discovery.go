@@ -19,7 +19,7 @@ type Options struct {
 	Log      sinkapi.Log
 	Guard    time.Duration   // how far watermarks stay below the safe time
 	Interval time.Duration   // between polls
-	Looked   func(err error) // called with the result of every poll; may be nil
+	OnPoll   func(err error) // called with the result of every poll; may be nil
 }
 
 // Validate returns an error if the options are invalid.
@@ -36,13 +36,13 @@ func (opts Options) Validate() error {
 }
 
 // OpenWindow is the window that a queue is filling. It is implemented by window.Cutter.
-type Filler interface {
+type OpenWindow interface {
 	// From returns the timestamp at which reading continues. The window has everything before it.
 	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
-	// Open reports whether time alone may make a window due.
-	Open() bool
+	// HasPending reports whether time alone may make a window due.
+	HasPending() bool
 }
 
 // Discovery polls the log for new appends, once per interval for all queues of a sink. It fills the
@@ -68,7 +68,7 @@ type Discovery struct {
 type Feed struct {
 	d      *Discovery
 	queue  record.QueueID
-	window Filler
+	window OpenWindow
 	start  func()
 
 	// Guarded by d.mu.
@@ -97,12 +97,12 @@ func (d *Discovery) Run(ctx context.Context) {
 	tick := time.NewTicker(d.opts.Interval)
 	defer tick.Stop()
 	for {
-		err := d.Look(ctx)
+		err := d.Poll(ctx)
 		if ctx.Err() != nil {
 			return
 		}
-		if d.opts.Looked != nil {
-			d.opts.Looked(err)
+		if d.opts.OnPoll != nil {
+			d.opts.OnPoll(err)
 		}
 		select {
 		case <-ctx.Done():
@@ -114,7 +114,7 @@ func (d *Discovery) Run(ctx context.Context) {
 
 // Poll polls once. It is exported so that tests can use it instead of Run, and is not safe for
 // concurrent use.
-func (d *Discovery) Look(ctx context.Context) error {
+func (d *Discovery) Poll(ctx context.Context) error {
 	changed, safe, err := d.opts.Log.ChangedQueues(ctx, d.since())
 	if err != nil {
 		return fmt.Errorf("poll for changed queues: %w", err)
@@ -150,7 +150,7 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	if f.changedAt < watermark {
 		delete(d.unread, f)
 	}
-	if f.window.Open() && !f.closed {
+	if f.window.HasPending() && !f.closed {
 		d.open[f] = struct{}{}
 	} else {
 		delete(d.open, f)
@@ -158,8 +158,8 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	return false
 }
 
-// Safe returns the safe time of the last poll; ok is false before the first.
-func (d *Discovery) Safe() (safe record.Micros, ok bool) {
+// SafeTime returns the safe time of the last poll; ok is false before the first.
+func (d *Discovery) SafeTime() (safe record.Micros, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.safe, d.polled
@@ -168,7 +168,7 @@ func (d *Discovery) Safe() (safe record.Micros, ok bool) {
 // Watch registers a queue, replacing any earlier feed for it. The feed counts as running until Done
 // is called. After that, start is called when a window is due; it runs on the polling goroutine and
 // must not block.
-func (d *Discovery) Watch(queue record.QueueID, window Filler, start func()) *Feed {
+func (d *Discovery) Watch(queue record.QueueID, window OpenWindow, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -302,7 +302,7 @@ func (f *Feed) Done() {
 // If the feed has nothing unread, that holds up to the safe time of the last poll, which is one
 // guard above that poll's watermark. So the result can follow the current watermark between polls,
 // and the reported lag does not depend on when the log clock ticks.
-func (f *Feed) Through() (through record.Micros, ok bool) {
+func (f *Feed) CompleteThrough() (through record.Micros, ok bool) {
 	from := f.window.From()
 	watermark := f.d.watermark()
 	f.d.mu.Lock()

@@ -39,10 +39,10 @@ type fakeWindow struct {
 	err    error
 }
 
-var _ source.Filler = (*fakeWindow)(nil)
+var _ source.OpenWindow = (*fakeWindow)(nil)
 
 func (b *fakeWindow) From() record.Micros { return b.from }
-func (b *fakeWindow) Open() bool          { return b.weight > 0 }
+func (b *fakeWindow) HasPending() bool    { return b.weight > 0 }
 func (b *fakeWindow) Fill(in stages.Batch) (bool, error) {
 	b.got.WriteString(formatBatch(in))
 	for _, m := range in.Appends {
@@ -69,7 +69,7 @@ func (w *fixture) watch(q record.QueueID, from record.Micros) (*source.Feed, *fa
 func (w *fixture) poll(t *testing.T, safe record.Micros) []record.QueueID {
 	w.log.tick(safe)
 	w.started = nil
-	if err := w.Look(t.Context()); err != nil {
+	if err := w.Poll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	return w.started
@@ -86,7 +86,7 @@ func TestCompleteThroughAdvancesBetweenPolls(t *testing.T) {
 	log.push(1, 41, 1)
 	for _, c := range []struct{ safe, want record.Micros }{{41, 36}, {44, 39}, {45, 40}, {46, 40}, {100, 40}} {
 		log.tick(c.safe)
-		if through, ok := idle.Through(); !ok || through != c.want {
+		if through, ok := idle.CompleteThrough(); !ok || through != c.want {
 			t.Errorf("safe %d: through %d %v, want %d", c.safe, through, ok, c.want)
 		}
 	}
@@ -121,16 +121,16 @@ func TestDiscovery(t *testing.T) {
 	step(40) // time passes for a window with content, and nothing is read
 	filled(second, "[<35]")
 	filled(third, "")
-	if through, ok := three.Through(); !ok || through != 35 {
+	if through, ok := three.CompleteThrough(); !ok || through != 35 {
 		t.Errorf("idle: through %d %v", through, ok)
 	}
-	if _, ok := one.Through(); ok {
+	if _, ok := one.CompleteThrough(); ok {
 		t.Error("running, but idle")
 	}
 	log.push(2, 41, 60) // not below the watermark yet, whatever a poll reports
 	step(41)
 	step(46)
-	if through, ok := two.Through(); !ok || through != 41 {
+	if through, ok := two.CompleteThrough(); !ok || through != 41 {
 		t.Errorf("due: through %d %v", through, ok)
 	}
 	step(47, 2)
@@ -155,10 +155,10 @@ func TestDiscovery(t *testing.T) {
 	log.push(2, 91, 100)
 	step(100)
 	two.Done()
-	if through, ok := two.Through(); ok {
+	if through, ok := two.CompleteThrough(); ok {
 		t.Errorf("closed, but through %d", through)
 	}
-	if safe, ok := w.Safe(); !ok || safe != 100 {
+	if safe, ok := w.SafeTime(); !ok || safe != 100 {
 		t.Errorf("safe %d %v", safe, ok)
 	}
 }
@@ -241,7 +241,7 @@ func TestDiscoveryErrors(t *testing.T) {
 	f, b := w.watch(1, 0)
 	log.tick(50)
 	log.fail(injected)
-	if err := w.Look(t.Context()); !errors.Is(err, injected) {
+	if err := w.Poll(t.Context()); !errors.Is(err, injected) {
 		t.Error(err)
 	}
 	if _, err := f.Fill(t.Context()); !errors.Is(err, injected) {
@@ -281,7 +281,7 @@ func TestDiscoveryRun(t *testing.T) {
 		log, injected := newLog(), errors.New("injected")
 		var results []error
 		d, err := source.NewDiscovery(source.Options{
-			Log: log, Interval: 2 * time.Second, Looked: func(err error) { results = append(results, err) },
+			Log: log, Interval: 2 * time.Second, OnPoll: func(err error) { results = append(results, err) },
 		})
 		if err != nil {
 			t.Fatal(err)

@@ -72,7 +72,7 @@ func ExampleDiscovery() {
 	q.feed.Done()
 	poll := func(safe record.Micros) {
 		log.tick(safe)
-		if err := d.Look(ctx); err != nil { // a sink calls d.Run instead
+		if err := d.Poll(ctx); err != nil { // a sink calls d.Run instead
 			panic(err)
 		}
 	}

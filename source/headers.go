@@ -10,16 +10,16 @@ import (
 )
 
 // DefaultBatchSize is the default for Headers.BatchSize.
-const BatchMarks = 1024
+const DefaultBatchSize = 1024
 
 // Headers reads the append headers of one queue for one pipeline: everything from the queue's
 // position up to the watermark, once.
 type Headers struct {
-	Log   sinkapi.Log
-	Queue record.QueueID
-	From  record.Micros // the first timestamp to read: window.Cutter.From
-	Guard time.Duration // how far the watermark stays below the safe time
-	Batch int           // maximum appends per batch; 0 means DefaultBatchSize
+	Log       sinkapi.Log
+	Queue     record.QueueID
+	From      record.Micros // the first timestamp to read: window.Cutter.From
+	Guard     time.Duration // how far the watermark stays below the safe time
+	BatchSize int           // maximum appends per batch; 0 means DefaultBatchSize
 
 	// Drain is closed to end the stream after what has been read so far.
 	Drain <-chan struct{}
@@ -29,8 +29,8 @@ type Headers struct {
 // batches carry the timestamp of their last append, which later appends may share. If Drain is
 // already closed, nothing is emitted.
 func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) error {
-	if h.Batch <= 0 {
-		h.Batch = BatchMarks
+	if h.BatchSize <= 0 {
+		h.BatchSize = DefaultBatchSize
 	}
 	if h.draining() {
 		return nil
@@ -61,14 +61,14 @@ func (h Headers) emitBatches(ctx context.Context, watermark record.Micros, emit 
 			if err != nil {
 				return err
 			}
-			if len(appends) == h.Batch {
-				if err := emit(stages.Batch{Appends: appends, Watermark: appends[h.Batch-1].TS}); err != nil {
+			if len(appends) == h.BatchSize {
+				if err := emit(stages.Batch{Appends: appends, Watermark: appends[h.BatchSize-1].TS}); err != nil {
 					return err
 				}
 				if h.draining() { // a long backlog must not hold up a drain
 					return nil
 				}
-				appends = make([]stages.AppendSize, 0, h.Batch)
+				appends = make([]stages.AppendSize, 0, h.BatchSize)
 			}
 			appends = append(appends, stages.AppendSize{TS: header.TS, Weight: int64(header.Weight)})
 		}

@@ -44,7 +44,7 @@ func TestHeaders(t *testing.T) {
 	for i := range 5 {
 		log.push(1, record.Micros(10+i/2*10), int32(i)) // 10 10 20 20 30
 	}
-	h := source.Headers{Log: log, Queue: 1, From: 10, Guard: 5 * time.Microsecond, Batch: 3}
+	h := source.Headers{Log: log, Queue: 1, From: 10, Guard: 5 * time.Microsecond, BatchSize: 3}
 	for _, step := range []struct {
 		safe record.Micros
 		want string
@@ -97,7 +97,7 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 			log.push(1, record.Micros(i), 1)
 		}
 		var got []stages.Batch
-		h := source.Headers{Log: log, Queue: 1, Batch: 10, Drain: drain}
+		h := source.Headers{Log: log, Queue: 1, BatchSize: 10, Drain: drain}
 		err := h.Generate(t.Context(), func(b stages.Batch) error {
 			if got = append(got, b); len(got) == 3 {
 				close(drain)

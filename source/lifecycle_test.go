@@ -89,7 +89,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 			log.tick(clock())
 		}
 		synctest.Wait()
-		if through, ok := q.feed.Through(); running != 0 || !ok ||
+		if through, ok := q.feed.CompleteThrough(); running != 0 || !ok ||
 			clock().Sub(through) > guard+15*time.Second+2*time.Second {
 			t.Errorf("after ten idle minutes: %d pipelines, through %d of %d, %v", running, through, clock(), ok)
 		}
@@ -145,13 +145,13 @@ func TestIdleQueues(t *testing.T) {
 	}
 	for i := range record.Micros(3) {
 		log.tick(20_000 + i)
-		if err := d.Look(t.Context()); err != nil {
+		if err := d.Poll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	log.tick(20_003)
 	reads := log.reads
-	if err := d.Look(t.Context()); err != nil {
+	if err := d.Poll(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if after := runtime.NumGoroutine(); after > before || log.reads != reads || reads > 40_000 {

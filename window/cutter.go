@@ -191,7 +191,7 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 
 // SetPaused controls whether Do, like Fill, leaves windows open. After unpausing, the next batch
 // closes those that have become due. It does not affect Drain.
-func (c *Cutter) Pause(on bool) {
+func (c *Cutter) SetPaused(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.paused = on
@@ -232,7 +232,7 @@ func (c *Cutter) Force(reason stages.Reason) {
 }
 
 // SetMaxAppends changes Rules.MaxAppends, also for the open window.
-func (c *Cutter) Limit(appends int64) {
+func (c *Cutter) SetMaxAppends(appends int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.rules.MaxAppends = appends
@@ -432,11 +432,11 @@ func (c *Cutter) closeWindow(x cut) stages.Window {
 type Status struct {
 	K uint64 // the window's number
 	// Start is the KeyStart that the window will have, or Beginning if that is not known yet.
-	Start   record.Micros
-	First   record.Micros // timestamp of its first append; meaningless when Appends is 0
-	Weight  int64         // bytes of all appends received and not yet cut
-	Appends int64         // the number of those appends
-	Ceiling record.Micros // of the last batch
+	Start     record.Micros
+	First     record.Micros // timestamp of its first append; meaningless when Appends is 0
+	Weight    int64         // bytes of all appends received and not yet cut
+	Appends   int64         // the number of those appends
+	Watermark record.Micros // of the last batch
 }
 
 // Status returns the state of the cutter.
@@ -444,12 +444,12 @@ func (c *Cutter) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := Status{
-		K:       c.k,
-		Start:   c.start,
-		First:   c.open.first,
-		Weight:  c.open.weight,
-		Appends: c.open.appends,
-		Ceiling: c.watermark,
+		K:         c.k,
+		Start:     c.start,
+		First:     c.open.first,
+		Weight:    c.open.weight,
+		Appends:   c.open.appends,
+		Watermark: c.watermark,
 	}
 	if s.Appends == 0 && len(c.pending) > 0 {
 		s.First = c.pending[0].ts
@@ -461,17 +461,17 @@ func (c *Cutter) Status() Status {
 	return s
 }
 
-// Open reports whether the cutter holds appends, or a window that is to be redone: time alone may
-// make a window due.
-func (c *Cutter) Open() bool {
+// HasPending reports whether the cutter holds appends, or a window that is to be redone: time alone
+// may make a window due.
+func (c *Cutter) HasPending() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.open.appends > 0 || len(c.pending) > 0 || c.redo != nil
 }
 
-// Wanted reports whether Drain would emit a window: one that is to be redone, or one that Force
-// asked for.
-func (c *Cutter) Wanted() bool {
+// EmitsOnDrain reports whether Drain would emit a window: one that is to be redone, or one that
+// Force asked for.
+func (c *Cutter) EmitsOnDrain() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.redo != nil || c.force != "" && c.open.appends > 0

@@ -66,7 +66,7 @@ func TestCutter(t *testing.T) {
 func formatState(c *Cutter) string {
 	s := c.Status()
 	if s.Appends == 0 {
-		if c.Open() {
+		if c.HasPending() {
 			return "not idle\n"
 		}
 		return fmt.Sprintf("empty: k %d from %s\n", s.K, formatTime(s.Start))

@@ -142,7 +142,7 @@ func (tr trial) cut(t *testing.T, batches []stages.Batch, fill bool) []stages.Wi
 			weight, n = weight+m.Weight, n+1
 		}
 	}
-	if s.Weight != weight || s.Appends != n || c.Open() == (n == 0) {
+	if s.Weight != weight || s.Appends != n || c.HasPending() == (n == 0) {
 		t.Errorf("status %+v, %d appends of weight %d are open", s, n, weight)
 	}
 	return out

@@ -230,7 +230,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	}
 	p.queueText = f.queue.Text
 	p.partitionText = f.partition.Text
-	p.addItem(&it, f.payload.Breaks)
+	p.addItem(&it, f.payload.HasLineBreaks)
 	return nil
 }
 

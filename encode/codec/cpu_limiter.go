@@ -27,7 +27,7 @@ type CPULimiter struct {
 // NewCPULimiter returns a limiter to be shared by the whole process. pushes returns the total
 // number of pushes so far, and processors the number of usable CPUs. Both are called often and
 // concurrently.
-func NewPace(pushes func() uint64, processors func() int) *CPULimiter {
+func NewCPULimiter(pushes func() uint64, processors func() int) *CPULimiter {
 	l := &CPULimiter{pushes: pushes, processors: processors}
 	l.jobDone.L = &l.mu
 	return l

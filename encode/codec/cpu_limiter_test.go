@@ -81,7 +81,7 @@ func TestLimiterDoesNotChangeOutput(t *testing.T) {
 		data := repeatedText(n)
 		want := compress(t, zstdCodec{pool: &encoderPool{}}, data, nil)
 		for _, size := range []int{77_777, zstdJobBytes, 3 * zstdJobBytes} {
-			p := NewPace(constantPushes(), twoCPUs)
+			p := NewCPULimiter(constantPushes(), twoCPUs)
 			got := recordingWriter{limiter: p}
 			w, err := zstdCodec{&encoderPool{}, p}.Writer(&got)
 			if err != nil {
@@ -103,7 +103,7 @@ func TestLimiterDoesNotChangeOutput(t *testing.T) {
 // TestLimiterReservesOneCPU checks that a compressor uses only one of two processors while there
 // are pushes.
 func TestLimiterReservesOneCPU(t *testing.T) {
-	p := NewPace(constantPushes(), twoCPUs)
+	p := NewCPULimiter(constantPushes(), twoCPUs)
 	got := recordingWriter{limiter: p}
 	w, err := zstdCodec{&encoderPool{}, p}.Writer(&got)
 	if err != nil {
@@ -128,7 +128,7 @@ func (stalledCompressor) Abort()                      {}
 // pushes. One without a job in flight may always start one, whatever the others do.
 func TestLimiterIsInactiveWithoutPushes(t *testing.T) {
 	data := repeatedText(zstdJobBytes)
-	p := NewPace(func() uint64 { return 7 }, twoCPUs)
+	p := NewCPULimiter(func() uint64 { return 7 }, twoCPUs)
 	s := &limitedWriter{Writer: stalledCompressor{}, limiter: p, w: io.Discard, jobBytes: zstdJobBytes, lastPushes: 7}
 	for range 6 {
 		if _, err := s.Write(data); err != nil {
@@ -153,7 +153,7 @@ func TestLimiterIsInactiveWithoutPushes(t *testing.T) {
 // its turn, and leaves no job in flight.
 func TestFailedStreamReleasesJobs(t *testing.T) {
 	for fail := range 8 {
-		p := NewPace(constantPushes(), twoCPUs)
+		p := NewCPULimiter(constantPushes(), twoCPUs)
 		w, err := zstdCodec{&encoderPool{}, p}.Writer(&recordingWriter{failAt: fail + 1})
 		if err != nil {
 			t.Fatal(err)
@@ -171,7 +171,7 @@ func TestFailedStreamReleasesJobs(t *testing.T) {
 // a limiter.
 func TestPushesLimitReaders(t *testing.T) {
 	pushed, processors := uint64(0), 2
-	readers := NewPace(func() uint64 { return pushed }, func() int { return processors }).Readers(4)
+	readers := NewCPULimiter(func() uint64 { return pushed }, func() int { return processors }).Readers(4)
 	for i, c := range []struct {
 		pushes     uint64
 		processors int

@@ -22,7 +22,7 @@ type lineFormatter struct {
 	date      []byte // YYYY-MM-DDT
 
 	escaped   []byte // scratch space for escaping a transaction id
-	reserve   rows.Room
+	reserve   rows.ReserveFunc
 	yield     func(record.Record, error) bool // appendRecord, bound once
 	dst       []byte                          // output of the current Append call
 	next, end int64
@@ -32,7 +32,7 @@ type lineFormatter struct {
 
 var _ rows.Formatter = (*lineFormatter)(nil)
 
-func newLineFormatter(reserve rows.Room) rows.Formatter {
+func newLineFormatter(reserve rows.ReserveFunc) rows.Formatter {
 	l := &lineFormatter{reserve: reserve}
 	l.yield = l.appendRecord
 	return l
@@ -109,7 +109,7 @@ func (l *lineFormatter) appendRecord(rec record.Record, err error) bool {
 	dst = append(dst, txID...)
 	dst = append(dst, l.middle...)
 	if rec.Encrypted {
-		dst = rows.AppendSealed(dst, &rec)
+		dst = rows.AppendEncrypted(dst, &rec)
 	} else {
 		dst = appendPayload(dst, rec.Payload, l.flags)
 	}

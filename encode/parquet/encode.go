@@ -91,7 +91,7 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 }
 
 // startStream starts reading the window at append index from, with at least one reader.
-func (e *encoder) startStream(ctx context.Context, from, readers int, f func(rows.Room) rows.Formatter) *stream {
+func (e *encoder) startStream(ctx context.Context, from, readers int, f func(rows.ReserveFunc) rows.Formatter) *stream {
 	r := e.rows
 	r.Appends = r.Appends[from:]
 	r.Readers = readers

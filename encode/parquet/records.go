@@ -24,7 +24,7 @@ const appendHeaderBytes = 8 + 8 + 4
 
 // streamFormatter checks the records of an append against its header, and encodes them.
 type streamFormatter struct {
-	reserve   rows.Room
+	reserve   rows.ReserveFunc
 	yield     func(record.Record, error) bool // appendRecord, bound once to avoid an allocation per append
 	encode    func(record.Record) error       // appends a record to dst
 	dst       []byte
@@ -75,7 +75,7 @@ func (f *streamFormatter) grow(n int) (err error) {
 }
 
 // newIDFormatter returns a formatter for the ids encoding.
-func newIDFormatter(reserve rows.Room) rows.Formatter {
+func newIDFormatter(reserve rows.ReserveFunc) rows.Formatter {
 	f := &streamFormatter{reserve: reserve}
 	f.yield = f.appendRecord
 	f.encode = func(rec record.Record) error {
@@ -97,8 +97,8 @@ func newIDFormatter(reserve rows.Room) rows.Formatter {
 
 // valueFormatter returns a constructor of formatters for the values encoding. field selects the
 // value, and may build it in scratch, which is private to each worker.
-func valueFormatter(field func(rec *record.Record, scratch *[]byte) []byte) func(rows.Room) rows.Formatter {
-	return func(reserve rows.Room) rows.Formatter {
+func valueFormatter(field func(rec *record.Record, scratch *[]byte) []byte) func(rows.ReserveFunc) rows.Formatter {
+	return func(reserve rows.ReserveFunc) rows.Formatter {
 		f := &streamFormatter{reserve: reserve}
 		f.yield = f.appendRecord
 		var scratch []byte
@@ -119,7 +119,7 @@ func payloadField(rec *record.Record, scratch *[]byte) []byte {
 	if !rec.Encrypted {
 		return rec.Payload
 	}
-	*scratch = rows.AppendSealed((*scratch)[:0], rec)
+	*scratch = rows.AppendEncrypted((*scratch)[:0], rec)
 	return *scratch
 }
 

@@ -20,7 +20,7 @@ type stream struct {
 }
 
 // openStream starts to read the rows as f formats them. The stream must be closed.
-func openStream(ctx context.Context, r rows.Rows, f func(rows.Room) rows.Formatter) *stream {
+func openStream(ctx context.Context, r rows.Rows, f func(rows.ReserveFunc) rows.Formatter) *stream {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &stream{pieces: make(chan []byte), free: make(chan struct{}, 1), cancel: cancel}
 	sender := writerFunc(func(p []byte) (int, error) {

@@ -25,7 +25,7 @@ func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
 // ReserveFunc returns a buffer with capacity for n more bytes: dst itself or, after flushing dst,
 // an empty one. Flushing may block. An error fails the window, and the formatter must return it.
-type Room func(dst []byte, n int) ([]byte, error)
+type ReserveFunc func(dst []byte, n int) ([]byte, error)
 
 // Formatter appends the encoding of one append to dst. Each worker has its own, so it may keep
 // scratch space. It must check that the body has exactly the records that the header declares, and
@@ -50,7 +50,7 @@ type Formatter interface {
 //     the task to be written next always has a worker.
 //   - The first error from a worker, w or ctx stops everything and is returned.
 //   - When Pump returns, all its goroutines have ended.
-func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(Room) Formatter) error {
+func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFunc) Formatter) error {
 	readers := max(r.Readers, 1)
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pump{rows: r, tasks: make(chan *task, readers+1), fail: cancel, written: make(chan []byte, 1)}

@@ -18,9 +18,9 @@ const (
 // Value is one validated JSON value within a larger text. The zero Value means absent; its Text is
 // nil.
 type Value struct {
-	Text   []byte // the value's own bytes, a slice of the whole text; no white space around it
-	Offset int    // where it starts in the whole text
-	Breaks bool   // there is a raw CR or LF between its tokens
+	Text          []byte // the value's own bytes, a slice of the whole text; no white space around it
+	Offset        int    // where it starts in the whole text
+	HasLineBreaks bool   // there is a raw CR or LF between its tokens
 
 	plain bool // a string that is known to hold no escape
 }
@@ -98,7 +98,7 @@ func (c *Cursor) Value() (Value, error) {
 		return Value{}, err
 	}
 	c.pos = end
-	return Value{Text: c.b[start:end:end], Offset: start, Breaks: breaks}, nil
+	return Value{Text: c.b[start:end:end], Offset: start, HasLineBreaks: breaks}, nil
 }
 
 // Peek returns the kind of the next value without consuming it, and its offset. Kind 0 means that

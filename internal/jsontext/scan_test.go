@@ -37,8 +37,8 @@ func TestScanAccepts(t *testing.T) {
 			Object, false},
 	} {
 		v, err := Scan([]byte(c.in))
-		if err != nil || string(v.Text) != c.text || v.Kind() != c.kind || v.Breaks != c.breaks {
-			t.Errorf("Scan(%q) = %q kind %d breaks %v, %v", c.in, v.Text, v.Kind(), v.Breaks, err)
+		if err != nil || string(v.Text) != c.text || v.Kind() != c.kind || v.HasLineBreaks != c.breaks {
+			t.Errorf("Scan(%q) = %q kind %d breaks %v, %v", c.in, v.Text, v.Kind(), v.HasLineBreaks, err)
 		}
 		if want := strings.Index(c.in, c.text); v.Offset != want {
 			t.Errorf("Scan(%q) starts at %d, want %d", c.in, v.Offset, want)
@@ -149,8 +149,8 @@ func walk(c *Cursor, depth int) error {
 }
 
 // FuzzAgrees checks that Scan accepts exactly what both encoding/json and unicode/utf8 accept. It
-// returns the text without surrounding white space, Breaks reports whether that has a CR or LF, and
-// the position of an error is in the text. Walking gives the same result as scanning.
+// returns the text without surrounding white space, HasLineBreaks reports whether that has a CR or
+// LF, and the position of an error is in the text. Walking gives the same result as scanning.
 func FuzzAgrees(f *testing.F) {
 	for _, s := range []string{
 		"", "null", " [1,2.5e-3,{\"a\":\"\\u00e9\\ud800\"}]\r\n", `{"a":{"b":[]},"c":"\\\""}`, "\"a\xffb\"",
@@ -192,8 +192,8 @@ func FuzzAgrees(f *testing.F) {
 		if !bytes.Equal(v.Text, bytes.Trim(b, " \t\r\n")) || !bytes.HasPrefix(b[v.Offset:], v.Text) {
 			t.Fatalf("Scan(%q) cut %q at %d", b, v.Text, v.Offset)
 		}
-		if v.Breaks != bytes.ContainsAny(v.Text, "\r\n") {
-			t.Fatalf("Scan(%q): Breaks %v", b, v.Breaks)
+		if v.HasLineBreaks != bytes.ContainsAny(v.Text, "\r\n") {
+			t.Fatalf("Scan(%q): HasLineBreaks %v", b, v.HasLineBreaks)
 		}
 		checkUnquote(t, v)
 	})

@@ -114,7 +114,7 @@ func TestParquetCorruptionIsReported(t *testing.T) {
 			`its footer names tenant "` + tenant + `", queue "other"`},
 		"another codec":  {"snappy", good, "is compressed with ZSTD"},
 		"cut":            {"zstd", good[:len(good)-1], "cannot be read"},
-		"nothing":        {"zstd", nil, "cannot be read: 0 bytes are no Parquet file"},
+		"nothing":        {"zstd", nil, "cannot be read: 0 bytes are too few for a Parquet file"},
 		"lines":          {"zstd", packZstd(t, lines1), "cannot be read"},
 		"more behind it": {"zstd", append(slices.Clone(good), 0), "cannot be read"},
 		"a hole": {"zstd", changed(func(r []Row) { r[2].Offset = 9 }),

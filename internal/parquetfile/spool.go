@@ -9,13 +9,13 @@ import (
 
 // SpoolFile is a local copy of an object, needed because the footer comes last but is read first.
 // The file is already unlinked, so closing it frees its space.
-type Spooled struct {
+type SpoolFile struct {
 	*os.File
 	Size int64 // bytes
 }
 
 // Spool copies an object to a temporary file.
-func Spool(r io.Reader) (*Spooled, error) {
+func Spool(r io.Reader) (*SpoolFile, error) {
 	f, err := os.CreateTemp("", "queen-lake-*.parquet")
 	if err != nil {
 		return nil, err
@@ -24,5 +24,5 @@ func Spool(r io.Reader) (*Spooled, error) {
 	if err = errors.Join(err, os.Remove(f.Name())); err != nil {
 		return nil, errors.Join(fmt.Errorf("copy a Parquet object to a temporary file: %w", err), f.Close())
 	}
-	return &Spooled{File: f, Size: n}, nil
+	return &SpoolFile{File: f, Size: n}, nil
 }

@@ -34,7 +34,7 @@ type cursor struct {
 	newPrefix bool
 }
 
-var _ source.Filler = (*cursor)(nil)
+var _ source.OpenWindow = (*cursor)(nil)
 
 func newCursor(
 	out *queueOutput, queue sinkapi.QueueInfo, ledger *commit.Ledger, position commit.Position,
@@ -56,7 +56,7 @@ func newCursor(
 
 func (c *cursor) From() record.Micros { return c.cutter.From() }
 
-func (c *cursor) Open() bool { return c.cutter.Open() }
+func (c *cursor) HasPending() bool { return c.cutter.HasPending() }
 
 func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
 	c.observeBatch(b)
@@ -102,7 +102,7 @@ func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.HasOpenInten
 
 // mustFinish reports whether a shutdown or a handoff has to wait for a window: one with an intent,
 // or one that was forced to close.
-func (c *cursor) mustFinish() bool { return c.hasOpenIntent() || c.valid() && c.cutter.Wanted() }
+func (c *cursor) mustFinish() bool { return c.hasOpenIntent() || c.valid() && c.cutter.EmitsOnDrain() }
 
 // progress returns the size of the open window and, if no record is waiting, the time through which
 // the lake is complete.
@@ -114,7 +114,7 @@ func (c *cursor) progress() status.Progress {
 	position, _ := c.committed()
 	// Discovery fills the window concurrently. Read the feed first, so that whatever it has passed
 	// on is visible in the cutter.
-	through, quiet := c.feed.Through()
+	through, quiet := c.feed.CompleteThrough()
 	open := c.cutter.Status()
 	progress.Buffered = open.Weight
 	// Between cutting a window and committing it, the cutter is ahead of the position.
@@ -122,7 +122,7 @@ func (c *cursor) progress() status.Progress {
 		return progress
 	}
 	if !quiet {
-		through = open.Ceiling
+		through = open.Watermark
 	}
 	// Check this last: a queue that is recreated afterwards has only later timestamps.
 	if current, ok := c.out.catalog.Find(c.out.name); ok && current.ID == c.queue.ID {

@@ -45,7 +45,7 @@ type SharedOptions struct {
 func NewShared(opts SharedOptions) *Shared {
 	var cpu *codec.CPULimiter
 	if opts.Pushes != nil {
-		cpu = codec.NewPace(opts.Pushes, opts.Processors)
+		cpu = codec.NewCPULimiter(opts.Pushes, opts.Processors)
 	}
 	return &Shared{
 		budget:   stages.NewBudget(opts.Memory, opts.Held),

@@ -38,7 +38,7 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 		w.broker.push("orders", "p", 1)
 		w.broker.advanceClock(time.Minute)
 		looked := make(chan error, 1)
-		go func() { looked <- s.discovery.Look(t.Context()) }()
+		go func() { looked <- s.discovery.Poll(t.Context()) }()
 		for done := false; !done; {
 			select {
 			case err := <-looked:

@@ -110,7 +110,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			return err
 		}
 		if q.lifecycle.isStopping() || q.state().inHandoff() {
-			due = cur.cutter.Wanted() // only a redo, or a window that was forced to close
+			due = cur.cutter.EmitsOnDrain() // only a redo, or a window that was forced to close
 			return nil
 		}
 		due, err = cur.feed.Fill(ctx)
@@ -265,7 +265,7 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 
 	q.mu.Lock()
 	q.pipeline = p
-	cur.cutter.Pause(false)
+	cur.cutter.SetPaused(false)
 	if q.lifecycle.isStopping() || q.ownership.inHandoff() || !cur.valid() {
 		p.stopReading()
 	}
@@ -371,7 +371,7 @@ func (q *queueRunner) invalidateLocked() {
 // stopReadingLocked prepares a shutdown or a handoff. The open window is closed and finished if it
 // has at least 1 MiB or the queue lags by 10 s. A smaller one is left to the next owner.
 func (q *queueRunner) stopReadingLocked() {
-	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.Open()) {
+	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.HasPending()) {
 		progress := cur.progress()
 		lag, _ := q.status.Lag(progress)
 		aged := lag >= 10*time.Second
@@ -408,7 +408,7 @@ func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.retries = retryCounts{}
 	if q.pipeline != nil && q.task.ShouldYield() {
 		q.pipeline.stopReading() // the rest of the backlog waits for this queue's next turn
-		q.cursor.cutter.Pause(true)
+		q.cursor.cutter.SetPaused(true)
 	}
 	q.mu.Unlock()
 	q.status.WindowCommitted(c)
@@ -486,7 +486,7 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 		return
 	}
 	if exists && info.ID == q.cursor.queue.ID {
-		q.cursor.cutter.Limit(q.out.rules(info.Partitions).MaxAppends) // partitions take memory too
+		q.cursor.cutter.SetMaxAppends(q.out.rules(info.Partitions).MaxAppends) // partitions take memory too
 		return
 	}
 	q.invalidateLocked()

@@ -161,7 +161,7 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		Log:      s.log,
 		Guard:    cfg.SafeGuard,
 		Interval: cfg.DiscoveryInterval,
-		Looked:   s.reporter.Polled,
+		OnPoll:   s.reporter.Polled,
 	})
 	if err != nil {
 		return nil, err
