@@ -65,11 +65,11 @@ type UnknownError struct {
 
 func (e *UnknownError) Error() string {
 	if e.Layout != "" {
-		return fmt.Sprintf("layout %q is not known to this version of queen: the one that began the window, "+
-			"or a newer one, has to finish it", e.Layout)
+		return fmt.Sprintf("layout %q is unsupported: finish the window with the version of queen "+
+			"that started it, or a newer one", e.Layout)
 	}
-	return fmt.Sprintf("format %q with compression %q is not known to this version of queen: "+
-		"the one that began the window, or a newer one, has to finish it", e.Format, e.Compression)
+	return fmt.Sprintf("format %q with compression %q is unsupported: "+
+		"finish the window with the version of queen that started it, or a newer one", e.Format, e.Compression)
 }
 
 // Registry is a list of formats that reuse their encoders, so keep one to encode many objects.
