@@ -255,8 +255,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 func (p *placer) recount() {
 	heldBefore := p.counts.Held
 	if p.queues.changed.Swap(false) {
-		p.counts.Queues = len(p.queues.all())
-		p.counts.Held = len(p.queues.heldLeases())
+		p.counts.Queues, p.counts.Held = p.queues.count()
 	}
 	p.counts.Load = int(p.shared.load.Add(int64(p.counts.Held - heldBefore)))
 }

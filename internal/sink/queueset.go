@@ -69,6 +69,18 @@ func (s *queueSet) statuses(yield func(*status.Queue) bool) {
 	}
 }
 
+// count returns the number of queues, and of those whose lease this node holds.
+func (s *queueSet) count() (queues, held int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, q := range s.byName {
+		if q.lease.Held() {
+			held++
+		}
+	}
+	return len(s.byName), held
+}
+
 // heldLeases returns the leases that this node holds.
 func (s *queueSet) heldLeases() []*commit.Lease {
 	all := s.all()

@@ -141,9 +141,8 @@ func (g *nodeGauges) Collect(ch chan<- prometheus.Metric) {
 	var buffered int64
 	running := false
 	for queue := range g.opts.Queues {
-		q := queue.snapshot()
-		buffered += q.BufferedBytes
-		running = running || q.hasGauges()
+		buffered += queue.source.Progress().Buffered
+		running = running || queue.snapshot().hasGauges()
 	}
 	ch <- prometheus.MustNewConstMetric(g.buffer, prometheus.GaugeValue, float64(buffered))
 	if running {
