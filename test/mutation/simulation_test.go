@@ -15,19 +15,19 @@ import (
 var simulationTable = []mutation{
 	{invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", from: "m.now = max(proposed, before+1)", to: "m.now = proposed",
-		pkg: "test/sim", test: "TestSim", wantMessage: "have one timestamp", faults: "clock,crash,partition"},
+		pkg: "test/sim", test: "TestSim", wantMessage: "share timestamp", faults: "clock,crash,partition"},
 	{invariant: set, description: "retention takes records out of an open window",
 		file: "broker/state/retain.go", from: "p.frozen = retention.Frozen(p.sinks)", to: "p.frozen = nil",
 		pkg: "test/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
 		faults: "manifests,manifests,crash"},
 	{invariant: set, description: "which appends a window holds is what its queue had before its intent",
 		file: "broker/log.go",
-		from: "view, live = r.Segments(queue), r.Removed(queue).Live(from, before)",
-		to: "view, live = r.Segments(queue), r.Removed(queue).Live(from, before); early.Store([2]any{l, queue}, " +
+		from: "live = r.Removed(queue).Live(from, before)",
+		to: "live = r.Removed(queue).Live(from, before); early.Store([2]any{l, queue}, " +
 			"r.Removed(queue))",
 		moreEdits: [][2]string{
-			{"view, live = r.Segments(queue), r.Removed(queue).Live(start, end)",
-				"view, live = r.Segments(queue), r.Removed(queue).Live(start, end); if was, " +
+			{"live = r.Removed(queue).Live(start, end)",
+				"live = r.Removed(queue).Live(start, end); if was, " +
 					"ok := early.Load([2]any{l, queue}); ok { live = was.(retention.Removed).Live(start, end) }"},
 			{"var errNoQueue = ", "var early sync.Map; var errNoQueue = "},
 			{"\t\"iter\"\n", "\t\"iter\"; \"sync\"\n"},
@@ -36,16 +36,16 @@ var simulationTable = []mutation{
 		altMessage: "was sent with two different bodies",
 		faults:     "outage,outage,manifests"},
 	{invariant: bytes, description: "an open intent is not redone; its window is cut again, with another end",
-		file: "commit/adopt.go", from: "if in.K == g.k+1 {", to: "if in.K == g.k+2 {",
+		file: "commit/ledger.go", from: "if in.K == l.k+1 {", to: "if in.K == l.k+2 {",
 		pkg: "test/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
 		faults: "crash,bucket,stop"},
 	{invariant: bytes, description: "appends are not sorted",
 		file: "window/sort.go", from: "\tpermute(l.Appends, place)\n", to: "\t_ = place\n",
 		pkg: "test/sim", test: "TestSim", wantMessage: "appends out of order", faults: "crash,stop"},
 	{invariant: fence, description: "the fence does not ask for the version that this node wrote",
-		file: "commit/lease.go", from: "TTL: l.ttl(), Expect: &version, Required: true}, err",
-		to:  "TTL: l.ttl(), Required: version > 0}, err",
-		pkg: "test/sim", test: "TestSim", wantMessage: ", and the queue was node-",
+		file: "commit/lease.go", from: "Expect:   &version,\n\t\tRequired: true,",
+		to:  "Required: version > 0,",
+		pkg: "test/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
 		faults: "stall,stall,bucket,partition"},
 }
 

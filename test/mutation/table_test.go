@@ -9,23 +9,19 @@ const (
 	pointer    = "pointer"
 )
 
-// The audits that are next to the product's code and are named below:
-//
-//	broker/state  a mirror that asks for what moved and reads up to the safeTime
-//	broker        windows listed and committed one after another over the entries of a real broker
-//	sink          a sink over a broker and a bucket in memory; at the end every record is looked for in the bucket
+// table lists the mutations that unit tests must detect.
 var table = []mutation{
 	{
 		invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", from: "m.now = max(proposed, before+1)", to: "m.now = proposed",
-		pkg: "broker/state", test: "TestNothingIsStampedBelowASafeTime", wantMessage: "appends lost",
+		pkg: "broker/state", test: "TestNoTimestampFallsBelowSafeTime", wantMessage: "appends lost",
 	},
 	{
 		invariant:   timestamps,
 		description: "two pushes may share a timestamp, so one may get a timestamp that was reported as closed",
 		file:        "broker/state/apply.go", from: "m.now = max(proposed, before+1)",
 		to:  "m.now = max(proposed, before)",
-		pkg: "broker/state", test: "TestNothingIsStampedBelowASafeTime", wantMessage: "appends lost",
+		pkg: "broker/state", test: "TestNoTimestampFallsBelowSafeTime", wantMessage: "appends lost",
 	},
 	{
 		invariant:   timestamps,
@@ -33,107 +29,108 @@ var table = []mutation{
 		file:        "broker/state/apply.go", from: "steps, err := decode(entry)",
 		to: "early, _ := command.Decode(entry); s.now.Store(int64(early[len(early)-1].Time)); steps, " +
 			"err := decode(entry)",
-		pkg: "broker/state", test: "TestSafeTimeComesLast", wantMessage: "appends lost",
+		pkg: "broker/state", test: "TestSafeTimeIsPublishedLast", wantMessage: "appends lost",
 	},
 	{
 		invariant: set, description: "a window may end above the safe time",
-		file: "source/headers.go", from: "h.Log.Safe().Add(-h.Guard)", to: "h.Log.Safe().Add(h.Guard)",
+		file: "source/headers.go", from: "h.Log.SafeTime().Add(-h.Guard)", to: "h.Log.SafeTime().Add(h.Guard)",
 		pkg: "internal/sink", test: "TestNothingJoinsAListedWindow", wantMessage: "lost: record",
 	},
 	{
 		invariant:   set,
 		description: "a window is filled up to above the safe time between two pipeline runs",
-		file:        "source/discovery.go", from: "f.fill(ctx, f.d.ceiling(), true)",
-		to:  "f.fill(ctx, f.d.o.Log.Safe().Add(f.d.o.Guard), true)",
+		file:        "source/discovery.go", from: "f.fill(ctx, f.d.watermark(), true)",
+		to:  "f.fill(ctx, f.d.opts.Log.SafeTime().Add(f.d.opts.Guard), true)",
 		pkg: "internal/sink", test: "TestNothingJoinsAListedWindow", wantMessage: "lost: record",
 	},
 	{
 		invariant: set, description: "a window is filled up to above the safe time by a discovery poll",
-		file: "source/discovery.go", from: "watermark := safe.Add(-d.o.Guard)", to: "watermark := safe.Add(d.o.Guard)",
+		file: "source/discovery.go", from: "watermark := safe.Add(-d.opts.Guard)",
+		to:  "watermark := safe.Add(d.opts.Guard)",
 		pkg: "source", test: "TestDiscovery", wantMessage: "filled with",
 	},
 	{
 		invariant: set, description: "a window holds what is timestamped at its end, too",
 		file: "broker/log.go", from: "Live(start, end)", to: "Live(start, end+1)",
-		pkg: "broker", test: "TestWindowsTile", wantMessage: "duplicated: append",
+		pkg: "broker", test: "TestConsecutiveWindowsListEachAppendOnce", wantMessage: "duplicated: append",
 	},
 	{
 		invariant: set, description: "a window begins after the timestamp that the one before ended at",
 		file: "broker/log.go", from: "Live(start, end)", to: "Live(start+1, end)",
-		pkg: "broker", test: "TestWindowsTile", wantMessage: "lost: append",
+		pkg: "broker", test: "TestConsecutiveWindowsListEachAppendOnce", wantMessage: "lost: append",
 	},
 	{
 		invariant: set, description: "retention takes records out of an open window",
 		file: "broker/state/retain.go", from: "p.frozen = retention.Frozen(p.sinks)", to: "p.frozen = nil",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "is listed otherwise than before",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
 		invariant: set, description: "what was lost before an open window grows while the window is open",
-		file: "broker/state/lost.go", from: "row.first >= l.grows && ", to: "",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "is listed otherwise than before",
+		file: "broker/state/lost.go", from: "lost.first >= l.mutableFrom && ", to: "",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
 		invariant: set, description: "what is lost after a window is reported in it already, and again in its own",
-		file: "broker/state/lost.go", from: "l.first >= from && l.first < before", to: "l.first >= from",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "is listed otherwise than before",
+		file: "broker/state/reader.go", from: "l.first >= from && l.first < before", to: "l.first >= from",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
 		invariant: set, description: "what a sink has in the lake counts as lost when it is removed",
-		file: "broker/state/retain.go", from: "h.TS < s.Position || ", to: "",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "and the broker told of",
+		file: "broker/state/remover.go", from: "h.TS < s.Position || ", to: "",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "but the broker reported",
 	},
 	{
 		invariant: set, description: "what is in a window that a sink has open counts as lost to it when it is removed",
-		file: "broker/state/retain.go", from: "s.Open.From <= h.TS && h.TS < s.Open.To {", to: "false {",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "and the broker told of",
+		file: "broker/state/remover.go", from: "s.Open.From <= h.TS && h.TS < s.Open.To {", to: "false {",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "but the broker reported",
 	},
 	{
 		invariant: set, description: "a queue that is recreated replaces one whose window is open",
-		file: "broker/queues.go", from: "if !is {",
-		to:  "if row2, is2 := r.Queue(q.tenant, name); is2 { entry, is = row2, is2 } else if !is {",
-		pkg: "broker", test: "TestEachRecordOnce", wantMessage: "is listed otherwise than before",
+		file: "broker/queues.go", from: "if !exists {",
+		to:  "if m, ok := r.Queue(q.tenant, name); ok { meta, exists = m, ok } else if !exists {",
+		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
 		invariant: set, description: "retention does not wait for a sink that keeps up",
-		file: "broker/retention/rules.go", from: "return await(cutoff, sinks)", to: "_ = await; return max(cutoff, 0)",
+		file: "broker/retention/rules.go", from: "return holdForSinks(cutoff, sinks)", to: "return max(cutoff, 0)",
 		pkg: "broker", test: "TestRetentionWaitsForASinkThatKeepsUp", wantMessage: "records in objects",
 	},
 	{
 		invariant: set, description: "entries are on the disk before the frames that they name",
-		file: "broker/state/flush.go", from: "if !s.flushBegun.Swap(false) {", to: "if true {",
-		pkg: "broker/state", test: "TestCrash", wantMessage: "are wanted",
+		file: "broker/state/flush.go", from: "if !s.syncPending.Swap(false) {", to: "if true {",
+		pkg: "broker/state", test: "TestCrashLosesNothingFlushed", wantMessage: "bytes, expected",
 	},
 	{
 		invariant: set, description: "segment files are removed while the durable state still needs them",
-		file: "broker/state/reclaim.go", from: "s.flushRows()", to: "error(nil)",
-		pkg: "broker/state", test: "TestCrashRemoved", wantMessage: "are wanted",
+		file: "broker/state/reclaim.go", from: "s.flushDB()", to: "error(nil)",
+		pkg: "broker/state", test: "TestCrashDuringReclaimRecovers", wantMessage: "bytes, expected",
 	},
 	{
 		invariant: set, description: "a segment is removed that recovery still needs to read",
 		file: "broker/state/reclaim.go", from: "last >= q.heads.removed || ", to: "",
-		pkg: "broker/state", test: "TestCrashRemoved", wantMessage: "readers see something else",
+		pkg: "broker/state", test: "TestCrashDuringReclaimRecovers", wantMessage: "readers see something else",
 	},
 	{
 		invariant: set, description: "the position is read back from the pointer in milliseconds",
-		file: "stages/rows.go", from: "p.End, err = ParseISO(iso)",
-		to:  "p.End, err = ParseISO(iso); p.End = p.End / 1000 * 1000",
-		pkg: "broker", test: "TestWindowsTile", wantMessage: "duplicated: append",
+		file: "internal/sinkapi/entries.go", from: "p.End, err = record.ParseISO(iso)",
+		to:  "p.End, err = record.ParseISO(iso); p.End = p.End / 1000 * 1000",
+		pkg: "broker", test: "TestConsecutiveWindowsListEachAppendOnce", wantMessage: "duplicated: append",
 	},
 	{
 		invariant:   set,
 		description: "a window can be listed although it is committed: a late owner lists nothing and puts that",
 		file:        "broker/window.go", from: "case pointer.K+1 != k:", to: "case pointer.K > k:",
-		pkg: "broker", test: "TestWindowsTile", wantMessage: "a late owner would put them over",
+		pkg: "broker", test: "TestConsecutiveWindowsListEachAppendOnce", wantMessage: "a stale owner would overwrite",
 	},
 	{
 		invariant: set, description: "where a queue starts is decided again by the next process",
-		file: "commit/adopt.go", from: "if r.targets[start].Version == 0 {",
-		to:  "if r.targets[committed].Version == 0 {",
+		file: "commit/ledger.go", from: "if r.targets[startEntry].Version == 0 {",
+		to:  "if r.targets[pointerEntry].Version == 0 {",
 		pkg: "internal/sink", test: "TestStartIsDecidedOnce", wantMessage: "lost: record",
 	},
 	{
 		invariant: set, description: "an open intent is not redone; its window is cut again, with another end",
-		file: "commit/adopt.go", from: "if in.K == g.k+1 {", to: "if in.K == g.k+2 {",
+		file: "commit/ledger.go", from: "if in.K == l.k+1 {", to: "if in.K == l.k+2 {",
 		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
 	},
 	{
@@ -150,24 +147,25 @@ var table = []mutation{
 		invariant:   bytes,
 		description: "the encoder's concurrency is 1: quietly another stream under the same encoder id",
 		file:        "encode/codec/zstd.go", from: "zstdConcurrency = 2", to: "zstdConcurrency = 1",
-		pkg: "encode", test: "TestP19GoldenBytes", wantMessage: "other bytes need another Encoder()",
+		pkg: "encode", test: "TestOutputMatchesGoldenBytes", wantMessage: "other bytes need another Encoder()",
 	},
 	{
 		invariant: bytes, description: "a redo uses the current settings",
-		file: "commit/begin.go", from: "job.Intent = *b.g.open",
-		to:  "job.Intent = *b.g.open; job.Intent.Compression, job.Intent.Align = b.o.Pins.Compression, b.o.Pins.Align",
+		file: "commit/intentstage.go", from: "job.Intent = *s.ledger.open",
+		to: "job.Intent = *s.ledger.open; job.Intent.Compression, job.Intent.Align = s.opts.Output.Compression, " +
+			"s.opts.Output.Align",
 		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
 	},
 	{
 		invariant: bytes, description: "the manifest's time is that of the redo",
-		file: "commit/begin.go", from: "job.Intent = *b.g.open",
-		to:  "job.Intent = *b.g.open; job.Intent.At = record.MicrosOf(b.g.store().Now()).ISO()",
+		file: "commit/intentstage.go", from: "job.Intent = *s.ledger.open",
+		to:  "job.Intent = *s.ledger.open; job.Intent.At = record.MicrosOf(s.ledger.store().Now()).ISO()",
 		pkg: "internal/sink", test: "TestRedoIsTheSameOnAnyNode",
 		wantMessage: "0000000001.json was put with 2 contents",
 	},
 	{
 		invariant: bytes, description: "another encoder uploads at once, while a PUT of the first one may still land",
-		file: "commit/begin.go", from: "return b.await(ctx, w, job.Intent.NotBefore)", to: "return nil",
+		file: "commit/intentstage.go", from: "return s.waitNotBefore(ctx, w, job.Intent.NotBefore)", to: "return nil",
 		pkg: "internal/sink", test: "TestLatePutOfAnotherEncoder", wantMessage: "its manifest says sha256",
 	},
 	{
@@ -177,33 +175,33 @@ var table = []mutation{
 	},
 	{
 		invariant: fence, description: "the pointer's batch is not fenced",
-		file: "commit/ledger.go", from: "fence, err := g.lease.fence()",
-		to:  "fence, err := g.lease.fence(); fence.Required = entry != committed",
+		file: "commit/ledger.go", from: "fence, err := l.lease.fence()",
+		to:  "fence, err := l.lease.fence(); fence.Required = t != pointerEntry",
 		pkg: "internal/sink", test: "TestLatePointerOfAnOldOwner", wantMessage: "its manifest says sha256",
 	},
 	{
 		invariant: fence, description: "the intent's batch is not fenced",
-		file: "commit/ledger.go", from: "fence, err := g.lease.fence()",
-		to:  "fence, err := g.lease.fence(); fence.Required = entry != intent",
+		file: "commit/ledger.go", from: "fence, err := l.lease.fence()",
+		to:  "fence, err := l.lease.fence(); fence.Required = t != intentEntry",
 		pkg: "internal/sink", test: "TestLateIntentOfAnOldOwner", wantMessage: "node-1 moved the intent",
 	},
 	{
 		invariant: fence, description: "the fence does not ask for the version that this node wrote",
-		file: "commit/lease.go", from: "TTL: l.ttl(), Expect: &version, Required: true}, err",
-		to:  "TTL: l.ttl(), Required: version > 0}, err",
+		file: "commit/lease.go", from: "Expect:   &version,\n\t\tRequired: true,",
+		to:  "Required: version > 0,",
 		pkg: "internal/sink", test: "TestLatePointerOfAnOldOwner", wantMessage: "its manifest says sha256",
 	},
 	{
 		invariant: fence, description: "the target entry is written whatever it holds",
-		file: "commit/ledger.go", from: "Forever: true, Expect: &known, Required: true}",
-		to:  "Forever: true, Required: known < 1<<63}",
-		pkg: "commit", test: "TestLandedIntentIsNotWrittenOver", wantMessage: "written over unread",
+		file: "commit/ledger.go", from: "Forever: true, Expect: &version, Required: true}",
+		to:  "Forever: true, Required: version < 1<<63}",
+		pkg: "commit", test: "TestDelayedIntentIsNotOverwritten", wantMessage: "was overwritten",
 	},
 	{
 		invariant: fence, description: "an unknown outcome counts as success",
-		file: "commit/ledger.go", from: "landed, derr := g.decide(ctx, entry, value)",
-		to:  "landed, derr := true, error(nil)",
-		pkg: "internal/sink", test: "TestUnclearPointerIsReadBack", wantMessage: "duplicated: record",
+		file: "commit/ledger.go", from: "applied, readErr := l.readBack(ctx, t, value)",
+		to:  "applied, readErr := true, error(nil)",
+		pkg: "internal/sink", test: "TestPointerWithUnknownOutcomeIsReadBack", wantMessage: "duplicated: record",
 	},
 	{
 		invariant: fence, description: "a node that cannot refresh its lease continues sending for an hour",
@@ -213,28 +211,27 @@ var table = []mutation{
 	},
 	{
 		invariant: pointer, description: "the pointer moves although the manifest is not there",
-		file: "upload/window.go", from: "if err := w.sheet.finish(ctx, w.m); err != nil {",
-		to:  "if err := w.sheet.finish(ctx, w.m); err != nil && false {",
+		file: "upload/window.go", from: "if err := w.manifestWriter.finish(ctx, w.manifest); err != nil {",
+		to:  "if err := w.manifestWriter.finish(ctx, w.manifest); err != nil && false {",
 		pkg: "internal/sink", test: "TestPointerWaitsForTheManifest", wantMessage: "is committed and its manifest",
 	},
 	{
 		invariant: pointer, description: "an object that fails while its window checks for free memory counts as sent",
-		file: "upload/puts.go",
-		from: "p.mu.Lock()\n\t\tok := p.held == 0 || free(p.held)\n\t\tp.mu.Unlock()\n\t\tif p.ctx.Err() != nil {",
-		to: "failed := p.ctx.Err() != nil; p.mu.Lock(); ok := p.held == 0 || free(p.held); p.mu.Unlock(); " +
+		file: "upload/putgroup.go",
+		from: "g.mu.Lock()\n\t\tok := g.held == 0 || ready(g.held)\n\t\tg.mu.Unlock()\n\t\tif g.ctx.Err() != nil {",
+		to: "failed := g.ctx.Err() != nil; g.mu.Lock(); ok := g.held == 0 || ready(g.held); g.mu.Unlock(); " +
 			"if failed {",
-		pkg: "upload", test: "TestFailureBetweenTwoLooks", wantMessage: "<nil>",
+		pkg: "upload", test: "TestFailureDuringWaitIsReported", wantMessage: "<nil>",
 	},
 	{
 		invariant: pointer, description: "any manifest under the key counts as a finished upload of this intent",
-		file: "upload/finished.go", from: "if m == nil || !m.matches(id, in) {", to: "if m == nil {",
+		file: "upload/find.go", from: "if m == nil || !m.matchesIntent(id, in) {", to: "if m == nil {",
 		pkg: "internal/sink", test: "TestForeignManifestIsNotTaken", wantMessage: "its manifest says sha256",
 	},
 	{
 		invariant: pointer, description: "only the hash of what is sent in one PUT is in the manifest",
-		file: "upload/object.go", from: "func (o *object) whole() sent {",
-		to: "func (o *object) whole() sent { if o.upload != nil { return sent{o.size, " +
-			"hex.EncodeToString(sha256.New().Sum(nil))} };",
+		file: "upload/objectwriter.go", from: "return hex.EncodeToString(w.sha.Sum(nil))",
+		to:  "if w.upload != nil { w.sha.Reset() }; return hex.EncodeToString(w.sha.Sum(nil))",
 		pkg: "internal/sink", test: "TestManifestHasTheHashOfTheObject", wantMessage: "its manifest says sha256",
 	},
 }
