@@ -251,7 +251,7 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			before := listFiles(t, f.dir)
 			_, err := f.reopen(t, false)
 			if err == nil || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), file) ||
-				!strings.Contains(err.Error(), "restore the folder from a copy") {
+				!strings.Contains(err.Error(), "restore the directory from a backup") {
 				t.Errorf("want a one-line startup error that names %s, got %v", file, err)
 			}
 			if after := listFiles(t, f.dir); after != before {
@@ -378,7 +378,7 @@ func TestNodeRunsWithoutHardLinks(t *testing.T) {
 	c.enabled = false
 	b := startBroker(t, memoryOptions(noLinkFS{FS: c.disk}, c.wal, func(err error) { t.Error("fatal:", err) }))
 	mustPush(t, b, "q", "p", 0, 5)
-	if err := b.takeSnapshot(); err == nil || !strings.Contains(err.Error(), "no hard links") {
+	if err := b.takeSnapshot(); err == nil || !strings.Contains(err.Error(), "does not support hard links") {
 		t.Errorf("%v", err)
 	}
 	if first := b.Status().FirstLog; first != 1 {

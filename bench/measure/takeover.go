@@ -33,7 +33,7 @@ const (
 // Log lines of a node that has taken the lease of a queue, and of one that was elected.
 const (
 	lineOwned = "this node owns the queue"
-	lineLeads = "this node leads the cluster"
+	lineLeads = "this node is now the leader"
 )
 
 // takeoverResult has the times after the kill, in s: until another node led the cluster (0: the

@@ -3,8 +3,8 @@
 //
 // It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api
 // propose commands. Decoders are strict, because every node must read an entry the same way. They
-// refuse an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they
-// accept is encoded to the same bytes again. Read push.go, kvbody.go and configure.go next.
+// reject an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they
+// accept is encoded to the same bytes again. Read push.go, kv.go and configure.go next.
 package command
 
 import (
@@ -21,7 +21,7 @@ type Kind uint8
 
 // The kinds of commands.
 const (
-	KindBootstrap Kind = 1 // body: 16 bytes cluster seed
+	KindBootstrap Kind = 1 // body: 16 bytes cluster ID
 	KindTick      Kind = 2 // no body: moves the clock and nothing else
 	KindPush      Kind = 3 // body: Push
 	KindKV        Kind = 4 // body: KV
@@ -32,7 +32,7 @@ const (
 
 // Sizes, in bytes.
 const (
-	// largest entry of the raft log; larger ones are refused before they are proposed (contract R6)
+	// MaxEntry is the maximum size of a raft entry (contract R6).
 	MaxEntry   = 48 << 20
 	HeaderSize = 36 // length of a command before its body
 )
@@ -48,17 +48,17 @@ const (
 var ErrVersion = errors.New("unknown version or kind")
 
 // ErrChecksum matches errors about bytes that differ from what was written.
-var ErrChecksum = errors.New("checksum differs")
+var ErrChecksum = errors.New("checksum mismatch")
 
 // Command is one command. Body aliases the entry it was decoded from.
 type Command struct {
 	Kind      Kind
-	Time      record.Micros // proposed time; the actual stamp is set when the command is applied
+	Time      record.Micros // proposed time; the actual timestamp is set when the command is applied
 	RequestID [16]byte      // random, made by the proposer
 	Body      []byte
 }
 
-// String returns the name of the kind as docs/formats.md has it.
+// String returns the name used in docs/formats.md.
 func (k Kind) String() string {
 	switch k {
 	case KindBootstrap:
@@ -97,7 +97,7 @@ func AppendCommand(dst []byte, c Command) []byte {
 // and the other functions decode them.
 func Decode(entry []byte) ([]Command, error) {
 	if len(entry) > MaxEntry {
-		return nil, fmt.Errorf("entry of %d bytes: at most %d", len(entry), MaxEntry)
+		return nil, fmt.Errorf("entry has %d bytes, the limit is %d", len(entry), MaxEntry)
 	}
 	if len(entry) == 0 {
 		return nil, errors.New("entry is empty")
@@ -117,7 +117,7 @@ func Decode(entry []byte) ([]Command, error) {
 	return commands, nil
 }
 
-// RequestIDs returns the request ids of an entry's commands. The entry must have been decoded
+// RequestIDs returns the request IDs of an entry's commands. The entry must have been decoded
 // before: it is not verified again.
 func RequestIDs(entry []byte) [][16]byte {
 	var ids [][16]byte
@@ -132,7 +132,7 @@ func RequestIDs(entry []byte) [][16]byte {
 // decodeOne decodes the first command in b and returns it with its length.
 func decodeOne(b []byte) (Command, int, error) {
 	if len(b) < HeaderSize {
-		return Command{}, 0, fmt.Errorf("%d bytes of a header of %d", len(b), HeaderSize)
+		return Command{}, 0, fmt.Errorf("truncated header: %d of %d bytes", len(b), HeaderSize)
 	}
 	if b[0] != commandVersion {
 		return Command{}, 0, fmt.Errorf("version %d: %w", b[0], ErrVersion)
@@ -163,15 +163,15 @@ func checksum(header, body []byte) uint32 {
 	return crc32.Update(crc32.Checksum(header[:crcOffset], table), table, body)
 }
 
-// DecodeBootstrap returns the cluster seed of a found command. A seed of zeros is refused, because
-// the state uses it for "none".
+// DecodeBootstrap returns the cluster ID of a bootstrap command. A cluster ID of zeros is rejected,
+// because the state uses it for "none".
 func DecodeBootstrap(body []byte) (clusterID [16]byte, err error) {
 	if len(body) != len(clusterID) {
-		return clusterID, fmt.Errorf("found body of %d bytes, not %d", len(body), len(clusterID))
+		return clusterID, fmt.Errorf("bootstrap body has %d bytes, expected %d", len(body), len(clusterID))
 	}
 	copy(clusterID[:], body)
 	if clusterID == ([16]byte{}) {
-		return clusterID, errors.New("found body: the seed is zero")
+		return clusterID, errors.New("bootstrap body: cluster ID is zero")
 	}
 	return clusterID, nil
 }

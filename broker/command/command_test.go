@@ -18,7 +18,7 @@ import (
 	"queen/internal/record"
 )
 
-var update = flag.Bool("update", false, "write the golden files again")
+var update = flag.Bool("update", false, "rewrite the golden files")
 
 func ptr[T any](v T) *T { return &v }
 
@@ -47,7 +47,12 @@ func exampleKV() command.KV {
 		{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1000, After: ptr("p1"), KeysOnly: true},
 		{Kind: kv.GetPrefix, NS: "n", Key: "p", Limit: 1},
 		{
-			Kind: kv.Put, NS: "n", Key: "k", Value: []byte(`{"t":42.00}`), TTL: 30_000_000, Expect: ptr(uint64(812)),
+			Kind:     kv.Put,
+			NS:       "n",
+			Key:      "k",
+			Value:    []byte(`{"t":42.00}`),
+			TTL:      30_000_000,
+			Expect:   ptr(uint64(812)),
 			Required: true,
 		},
 		{Kind: kv.Put, NS: "n", Key: "l", Value: []byte("null"), Forever: true},
@@ -61,7 +66,10 @@ func exampleKV() command.KV {
 
 func exampleConfigure() command.Configure {
 	return command.Configure{
-		Tenant: id(3), Queue: "orders", Mode: command.Replace, Namespace: ptr("shop"),
+		Tenant:    id(3),
+		Queue:     "orders",
+		Mode:      command.Replace,
+		Namespace: ptr("shop"),
 		Options: []command.Option{
 			{Number: command.OptLeaseTime, Type: command.TypeInt, Int: -1},
 			{Number: command.OptRetryLimit, Type: command.TypeDefault},
@@ -130,7 +138,9 @@ func TestEntryMatchesGoldenFile(t *testing.T) {
 // noticed.
 func TestHeaderLayout(t *testing.T) {
 	got := command.AppendCommand(command.AppendEntry(nil), command.Command{
-		Kind: command.KindTick, Time: 0x0102, RequestID: id(0),
+		Kind:      command.KindTick,
+		Time:      0x0102,
+		RequestID: id(0),
 	})
 	want := "01" + "01" + "02" + "0000" + "00000000" + "0000000000000102" + "000102030405060708090a0b0c0d0e0f"
 	if h := hex.EncodeToString(got); h[:len(want)] != want || len(got) != 1+command.HeaderSize {
@@ -148,7 +158,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 	clusterID, err := command.DecodeBootstrap(commands[0].Body)
 	if err != nil || clusterID != id(9) {
-		t.Errorf("found: %x, %v", clusterID, err)
+		t.Errorf("bootstrap: %x, %v", clusterID, err)
 	}
 	push, err := command.DecodePush(commands[2].Body)
 	if diff := cmp.Diff(examplePush(), push); diff != "" || err != nil {
@@ -171,8 +181,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCorruptEntryIsRejected checks that an entry with a flipped bit or a truncated one is refused,
-// except if it ends between two commands.
+// TestCorruptEntryIsRejected checks that an entry with a flipped bit or a truncated one is
+// rejected, except if it ends between two commands.
 func TestCorruptEntryIsRejected(t *testing.T) {
 	entry := exampleEntry()
 	ends := map[int]bool{1: true}
@@ -190,7 +200,7 @@ func TestCorruptEntryIsRejected(t *testing.T) {
 			}
 		}
 		if _, err := command.Decode(entry[:i]); (err == nil) != ends[i] {
-			t.Fatalf("cut to %d bytes: %v", i, err)
+			t.Fatalf("truncated to %d bytes: %v", i, err)
 		}
 	}
 }
@@ -288,7 +298,7 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 	}
 	for _, clusterID := range [][]byte{nil, make([]byte, 15), make([]byte, 16), make([]byte, 17)} {
 		if _, err := command.DecodeBootstrap(clusterID); err == nil {
-			t.Errorf("a seed of %d zeros was accepted", len(clusterID))
+			t.Errorf("a cluster ID of %d zeros was accepted", len(clusterID))
 		}
 	}
 }

@@ -88,8 +88,8 @@ func AppendOptions(dst []byte, options []Option) []byte {
 	return dst
 }
 
-// ReadOptions decodes a list of options. The numbers must be known and rising, and each value must
-// have the option's type or be the default.
+// ReadOptions decodes a list of options. The numbers must be known and ascending, and each value
+// must have the option's type or be the default.
 func ReadOptions(r *wire.Reader) []Option {
 	var options []Option
 	last := uint64(0)

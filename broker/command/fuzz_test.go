@@ -33,7 +33,7 @@ func fixChecksums(entry []byte) []byte {
 }
 
 // FuzzDecode checks that an accepted entry encodes back to the same bytes, allocates at most a few
-// times its size, and is refused with any one bit changed.
+// times its size, and is rejected with any one bit changed.
 func FuzzDecode(f *testing.F) {
 	f.Add(exampleEntry(), uint32(0))
 	f.Add([]byte{1}, uint32(3))
@@ -65,7 +65,7 @@ func checkEncodesTo(t *testing.T, commands []command.Command, entry []byte) {
 		again = command.AppendCommand(again, c)
 	}
 	if !bytes.Equal(again, entry) {
-		t.Fatalf("accepted %x, which is %x", entry, again)
+		t.Fatalf("accepted %x, which encodes back to %x", entry, again)
 	}
 }
 
@@ -104,7 +104,7 @@ func FuzzBodies(f *testing.F) {
 			}
 		})
 		if !bytes.Equal(again, body) {
-			t.Fatalf("accepted %x, which is %x", body, again)
+			t.Fatalf("accepted %x, which encodes back to %x", body, again)
 		}
 	})
 }

@@ -148,16 +148,17 @@ func decodeOp(r *wire.Reader) kv.Op {
 	op.Required = flags&opRequired != 0
 	op.Forever = flags&opForever != 0
 	op.KeysOnly = flags&opKeysOnly != 0
-	op.NS, op.Key = r.String(), r.String()
+	op.NS = r.String()
+	op.Key = r.String()
 	if n := len(op.NS); n == 0 || n > kv.MaxNamespace {
-		r.Failf("namespace of %d bytes", n)
+		r.Failf("invalid namespace length %d", n)
 		return op
 	}
 	decodeFields(r, &op, flags)
 	if op.Kind.Expires() && !op.Forever {
 		ttl := r.U64()
 		if r.Err() == nil && (ttl == 0 || ttl > math.MaxInt64) {
-			r.Failf("ttl of %d", ttl)
+			r.Failf("invalid TTL %d", ttl)
 		}
 		op.TTL = record.Micros(ttl)
 	}
@@ -183,7 +184,7 @@ func decodeFields(r *wire.Reader, op *kv.Op, flags byte) {
 	case kv.GetPrefix:
 		limit := r.Uvarint()
 		if r.Err() == nil && (limit == 0 || limit > kv.MaxLimit) {
-			r.Failf("limit of %d", limit)
+			r.Failf("invalid limit %d", limit)
 		}
 		op.Limit = int(limit)
 		if flags&opAfter != 0 {
@@ -197,7 +198,8 @@ func decodeFields(r *wire.Reader, op *kv.Op, flags byte) {
 		}
 	case kv.Incr:
 		op.Delta = r.I64()
-		op.Min, op.Max = readBound(r, flags&opMin != 0), readBound(r, flags&opMax != 0)
+		op.Min = readBound(r, flags&opMin != 0)
+		op.Max = readBound(r, flags&opMax != 0)
 	}
 }
 

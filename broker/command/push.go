@@ -14,12 +14,12 @@ const MaxAppends = 100_000
 
 const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
 
-// Push is the body of a push command: all or nothing, with one stamp for all its partitions.
+// Push is the body of a push command: all or nothing, with one timestamp for all its partitions.
 type Push struct {
 	Tenant  [16]byte
 	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
-	// Key is the fingerprint of the key that sealed the payloads. It is 0 unless an append has
+	// Key is the fingerprint of the key that encrypted the payloads. It is 0 unless an append has
 	// record.FlagEncrypted.
 	Key uint64
 }
@@ -54,7 +54,7 @@ func (p Push) Append(dst []byte) []byte {
 	return dst
 }
 
-// AppendReserved is like Append, but only reserves room for blocks of these sizes. The caller must
+// AppendReserved is like Append, but only reserves space for blocks of these sizes. The caller must
 // append exactly that many bytes to each of the returned empty blocks: otherwise old content of
 // dst's memory ends up in the body.
 func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
@@ -100,7 +100,7 @@ func DecodePush(body []byte) (Push, error) {
 	for range r.Count(2) {
 		q := PushQueue{Name: r.String(), Config: r.Uvarint()}
 		if _, dup := names[q.Name]; dup {
-			r.Failf("queue %q is named twice", q.Name)
+			r.Failf("duplicate queue %q", q.Name)
 		}
 		names[q.Name] = struct{}{}
 		p.Queues = append(p.Queues, q)
@@ -118,7 +118,7 @@ func DecodePush(body []byte) (Push, error) {
 	}
 	if encrypted {
 		if p.Key = r.U64(); r.Err() == nil && p.Key == 0 {
-			r.Failf("payloads are sealed and no key is named")
+			r.Failf("encrypted payloads without a key fingerprint")
 		}
 	}
 	if err := r.End(); err != nil {
@@ -134,7 +134,7 @@ func DecodePush(body []byte) (Push, error) {
 func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	queue := r.Uvarint()
 	if r.Err() == nil && queue >= uint64(queues) {
-		r.Failf("queue %d of %d", queue, queues)
+		r.Failf("queue index %d out of range (%d queues)", queue, queues)
 	}
 	a := PushAppend{Queue: int(queue), Partition: r.String(), Flags: r.U32()}
 	if a.Flags&^knownFrameFlags != 0 {
@@ -149,7 +149,7 @@ func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	return a
 }
 
-// checkUniquePartitions refuses a push with two appends to one partition.
+// checkUniquePartitions rejects a push with two appends to one partition.
 func (p Push) checkUniquePartitions() error {
 	if len(p.Appends) < 2 {
 		return nil

@@ -14,8 +14,8 @@ const MaxRetainQueues = 256
 // Retain asks to remove what the retention rules of some queues allow. The state decides what that
 // is when the command is applied.
 type Retain struct {
-	// limit of appends to look at, but those with the same stamp stay together; the rest is left to
-	// the next command
+	// MaxAppends limits the appends examined, except that those with the same timestamp stay
+	// together. The next command handles the rest.
 	MaxAppends uint64
 	Queues     []record.QueueID
 }
@@ -30,13 +30,13 @@ func (r Retain) Append(dst []byte) []byte {
 	return dst
 }
 
-// DecodeRetain decodes a body: 1 to MaxRetainQueues queues, in rising order.
+// DecodeRetain decodes a body: 1 to MaxRetainQueues queues, in ascending order.
 func DecodeRetain(body []byte) (Retain, error) {
 	in := wire.NewReader(body)
 	r := Retain{MaxAppends: in.Uvarint()}
 	n := in.Count(8)
 	if r.MaxAppends == 0 || n < 1 || n > MaxRetainQueues {
-		in.Failf("%d queues and %d appends", n, r.MaxAppends)
+		in.Failf("invalid queue count %d or append limit %d", n, r.MaxAppends)
 	}
 	for range n {
 		q := record.QueueID(in.U64())

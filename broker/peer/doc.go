@@ -1,12 +1,8 @@
-// Package peer connects the nodes of a cluster. Each node has one port. On every stream, both ends
-// first prove that they know the cluster's token, before anything else is read. Each stream has one
-// kind: raft's own calls, or commands and membership changes that a follower forwards.
+// Package peer multiplexes the traffic between cluster nodes over one port per node. Each stream
+// starts with a handshake in which both ends prove that they know the cluster token
+// (docs/formats.md section 9). It then carries one [Kind] of traffic: raft RPCs, or requests
+// forwarded to the leader.
 //
-// The package knows nothing of raft, and sends no messages of its own after the greeting
-// (docs/formats.md section 9). The greeting only proves who is speaking. Without TLS, what follows
-// is neither encrypted nor signed, so the port must then be in a network that strangers cannot
-// write to.
-//
-// Read member.go (the members of a cluster), port.go (accepting and dialling), greeting.go (the
-// proof), tls.go (TLS below the streams).
+// The handshake only authenticates the peers. Without TLS the traffic after it is neither encrypted
+// nor signed, so the port must be on a trusted network.
 package peer

@@ -10,15 +10,15 @@ import (
 	"io"
 )
 
-// The greeting (docs/formats.md section 9):
+// The handshake (docs/formats.md section 9):
 //
-//	acceptor: "QPEER" version nonce[32]
-//	dialler:  kind, nonce[32], seed[16], len+id of the dialler, len+id of the wanted node, proof[32]
-//	acceptor: result, seed[16], proof[32]
+//	server: "QPEER", version, nonce[32]
+//	client: kind, nonce[32], clusterID[16], len+client ID, len+expected server ID, proof[32]
+//	server: result, clusterID[16], proof[32]
 //
-// A proof is an HMAC-SHA256 with the token as key, over a word for the side, both nonces, both ids,
-// the kind and the side's seed. So it is valid for one stream in one direction. The token itself is
-// never sent.
+// A proof is an HMAC-SHA256, keyed with the token, over the sender's role ("dialler" or
+// "acceptor"), both nonces, both node IDs, the kind and the sender's cluster ID. It is therefore
+// valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
 	handshakeVersion = 1
@@ -27,17 +27,17 @@ const (
 	maxNodeIDLen     = 255
 )
 
-// Kind is the kind of a stream: what it carries.
+// Kind identifies the traffic that a stream carries.
 type Kind byte
 
 // The kinds of streams.
 const (
-	Raft    Kind = 1 // raft's own calls
+	Raft    Kind = 1 // raft RPCs
 	Forward Kind = 2 // HTTP: commands and membership changes for the leader
-	Probe   Kind = 3 // nothing more: the greeting already tells whether the acceptor has heard of a cluster
+	Probe   Kind = 3 // handshake only, to learn the server's cluster ID
 )
 
-// results of a greeting
+// Handshake results.
 const (
 	resultOK           = 0
 	resultBadProof     = 1
@@ -47,10 +47,10 @@ const (
 	resultNoClusterID  = 5
 )
 
-var errNoClusterID = errors.New("it knows of a cluster and not of its seed yet: it has to reach a leader first")
+var errNoClusterID = errors.New("node belongs to a cluster but has not learned the cluster ID from a leader yet")
 
 var errBadProof = errors.New(
-	"it does not know the cluster's token, or has another one: QUEEN_RAFT_TOKEN must be the same on every node")
+	"peer failed authentication: QUEEN_RAFT_TOKEN must be the same on every node")
 
 // resultError returns the error for a result.
 func resultError(result byte) error {
@@ -58,20 +58,20 @@ func resultError(result byte) error {
 	case resultOK:
 		return nil
 	case resultBadProof:
-		return errors.New("it refuses this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
+		return errors.New("peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node")
 	case resultWrongNode:
-		return errors.New("another node answers at that address")
+		return errors.New("a different node is listening at this address")
 	case resultWrongCluster:
-		return errors.New("it belongs to another cluster")
+		return errors.New("peer belongs to another cluster")
 	case resultNoClusterID:
 		return errNoClusterID
 	case resultBadKind:
-		return errors.New("it does not know this kind of stream: it may be of an older version")
+		return errors.New("peer does not support this stream kind; it may run an older version")
 	}
-	return fmt.Errorf("it refuses the stream (%d)", result)
+	return fmt.Errorf("peer rejected the handshake (code %d)", result)
 }
 
-// hello is the dialler's message.
+// hello is the client's message.
 type hello struct {
 	kind      Kind
 	nonce     [nonceLen]byte
@@ -90,23 +90,23 @@ func (h hello) proof(token string, side string, serverNonce [nonceLen]byte, clus
 	return m.Sum(nil)
 }
 
-// clientHandshake is the dialler's side of the greeting. It returns the acceptor's seed.
+// clientHandshake is the client's side of the handshake. It returns the server's cluster ID.
 func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [clusterIDLen]byte, err error) {
 	if len(h.from) > maxNodeIDLen || len(h.to) > maxNodeIDLen {
-		return clusterID, fmt.Errorf("a node id of over %d bytes", maxNodeIDLen)
+		return clusterID, fmt.Errorf("node ID is longer than %d bytes", maxNodeIDLen)
 	}
 	var challenge [len(handshakeMagic) + 1 + nonceLen]byte
 	if _, err := io.ReadFull(c, challenge[:]); errors.Is(err, io.EOF) {
-		return clusterID, errors.New("it closed the stream without a word: it stops, or it waits for TLS, " +
-			"which all nodes speak (QUEEN_RAFT_TLS_CERT) or none")
+		return clusterID, errors.New("peer closed the connection before the handshake: " +
+			"it is shutting down or expects TLS (set QUEEN_RAFT_TLS_CERT on all nodes or none)")
 	} else if err != nil {
 		return clusterID, err
 	}
 	if string(challenge[:len(handshakeMagic)]) != handshakeMagic {
-		return clusterID, errors.New("no queen node answers there")
+		return clusterID, errors.New("peer is not a queen node")
 	}
 	if v := challenge[len(handshakeMagic)]; v != handshakeVersion {
-		return clusterID, fmt.Errorf("it greets in version %d, this node in version %d", v, handshakeVersion)
+		return clusterID, fmt.Errorf("peer uses handshake version %d, this node uses %d", v, handshakeVersion)
 	}
 	var serverNonce [nonceLen]byte
 	copy(serverNonce[:], challenge[len(handshakeMagic)+1:])
@@ -138,10 +138,9 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 	return clusterID, nil
 }
 
-// serverHandshake is the acceptor's side of the greeting. It sends the reason of a refusal, so that
-// it appears in the other node's log. begun says that there is a cluster: while this node does not
-// know its seed, an Ask is refused, so that the asking node does not conclude that there is no
-// cluster.
+// serverHandshake performs the server side of the handshake. It sends the reason for a rejection,
+// so that the client can log it. A bootstrapped node that does not know its cluster ID yet rejects
+// a Probe; otherwise the client would conclude that no cluster exists.
 func serverHandshake(
 	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool,
 ) (hello, error) {
@@ -162,17 +161,20 @@ func serverHandshake(
 		result = resultBadProof
 		err = errBadProof
 	case h.kind != Raft && h.kind != Forward && h.kind != Probe:
-		result, err = resultBadKind, fmt.Errorf("a stream of kind %d", h.kind)
+		result = resultBadKind
+		err = fmt.Errorf("unknown stream kind %d", h.kind)
 	case h.to != self:
-		result, err = resultWrongNode, fmt.Errorf("it looks for node %s here, and this is node %s", h.to, self)
+		result = resultWrongNode
+		err = fmt.Errorf("peer expected node %s, but this is node %s", h.to, self)
 	case !clusterIDsMatch(clusterID, h.clusterID):
-		result, err = resultWrongCluster, errors.New("it belongs to another cluster")
+		result = resultWrongCluster
+		err = errors.New("peer belongs to another cluster")
 	case bootstrapped && h.kind == Probe && clusterID == [clusterIDLen]byte{}:
 		result = resultNoClusterID
 		err = errNoClusterID
 	}
 	out := append([]byte{result}, clusterID[:]...)
-	if result == resultBadProof { // tell a stranger nothing
+	if result == resultBadProof { // reveal nothing to an unauthenticated client
 		out = append(make([]byte, 0, cap(out)), result)
 		out = append(out, make([]byte, clusterIDLen+sha256.Size)...)
 	} else {
@@ -208,8 +210,8 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 	return h, proof, err
 }
 
-// clusterIDsMatch says whether two nodes may belong to one cluster. A seed of zeros is not known
-// yet and matches any other.
+// clusterIDsMatch reports whether two nodes may belong to one cluster. A cluster ID of zeros is not
+// known yet and matches any other.
 func clusterIDsMatch(a, b [clusterIDLen]byte) bool {
 	var none [clusterIDLen]byte
 	return a == b || a == none || b == none

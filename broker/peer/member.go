@@ -16,8 +16,8 @@ type Member struct {
 // QUEEN_RAFT_PEERS.
 func (m Member) Address() string { return m.Raft + "/" + m.HTTP }
 
-// ParseMember parses an address from raft's configuration. A node that was founded alone has its id
-// as address: no other node can reach it, and both parts are empty.
+// ParseMember parses an address from raft's configuration. A node that was bootstrapped in
+// single-node mode has its ID as address: no other node can reach it, and both parts are empty.
 func ParseMember(id, address string) Member {
 	raft, http, found := strings.Cut(address, "/")
 	if !found {
@@ -28,6 +28,6 @@ func ParseMember(id, address string) Member {
 
 // noAddressError reports that no address of a member is known.
 func noAddressError(id, address string) error {
-	return fmt.Errorf("node %s: no address of it is known (%q): it was founded alone, "+
-		"and has to be started with QUEEN_RAFT_PEERS that name it", id, address)
+	return fmt.Errorf("node %s has no raft address (%q): it was bootstrapped in single-node mode; "+
+		"restart it with its address in QUEEN_RAFT_PEERS", id, address)
 }

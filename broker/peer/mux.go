@@ -15,30 +15,30 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// handshakeTimeout is the time limit of a greeting, dialTimeout that of connecting and greeting
-// together.
+// Connection limits. dialTimeout includes the handshake.
 const (
 	handshakeTimeout  = 5 * time.Second
 	dialTimeout       = 5 * time.Second
-	rejectLogInterval = time.Minute // minimum time between two log lines about refused streams
-	maxHandshakes     = 64          // at the same time; above this, the oldest greeting is cancelled
+	rejectLogInterval = time.Minute // minimum time between two log lines about rejected streams
+	maxHandshakes     = 64          // concurrent; beyond this the oldest is aborted
 )
 
 var errDialTimeout = fmt.Errorf(
-	"it did not greet within %s: it is overloaded or stopped, or something else answers there",
+	"handshake timed out after %s: the peer is overloaded, hung or not a queen node",
 	dialTimeout)
 
-// Options of a Port. All but Dial and TLS are required.
+// Options configures a Mux. All but Dial and TLS are required.
 type Options struct {
 	Self     Member
 	Token    string
-	Listener net.Listener // the port closes it
+	Listener net.Listener // closed by Mux.Close
 	// Dial opens a connection to host:port. Nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	TLS  *tls.Config // both ends must show certificates; nil: streams are not encrypted
-	// ClusterID returns the seed of the cluster, or zeros while it is not known.
+	TLS  *tls.Config // mutual TLS; nil disables encryption
+	// ClusterID returns the cluster ID, or zeros while it is not known.
 	ClusterID func() [16]byte
-	// Bootstrapped says that the node's log belongs to a cluster, even if its seed is not known.
+	// Bootstrapped says that the node's log belongs to a cluster, even if its cluster ID is not
+	// known.
 	Bootstrapped bool
 	Now          func() time.Time
 	Log          zerolog.Logger
@@ -49,23 +49,23 @@ type Mux struct {
 	opts         Options
 	raft         *kindListener
 	forward      *kindListener
-	sawClusterID atomic.Bool // another node has reported the seed of its cluster
-	bootstrapped atomic.Bool // there is a cluster, even if its seed is not known
+	sawClusterID atomic.Bool // a peer has reported a cluster ID
+	bootstrapped atomic.Bool // there is a cluster, even if its cluster ID is not known
 	stop         chan struct{}
 	once         sync.Once
 	wg           sync.WaitGroup
 
 	mu          sync.Mutex
-	accepted    map[net.Conn]Kind // accepted connections; 0 during the greeting
-	handshaking []net.Conn        // those still in the greeting, oldest first
+	accepted    map[net.Conn]Kind // accepted connections; 0 during the handshake
+	handshaking []net.Conn        // those still in the handshake, oldest first
 	lastLogged  time.Time
 	suppressed  int
 }
 
-// New returns a port that is accepting streams.
+// New returns a Mux that is already accepting connections.
 func New(o Options) (*Mux, error) {
 	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.ClusterID == nil || o.Now == nil {
-		return nil, errors.New("peer port: id, token, listener, seed and clock are needed")
+		return nil, errors.New("peer: Self.ID, Token, Listener, ClusterID and Now are required")
 	}
 	if o.Dial == nil {
 		dialer := &net.Dialer{Timeout: dialTimeout}
@@ -77,7 +77,7 @@ func New(o Options) (*Mux, error) {
 	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]Kind{}}
 	m.bootstrapped.Store(o.Bootstrapped)
 	address := raftAddr(o.Self.Address())
-	if o.Self.Raft == "" { // its address is not known yet: the cluster that adds this node will tell
+	if o.Self.Raft == "" { // the address is unknown until a cluster adds this node
 		address = raftAddr(o.Self.ID)
 	}
 	m.raft = &kindListener{mux: m, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
@@ -86,7 +86,7 @@ func New(o Options) (*Mux, error) {
 	return m, nil
 }
 
-// Listener returns a listener for the streams of one kind. Closing it does not close the port.
+// Listener returns a listener for the streams of one kind. Closing it does not close the mux.
 func (m *Mux) Listener(k Kind) net.Listener {
 	if k == Raft {
 		return m.raft
@@ -94,8 +94,8 @@ func (m *Mux) Listener(k Kind) net.Listener {
 	return m.forward
 }
 
-// ProbeClusterID asks a member for the seed of its cluster. Zeros mean that it has heard of none.
-// If the member knows of a cluster but not its seed, that is an error.
+// ProbeClusterID returns a member's cluster ID, or zeros if it knows of no cluster. It fails if the
+// member belongs to a cluster whose ID it has not learned yet.
 func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte, error) {
 	c, clusterID, err := m.dial(ctx, to, address, Probe)
 	if err != nil {
@@ -104,14 +104,14 @@ func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte,
 	return clusterID, ignoreClosed(c.Close())
 }
 
-// MarkBootstrapped records that there is a cluster, because a leader has called.
+// MarkBootstrapped records that a leader has contacted this node.
 func (m *Mux) MarkBootstrapped() { m.bootstrapped.Store(true) }
 
-// ClusterExists says whether this node has heard of a cluster: a leader has called, or another node
-// reported a seed in a greeting.
+// ClusterExists reports whether this node knows of a cluster: it is bootstrapped, or another node
+// reported a cluster ID in a handshake.
 func (m *Mux) ClusterExists() bool { return m.sawClusterID.Load() || m.bootstrapped.Load() }
 
-// observeClusterID records the seed of another node, after its proof was verified.
+// observeClusterID records the cluster ID of another node, after its proof was verified.
 func (m *Mux) observeClusterID(clusterID [16]byte) {
 	if clusterID != [16]byte{} {
 		m.sawClusterID.Store(true)
@@ -144,7 +144,7 @@ func (m *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [
 		from:      m.opts.Self.ID,
 		to:        to,
 	})
-	if !stop() { // the deadline closed the stream, which is all that greet noticed
+	if !stop() { // ctx closed the connection; report why
 		err = context.Cause(ctx)
 	}
 	if err != nil {
@@ -167,9 +167,9 @@ func (m *Mux) acceptLoop() {
 			if errors.Is(err, net.ErrClosed) {
 				return
 			}
-			m.opts.Log.Error().Err(err).Msg("a connection of another node was not accepted")
+			m.opts.Log.Error().Err(err).Msg("failed to accept peer connection")
 			select {
-			case <-time.After(time.Second): // out of file descriptors: some will be released meanwhile
+			case <-time.After(time.Second): // probably out of file descriptors
 				continue
 			case <-m.stop:
 				return
@@ -186,7 +186,7 @@ func (m *Mux) handleConn(c net.Conn) {
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
 	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load())
 	if !timeout.Stop() && err == nil {
-		err = errors.New("the greeting took too long")
+		err = errors.New("handshake timed out")
 	}
 	m.finishHandshake(c, h.kind)
 	if err == nil {
@@ -207,7 +207,7 @@ func (m *Mux) handleConn(c net.Conn) {
 	closeConn(c)
 }
 
-// finishHandshake records the end of a greeting.
+// finishHandshake records the end of a handshake.
 func (m *Mux) finishHandshake(c net.Conn, k Kind) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -215,7 +215,7 @@ func (m *Mux) finishHandshake(c net.Conn, k Kind) {
 	m.handshaking = slices.DeleteFunc(m.handshaking, func(other net.Conn) bool { return other == c })
 }
 
-// trackConn adds or removes an accepted connection. It returns false if the port is closed; then it
+// trackConn adds or removes an accepted connection. It returns false if the mux is closed; then it
 // has closed the connection.
 func (m *Mux) trackConn(c net.Conn, add bool) bool {
 	m.mu.Lock()
@@ -230,8 +230,8 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 		return false
 	default:
 	}
-	// strangers must not use up the file descriptors; a real node greets at once, so it is never
-	// the oldest
+	// Unauthenticated clients must not exhaust the file descriptors. A real peer completes its
+	// handshake quickly, so evict the oldest.
 	if len(m.handshaking) == maxHandshakes {
 		closeConn(m.handshaking[0])
 		m.handshaking = m.handshaking[1:]
@@ -252,7 +252,8 @@ func (m *Mux) CloseAccepted(k Kind) {
 	}
 }
 
-// logRejected logs a refused stream, at most once a minute, so that strangers cannot fill the log.
+// logRejected logs a rejected stream, at most once a minute, so that unauthenticated clients cannot
+// fill the log.
 func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return // a port scan, or a node that stops
@@ -273,7 +274,7 @@ func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 	}
 	m.lastLogged = now
 	m.suppressed = 0
-	e.Msg("a stream of another node was refused")
+	e.Msg("rejected peer connection")
 }
 
 // Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled
@@ -293,7 +294,7 @@ func (m *Mux) Close() error {
 	return err
 }
 
-// closeConn closes a connection that nobody uses. The other end notices, and nothing can be lost.
+// closeConn closes an abandoned connection and ignores the error.
 func closeConn(c net.Conn) { _ = c.Close() }
 
 func ignoreClosed(err error) error {
@@ -337,18 +338,18 @@ func (l *kindListener) Addr() net.Addr { return l.address }
 // raftAddr is an address of raft's configuration.
 type raftAddr string
 
-// Network is always the same.
+// Network implements net.Addr.
 func (raftAddr) Network() string { return "queen" }
 
 func (n raftAddr) String() string { return string(n) }
 
-// acceptedConn is an accepted connection. Its user or the port closes it.
+// acceptedConn is an accepted connection. Its user or the mux closes it.
 type acceptedConn struct {
 	net.Conn
 	mux *Mux
 }
 
-// Close closes it.
+// Close closes the connection and removes it from the mux.
 func (s *acceptedConn) Close() error {
 	s.mux.trackConn(s.Conn, false)
 	return s.Conn.Close()

@@ -26,8 +26,12 @@ func openMux(t *testing.T, id, token string, clusterID byte) (*Mux, string) {
 	}
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	p, err := New(Options{
-		Self: self, Token: token, Listener: l, ClusterID: func() [16]byte { return [16]byte{clusterID} }, Now: time.Now,
-		Log: zerolog.Nop(),
+		Self:      self,
+		Token:     token,
+		Listener:  l,
+		ClusterID: func() [16]byte { return [16]byte{clusterID} },
+		Now:       time.Now,
+		Log:       zerolog.Nop(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +60,7 @@ func TestStreamsAreRoutedByKind(t *testing.T) {
 			text := make([]byte, 5)
 			_, err = io.ReadFull(c, text)
 			if err == nil {
-				_, err = c.Write(text)
+				_, _ = c.Write(text) // the client checks the echo
 			}
 			closeConn(c)
 			got <- string(text)
@@ -86,41 +90,40 @@ func TestHandshakeReportsRejectionReason(t *testing.T) {
 			if err != nil {
 				return
 			}
-			t.Error("a stream was let in")
+			t.Error("stream was accepted")
 			closeConn(c)
 		}
 	}()
 	for _, c := range []struct {
 		id, token string
-		seed      byte
+		clusterID byte
 		to        string
 		want      string
 	}{
-		{"1", "other", 7, "2", "refuses this node's token"},
-		{"1", "secret", 7, "3", "another node answers"},
+		{"1", "other", 7, "2", "rejected this node's token"},
+		{"1", "secret", 7, "3", "a different node is listening"},
 		{"1", "secret", 8, "2", "another cluster"},
 	} {
-		a, _ := openMux(t, c.id, c.token, c.seed)
+		a, _ := openMux(t, c.id, c.token, c.clusterID)
 		_, err := a.Dial(t.Context(), c.to, address, Raft)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %v", c, err)
 		}
 	}
-	if _, err := b.Dial(t.Context(), "9", "9", Raft); err == nil || !strings.Contains(err.Error(), "founded alone") {
+	if _, err := b.Dial(t.Context(), "9", "9", Raft); err == nil || !strings.Contains(err.Error(), "single-node mode") {
 		t.Errorf("an address that is an id: %v", err)
 	}
 }
 
-// TestServerWithoutTokenIsRejected checks that an acceptor without the token is detected, whatever
-// it answers.
+// A server that does not know the token is rejected, whichever proof it sends.
 func TestServerWithoutTokenIsRejected(t *testing.T) {
 	for _, respond := range []func(c net.Conn, h hello){
-		func(c net.Conn, h hello) { io.WriteString(c, strings.Repeat("\x00", 1+16+32)) },
+		func(c net.Conn, h hello) { _, _ = io.WriteString(c, strings.Repeat("\x00", 1+16+32)) },
 		func(c net.Conn, h hello) {
-			c.Write(append(make([]byte, 17), h.proof("guess", "acceptor", [32]byte{}, [16]byte{})...))
+			_, _ = c.Write(append(make([]byte, 17), h.proof("guess", "acceptor", [32]byte{}, [16]byte{})...))
 		},
 		func(c net.Conn, h hello) {
-			c.Write(append(make([]byte, 17), h.proof("secret", "dialler", [32]byte{}, [16]byte{})...))
+			_, _ = c.Write(append(make([]byte, 17), h.proof("secret", "dialler", [32]byte{}, [16]byte{})...))
 		},
 	} {
 		local, remote := net.Pipe()
@@ -133,13 +136,14 @@ func TestServerWithoutTokenIsRejected(t *testing.T) {
 			closeConn(remote)
 		}()
 		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
-			t.Error("an impostor is believed")
+			t.Error("handshake with an impostor succeeded")
 		}
 		closeConn(local)
 	}
 }
 
-// TestReplayedHandshakeIsRejected checks that a recorded greeting is refused when it is sent again.
+// TestReplayedHandshakeIsRejected checks that a recorded handshake is rejected when it is sent
+// again.
 func TestReplayedHandshakeIsRejected(t *testing.T) {
 	record := func() []byte {
 		local, remote := net.Pipe()
@@ -156,7 +160,7 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			sent <- text
 		}()
 		if _, err := clientHandshake(local, "secret", hello{kind: Raft, from: "1", to: "2"}); err == nil {
-			t.Error("greeted by nobody")
+			t.Error("handshake succeeded without a server reply")
 		}
 		closeConn(local)
 		return <-sent
@@ -166,12 +170,12 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 	go func() {
 		challenge := make([]byte, len(handshakeMagic)+1+nonceLen)
 		if _, err := io.ReadFull(local, challenge); err == nil {
-			local.Write(text)
-			io.Copy(io.Discard, local)
+			_, _ = local.Write(text)
+			_, _ = io.Copy(io.Discard, local)
 		}
 	}()
 	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, false); err == nil {
-		t.Error("a replay is let in")
+		t.Error("replayed handshake was accepted")
 	}
 	closeConn(remote)
 	closeConn(local)
@@ -201,7 +205,7 @@ func TestIdleConnectionDoesNotBlockOthers(t *testing.T) {
 	closeConn(c)
 }
 
-// cancelingConn is a stream that breaks off while its caller leaves.
+// cancelingConn cancels the caller's context and fails on Read.
 type cancelingConn struct {
 	net.Conn
 	cancel context.CancelFunc
@@ -212,7 +216,7 @@ func (c cancelingConn) Read([]byte) (int, error) {
 	return 0, io.ErrUnexpectedEOF
 }
 
-// TestDialTimesOutOnSilentPeer checks that a dial to a silent node ends at its time limit, with an
+// TestDialTimesOutOnSilentPeer checks that a dial to a silent node stops at its time limit, with an
 // error that says so. If the node hangs up just when the limit or the caller closes the stream,
 // only the dial ends.
 func TestDialTimesOutOnSilentPeer(t *testing.T) {
@@ -228,7 +232,7 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 			local, remote := net.Pipe()
 			ends = append(ends, remote)
 			if cancel != nil {
-				return cancelingConn{local, cancel}, nil
+				return cancelingConn{Conn: local, cancel: cancel}, nil
 			}
 			return local, nil
 		}
@@ -238,8 +242,13 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 			t.Fatal(err)
 		}
 		p, err := New(Options{
-			Self: Member{ID: "1", Raft: "raft-1", HTTP: "http-1"}, Token: "secret", Listener: l, Dial: dial,
-			ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+			Self:      Member{ID: "1", Raft: "raft-1", HTTP: "http-1"},
+			Token:     "secret",
+			Listener:  l,
+			Dial:      dial,
+			ClusterID: func() [16]byte { return [16]byte{} },
+			Now:       time.Now,
+			Log:       zerolog.Nop(),
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -248,22 +257,22 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 		address, start := Member{ID: "2", Raft: "raft-2", HTTP: "http-2"}.Address(), time.Now()
 		if c, err := p.Dial(t.Context(), "2", address, Raft); c != nil || !errors.Is(err, errDialTimeout) ||
 			time.Since(start) != dialTimeout {
-			t.Errorf("a node that says nothing, after %s: %v, %v", time.Since(start), c, err)
+			t.Errorf("dial to a silent peer returned after %s: %v, %v", time.Since(start), c, err)
 		}
 		for range 100 {
 			var ctx context.Context
 			ctx, cancel = context.WithCancel(t.Context())
 			defer cancel()
 			if c, err := p.Dial(ctx, "2", address, Raft); c != nil || !errors.Is(err, context.Canceled) {
-				t.Fatalf("a node that hangs up while the caller leaves: %v, %v", c, err)
+				t.Fatalf("cancelled dial to a closing peer: %v, %v", c, err)
 			}
 		}
 	})
 }
 
-// TestPendingHandshakesAreBounded checks that silent connections from strangers occupy at most
-// maxHandshakes places, each only as long as a greeting may take, and never keep a node of the
-// cluster out.
+// TestPendingHandshakesAreBounded checks that silent connections from unauthenticated clients
+// occupy at most maxHandshakes slots, each only as long as a handshake may take, and never keep a
+// node of the cluster out.
 func TestPendingHandshakesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
@@ -274,9 +283,13 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 				t.Fatal(err)
 			}
 			muxes[id], err = New(Options{
-				Self: Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id}, Token: "secret", Listener: l,
+				Self:      Member{ID: id, Raft: "raft-" + id, HTTP: "http-" + id},
+				Token:     "secret",
+				Listener:  l,
 				Dial:      n.Dialer("raft-" + id),
-				ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop(),
+				ClusterID: func() [16]byte { return [16]byte{} },
+				Now:       time.Now,
+				Log:       zerolog.Nop(),
 			})
 			if err != nil {
 				t.Fatal(err)
@@ -298,7 +311,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			defer closeConn(c)
 			silent = append(silent, c)
 			if _, err := io.ReadFull(c, make([]byte, len(handshakeMagic)+1+nonceLen)); err != nil {
-				t.Errorf("connection %d is not greeted: %v", len(silent), err)
+				t.Errorf("connection %d got no challenge: %v", len(silent), err)
 			}
 			synctest.Wait()
 		}
@@ -313,7 +326,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			}()
 			c, err := muxes["1"].Dial(t.Context(), "2", muxes["2"].opts.Self.Address(), kind)
 			if err != nil {
-				t.Fatalf("a node of the cluster is kept out: %v", err)
+				t.Fatalf("a cluster member could not connect: %v", err)
 			}
 			closeConn(c)
 		}

@@ -13,14 +13,14 @@ import (
 // TLSFiles names the PEM files that a node needs to use TLS with the others. Either all nodes of a
 // cluster use TLS, or none.
 type TLSFiles struct {
-	// this node's certificate, issued for the host of its raft address, followed by its chain; and
-	// its key
+	// Cert holds this node's certificate, issued for the host of its raft address, followed by its
+	// chain. Key holds its private key.
 	Cert, Key string
 	CA        string // the CA that signs the certificates of all nodes
 }
 
-// Load reads the files. Both ends of a stream must show a certificate signed by the CA. The
-// greeting then follows as it does without TLS.
+// Load reads the files. Both ends of a stream must present a certificate signed by the CA. The
+// token handshake then follows as it does without TLS.
 func (f TLSFiles) Load() (*tls.Config, error) {
 	cert, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
@@ -32,7 +32,7 @@ func (f TLSFiles) Load() (*tls.Config, error) {
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s holds no certificate in PEM", f.CA)
+		return nil, fmt.Errorf("no PEM certificate in %s", f.CA)
 	}
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
@@ -63,14 +63,13 @@ func (o *Options) wrapTLS() {
 		config.ServerName = host
 		client := tls.Client(c, config)
 		if err := client.HandshakeContext(ctx); err != nil {
-			return nil, errors.Join(fmt.Errorf("TLS with the node at %s: %w", address, err), ignoreClosed(c.Close()))
+			return nil, errors.Join(fmt.Errorf("TLS handshake with %s: %w", address, err), ignoreClosed(c.Close()))
 		}
 		return tlsConn{Conn: client}, nil
 	}
 }
 
-// tlsListener adds TLS to accepted connections. The handshake counts towards the time limit of the
-// greeting.
+// tlsListener adds TLS to accepted connections. The TLS handshake counts towards handshakeTimeout.
 type tlsListener struct {
 	net.Listener
 	config *tls.Config
@@ -85,8 +84,8 @@ func (l tlsListener) Accept() (net.Conn, error) {
 	return tlsConn{Conn: tls.Server(c, l.config)}, nil
 }
 
-// tlsConn is a TLS stream that closes at once. TLS would wait until the other end accepts its
-// closing message, which is not needed: every protocol here marks its own end.
+// tlsConn is a TLS connection that closes without sending close_notify, which could block. Every
+// protocol used here delimits its own messages.
 type tlsConn struct{ *tls.Conn }
 
 // Close closes the connection.

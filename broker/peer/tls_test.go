@@ -71,30 +71,30 @@ func TestTLSEncryptsStreams(t *testing.T) {
 func TestTLSRejectsInvalidPeers(t *testing.T) {
 	ca, other := certtest.New(t), certtest.New(t)
 	good := nodeTLSConfig(t, ca, "127.0.0.1")
-	// it trusts the cluster's authority, but has no certificate from it
+	// This client trusts the cluster's CA, but its certificate comes from another.
 	foreignCert := nodeTLSConfig(t, other, "127.0.0.1")
 	foreignCert.RootCAs = good.RootCAs
 	for _, c := range []struct {
-		name         string
-		dials, takes *tls.Config
-		want         string
+		name           string
+		client, server *tls.Config
+		want           string
 	}{
-		{"the other has none", good, nil, "first record does not look like a TLS handshake"},
-		{"the dialler's is signed by another", foreignCert, good, "unknown certificate authority"},
-		{"the other's is signed by another", good, nodeTLSConfig(t, other, "127.0.0.1"),
+		{"server without TLS", good, nil, "first record does not look like a TLS handshake"},
+		{"client certificate from another CA", foreignCert, good, "unknown certificate authority"},
+		{"server certificate from another CA", good, nodeTLSConfig(t, other, "127.0.0.1"),
 			"certificate signed by unknown authority"},
-		{"the other's is that of another host", good, nodeTLSConfig(t, ca, "127.0.0.9"), "127.0.0.9, not 127.0.0.1"},
+		{"server certificate for another host", good, nodeTLSConfig(t, ca, "127.0.0.9"), "127.0.0.9, not 127.0.0.1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			a, _, _ := openTLS(t, nil, "1", c.dials)
-			b, address, _ := openTLS(t, nil, "2", c.takes)
+			a, _, _ := openTLS(t, nil, "1", c.client)
+			b, address, _ := openTLS(t, nil, "2", c.server)
 			mustReject(t, a, b, address, c.want)
 		})
 	}
 }
 
-// TestPlaintextClientIsRejected checks that a node without TLS is refused, and that its error names
-// the likely reason after the other side gives up.
+// TestPlaintextClientIsRejected checks that a node without TLS is rejected, and that its error
+// names the likely reason after the other side gives up.
 func TestPlaintextClientIsRejected(t *testing.T) {
 	ca := certtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -117,14 +117,14 @@ func mustReject(t *testing.T, a, b *Mux, address, want string) {
 	t.Helper()
 	go func() {
 		if c, err := b.Listener(Raft).Accept(); err == nil {
-			t.Error("a stream was let in")
+			t.Error("stream was accepted")
 			closeConn(c)
 		}
 	}()
 	s, err := a.Dial(t.Context(), "2", address, Raft)
 	if err == nil {
 		closeConn(s)
-		t.Fatal("a stream")
+		t.Fatal("dial succeeded")
 	}
 	if !strings.Contains(err.Error(), want) {
 		t.Errorf("%v, want %q", err, want)
@@ -150,8 +150,8 @@ func TestTLSLoadErrorNamesFile(t *testing.T) {
 	}
 }
 
-// openTLS opens a port, on TCP unless there is another network, and returns a function that gives
-// the bytes received on it.
+// openTLS opens a Mux on n, or on TCP if n is nil. It also returns its address and a function that
+// reports the raw bytes received.
 func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, string, func() string) {
 	t.Helper()
 	listen, dial := func() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") },
@@ -167,10 +167,16 @@ func openTLS(t *testing.T, n *pipenet.Net, id string, c *tls.Config) (*Mux, stri
 	self := Member{ID: id, Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
 	tap := &recordingListener{Listener: l}
 	p, err := New(Options{
-		Self: self, Token: "secret", Listener: tap, Dial: dial, TLS: c, ClusterID: func() [16]byte {
+		Self:     self,
+		Token:    "secret",
+		Listener: tap,
+		Dial:     dial,
+		TLS:      c,
+		ClusterID: func() [16]byte {
 			return [16]byte{}
 		},
-		Now: time.Now, Log: zerolog.Nop(),
+		Now: time.Now,
+		Log: zerolog.Nop(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +198,7 @@ type recordingListener struct {
 
 func (l *recordingListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
-	return &recordingConn{c, l}, err
+	return &recordingConn{Conn: c, listener: l}, err
 }
 
 func (l *recordingListener) text() string {

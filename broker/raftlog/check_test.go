@@ -16,7 +16,7 @@ func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := Check("d", s, last-3, Base{}); got != last || err != nil {
-		t.Errorf("whole: %d, %v", got, err)
+		t.Errorf("intact log: %d, %v", got, err)
 	}
 	if _, err := Check("d", s, last+1, Base{}); err == nil ||
 		!strings.Contains(err.Error(), "the end of the log is lost") {
@@ -32,9 +32,9 @@ func TestCheckVerifiesUnappliedEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := Check("d", s, last-3, Base{}); !errors.Is(err, ErrCorruptEntry) {
-		t.Errorf("a damaged entry that the state misses: %v", err)
+		t.Errorf("corrupt unapplied entry: %v, want ErrCorruptEntry", err)
 	}
 	if _, err := Check("d", s, last-2, Base{}); err != nil {
-		t.Errorf("a damaged entry that the state has: %v", err)
+		t.Errorf("corrupt applied entry: %v, want no error", err)
 	}
 }

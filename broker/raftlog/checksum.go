@@ -19,7 +19,7 @@ const (
 )
 
 // ErrCorruptEntry reports an entry that differs from what was stored.
-var ErrCorruptEntry = errors.New("checksum differs, the entry is damaged")
+var ErrCorruptEntry = errors.New("checksum mismatch, entry is corrupt")
 
 // entryChecksum is the CRC32C of an entry whose extensions are ext.
 func entryChecksum(e *raft.Log, ext []byte) uint32 {
@@ -47,13 +47,13 @@ func withChecksum(e *raft.Log) *raft.Log {
 func verifyChecksum(index uint64, e *raft.Log) error {
 	switch x := e.Extensions; {
 	case e.Index != index:
-		return fmt.Errorf("entry %d is in its place: %w", e.Index, ErrCorruptEntry)
+		return fmt.Errorf("found entry %d instead: %w", e.Index, ErrCorruptEntry)
 	case len(x) < checksumLen:
-		return fmt.Errorf("it carries no checksum: %w", ErrCorruptEntry)
+		return fmt.Errorf("missing checksum: %w", ErrCorruptEntry)
 	case binary.BigEndian.Uint32(x[1:]) != entryChecksum(e, x[checksumLen:]):
 		return ErrCorruptEntry
 	case x[0] != checksumVersion:
-		return fmt.Errorf("its checksum has version %d, this binary reads %d", x[0], checksumVersion)
+		return fmt.Errorf("unsupported checksum version %d, expected %d", x[0], checksumVersion)
 	}
 	if e.Extensions = e.Extensions[checksumLen:]; len(e.Extensions) == 0 {
 		e.Extensions = nil

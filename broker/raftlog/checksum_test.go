@@ -14,13 +14,17 @@ import (
 func TestChecksumRoundTrip(t *testing.T) {
 	for _, ext := range [][]byte{nil, []byte("extensions of raft's own")} {
 		e := &raft.Log{
-			Index: 7, Term: 3, Type: raft.LogCommand, Data: []byte("data"), Extensions: ext,
+			Index:      7,
+			Term:       3,
+			Type:       raft.LogCommand,
+			Data:       []byte("data"),
+			Extensions: ext,
 			AppendedAt: time.Unix(1, 2),
 		}
 		before := *e
 		s := withChecksum(e)
 		if !reflect.DeepEqual(*e, before) || bytes.Equal(s.Extensions, ext) {
-			t.Fatal("the entry that raft uses was changed")
+			t.Fatal("withChecksum modified its argument or added no checksum")
 		}
 		if err := verifyChecksum(7, s); err != nil || !reflect.DeepEqual(*s, before) {
 			t.Errorf("read as %+v, %v, want %+v", s, err, before)
@@ -32,7 +36,11 @@ func TestChecksumRoundTrip(t *testing.T) {
 // changes nothing that raft uses.
 func TestBitFlipInEntryIsDetected(t *testing.T) {
 	e := &raft.Log{
-		Index: 300, Term: 2, Type: raft.LogCommand, Data: []byte("forty-two"), AppendedAt: time.Unix(1_700_000_000, 5),
+		Index:      300,
+		Term:       2,
+		Type:       raft.LogCommand,
+		Data:       []byte("forty-two"),
+		AppendedAt: time.Unix(1_700_000_000, 5),
 	}
 	var stored bytes.Buffer
 	codec := &wal.BinaryCodec{}
@@ -60,11 +68,11 @@ func TestBitFlipInEntryIsDetected(t *testing.T) {
 		}
 	}
 	if passed > 8*15 { // the 15 bytes of the time
-		t.Errorf("%d bits pass", passed)
+		t.Errorf("%d bit flips went undetected", passed)
 	}
 }
 
-// encodedStore reads every entry from one text, as raft-wal does.
+// encodedStore decodes every entry from data, using raft-wal's codec.
 type encodedStore struct {
 	raft.LogStore
 	codec *wal.BinaryCodec
@@ -81,7 +89,7 @@ func TestEntryWithoutChecksumIsRejected(t *testing.T) {
 	l := New(s, Options{CacheBytes: -1})
 	var e raft.Log
 	if err := l.GetLog(1, &e); err == nil ||
-		!strings.Contains(err.Error(), "raft log entry 1: it carries no checksum") {
+		!strings.Contains(err.Error(), "raft log entry 1: missing checksum") {
 		t.Error(err)
 	}
 	if err := l.GetLog(2, &e); err != raft.ErrLogNotFound {

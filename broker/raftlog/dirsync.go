@@ -10,31 +10,30 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// dirSyncFS is a file system for raft-wal that makes file names durable. raft-wal v0.4.2 syncs the
-// folder at the first Sync of a file that it created. If the process stops before that, the next
-// process opens the file instead of creating it, and never syncs its name: a power loss may then
-// remove the file with everything that was acknowledged in it. So named syncs the folder before the
-// first write to an opened file.
+// dirSyncFS is a file system for raft-wal that makes directory entries durable. raft-wal v0.4.2
+// syncs the directory at the first Sync of a file that it created. If the process stops before
+// that, the next process opens the existing file and never syncs the directory, so a power loss
+// could remove the file with its acknowledged entries. dirSyncFS therefore syncs the directory
+// before the first write to a reopened file.
 //
-// It also separates two cases of a full disk. If it shows up before or during a write, nothing was
-// stored, and the caller may try again (logs.go). If it shows up in the sync after a write, the
-// next process may find those bytes, so the error must not count as a full disk, whatever the
-// system calls it.
+// It also distinguishes two kinds of ENOSPC. Before or during a write, nothing was stored and the
+// caller may retry. During the following sync, the data may still reach the disk, so the error is
+// not reported as ENOSPC.
 type dirSyncFS struct {
 	types.VFS
-	mu sync.Mutex // one folder sync at a time: all use the same temporary name
+	mu sync.Mutex // one directory sync at a time: all use the same temporary name
 }
 
 var _ types.VFS = (*dirSyncFS)(nil)
 
-// Create makes a file.
+// Create implements types.VFS.
 func (d *dirSyncFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	f, err := d.VFS.Create(dir, name, size)
 	if err != nil {
 		return nil, err
 	}
 	file := &dirSyncFile{WritableFile: f, files: d, dir: dir}
-	file.dirSynced.Store(true) // raft-wal syncs the folder at the first Sync of a file that it created
+	file.dirSynced.Store(true) // raft-wal syncs the directory at the first Sync of a file that it created
 	return file, nil
 }
 
@@ -47,8 +46,8 @@ func (d *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	return &dirSyncFile{WritableFile: f, files: d, dir: dir}, nil
 }
 
-// syncTempFile is created and removed to sync a folder: Delete is the only operation of types.VFS
-// that always syncs it.
+// syncTempFile is created and removed to sync a directory: Delete is the only operation of
+// types.VFS that always syncs it.
 const syncTempFile = "sync.tmp"
 
 func (d *dirSyncFS) syncDir(dir string) error {
@@ -84,11 +83,11 @@ func (f *dirSyncFile) WriteAt(p []byte, off int64) (int, error) {
 	return f.WritableFile.WriteAt(p, off)
 }
 
-// Sync makes the bytes durable.
+// Sync flushes the file. Its error never matches ENOSPC.
 func (f *dirSyncFile) Sync() error {
 	if err := f.WritableFile.Sync(); err != nil {
-		// %v: hides ENOSPC, because this must not be retried even if the disk is full
-		return fmt.Errorf("after the bytes were written: %v", err)
+		//nolint:errorlint // hides ENOSPC: the data was written, so the caller must not retry
+		return fmt.Errorf("sync after write: %v", err)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ import (
 	"queen/internal/testutil/crashwal"
 )
 
-// A process stops after it has created a log file and before it has synced the folder. The next
+// A process stops after it has created a log file and before it has synced the directory. The next
 // process stores entries in that file, and then the power fails. raft-wal alone syncs only the
 // content and loses the file with its acknowledged entries.
 func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
@@ -27,7 +27,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 		name string
 		open func(*crashwal.FS) (Store, error)
 		want uint64
-	}{{"raft-wal alone", bare, entriesPerFile}, {"as we open it", ours, entriesPerFile + 1}} {
+	}{{"plain raft-wal", bare, entriesPerFile}, {"OpenWAL", ours, entriesPerFile + 1}} {
 		t.Run(tt.name, func(t *testing.T) {
 			made := make(chan struct{})
 			files := 0
@@ -78,7 +78,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// A temporary file that is left by a process that stopped during a folder sync does no harm.
+// A temporary file that is left by a process that stopped during a directory sync does no harm.
 func TestSyncDirToleratesLeftoverTempFile(t *testing.T) {
 	disk := crashwal.New(nil)
 	n := &dirSyncFS{VFS: disk}
@@ -95,8 +95,7 @@ func TestSyncDirToleratesLeftoverTempFile(t *testing.T) {
 	}
 }
 
-// fullFS is a disk that, once on is set, has no room for a new file (names), or reports that it is
-// full at a sync.
+// fullFS returns ENOSPC while enabled: from Create if failCreate is set, otherwise from Sync.
 type fullFS struct {
 	types.VFS
 	failCreate bool
@@ -108,12 +107,12 @@ func (d fullFS) Create(dir, name string, size uint64) (types.WritableFile, error
 		return nil, syscall.ENOSPC
 	}
 	f, err := d.VFS.Create(dir, name, size)
-	return fullFile{f, d}, err
+	return fullFile{WritableFile: f, disk: d}, err
 }
 
 func (d fullFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := d.VFS.OpenWriter(dir, name)
-	return fullFile{f, d}, err
+	return fullFile{WritableFile: f, disk: d}, err
 }
 
 type fullFile struct {
@@ -128,21 +127,21 @@ func (f fullFile) Sync() error {
 	return f.WritableFile.Sync()
 }
 
-// TestDiskFullMeansNothingWasStored checks when a full disk is reported as such. The caller may
-// then push the entry again, so it must not be in the log after a restart. An entry that was
-// written and could not be synced may be there, so that is another error, and the node ends.
+// A client may retry after ENOSPC, so the entry must not be in the log after a restart. An entry
+// that was written but not synced may be there, and must produce a different error.
 func TestDiskFullMeansNothingWasStored(t *testing.T) {
 	for _, failCreate := range []bool{true, false} {
 		dir, on := t.TempDir(), false
 		writeLog(t, dir, 1)
-		s, err := OpenWAL(dir, fullFS{fs.New(), failCreate, &on}, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
+		disk := fullFS{VFS: fs.New(), failCreate: failCreate, enabled: &on}
+		s, err := OpenWAL(dir, disk, &metaFile{fs: vfs.Default}, smallFile, zerolog.Nop())
 		if err != nil {
 			t.Fatal(err)
 		}
 		on = true
 		err = s.StoreLog(walEntry(2))
 		if err == nil {
-			t.Error("it is stored")
+			t.Error("StoreLog succeeded on a full disk")
 		}
 		diskFull := errors.Is(err, syscall.ENOSPC)
 		on = false
@@ -153,11 +152,11 @@ func TestDiskFullMeansNothingWasStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		if last, err := s.LastIndex(); err != nil || last > 1 && diskFull {
-			t.Errorf("no file can be made: %v: the disk was full, and the log ends with entry %d: %v",
+			t.Errorf("failCreate=%v: last index is %d after ENOSPC, want 1: %v",
 				failCreate, last, err)
 		}
 		if failCreate != diskFull {
-			t.Errorf("no file can be made: %v, so the disk is full: %v", failCreate, diskFull)
+			t.Errorf("failCreate=%v, but error matches ENOSPC: %v", failCreate, diskFull)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)

@@ -12,7 +12,7 @@ import (
 )
 
 // FuzzDecodeMeta checks that a file that can be read gives the same bytes when written again,
-// allocates at most a few times its size, and is refused with one bit changed. It also tries each
+// allocates at most a few times its size, and is rejected with one bit changed. It also tries each
 // file with a correct checksum, which the fuzzer would not guess.
 func FuzzDecodeMeta(f *testing.F) {
 	f.Add(encodeMeta(metaState(3), map[string][]byte{"a": []byte("b")}), uint32(0))
@@ -25,10 +25,10 @@ func FuzzDecodeMeta(f *testing.F) {
 			if err == nil {
 				hostile.Bounded(t, len(data), 16, func() { s, stable, err = decodeMeta(data) })
 				if !bytes.Equal(encodeMeta(s, stable), data) {
-					t.Fatal("a file that is no encoding of what it is read as")
+					t.Fatal("decoded file encodes to different bytes")
 				}
 				if _, _, err := decodeMeta(hostile.Flip(data, bit)); err == nil {
-					t.Fatalf("bit %d changed, and the file is read", bit)
+					t.Fatalf("file accepted with bit %d flipped", bit)
 				}
 			}
 			if len(data) < metaHeaderLen {
@@ -41,7 +41,7 @@ func FuzzDecodeMeta(f *testing.F) {
 }
 
 // FuzzMarker checks that a record of the acknowledged index is read as it was written, and is
-// refused with one bit changed.
+// rejected with one bit changed.
 func FuzzMarker(f *testing.F) {
 	f.Add(encodeMarker(1<<40), uint64(7), uint32(5))
 	f.Add(make([]byte, markerLen), ^uint64(0), uint32(159))
@@ -66,7 +66,7 @@ func FuzzMarker(f *testing.F) {
 	})
 }
 
-// FuzzEntry checks that an entry with a checksum is read as it was written. It is refused at
+// FuzzEntry checks that an entry with a checksum is read as it was written. It is rejected at
 // another index, and with one bit changed.
 func FuzzEntry(f *testing.F) {
 	f.Add(uint64(5), uint64(2), byte(0), []byte("data"), []byte(nil), uint32(3))
@@ -80,7 +80,7 @@ func FuzzEntry(f *testing.F) {
 		}
 		moved := *withChecksum(in)
 		if verifyChecksum(index+1, &moved) == nil {
-			t.Fatal("an entry is read in another's place")
+			t.Fatal("entry accepted at the wrong index")
 		}
 		for _, change := range []func(e *raft.Log){
 			func(e *raft.Log) { e.Index ^= 1 << (bit % 64) }, func(e *raft.Log) { e.Term ^= 1 << (bit % 64) },

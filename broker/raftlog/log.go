@@ -11,13 +11,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// entryOverhead is the memory that a cached entry takes beside its data, in bytes.
+// entryOverhead is the size of a cached entry in bytes, excluding its data.
 const entryOverhead = 160
 
 // ErrDiskFull reports that a write stored nothing because the disk is full. It may be retried.
-var ErrDiskFull = errors.New("the disk of the raft log is full")
+var ErrDiskFull = errors.New("raft log disk is full")
 
-var errLogFailed = errors.New("the raft log has failed before")
+var errLogFailed = errors.New("raft log is read-only after a failed write")
 
 // Options configures a Log. The zero value is enough for reading.
 type Options struct {
@@ -35,15 +35,15 @@ type Options struct {
 	IsLeader func() bool
 }
 
-// Log is the raft.LogStore that raft sees. It adds three things to the store on disk:
+// Log is the raft.LogStore given to raft. It adds three things to the store on disk:
 //
-//   - a cache of the newest entries, bounded in bytes (raft.LogCache counts entries, and one entry
+//   - a cache of the latest entries, bounded in bytes (raft.LogCache counts entries, and one entry
 //     may have 48 MiB);
 //   - a guard that tells a full disk from a broken one;
-//   - a checksum with each entry, so that a damaged entry is an error that names its index
+//   - a checksum with each entry, so that a corrupt entry is an error that names its index
 //     (contract R7).
 //
-// The cache is either empty or holds a contiguous run of entries that ends with the newest one
+// The cache is either empty or holds a contiguous run of entries that ends with the latest one
 // stored here.
 type Log struct {
 	store raft.LogStore
@@ -51,8 +51,8 @@ type Log struct {
 	base  atomic.Pointer[Base] // see SetBase; may be nil
 
 	full          atomic.Bool // the last write found the disk full
-	tailTruncated atomic.Bool // the end was removed and nothing stored since: raft thinks that it is still there
-	failed        atomic.Bool // a write failed and it is unknown what the disk holds: no more writes
+	tailTruncated atomic.Bool // no append since a tail truncation: raft's last index is stale
+	failed        atomic.Bool // a write left the disk in an unknown state
 
 	mu         sync.Mutex
 	cache      []*raft.Log
@@ -99,7 +99,7 @@ func (l *Log) FirstIndex() (uint64, error) { return l.store.FirstIndex() }
 // LastIndex returns the highest index stored, 0 when the log is empty.
 func (l *Log) LastIndex() (uint64, error) { return l.store.LastIndex() }
 
-// IsMonotonic says whether the store below refuses gaps.
+// IsMonotonic reports whether the store below rejects gaps.
 func (l *Log) IsMonotonic() bool {
 	m, ok := l.store.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
@@ -113,7 +113,7 @@ func (l *Log) GetLog(index uint64, dst *raft.Log) error {
 	}
 	e, err := catchPanic(func() (e raft.Log, err error) { err = l.store.GetLog(index, &e); return e, err })
 	if errors.Is(err, raft.ErrLogNotFound) {
-		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // nobody needs more than its term
+		if base := l.base.Load(); base != nil && index == base.Index && index > 0 { // raft only needs the term
 			*dst = raft.Log{Index: index, Term: base.Term, Type: raft.LogNoop}
 			return nil
 		}
@@ -145,7 +145,7 @@ func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{e
 // except where raft already assumes a different log. After any other error it is unknown what the
 // disk holds, so the node stops (design section 4).
 func (l *Log) StoreLogs(entries []*raft.Log) error {
-	if l.failed.Load() { // raft itself would go on, as the leader of another term
+	if l.failed.Load() { // raft would keep writing in a new term
 		return errLogFailed
 	}
 	stored := make([]*raft.Log, len(entries))
@@ -169,8 +169,8 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// changesMembers says whether a leader stores a membership change. raft uses the new members even
-// if storing fails, and would go on with members that no log names.
+// changesMembers reports whether a leader stores a membership change. raft uses the new members
+// even if storing fails, and would continue with a configuration that is in no log.
 func (l *Log) changesMembers(entries []*raft.Log) bool {
 	return l.opts.IsLeader != nil && l.opts.IsLeader() && slices.ContainsFunc(entries, func(e *raft.Log) bool {
 		return e.Type == raft.LogConfiguration
@@ -178,7 +178,7 @@ func (l *Log) changesMembers(entries []*raft.Log) bool {
 }
 
 // DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader
-// overrules it; nothing in it was applied.
+// overwrites it; nothing in it was applied.
 func (l *Log) DeleteRange(from, to uint64) error {
 	if l.failed.Load() {
 		return errLogFailed
@@ -189,8 +189,8 @@ func (l *Log) DeleteRange(from, to uint64) error {
 		return errors.Join(err, l.store.DeleteRange(from, to))
 	}
 	if applied := l.opts.Applied(); from <= applied {
-		err := fmt.Errorf("raft log: entries %d to %d may not be taken back, entry %d is applied: "+
-			"the leader lacks what was acknowledged, a member has lost its disk", from, to, applied)
+		err := fmt.Errorf("raft log: cannot truncate entries %d to %d because entry %d is applied: "+
+			"the leader is missing acknowledged entries, a member has lost its disk", from, to, applied)
 		return l.fail(err)
 	}
 	l.tailTruncated.Store(true)
@@ -200,12 +200,12 @@ func (l *Log) DeleteRange(from, to uint64) error {
 		err = l.store.DeleteRange(from, to)
 	}
 	if err != nil {
-		return l.fail(fmt.Errorf("raft log: take back entries %d to %d: %w", from, to, err))
+		return l.fail(fmt.Errorf("raft log: truncate entries %d to %d: %w", from, to, err))
 	}
 	return nil
 }
 
-// fail stops the node: raft would go on with a wrong idea of the log.
+// fail rejects further writes and stops the node, because raft's view of the log is now wrong.
 func (l *Log) fail(err error) error {
 	l.failed.Store(true)
 	if l.opts.Fatal != nil {
@@ -214,8 +214,7 @@ func (l *Log) fail(err error) error {
 	return err
 }
 
-// tailTruncater is a store that keeps a mark of its end, which has to be lowered before the end is
-// removed.
+// tailTruncater is a store whose tail marker must be rewound before its tail is removed.
 type tailTruncater interface{ TruncateTail(from uint64) error }
 
 func (l *Log) addToCache(entries []*raft.Log) {

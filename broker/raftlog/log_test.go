@@ -78,14 +78,14 @@ func TestCacheIsContiguous(t *testing.T) {
 	if e.Term != 7 {
 		t.Errorf("entry 8 is the deleted one: term %d", e.Term)
 	}
-	must(l.StoreLogs(makeEntries(20, 1, 8))) // a gap: the entries before it no longer belong to the run
+	must(l.StoreLogs(makeEntries(20, 1, 8))) // a gap evicts all earlier entries
 	if l.cached(9) != nil || l.cached(19) != nil || l.cached(20) == nil {
-		t.Error("the run has a gap")
+		t.Error("cache is not contiguous")
 	}
 	one := New(raft.NewInmemStore(), Options{CacheBytes: -1})
 	must(one.StoreLogs(makeEntries(1, 3, 8)))
 	if one.cached(3) != nil {
-		t.Error("a cache without room kept an entry")
+		t.Error("disabled cache kept an entry")
 	}
 }
 
@@ -99,7 +99,7 @@ func TestFullDiskIsNotFatal(t *testing.T) {
 	}
 	disk.err = nil
 	if err := l.StoreLogs(makeEntries(1, 1, 8)); err != nil || l.DiskFull() {
-		t.Errorf("with room again: %v, full %v", err, l.DiskFull())
+		t.Errorf("after freeing space: %v, full %v", err, l.DiskFull())
 	}
 	disk.err = errors.New("input/output error")
 	if err := l.StoreLogs(makeEntries(2, 1, 8)); err == nil || !errors.Is(fatal, disk.err) {
@@ -107,8 +107,8 @@ func TestFullDiskIsNotFatal(t *testing.T) {
 	}
 }
 
-// TestNothingIsWrittenAfterAFailure checks that nothing is written after a failed write. raft would
-// hold another election and go on writing, to a disk whose content nobody knows.
+// After a failed write, raft would hold another election and keep writing to a disk in an unknown
+// state.
 func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	s := &failingStore{LogStore: raft.NewInmemStore()}
 	fatals := 0
@@ -123,7 +123,7 @@ func TestNothingIsWrittenAfterAFailure(t *testing.T) {
 	}
 	s.err = nil
 	if err := l.StoreLog(&raft.Log{Index: 2, Term: 2}); err == nil || s.writes != 1 || fatals != 1 {
-		t.Errorf("%v, %d writes, told %d times", err, s.writes, fatals)
+		t.Errorf("%v, %d writes, Fatal called %d times", err, s.writes, fatals)
 	}
 	if err := l.DeleteRange(1, 1); err == nil {
 		t.Error("entries were removed after a failure")

@@ -14,47 +14,46 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// The file of the mark (docs/formats.md section 1.1).
+// Layout of the marker file (docs/formats.md section 1.1).
 const (
 	markerFile    = "acked"
 	markerSlots   = 2
-	markerSpacing = 512 // bytes between slots, so that a torn sector damages only one of them
+	markerSpacing = 512 // bytes between slots; a torn sector affects only one
 	markerLen     = 20
 	markerMagic   = "QACK"
 	markerVersion = 1
 )
 
-// tailMarker is a side file that tells a damaged end of the raft log from a torn write. When the
+// tailMarker is a side file that tells a corrupt end of the raft log from a torn write. When the
 // last batch of the log is incomplete, its bytes cannot say which of two things happened: the power
-// failed during the write, and nobody was answered; or the batch was complete and acknowledged, and
-// was damaged later. The tailMarker decides: it is the highest stored index, and is written before
-// anybody is answered.
+// failed during the write, before it was acknowledged; or the batch was complete and acknowledged,
+// and was corrupted later. The marker resolves this: it holds the highest stored index, and is
+// written before the batch is acknowledged.
 //
-// The mark is a lower bound. It is written in place, and not synced with each entry:
+// The marker is a lower bound. It is written in place, and not synced with each entry:
 //
 //   - After a kill it is exact, because the page cache still has it.
-//   - After a power loss it may be too old, but never too new: the entry was synced before the mark
-//     was written.
+//   - After a power loss it may be too old, but never too new: the entry was synced before the
+//     marker was written.
 //
-// Writes alternate between two slots, so that a torn write leaves the other slot intact. A damaged
-// slot is logged and written again. If both are damaged, or the mark is missing while the log has
+// Writes alternate between two slots, so that a torn write leaves the other slot intact. A corrupt
+// slot is logged and written again. If both are corrupt, or the marker is missing while the log has
 // entries, the node does not start.
 //
-// On a single node a stored entry is never taken back. In a cluster a follower stores and
-// acknowledges entries that a later leader may overrule. Before they are removed, the mark is
-// lowered, durably in both slots (lower). A power loss in between leaves a mark that is too low: a
+// On a single node a stored entry is never truncated. In a cluster a follower stores and
+// acknowledges entries that a later leader may overwrite. Before they are removed, the marker is
+// durably rewound in both slots. A power loss in between leaves a marker that is too low: a
 // weaker bound, but not a wrong one.
 type tailMarker struct {
 	path  string
 	file  types.WritableFile
-	index atomic.Uint64     // the highest index noted
+	index atomic.Uint64     // highest index recorded
 	valid [markerSlots]bool // which slots hold a valid record
 	next  int               // slot for the next write
 	blank bool              // neither slot was ever written
 }
 
-// openMarker reads the mark. It changes nothing on the disk, so a refusal leaves everything as it
-// was.
+// openMarker reads the marker without modifying the disk.
 func openMarker(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, error) {
 	m := &tailMarker{path: filepath.Join(dir, markerFile)}
 	var err error
@@ -102,13 +101,12 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 	switch {
 	case len(errs) == 0:
 	case validSlots == 0:
-		return fmt.Errorf("%w (and no other record: %d damaged): it cannot be told whether the raft log is whole, "+
-			"restore the folder from a copy",
+		return fmt.Errorf("%w (%d corrupt slots, none valid): cannot verify that the raft log is complete, "+
+			"restore the directory from a backup",
 			errs[0], len(errs))
 	default:
 		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).AnErr("fault", errs[0]).
-			Msg("one of two records of the last acknowledged entry is damaged: the other one is used, " +
-				"and it is written again")
+			Msg("one slot of the raft log tail marker is corrupt, repairing it from the other")
 	}
 	m.next = (newest + 1) % markerSlots
 	return nil
@@ -126,10 +124,10 @@ func decodeMarker(b []byte) (uint64, error) {
 	const body = markerLen - 4
 	if string(b[:4]) != markerMagic ||
 		crc32.Checksum(b[:body], crc32.MakeTable(crc32.Castagnoli)) != binary.BigEndian.Uint32(b[body:]) {
-		return 0, errors.New("checksum differs, the record is damaged")
+		return 0, errors.New("checksum mismatch, slot is corrupt")
 	}
 	if v := binary.BigEndian.Uint16(b[4:]); v != markerVersion {
-		return 0, fmt.Errorf("version %d is not known", v)
+		return 0, fmt.Errorf("unsupported version %d", v)
 	}
 	if binary.BigEndian.Uint16(b[6:]) != 0 {
 		return 0, errors.New("reserved bytes are set")
@@ -137,22 +135,22 @@ func decodeMarker(b []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b[8:]), nil
 }
 
-// check refuses a log that ends before the mark. where says for the error what was read.
+// check rejects a log that ends before the marker. The error is prefixed with where.
 func (m *tailMarker) check(where string, last uint64) error {
 	switch {
 	case last < m.index.Load():
 		return fmt.Errorf("%s: the log ends with entry %d but entry %d was acknowledged (%s): "+
-			"its end is damaged or lost, restore the folder from a copy",
+			"its end is corrupt or lost, restore the directory from a backup",
 			where, last, m.index.Load(), m.path)
 	case m.blank && last > 0:
 		return fmt.Errorf("%s is missing or empty but the log ends with entry %d: "+
-			"it cannot be told whether that is the whole log, restore the folder from a copy",
+			"cannot verify that the log is complete, restore the directory from a backup",
 			m.path, last)
 	}
 	return nil
 }
 
-// prepare prepares the file for note: both slots hold a durable record before anything is
+// prepare creates or repairs the file, so that both slots are valid and durable before anything is
 // acknowledged.
 func (m *tailMarker) prepare(dir string, files types.VFS) (err error) {
 	if m.file == nil {
@@ -187,8 +185,8 @@ func (m *tailMarker) advance(index uint64) error {
 	return m.write(index)
 }
 
-// rewind takes the mark back to index, durably, before the entries after it are removed. It runs on
-// the goroutine that calls note.
+// rewind durably lowers the marker to index. Call it before truncating the later entries, on the
+// goroutine that calls advance.
 func (m *tailMarker) rewind(index uint64) error {
 	if index >= m.index.Load() {
 		return nil
@@ -214,7 +212,7 @@ func (m *tailMarker) write(index uint64) error {
 	return nil
 }
 
-// sync makes the mark durable. It may run concurrently with note.
+// sync makes the marker durable. It may run concurrently with advance.
 func (m *tailMarker) sync() error {
 	if err := m.file.Sync(); err != nil {
 		return fmt.Errorf("sync %s: %w", m.path, err)

@@ -16,8 +16,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// setMarker makes the mark of a folder say that nothing above index was acknowledged, like an older
-// mark after a power loss.
+// setMarker overwrites the marker with index, simulating a stale marker after a power loss.
 func setMarker(t *testing.T, dir string, index uint64) {
 	t.Helper()
 	data := make([]byte, markerSlots*markerSpacing)
@@ -29,7 +28,7 @@ func setMarker(t *testing.T, dir string, index uint64) {
 	}
 }
 
-// readFiles returns every file of a folder.
+// readFiles returns every file of a directory.
 func readFiles(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
@@ -47,7 +46,7 @@ func readFiles(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-// mustReject checks that a folder is refused with a one-line error that contains all words, and
+// mustReject checks that a directory is rejected with a one-line error that contains all words, and
 // that its files stay as they were.
 func mustReject(t *testing.T, dir string, words ...string) {
 	t.Helper()
@@ -58,7 +57,7 @@ func mustReject(t *testing.T, dir string, words ...string) {
 	}
 	for _, w := range words {
 		if !strings.Contains(err.Error(), w) {
-			t.Errorf("refused with %q, which does not say %q", err, w)
+			t.Errorf("error %q does not contain %q", err, w)
 		}
 	}
 	if strings.Contains(err.Error(), "\n") {
@@ -66,11 +65,11 @@ func mustReject(t *testing.T, dir string, words ...string) {
 	}
 	after := readFiles(t, dir)
 	if len(after) != len(before) {
-		t.Errorf("the refusal left %d files of %d", len(after), len(before))
+		t.Errorf("the failed call left %d files of %d", len(after), len(before))
 	}
 	for name, data := range before {
 		if after[name] != data {
-			t.Errorf("the refusal changed %s", name)
+			t.Errorf("the failed call changed %s", name)
 		}
 	}
 }
@@ -96,7 +95,7 @@ func TestMarkerTracksLastIndex(t *testing.T) {
 			}
 		}
 		if max(got[0], got[1]) != i || min(got[0], got[1]) != i-1 {
-			t.Fatalf("after entry %d the records say %v", i, got)
+			t.Fatalf("after entry %d the slots hold %v", i, got)
 		}
 	}
 	if err := s.Close(); err != nil {
@@ -105,7 +104,7 @@ func TestMarkerTracksLastIndex(t *testing.T) {
 	checkLog(t, dir, 30)
 }
 
-// A flipped bit in the last batch is either detected, so that the log is refused, or does no harm.
+// A flipped bit in the last batch is either detected, so that the log is rejected, or does no harm.
 func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 	dir := t.TempDir()
 	name := writeLog(t, dir, 3)
@@ -135,14 +134,14 @@ func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 		}
 		var e raft.Log
 		if err := s.GetLog(3, &e); err != nil || !bytes.Equal(e.Data, walEntry(3).Data) {
-			t.Fatalf("byte %d is neither refused nor right: %v", at, err)
+			t.Fatalf("flip in byte %d went undetected and changed the entry: %v", at, err)
 		}
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if rejected < 50 {
-		t.Errorf("only %d places refused", rejected)
+		t.Errorf("only %d bit flips were detected", rejected)
 	}
 }
 
@@ -173,7 +172,7 @@ func TestCorruptSegmentHeaderIsDetected(t *testing.T) {
 	}
 	for at := range int64(walHeaderLen) {
 		flipBit(t, names[0], at)
-		mustReject(t, dir, names[0], "its header is not the one it was made with")
+		mustReject(t, dir, names[0], "header does not match the meta file")
 		flipBit(t, names[0], at)
 	}
 }
@@ -193,7 +192,7 @@ func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
-			if !strings.Contains(lines.String(), name) || !strings.Contains(lines.String(), "is damaged") {
+			if !strings.Contains(lines.String(), name) || !strings.Contains(lines.String(), "is corrupt") {
 				t.Fatalf("slot %d, byte %d: not named in %q", slot, at, lines.String())
 			}
 			data, err := os.ReadFile(name)
@@ -202,19 +201,19 @@ func TestMarkerToleratesOneCorruptSlot(t *testing.T) {
 			}
 			for k := range markerSlots {
 				if _, err := decodeMarker(data[k*markerSpacing:][:markerLen]); err != nil {
-					t.Fatalf("slot %d was not mended: %v", k, err)
+					t.Fatalf("slot %d was not repaired: %v", k, err)
 				}
 			}
 		}
 	}
 	flipBit(t, name, 9)
 	flipBit(t, name, markerSpacing+9)
-	mustReject(t, dir, name, "slot 0", "2 damaged", "restore the folder from a copy")
+	mustReject(t, dir, name, "slot 0", "2 corrupt", "restore the directory from a backup")
 	checkLog(t, func() string { d := t.TempDir(); writeLog(t, d, 3); return d }(), 3)
 }
 
-// A power loss while the folder is created leaves an empty mark beside an empty log. That counts as
-// a new log, not as damage.
+// A power loss while the directory is created leaves an empty marker and an empty log. That counts
+// as a new log, not as corruption.
 func TestEmptyLogOpensWithBlankMarker(t *testing.T) {
 	for _, size := range []int{0, markerSlots * markerSpacing} {
 		dir := t.TempDir()
@@ -250,7 +249,7 @@ func TestAcknowledgedEntriesAreNotRemoved(t *testing.T) {
 	}
 }
 
-// readOnlyMarkerFS is a file system on which the mark cannot be written.
+// readOnlyMarkerFS is a file system on which the marker cannot be written.
 type readOnlyMarkerFS struct{ types.VFS }
 
 func (n readOnlyMarkerFS) OpenWriter(dir, name string) (types.WritableFile, error) {
@@ -265,7 +264,7 @@ type readOnlyFile struct{ types.WritableFile }
 
 func (readOnlyFile) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
 
-// If entries are stored but the mark cannot be written, they are not acknowledged. The error does
+// If entries are stored but the marker cannot be written, they are not acknowledged. The error does
 // not invite a retry, because the entries are in the log.
 func TestMarkerWriteFailureIsNotRetryable(t *testing.T) {
 	dir := t.TempDir()
@@ -276,7 +275,7 @@ func TestMarkerWriteFailureIsNotRetryable(t *testing.T) {
 	}
 	if err := s.StoreLog(walEntry(2)); err == nil || errors.Is(err, syscall.ENOSPC) ||
 		!strings.Contains(err.Error(), markerFile) {
-		t.Errorf("stored with %v", err)
+		t.Errorf("StoreLog: %v, want a marker error that is not ENOSPC", err)
 	}
 	if err := s.Close(); err != nil {
 		t.Fatal(err)

@@ -30,10 +30,10 @@ const (
 )
 
 // metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote.
-// It is one small file that is replaced whole at each change (temporary name, sync, rename, folder
-// sync), so it is never torn: bytes that do not match the checksum are damage, and are refused.
-// raft-wal's own store, bbolt, falls back to an older state when its newest one is damaged;
-// raft-wal then removes the log files that the older state does not list.
+// It is one small file that is replaced atomically at each change (temporary name, sync, rename,
+// directory sync), so it is never torn: bytes that do not match the checksum are corruption, and
+// are rejected. raft-wal's own store, bbolt, falls back to an older state when its newest one is
+// corrupt; raft-wal then removes the log files that the older state does not list.
 //
 // Changes are rare: an election, a new log file.
 type metaFile struct {
@@ -50,11 +50,12 @@ var _ types.MetaStore = (*metaFile)(nil)
 
 var errMetaClosed = errors.New("the meta file is not open")
 
-// Load reads the file. If the file is missing and the folder holds no log, Load creates it.
+// Load reads the file. If the file is missing and the directory holds no log, Load creates it.
 func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.dir, m.path = dir, m.fs.PathJoin(dir, metaName)
+	m.dir = dir
+	m.path = m.fs.PathJoin(dir, metaName)
 	m.state = types.PersistentState{}
 	m.stable = make(map[string][]byte)
 	data, err := m.read()
@@ -65,7 +66,7 @@ func (m *metaFile) Load(dir string) (types.PersistentState, error) {
 		return m.state, fmt.Errorf("read %s: %w", m.path, err)
 	}
 	if m.state, m.stable, err = decodeMeta(data); err != nil {
-		return m.state, fmt.Errorf("%s: %w: restore the folder from a copy", m.path, err)
+		return m.state, fmt.Errorf("%s: %w: restore the directory from a backup", m.path, err)
 	}
 	return cloneState(m.state), nil
 }
@@ -79,8 +80,8 @@ func (m *metaFile) read() ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// create writes the first, empty file. If the folder holds a log, its meta file was lost: make
-// refuses, because going on would remove that log.
+// create writes the initial, empty file. It fails if the directory already holds a log: the meta
+// file was lost, and raft-wal would delete every file that is not listed.
 func (m *metaFile) create() error {
 	names, err := m.fs.List(m.dir)
 	if err != nil {
@@ -88,7 +89,8 @@ func (m *metaFile) create() error {
 	}
 	for _, name := range names {
 		if name == markerFile || strings.HasSuffix(name, ".wal") || strings.HasSuffix(name, ".db") {
-			return fmt.Errorf("%s is missing but the folder holds %s: restore the folder from a copy", m.path, name)
+			return fmt.Errorf("%s is missing but the directory holds %s: restore the directory from a backup",
+				m.path, name)
 		}
 	}
 	return m.replace(m.state, m.stable)
@@ -137,7 +139,7 @@ func (m *metaFile) SetStable(key, value []byte) error {
 	return m.replace(m.state, stable)
 }
 
-// Close ends the use of the store. There is no open file to close.
+// Close makes further reads and writes fail. No file is held open.
 func (m *metaFile) Close() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -183,10 +185,10 @@ func metaChecksum(b []byte) uint32 {
 func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, err error) {
 	if len(b) < metaHeaderLen || string(b[:8]) != metaMagic ||
 		metaChecksum(b) != binary.BigEndian.Uint32(b[metaHeaderLen-4:]) {
-		return s, nil, errors.New("checksum differs, the file is damaged")
+		return s, nil, errors.New("checksum mismatch, file is corrupt")
 	}
 	if v := binary.BigEndian.Uint16(b[8:]); v != metaVersion {
-		return s, nil, fmt.Errorf("version %d is not known", v)
+		return s, nil, fmt.Errorf("unsupported version %d", v)
 	}
 	if binary.BigEndian.Uint16(b[10:]) != 0 {
 		return s, nil, errors.New("reserved bytes are set")
@@ -202,7 +204,8 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 			Codec:      r.U64(),
 			IndexStart: r.U64(),
 		}
-		f.CreateTime, f.SealTime = fromNanos(r.U64()), fromNanos(r.U64())
+		f.CreateTime = fromNanos(r.U64())
+		f.SealTime = fromNanos(r.U64())
 		f.SizeLimit = r.U32()
 		s.Segments = append(s.Segments, f)
 	}
@@ -212,9 +215,10 @@ func decodeMeta(b []byte) (s types.PersistentState, stable map[string][]byte, er
 	for i := range n {
 		key := r.String()
 		if i > 0 && key <= last {
-			r.Failf("keys do not rise")
+			r.Failf("keys are not in ascending order")
 		}
-		stable[key], last = slices.Clone(r.Bytes()), key
+		stable[key] = slices.Clone(r.Bytes())
+		last = key
 	}
 	return s, stable, r.End()
 }

@@ -37,8 +37,12 @@ func metaState(n uint64) types.PersistentState {
 	s := types.PersistentState{NextSegmentID: n}
 	for i := range n % 4 {
 		f := types.SegmentInfo{
-			ID: i, BaseIndex: 1 + 10*i, MinIndex: 1 + 10*i, Codec: 1, CreateTime: time.Unix(0, int64(i+1)),
-			SizeLimit: 1 << 20,
+			ID:         i,
+			BaseIndex:  1 + 10*i,
+			MinIndex:   1 + 10*i,
+			Codec:      1,
+			CreateTime: time.Unix(0, int64(i+1)),
+			SizeLimit:  1 << 20,
 		}
 		if i+1 < n%4 {
 			f.MaxIndex, f.IndexStart, f.SealTime = 10+10*i, 77, time.Unix(5, int64(i))
@@ -101,12 +105,12 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 		bad := bytes.Clone(intact)
 		bad[bit/8] ^= 1 << (bit % 8)
 		if _, _, err := decodeMeta(bad); err == nil {
-			t.Fatalf("bit %d is not found", bit)
+			t.Fatalf("flip of bit %d went undetected", bit)
 		}
 	}
 	for n := range intact {
 		if _, _, err := decodeMeta(intact[:n]); err == nil {
-			t.Fatalf("the first %d bytes are taken for the file", n)
+			t.Fatalf("file truncated to %d bytes was accepted", n)
 		}
 	}
 	disk := metaDisk(t)
@@ -121,7 +125,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := (&metaFile{fs: disk}).Load(metaDir); err == nil ||
-		!strings.Contains(err.Error(), "/raft/meta: checksum differs") {
+		!strings.Contains(err.Error(), "/raft/meta: checksum mismatch") {
 		t.Error(err)
 	}
 }
@@ -130,7 +134,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 // state or the one that was being committed.
 func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
-	committed := -1 // nothing, not even the empty file
+	committed := -1 // not even the empty file exists yet
 	crashes := 0
 	check := func(name string) {
 		for _, percent := range []int{0, 50, 100} {
@@ -164,7 +168,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 		check("after a commit")
 	}
 	if crashes < 100 {
-		t.Errorf("only %d cuts", crashes)
+		t.Errorf("only %d crashes were simulated", crashes)
 	}
 }
 

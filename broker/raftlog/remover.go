@@ -10,19 +10,19 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// remover removes log files in the background, piece by piece.
+// remover removes log files in the background.
 //
 // raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB
 // takes 30 ms: when a snapshot replaced eight of them, pushes stalled for 200 to 400 ms. Also, when
-// a file system frees much space at once, every fsync waits for that. So remover first truncates
-// each file in steps.
+// a file system frees a lot of space at once, every fsync waits for that. So remover first
+// truncates each file in steps.
 //
 // No entry depends on this work: the list of log files is durable before a file is removed, no name
-// is used twice, and the next start removes files that are not in the list, whatever their length.
-// Files that can't be truncated, such as those in memory, are removed at once.
+// is used twice, and the next startup removes files that are not in the list, whatever their
+// length. Files that can't be truncated, such as those in memory, are removed immediately.
 type remover struct {
 	types.VFS
-	disk      types.VFS // the same files, without the wrapper: real ones can be truncated
+	disk      types.VFS // unwrapped, so that its files expose Truncate
 	log       zerolog.Logger
 	mu        sync.Mutex // one file at a time
 	wg        sync.WaitGroup
@@ -39,13 +39,13 @@ func newRemover(files, disk types.VFS, log zerolog.Logger) *remover {
 	return &remover{VFS: files, disk: disk, log: log, closing: make(chan struct{})}
 }
 
-// truncatableFile is a file of the operating system.
+// truncatableFile is implemented by files on a real disk.
 type truncatableFile interface {
 	Stat() (os.FileInfo, error)
 	Truncate(size int64) error
 }
 
-// Delete begins to remove a file that nobody reads any more.
+// Delete schedules the removal of an obsolete file.
 func (r *remover) Delete(dir, name string) error {
 	f, err := r.disk.OpenWriter(dir, name)
 	if err != nil {
@@ -62,11 +62,10 @@ func (r *remover) Delete(dir, name string) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.tryShrink(disk)
-		_ = f.Close() // the content does not matter any more
+		_ = f.Close() // the file is about to be deleted
 		if err := r.VFS.Delete(dir, name); err != nil {
 			r.log.Error().Err(err).Str("file", filepath.Join(dir, name)).
-				Msg("a file of the raft log that is not needed any more could not be removed: " +
-					"the next start tries again")
+				Msg("failed to remove obsolete raft log file, will retry at next startup")
 		}
 	})
 	return nil

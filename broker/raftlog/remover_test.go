@@ -15,7 +15,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// blockedDeleteFS is a disk that removes no log file until free is closed.
+// blockedDeleteFS is a disk that removes no log file until unblock is closed.
 type blockedDeleteFS struct {
 	types.VFS
 	unblock chan struct{}
@@ -31,7 +31,7 @@ func (s blockedDeleteFS) Delete(dir, name string) error {
 // TestFileRemovalDoesNotBlockAppends checks that entries can be stored while files that are no
 // longer needed are removed, and that a close waits for the removal.
 func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
-	dir, disk := t.TempDir(), blockedDeleteFS{fs.New(), make(chan struct{})}
+	dir, disk := t.TempDir(), blockedDeleteFS{VFS: fs.New(), unblock: make(chan struct{})}
 	s, err := OpenWAL(dir, disk, &metaFile{fs: vfs.Default}, 64<<10, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +51,7 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 	case err = <-done:
 	case <-time.After(30 * time.Second):
 		close(disk.unblock)
-		t.Fatal("the log waits until its files are removed")
+		t.Fatal("DeleteRange blocked on file removal")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 	}
 }
 
-// TestOpenRemovesPartlyDeletedFile checks that the next start removes a file that a process had
+// TestOpenRemovesPartlyDeletedFile checks that the next startup removes a file that a process had
 // truncated and was about to remove.
 func TestOpenRemovesPartlyDeletedFile(t *testing.T) {
 	dir := t.TempDir()
@@ -81,7 +81,7 @@ func TestOpenRemovesPartlyDeletedFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if _, err := os.Stat(left); !os.IsNotExist(err) {
-			t.Errorf("it is still there: %v", err)
+			t.Errorf("leftover file still exists: %v", err)
 		}
 		if err := os.WriteFile(left, []byte("half a header"), 0o600); err != nil {
 			t.Fatal(err)

@@ -15,22 +15,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// repairingMetaStore is a meta store of raft-wal that repairs the newest log file before raft-wal
+// repairingMetaStore is a meta store of raft-wal that repairs the latest log file before raft-wal
 // v0.4.2 opens it. After a power loss, or a close at the wrong moment, raft-wal leaves two problems
 // that make a log unusable:
 //
 //   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only
-//     after it has answered that batch. If the process stops in between, the file is sealed but the
-//     meta store says that it is not, and every later append fails.
-//   - The remains of a torn batch stay behind the last whole batch. An index frame in them makes
+//     after it has acknowledged that batch. If the process stops in between, the file is sealed but
+//     the meta store says that it is not, and every later append fails.
+//   - The remains of a torn batch follow the last intact batch. An index frame in them makes
 //     the file look sealed, and other bytes may be taken for frames once shorter batches are
 //     written over them.
 //
-// So Load reads the newest file once. If its last whole batch seals the file, Load records that in
+// So Load reads the latest file once. If its last intact batch seals the file, Load records that in
 // the meta store; and it overwrites everything after that batch with zeros. A batch with a wrong
-// checksum and a whole batch after it is damage, not a torn write. So is anything that makes the
-// log end before the mark. Damage is an error that names the file, and then nothing is changed
-// (contract R7).
+// checksum and an intact batch after it is corruption, not a torn write. So is anything that makes
+// the log end before the marker. Corruption is an error that names the file, and then nothing is
+// changed (contract R7).
 type repairingMetaStore struct {
 	types.MetaStore
 	files  types.VFS
@@ -39,13 +39,13 @@ type repairingMetaStore struct {
 
 var _ types.MetaStore = repairingMetaStore{}
 
-// Load reads the meta data and repairs the newest file.
+// Load reads the metadata and repairs the latest file.
 func (r repairingMetaStore) Load(dir string) (types.PersistentState, error) {
 	s, err := r.MetaStore.Load(dir)
 	if err != nil {
 		return s, err
 	}
-	end := uint64(0) // the last entry before the newest file
+	end := uint64(0) // the last entry before the latest file
 	for _, f := range s.Segments {
 		if f.SealTime.IsZero() {
 			break
@@ -61,8 +61,8 @@ func (r repairingMetaStore) Load(dir string) (types.PersistentState, error) {
 	return r.repair(dir, s, end)
 }
 
-// checkSealed verifies the header of a full file. raft-wal does so too, but its errors do not name
-// the file. The entries are verified one by one when they are read (checksum.go).
+// checkSealed verifies the header of a sealed file. raft-wal does so too, but its errors do not
+// name the file. The entries are verified one by one when they are read (checksum.go).
 func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) error {
 	name := segmentPath(dir, info)
 	f, err := r.files.OpenReader(dir, segment.FileName(info))
@@ -72,7 +72,7 @@ func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) erro
 	head := make([]byte, walHeaderLen)
 	_, err = f.ReadAt(head, 0)
 	if err == nil && string(head) != string(encodeWALHeader(info)) {
-		err = fmt.Errorf("%w: its header is not the one it was made with, restore the folder from a copy",
+		err = fmt.Errorf("%w: header does not match the meta file, restore the directory from a backup",
 			types.ErrCorrupt)
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -81,13 +81,13 @@ func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) erro
 	return nil
 }
 
-// repair repairs the newest file. end is the last entry before it.
+// repair repairs the latest file. end is the last entry before it.
 func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint64) (types.PersistentState, error) {
 	last := &s.Segments[len(s.Segments)-1]
 	name := segmentPath(dir, *last)
 	f, err := r.files.OpenWriter(dir, segment.FileName(*last))
 	if errors.Is(err, os.ErrNotExist) {
-		return s, r.marker.check(name+" is missing", end) // if the mark allows it, raft-wal creates the file
+		return s, r.marker.check(name+" is missing", end) // if the marker allows it, raft-wal creates the file
 	}
 	if err != nil {
 		return s, fmt.Errorf("open raft log: %w", err)
@@ -112,15 +112,19 @@ func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint
 	last.MaxIndex = end
 	last.IndexStart = tail.indexStart
 	next := types.SegmentInfo{
-		ID: s.NextSegmentID, BaseIndex: last.MaxIndex + 1, MinIndex: last.MaxIndex + 1,
-		SizeLimit: last.SizeLimit, Codec: last.Codec, CreateTime: last.SealTime,
+		ID:         s.NextSegmentID,
+		BaseIndex:  last.MaxIndex + 1,
+		MinIndex:   last.MaxIndex + 1,
+		SizeLimit:  last.SizeLimit,
+		Codec:      last.Codec,
+		CreateTime: last.SealTime,
 	}
 	s.NextSegmentID++
 	s.Segments = append(s.Segments, next)
-	return s, r.MetaStore.CommitState(s)
+	return s, r.CommitState(s)
 }
 
-// encodeWALHeader is the header of a file of the log.
+// encodeWALHeader returns the expected header of a log file.
 func encodeWALHeader(info types.SegmentInfo) []byte {
 	head := binary.LittleEndian.AppendUint64(nil, walMagic)
 	for _, n := range []uint64{info.BaseIndex, info.ID, info.Codec} {
@@ -141,16 +145,16 @@ const (
 	frameCommit    = 3
 )
 
-// tailInfo describes the whole batches of a file.
+// tailInfo describes the intact batches of a file.
 type tailInfo struct {
 	end        int64  // offset after the last one; 0: there is none
 	entries    uint64 // number of entries in them
 	indexStart uint64 // offset of the index if they seal the file, else 0
 }
 
-// scanTail reads a file up to its last whole batch.
+// scanTail reads a file up to its last intact batch.
 func scanTail(f io.ReaderAt) (tailInfo, error) {
-	var good, current tailInfo // now: the batch being read
+	var good, current tailInfo // current includes the batch being read
 	var torn bool              // a batch with a wrong checksum was found
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	in := bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 256<<10)
@@ -166,8 +170,8 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 			offset += frameHeaderLen
 			intact := sum.Sum32() == value
 			if intact && torn {
-				return good, fmt.Errorf("%w: the batch behind byte %d has another checksum, "+
-					"and batches behind it are whole: restore the folder from a copy", types.ErrCorrupt, good.end)
+				return good, fmt.Errorf("%w: checksum mismatch in the batch at byte %d, followed by intact batches: "+
+					"restore the directory from a backup", types.ErrCorrupt, good.end)
 			}
 			if torn = torn || !intact; intact {
 				good = current

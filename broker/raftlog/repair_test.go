@@ -3,7 +3,6 @@ package raftlog
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -49,8 +48,8 @@ func walEntry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 1, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 500)}
 }
 
-// writeLog creates a folder whose log has n entries in one file, without a next file even if it is
-// full. It returns the file.
+// writeLog creates a directory whose log has n entries in one file, without a next file even if it
+// is full. It returns the file.
 func writeLog(t *testing.T, dir string, n uint64) string {
 	t.Helper()
 	w, err := OpenWAL(dir, &singleSegmentFS{VFS: fs.New()}, singleSegmentMetaStore{&metaFile{fs: vfs.Default}},
@@ -134,7 +133,7 @@ func TestInterruptedRotationIsRepaired(t *testing.T) {
 	checkLog(t, dir, entriesPerFile)
 }
 
-// The same bytes count as a torn batch if its entry was never acknowledged, and as damage if it
+// The same bytes count as a torn batch if its entry was never acknowledged, and as corruption if it
 // was.
 func TestMarkerTellsTornBatchFromCorruption(t *testing.T) {
 	for _, where := range []string{"in the entry", "in the commit"} {
@@ -210,7 +209,7 @@ func flipBit(t *testing.T, name string, at int64) {
 	}
 }
 
-// FuzzScanTail checks that a scan ends on any content, and that the part it calls whole lies within
+// FuzzScanTail checks that a scan ends on any content, and that the intact prefix lies within
 // the file.
 func FuzzScanTail(f *testing.F) {
 	f.Add([]byte{})
@@ -222,7 +221,7 @@ func FuzzScanTail(f *testing.F) {
 			t.Fatal(err)
 		}
 		if tail.end > int64(len(file)) || tail.end == 0 && tail.entries != 0 || int64(tail.indexStart) > tail.end {
-			t.Fatal(fmt.Sprintf("%+v of %d bytes", tail, len(file)))
+			t.Fatalf("%+v of %d bytes", tail, len(file))
 		}
 	})
 }

@@ -40,16 +40,16 @@ var (
 	_ tailTruncater          = (*walStore)(nil)
 )
 
-// walStore is raft-wal with the mark beside it.
+// walStore is raft-wal plus the tail marker.
 type walStore struct {
 	*wal.WAL
 	marker      *tailMarker
 	remover     *remover
-	sealedBytes atomic.Int64 // of its full files
+	sealedBytes atomic.Int64 // total size of the sealed files
 }
 
-// OpenDisk opens the log in a folder on disk, and creates the folder if it is missing (its parent
-// must exist). fileBytes is the size of new log files; 0: 64 MiB.
+// OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
+// parent must exist). fileBytes is the size of new log files; 0: 64 MiB.
 func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, err
@@ -60,9 +60,9 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 	return OpenWAL(dir, fs.New(), &metaFile{fs: vfs.Default}, fileBytes, log)
 }
 
-// OpenWAL opens raft-wal in an existing folder, on any file system and meta store, with files of
-// the given size. It repairs what a power loss may have left (repairing), and refuses a log that
-// lost acknowledged entries (mark). A refusal leaves the files unchanged.
+// OpenWAL opens raft-wal in an existing directory, on any file system and meta store, with files of
+// the given size. It repairs what a power loss may have left, and rejects a log that
+// lost acknowledged entries (see tailMarker). A rejection leaves the files unchanged.
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
 	disk := files
 	files = &dirSyncFS{VFS: disk}
@@ -99,11 +99,11 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 }
 
 // catchPanic turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and
-// may panic on damaged ones.
+// may panic on corrupt ones.
 func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the files are damaged, restore the folder from a copy: %v", p)
+			err = fmt.Errorf("log files are corrupt, restore the directory from a backup: %v", p)
 		}
 	}()
 	return run()
@@ -112,24 +112,23 @@ func catchPanic[T any](run func() (T, error)) (got T, err error) {
 // StoreLog stores one entry.
 func (s *walStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs stores entries with one fsync, and notes the last one in the mark before any caller is
-// answered.
+// StoreLogs stores entries with one fsync and advances the marker before it returns.
 func (s *walStore) StoreLogs(entries []*raft.Log) error {
 	if err := s.WAL.StoreLogs(entries); err != nil || len(entries) == 0 {
 		return err
 	}
 	if err := s.marker.advance(entries[len(entries)-1].Index); err != nil {
-		// %v: hides ENOSPC, because this must not be retried even if the disk is full
-		return fmt.Errorf("after the entries were stored: %v", err)
+		//nolint:errorlint // hides ENOSPC: the data was written, so the caller must not retry
+		return fmt.Errorf("update tail marker: %v", err)
 	}
 	return nil
 }
 
-// DeleteRange removes entries from either end of the log. It refuses a range that holds the last
+// DeleteRange removes entries from either end of the log. It rejects a range that holds the last
 // acknowledged entry: that one must never be lost.
 func (s *walStore) DeleteRange(from, to uint64) error {
 	if acked := s.marker.index.Load(); from <= acked && acked <= to {
-		return fmt.Errorf("raft log: entries %d to %d may not be removed, entry %d was acknowledged", from, to, acked)
+		return fmt.Errorf("raft log: cannot delete entries %d to %d: entry %d was acknowledged", from, to, acked)
 	}
 	return s.WAL.DeleteRange(from, to)
 }
@@ -137,11 +136,11 @@ func (s *walStore) DeleteRange(from, to uint64) error {
 // TruncateTail removes the entries from this index to the end. They were stored here but never
 // committed.
 func (s *walStore) TruncateTail(from uint64) error {
-	last, err := s.WAL.LastIndex()
+	last, err := s.LastIndex()
 	if err != nil || from > last {
 		return err
 	}
-	first, err := s.WAL.FirstIndex()
+	first, err := s.FirstIndex()
 	if err != nil {
 		return err
 	}
@@ -155,10 +154,10 @@ func (s *walStore) TruncateTail(from uint64) error {
 	return s.WAL.DeleteRange(from, last)
 }
 
-// Bytes returns the size of the full files of the log.
+// Bytes returns the size of the sealed files of the log.
 func (s *walStore) Bytes() int64 { return s.sealedBytes.Load() }
 
-// Sync makes the mark durable; it is not synced with each entry.
+// Sync makes the marker durable; it is not synced with each entry.
 func (s *walStore) Sync() error { return s.marker.sync() }
 
 // Close closes the log.
@@ -168,7 +167,7 @@ func (s *walStore) Close() error {
 	return errors.Join(err, s.marker.sync(), s.marker.close())
 }
 
-// segmentPath names a file of the log.
+// segmentPath returns the path of a log file.
 func segmentPath(dir string, info types.SegmentInfo) string {
 	return filepath.Join(dir, segment.FileName(info))
 }
@@ -176,7 +175,7 @@ func segmentPath(dir string, info types.SegmentInfo) string {
 // sizer is a Store that knows its size.
 type sizer interface{ Bytes() int64 }
 
-// sizingMetaStore is a meta store of raft-wal that records the total size of the full log files.
+// sizingMetaStore is a meta store of raft-wal that records the total size of the sealed log files.
 type sizingMetaStore struct {
 	types.MetaStore
 	bytes *atomic.Int64
@@ -184,7 +183,7 @@ type sizingMetaStore struct {
 
 var _ types.MetaStore = sizingMetaStore{}
 
-// Load reads the meta data.
+// Load reads the metadata.
 func (z sizingMetaStore) Load(dir string) (types.PersistentState, error) {
 	s, err := z.MetaStore.Load(dir)
 	z.updateSize(s)

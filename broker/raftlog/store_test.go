@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 
@@ -16,8 +17,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// ackedState is what a log has acknowledged: entries 1..last, each with its term. While the end is
-// deleted, entries from cutting on may or may not exist.
+// ackedState is what a log has acknowledged: entries 1..last, each with its term. While the tail is
+// being truncated, entries from truncateFrom on may or may not exist.
 type ackedState struct {
 	terms        []uint64 // term of entry i+1
 	truncateFrom uint64   // 0 = nothing is being deleted
@@ -32,14 +33,16 @@ type crashImage struct {
 
 func termEntry(index, term uint64) *raft.Log {
 	return &raft.Log{
-		Index: index, Term: term, Type: raft.LogCommand,
-		Data: bytes.Repeat([]byte{byte(index), byte(term)}, 150+int(index*37%200)),
+		Index: index,
+		Term:  term,
+		Type:  raft.LogCommand,
+		Data:  bytes.Repeat([]byte{byte(index), byte(term)}, 150+int(index*37%200)),
 	}
 }
 
-// TestTailTruncationSurvivesPowerLoss checks a follower that stores entries, deletes an overruled
-// end, across files and back to the very beginning, and stores others. After a power loss at any
-// disk event, the log opens with the last entry stored at each index, and takes new ones.
+// A follower appends entries and truncates its tail, across files and down to an empty log. After a
+// power loss at any disk event, the log must open with the latest entry at each index and accept
+// appends.
 func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 	var mu sync.Mutex // the log creates its files in a goroutine of its own
 	var acked ackedState
@@ -51,9 +54,9 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 		defer mu.Unlock()
 		for _, percent := range []int{0, 50, 100} {
 			images = append(images, crashImage{
-				e, disk.CrashClone(percent, rng, nil), ackedState{
-					append([]uint64(nil), acked.terms...), acked.truncateFrom,
-				},
+				event: e,
+				disk:  disk.CrashClone(percent, rng, nil),
+				acked: ackedState{terms: slices.Clone(acked.terms), truncateFrom: acked.truncateFrom},
 			})
 		}
 	})
@@ -78,7 +81,7 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 			continue
 		}
 		from := next - min(step.back, next-1)
-		if err := s.(syncer).Sync(); err != nil { // as a flush does: the mark is on disk now
+		if err := s.(syncer).Sync(); err != nil { // as a flush does: the marker is on disk now
 			t.Fatal(err)
 		}
 		update(func() { acked.truncateFrom = from })
@@ -92,16 +95,18 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 		t.Fatal(err)
 	}
 	if len(images) < 300 {
-		t.Errorf("%d moments: the test does not test", len(images))
+		t.Errorf("only %d crash images, want at least 300", len(images))
 	}
 	for i, m := range images {
 		if err := checkTail(m); err != nil {
-			t.Fatalf("moment %d, %s %s, done %v, told %+v: %v", i, m.event.Op, m.event.Name, m.event.Done, m.acked, err)
+			t.Fatalf("image %d, %s %s, done %v, acknowledged %+v: %v",
+				i, m.event.Op, m.event.Name, m.event.Done, m.acked, err)
 		}
 	}
 }
 
-// checkTail opens the log of a moment, compares it with what was acknowledged, and stores more.
+// checkTail opens the log in a crash image, compares it with what was acknowledged, and stores
+// more.
 func checkTail(m crashImage) error {
 	s, err := OpenWAL(crashwal.Dir, m.disk, m.disk.Meta(), smallFile, zerolog.Nop())
 	if err != nil {
@@ -124,7 +129,7 @@ func checkTail(m crashImage) error {
 			return err
 		}
 		if want := termEntry(i, m.acked.terms[i-1]); e.Term != want.Term || !bytes.Equal(e.Data, want.Data) {
-			return fmt.Errorf("entry %d is of term %d", i, e.Term)
+			return fmt.Errorf("entry %d differs (term %d)", i, e.Term)
 		}
 	}
 	for i := last + 1; i < last+10; i++ {

@@ -13,36 +13,37 @@ import (
 	"queen/broker/raftlog"
 )
 
-// A node with an empty log is either new or has lost its disk. In the second case it has voted, and
-// has acknowledged entries that it no longer has: its vote could elect a leader without them. The
-// two cases look the same. So such a node neither votes nor stands for election until it has
-// everything that the cluster had when the node came. It stores this rule in the stable store
-// (voteGateKey) before anything else.
+// A node with an empty log is either new or has lost its disk, and cannot tell which. After a disk
+// loss it has forgotten its votes and acknowledged entries, so its vote could elect a leader that
+// lacks them. Such a node therefore neither votes nor campaigns until it has every entry that was
+// committed when it started. It persists this restriction (voteGateKey) before anything else.
 //
-// A cluster begins when a node reaches a majority of its first members, itself included, and none
-// of them has heard of an existing cluster. Members that were added later are in no list of first
-// members, but they call each other and this node at least once per dial timeout. So a node founds
-// nothing once a node of a cluster has called it. If it is the only one in its list, it has nobody
-// to ask, and first gives others the time to call.
+// A node bootstraps a cluster when it reaches a majority of the initial voters, itself included,
+// and none of them knows of an existing cluster. Members added later are not among the initial
+// voters, but they dial this node at least once per dial timeout, and any such contact prevents a
+// bootstrap. A sole initial voter has no peer to probe, so it first waits soleVoterDelay for
+// contact.
 const (
 	voteGateKey    = "Fresh"
-	soleVoterDelay = 6 * time.Second // longer than one dial of the other nodes, which retry all the time (peer: 5 s)
+	soleVoterDelay = 6 * time.Second // longer than the peers' dial timeout of 5 s
 	probeInterval  = 200 * time.Millisecond
 	probeTimeout   = 2 * time.Second
-	neverElect     = 24 * time.Hour // the election timeout of a node that may not stand for election
+	neverElect     = 24 * time.Hour // election timeout while the node may not campaign
 )
 
-// BootstrapEntries is how many entries a founder writes by itself. A longer log holds an entry of a
-// leader.
+// BootstrapEntries is the number of entries that bootstrapping writes. Any further entry comes from
+// a leader.
 const BootstrapEntries = 1
 
+// errCannotVote rejects a vote request. Peers compare its text, so it is part of the protocol.
 var errCannotVote = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
 
-// voteGate holds whether this node is fresh (see above), and what the leader has committed.
+// voteGate blocks voting on a node that started with an empty log, and tracks the commit index that
+// the node must reach.
 type voteGate struct {
 	mu     sync.Mutex
 	closed bool
-	commit uint64 // the newest commit index that a leader sent
+	commit uint64 // the latest commit index that a leader sent
 	term   uint64 // of that leader
 }
 
@@ -61,15 +62,15 @@ func (g *voteGate) observeCommit(commit, term uint64) {
 	}
 }
 
-// leaderCommit returns the values of the last call of heard.
+// leaderCommit returns the values last recorded by observeCommit.
 func (g *voteGate) leaderCommit() (commit, term uint64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.commit, g.term
 }
 
-// loadVoteGate reads whether this node may not vote yet. With an empty log it also stores that
-// rule.
+// loadVoteGate restores the gate from the stable store. If the log is empty, it durably closes the
+// gate.
 func (n *Node) loadVoteGate(applied uint64) error {
 	if n.opts.Cluster == nil {
 		return nil
@@ -108,8 +109,8 @@ func (n *Node) undoPartialBootstrap() error {
 	return nil
 }
 
-// waitUntilCanVote waits until this node may vote: either it founds a cluster with others, or it
-// has caught up with an existing one.
+// waitUntilCanVote waits until this node may vote: either it bootstraps a cluster with others, or
+// it has caught up with an existing one.
 func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -126,14 +127,14 @@ func (n *Node) waitUntilCanVote(ctx context.Context) {
 			err = n.enableVoting()
 		}
 		if err != nil {
-			n.fail(fmt.Errorf("begin in a cluster: %w", err))
+			n.fail(fmt.Errorf("bootstrap or join cluster: %w", err))
 			return
 		}
 		if !logged && !done {
 			logged = true
 			n.opts.Log.Info().
-				Msg("the log of this node is empty: it waits for a majority of the first members, " +
-					"or for what the cluster has, before it votes")
+				Msg("raft log is empty: not voting until a majority of the initial voters is reachable or this node " +
+					"has caught up with the cluster")
 		}
 		select {
 		case <-tick.C:
@@ -160,8 +161,8 @@ func (n *Node) enableVoting() error {
 	return nil
 }
 
-// reachedLeaderCommit says whether this node has everything that was committed when it came. A
-// leader's commit index counts once it points to an entry of that leader's own term: everything
+// reachedLeaderCommit reports whether this node has everything that was committed when it started.
+// A leader's commit index counts once it points to an entry of that leader's own term: everything
 // that was committed earlier lies below it.
 func (n *Node) reachedLeaderCommit() (bool, error) {
 	commit, term := n.voteGate.leaderCommit()
@@ -178,13 +179,13 @@ func (n *Node) reachedLeaderCommit() (bool, error) {
 	return e.Term == term, nil
 }
 
-// tryBootstrap founds a cluster if a majority of the first members answers and none has heard of an
-// existing one.
+// tryBootstrap bootstraps a cluster if a majority of the initial voters responds and none knows of
+// an existing one.
 func (n *Node) tryBootstrap(ctx context.Context) (bool, error) {
 	voters := n.opts.Cluster.InitialVoters
 	var wg sync.WaitGroup
-	var known atomic.Bool // a member has heard of a cluster
-	var live atomic.Int64 // members that answer, including this one
+	var known atomic.Bool // a member knows of an existing cluster
+	var live atomic.Int64 // members that responded, including this one
 	live.Store(1)
 	for _, m := range voters {
 		if m.ID == n.opts.NodeID {
@@ -194,7 +195,7 @@ func (n *Node) tryBootstrap(ctx context.Context) (bool, error) {
 			ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 			defer cancel()
 			clusterID, err := n.opts.Cluster.Mux.ProbeClusterID(ctx, m.ID, m.Address())
-			if err != nil { // it is not up yet; the next round asks again
+			if err != nil { // not up yet; the next round retries
 				return
 			}
 			live.Add(1)

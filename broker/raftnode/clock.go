@@ -8,8 +8,8 @@ import (
 
 // The limits of the log clock (contract R4, design invariant 1).
 const (
-	jumpThreshold    = 10 * time.Second // a wall clock that is further ahead than this has leapt
-	jumpConfirmDelay = 60 * time.Second // how long a leap must last before it is believed
+	jumpThreshold    = 10 * time.Second // a wall clock further ahead than this has jumped
+	jumpConfirmDelay = 60 * time.Second // how long a jump must persist to be accepted
 )
 
 // Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
@@ -21,22 +21,22 @@ const (
 //
 //   - It is never below the floor: the log clock never runs slower than half the monotonic clock,
 //     however far the wall clock was set back.
-//   - If the wall clock is more than 10 s above steady, it has leapt. A leap is believed once it
-//     has lasted for 60 s. Until then the log clock follows steady, so that a leap which is
-//     corrected leaves no trace. The first proposal of a process believes the wall clock at once,
+//   - If the wall clock is more than 10 s above steady, it has jumped. A jump is accepted once it
+//     has lasted for 60 s. Until then the log clock follows steady, so that a jump which is
+//     corrected leaves no trace. The first proposal of a process trusts the wall clock immediately,
 //     because there is no monotonic time to compare with.
 //
 // Each proposal becomes the new point. So does an applied entry above the floor (it came from
 // another leader, or its commands were spread over time). An applied entry below the floor does
 // not: the time from proposal to apply must not slow the clock.
 type Clock struct {
-	last   record.Micros // the point: value of the log clock
-	lastAt time.Duration // the point: monotonic moment
+	last   record.Micros // reference point: log clock
+	lastAt time.Duration // reference point: monotonic time
 
-	started     bool          // a proposal was made: from now on a leap has to last to be believed
-	jumpPending bool          // the wall clock has leapt, and is not believed yet
-	jumpAt      time.Duration // monotonic moment of the leap
-	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another leap
+	started     bool          // forward jumps need confirmation from now on
+	jumpPending bool          // a jump awaits confirmation
+	jumpAt      time.Duration // monotonic moment of the jump
+	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another jump
 }
 
 // Applied records that the log clock has the value now, at the monotonic moment mono.

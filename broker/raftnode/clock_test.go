@@ -29,34 +29,34 @@ func TestClockSmoothsWallClockJumps(t *testing.T) {
 	}{
 		{"follows the wall clock", []clockStep{
 			{0, -1, 0, 0}, {500, 0, 500, 500}, {1000, 500, 1000, 1000}, {1001, -1, 1001, 1001}}},
-		{"the first proposal of a process believes its wall clock", []clockStep{
+		{"the first proposal trusts the wall clock", []clockStep{
 			{0, 0, hour, hour}, {500, hour, hour + 500, hour + 500}}},
-		{"a folder from the future: half the monotonic time", []clockStep{
+		{"a log clock ahead of the wall clock runs at half speed", []clockStep{
 			{0, hour, 0, hour}, {1000, -1, 1000, hour + 500}, {1000, hour + 500, 1000, hour + 500},
 			{3000, -1, 3000, hour + 1500}}},
-		{"a step back runs at half speed until the wall clock is there", []clockStep{
+		{"a step back runs at half speed until the wall clock catches up", []clockStep{
 			{0, 0, 0, 0}, {1000, 1000, 1000, 1000},
 			{2000, -1, -5000, 1500}, {2000, 1500, -5000, 1500}, {10_000, -1, 3000, 5500},
 			{10_000, 5500, 3000, 5500}, {20_000, -1, 13_000, 13_000}}},
-		{"ten seconds ahead is no leap", []clockStep{
+		{"ten seconds ahead is not a jump", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, 11_000, 11_000}}},
-		{"a leap taken back leaves no trace", []clockStep{
+		{"a reverted jump has no effect", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {2000, 1000, hour + 1000, 2000}, {30_000, 2000, hour + 29_000, 30_000},
 			{31_000, 30_000, 31_000, 31_000}, {32_000, 31_000, 32_000, 32_000}}},
-		{"a leap is believed after 60 s of it", []clockStep{
+		{"a jump is accepted after 60 s", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {60_999, 1000, hour + 59_999, 60_999},
 			{61_000, 60_999, hour + 60_000, hour + 60_000},
 			{62_000, hour + 60_000, hour + 61_000, hour + 61_000}}},
-		{"another leap starts the 60 s again", []clockStep{
+		{"a second jump restarts the delay", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {50_000, 1000, 2*hour + 49_000, 50_000},
 			{70_000, 50_000, 2*hour + 69_000, 70_000},
 			{110_000, 70_000, 2*hour + 109_000, 2*hour + 109_000}}},
-		{"a leap that went in between starts the 60 s again", []clockStep{
+		{"a reverted and repeated jump restarts the delay", []clockStep{
 			{0, 0, 0, 0}, {1000, 0, hour, 1000}, {2000, 1000, 2000, 2000}, {3000, 2000, hour + 2000, 3000},
 			{62_000, 3000, hour + 61_000, 62_000}, {63_000, 62_000, hour + 62_000, hour + 62_000}}},
-		{"forty seconds without a leader are no leap", []clockStep{
+		{"forty seconds without a leader are not a jump", []clockStep{
 			{0, 0, 0, 0}, {40_000, -1, 40_000, 40_000}, {80_000, -1, 80_000, 80_000}}},
-		{"a monotonic clock that seems to go back counts as standing", []clockStep{
+		{"a monotonic clock that goes back counts as stopped", []clockStep{
 			{1000, 0, 0, 0}, {0, -1, -100, 0}}},
 	}
 	for _, tt := range tests {
@@ -84,7 +84,7 @@ func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 		name string
 		step time.Duration // of the wall clock after the first second
 		rate float64
-	}{{"behind", -time.Hour, 0.5}, {"leapt", time.Hour, 1}, {"right", 0, 1}} {
+	}{{"behind", -time.Hour, 0.5}, {"jumped", time.Hour, 1}, {"right", 0, 1}} {
 		t.Run(tt.name, func(t *testing.T) {
 			var c Clock
 			c.Applied(start, 0)
@@ -136,7 +136,7 @@ func FuzzClock(f *testing.F) {
 }
 
 // TestNewLeaderDelaysClockJump checks a node whose wall clock jumps ahead by an hour while it
-// follows. When it becomes the leader, its clock is trusted after 60 s, not at once.
+// follows. When it becomes the leader, its clock is trusted after 60 s, not immediately.
 func TestNewLeaderDelaysClockJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead [4]atomic.Int64
@@ -168,7 +168,7 @@ func TestNewLeaderDelaysClockJump(t *testing.T) {
 			case since < jumpConfirmDelay-time.Second && off > jumpThreshold:
 				t.Fatalf("after %s of leading the log clock is %s ahead", since, off)
 			case since > jumpConfirmDelay+5*time.Second && off < time.Hour-time.Minute:
-				t.Fatalf("after %s of leading its wall clock is not believed: %s", since, off)
+				t.Fatalf("after %s of leading its wall clock is not accepted: %s", since, off)
 			}
 			time.Sleep(time.Second)
 		}

@@ -12,22 +12,22 @@ import (
 	"queen/broker/peer"
 )
 
-// Timeouts of a cluster. The others miss a dead leader after 1 to 2 s, and an election takes about
+// Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about
 // one more second: clients see 503 for at most about 4 s (contract R3).
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
 	commitTimeout    = 10 * time.Millisecond  // how late a follower learns of a commit when nothing else is sent
-	rpcTimeout       = 10 * time.Second       // limit of one raft call
+	rpcTimeout       = 10 * time.Second       // timeout of one raft RPC
 	transferTimeout  = 3 * time.Second        // how long a stopping leader waits for another node to take over
 )
 
-// Cluster makes a node one of several. A nil Cluster is a cluster of one, which opens no port.
+// Cluster configures a node as a member of a multi-node cluster.
 type Cluster struct {
 	Mux           *peer.Mux
 	Self          peer.Member
-	InitialVoters []peer.Member // the first voters, including this node; read only when the log is empty
-	Join          bool          // the log is empty: wait until a leader adds this node
+	InitialVoters []peer.Member // includes this node; used only when the log is empty
+	Join          bool          // with an empty log, wait until a leader adds this node
 }
 
 func (o Options) validateCluster() error {
@@ -38,24 +38,24 @@ func (o Options) validateCluster() error {
 	}
 	var errs []error
 	if o.Snapshots == nil || o.Restart == nil {
-		errs = append(errs, errors.New("raft node: a cluster, and nowhere for snapshots"))
+		errs = append(errs, errors.New("raft node: Cluster requires Snapshots and Restart"))
 	}
 	if c.Mux == nil {
-		errs = append(errs, errors.New("raft node: a cluster and no port"))
+		errs = append(errs, errors.New("raft node: Cluster.Mux is required"))
 	}
 	if c.Self.ID != id {
-		errs = append(errs, fmt.Errorf("raft node: it is node %s, and its address is that of node %s", id, c.Self.ID))
+		errs = append(errs, fmt.Errorf("raft node: NodeID %s differs from Cluster.Self.ID %s", id, c.Self.ID))
 	}
 	if len(c.InitialVoters) > 0 && !slices.ContainsFunc(c.InitialVoters, func(m peer.Member) bool {
 		return m.ID == id
 	}) {
-		errs = append(errs, fmt.Errorf("raft node: node %s is not among the first members", id))
+		errs = append(errs, fmt.Errorf("raft node: node %s is not among the initial voters", id))
 	}
 	return errors.Join(errs...)
 }
 
-// initialConfiguration are the members that entry 1 names in an empty log: the same bytes on each
-// of the first nodes. Empty: this node waits to be added.
+// initialConfiguration returns the configuration for entry 1, which is identical on all initial
+// voters. It is empty for a node that waits to be added.
 func (o Options) initialConfiguration() raft.Configuration {
 	var config raft.Configuration
 	if o.Cluster == nil {
@@ -74,7 +74,7 @@ func (o Options) initialConfiguration() raft.Configuration {
 	return config
 }
 
-// address is this node's address in raft's configuration. It is the node's id while no other node
+// address is this node's address in raft's configuration. It is the node's ID while no other node
 // can reach it.
 func (o Options) address() raft.ServerAddress {
 	if o.Cluster == nil || o.Cluster.Self.Raft == "" {
@@ -83,7 +83,7 @@ func (o Options) address() raft.ServerAddress {
 	return raft.ServerAddress(o.Cluster.Self.Address())
 }
 
-// newTransport returns the transport for raft's calls to other nodes.
+// newTransport returns the transport for raft RPCs to other nodes.
 func (n *Node) newTransport() raft.Transport {
 	if n.opts.Cluster == nil {
 		_, t := raft.NewInmemTransport(n.opts.address())
@@ -92,8 +92,10 @@ func (n *Node) newTransport() raft.Transport {
 	c := n.opts.Cluster
 	conns := &connSet{}
 	inner := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: streamLayer{Listener: c.Mux.Listener(peer.Raft), mux: c.Mux, conns: conns}, MaxPool: 3,
-		Timeout: rpcTimeout, Logger: newRaftLogger(n.opts.Log, n.opts.Now).Named("net"),
+		Stream:  streamLayer{Listener: c.Mux.Listener(peer.Raft), mux: c.Mux, conns: conns},
+		MaxPool: 3,
+		Timeout: rpcTimeout,
+		Logger:  newRaftLogger(n.opts.Log, n.opts.Now).Named("net"),
 	})
 	n.progress = newProgressTracker(n.opts.Elapsed)
 	n.transport = &peerTransport{
@@ -118,15 +120,15 @@ func (n *Node) configureCluster(c *raft.Config) {
 		c.HeartbeatTimeout = neverElect
 		c.ElectionTimeout = neverElect
 	}
-	c.ShutdownOnRemove = false // a removed node says so in its status, and serves what it has
+	c.ShutdownOnRemove = false // a removed node keeps serving its status and local data
 }
 
-// Members are the nodes of the cluster as this node knows them.
+// Members returns the servers in this node's latest raft configuration.
 func (n *Node) Members() []raft.Server {
 	return n.raft.GetConfiguration().Configuration().Servers
 }
 
-// addressOf is the address of a member.
+// addressOf returns the address of a member.
 func (n *Node) addressOf(id string) (string, bool) {
 	for _, s := range n.Members() {
 		if string(s.ID) == id {
@@ -136,8 +138,8 @@ func (n *Node) addressOf(id string) (string, bool) {
 	return "", false
 }
 
-// tryTransferLeadership passes the leadership to another voter, so that a stop costs no election.
-// If that fails, the others hold an election.
+// tryTransferLeadership hands leadership to another voter, so that a shutdown does not cost an
+// election timeout.
 func (n *Node) tryTransferLeadership() {
 	if n.opts.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
 		return
@@ -149,17 +151,17 @@ func (n *Node) tryTransferLeadership() {
 	select {
 	case err := <-done:
 		if err != nil {
-			n.opts.Log.Warn().Err(err).Msg("the leadership could not be handed over: the others hold an election")
+			n.opts.Log.Warn().Err(err).Msg("leadership transfer failed, the remaining nodes will hold an election")
 		}
 	case <-timeout.C:
 		n.opts.Log.Warn().Dur("within", transferTimeout).
-			Msg("the leadership was not taken in time: the others hold an election")
+			Msg("leadership transfer timed out, the remaining nodes will hold an election")
 	}
 }
 
-// tryUpdateAddress stores this node's reachable address in the configuration: a node that was
-// founded alone has none there, and a node that moved has an old one. It is best effort, at the
-// beginning of each term, and runs beside everything else because it may wait.
+// tryUpdateAddress stores this node's address in the raft configuration, where it is missing after
+// a single-node bootstrap and stale after a move. It runs at the start of each term, in its own
+// goroutine because it may block.
 func (n *Node) tryUpdateAddress() {
 	if n.opts.Cluster == nil || n.opts.Cluster.Self.Raft == "" {
 		return

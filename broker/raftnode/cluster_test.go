@@ -20,7 +20,7 @@ import (
 	"queen/internal/testutil/pipenet"
 )
 
-// testCluster is some nodes on one in-memory network, in a synctest bubble.
+// testCluster is a cluster on an in-memory network, for use in a synctest bubble.
 type testCluster struct {
 	t             *testing.T
 	net           pipenet.Net
@@ -28,11 +28,11 @@ type testCluster struct {
 	states        map[string]*fakeState
 	nodes         map[string]*Node
 	initialVoters []peer.Member
-	// changes the options of each node at each start; nil = no change
+	// configure, if set, adjusts a node's options each time it starts.
 	configure func(id string, p *peer.Options, o *Options)
 }
 
-// noSnapshots is an owner without snapshots.
+// noSnapshots implements Snapshots and never has one.
 type noSnapshots struct{}
 
 func (noSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) { return 0, SnapshotMeta{}, 0, false }
@@ -49,7 +49,10 @@ func newCluster(t *testing.T, n int) *testCluster { return newClusterWith(t, n, 
 
 func newClusterWith(t *testing.T, n int, configure func(string, *peer.Options, *Options)) *testCluster {
 	c := &testCluster{
-		t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+		t:         t,
+		stores:    map[string]*memStore{},
+		states:    map[string]*fakeState{},
+		nodes:     map[string]*Node{},
 		configure: configure,
 	}
 	for i := range n {
@@ -61,7 +64,7 @@ func newClusterWith(t *testing.T, n int, configure func(string, *peer.Options, *
 	return c
 }
 
-// start opens a node with the log and the machine that it had, if any.
+// start opens a node with the log and the state machine that it had, if any.
 func (c *testCluster) start(id string, join bool) {
 	c.t.Helper()
 	if c.stores[id] == nil {
@@ -71,15 +74,28 @@ func (c *testCluster) start(id string, join bool) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	p := peer.Options{Self: testMember(id), Token: "secret", Listener: l, Dial: c.net.Dialer(testMember(id).Raft),
-		ClusterID: func() [16]byte { return [16]byte{} }, Now: time.Now, Log: zerolog.Nop()}
+	p := peer.Options{
+		Self:      testMember(id),
+		Token:     "secret",
+		Listener:  l,
+		Dial:      c.net.Dialer(testMember(id).Raft),
+		ClusterID: func() [16]byte { return [16]byte{} },
+		Now:       time.Now,
+		Log:       zerolog.Nop(),
+	}
 	o := Options{
-		Dir: "node-" + id, NodeID: id, Now: time.Now, OpenStore: func(string) (raftlog.Store, error) {
+		Dir:    "node-" + id,
+		NodeID: id,
+		Now:    time.Now,
+		OpenStore: func(string) (raftlog.Store, error) {
 			return c.stores[id], nil
-		}, Log: zerolog.Nop(), Fatal: func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster: &Cluster{Self: testMember(id), InitialVoters: c.initialVoters, Join: join}, Snapshots: noSnapshots{},
+		},
+		Log:       zerolog.Nop(),
+		Fatal:     func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
+		Cluster:   &Cluster{Self: testMember(id), InitialVoters: c.initialVoters, Join: join},
+		Snapshots: noSnapshots{},
 		Restart: func() {
-			c.t.Error("a snapshot came in")
+			c.t.Error("unexpected snapshot received")
 		},
 	}
 	if join {
@@ -121,9 +137,8 @@ func (c *testCluster) ids() []string {
 	return ids
 }
 
-// waitForLeader waits until one of the nodes leads, the others know it, and all may vote. A node
-// that has just been founded may not vote for a moment, so a cluster that loses its leader by then
-// gets no other.
+// waitForLeader waits until the given nodes agree on a leader and can all vote. Right after
+// bootstrap some cannot, and losing the leader then would prevent a new election.
 func (c *testCluster) waitForLeader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {
@@ -136,7 +151,7 @@ func (c *testCluster) waitForLeader(among ...string) string {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	c.t.Fatal("nobody leads within 20 s")
+	c.t.Fatal("no leader within 20 s")
 	return ""
 }
 
@@ -166,12 +181,12 @@ func (c *testCluster) waitCaughtUp(id string) {
 	select {
 	case <-c.nodes[id].CaughtUp():
 	case <-time.After(20 * time.Second):
-		c.t.Fatalf("node %s is not up to date within 20 s", id)
+		c.t.Fatalf("node %s did not catch up within 20 s", id)
 	}
 }
 
-// TestAllNodesApplyInSameOrder checks that a command given to any node is applied on all, in one
-// order and with one stamp, and that the node that took it answers.
+// A command proposed on any node is applied on all of them, in the same order and with the same
+// timestamp.
 func TestAllNodesApplyInSameOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -192,7 +207,7 @@ func TestAllNodesApplyInSameOrder(t *testing.T) {
 					own.mu.Lock()
 					defer own.mu.Unlock()
 					if at := slices.Index(own.bodies, text); at < 0 || own.timestamps[at] != timestamp.(record.Micros) {
-						t.Errorf("%s was answered %v, and is not applied so on node %s", text, timestamp, id)
+						t.Errorf("%s returned timestamp %v, which node %s did not apply", text, timestamp, id)
 					}
 				})
 			}
@@ -210,10 +225,10 @@ func TestAllNodesApplyInSameOrder(t *testing.T) {
 }
 
 // TestClusterSurvivesLeaderLoss checks that the remaining nodes keep everything that was
-// acknowledged, and go on within 4 s. The old leader catches up when it returns.
+// acknowledged, and continue within 4 s. The old leader catches up when it returns.
 func TestClusterSurvivesLeaderLoss(t *testing.T) {
 	for _, partitioned := range []bool{false, true} {
-		t.Run(fmt.Sprintf("cut %v", partitioned), func(t *testing.T) {
+		t.Run(fmt.Sprintf("partitioned=%v", partitioned), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3)
 				defer c.stopAll()
@@ -230,7 +245,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				}
 				next := c.waitForLeader(others...)
 				if took := time.Since(start); took > 4*time.Second {
-					t.Errorf("another node leads after %s", took)
+					t.Errorf("failover took %s, want at most 4 s", took)
 				}
 				for _, id := range others {
 					if err := c.push(id, "meanwhile "+id); err != nil {
@@ -240,7 +255,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				if partitioned {
 					if err := c.push(old, "nowhere"); !errors.Is(err, ErrNoLeader) &&
 						!errors.Is(err, ErrOutcomeUnknown) {
-						t.Errorf("a node without a majority answers %v", err)
+						t.Errorf("push without a quorum returned %v", err)
 					}
 					c.partition(old, others, false)
 				} else {
@@ -251,7 +266,7 @@ func TestClusterSurvivesLeaderLoss(t *testing.T) {
 				want := c.states[next].pushed()
 				if got := c.states[old].pushed(); !slices.Equal(got, want) || !slices.Contains(want, "before") ||
 					!slices.Contains(want, "meanwhile "+others[0]) {
-					t.Errorf("the node that was away applied %q, the others %q", got, want)
+					t.Errorf("the old leader applied %q, the others %q", got, want)
 				}
 			})
 		})

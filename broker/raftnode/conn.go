@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// stallTimeout is how long a stream between nodes may stall in the middle of a transfer, so that a
-// node that vanished does not block the others. raft does not help: for a snapshot it sets a
-// deadline of days on one end and none on the other, and its main loop neither votes nor stops
-// meanwhile.
+// stallTimeout is how long a stream between nodes may stall in the middle of a transfer, so that an
+// unreachable node does not block the others. raft's own deadlines are not enough: for a snapshot
+// it sets a deadline of days on one end and none on the other, and its main loop neither votes nor
+// stops meanwhile.
 const stallTimeout = 10 * time.Second
 
 // outboundConn is an outgoing raft stream. A stalled write closes it, whatever deadline raft has
-// set for the whole call. The carrier closes the open ones when the node stops.
+// set for the whole call. peerTransport closes the open ones when the node stops.
 type outboundConn struct {
 	net.Conn
 	set *connSet
@@ -22,7 +22,7 @@ type outboundConn struct {
 // writeChunkBytes is how many bytes must be sent within stallTimeout.
 const writeChunkBytes = 256 << 10
 
-// Write sends bytes.
+// Write sends b in chunks, each of which must complete within stallTimeout.
 func (d *outboundConn) Write(b []byte) (n int, err error) {
 	for n < len(b) && err == nil {
 		var m int
@@ -34,13 +34,13 @@ func (d *outboundConn) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// Close closes it.
+// Close closes the connection and removes it from its set.
 func (d *outboundConn) Close() error {
 	d.set.remove(d)
 	return d.Conn.Close()
 }
 
-// connSet are the open outgoing streams.
+// connSet tracks the open outbound connections.
 type connSet struct {
 	mu     sync.Mutex
 	conns  map[*outboundConn]bool

@@ -21,9 +21,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// TestFullDiskAfterTailTruncationIsFatal checks a follower that has deleted the overruled end of
-// its log, and then meets a full disk before it has stored the new entries. raft would go on with a
-// wrong view of the log, so the node ends. After a restart it catches up with the others.
+// A follower truncates its tail and runs out of space before storing the leader's entries. raft's
+// view of the log is then wrong, so the node must stop. After a restart it catches up.
 func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
@@ -57,12 +56,12 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 		select {
 		case err := <-fatal:
 			if !errors.Is(err, syscall.ENOSPC) {
-				t.Errorf("it ended with %v", err)
+				t.Errorf("fatal error is %v, want ENOSPC", err)
 			}
 		case <-time.After(20 * time.Second):
-			t.Error("the node goes on with a log of which it does not know the end")
+			t.Error("node kept running after the failed append")
 		}
-		c.stores[old].fail.Store(nil) // there is room again
+		c.stores[old].fail.Store(nil) // there is space again
 		c.stop(old)
 		c.start(old, false)
 		time.Sleep(20 * time.Second)
@@ -77,9 +76,8 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 	})
 }
 
-// TestFullDiskLeavesMembershipUnchanged checks a leader whose disk is full when it changes the
-// members. raft takes the change as made, so the node ends. After a restart it has the members that
-// its log names.
+// A leader runs out of space while storing a membership change. raft considers the change made, so
+// the node stops. After a restart the membership is the one in its log.
 func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
@@ -95,13 +93,14 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 		c.stores[leader].fail.Store(&full)
 		other := c.others(leader)[0]
 		if m, err := c.nodes[leader].ChangeMembership(t.Context(), Change{
-			Op: OpRemove, IDs: []int{numericID(raft.ServerID(other))},
+			Op:  OpRemove,
+			IDs: []int{numericID(raft.ServerID(other))},
 		}); err == nil {
-			t.Errorf("node %s is removed: %+v", other, m)
+			t.Errorf("removing node %s succeeded on a full disk: %+v", other, m)
 		}
-		c.stores[leader].fail.Store(nil) // there is room again
+		c.stores[leader].fail.Store(nil) // there is space again
 		if len(fatal) > 0 {
-			<-fatal
+			t.Logf("leader stopped: %v", <-fatal)
 			c.stop(leader)
 			c.start(leader, false)
 		}
@@ -109,7 +108,7 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 		synctest.Wait()
 		for _, id := range c.ids() {
 			if m := c.nodes[id].Membership(); len(m.Voters) != 3 || m.ChangeInFlight {
-				t.Errorf("nobody was removed, and node %s knows the voters %v, a change is in flight: %v",
+				t.Errorf("node %s has voters %v, change in flight: %v; want 3 voters and no change",
 					id, m.Voters, m.ChangeInFlight)
 			}
 		}
@@ -119,8 +118,8 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 	})
 }
 
-// If the disk never answers, each caller gets an answer after 30 s, not earlier: unclear, or
-// refused if its command was not taken.
+// On a hung disk each proposal fails after exactly 30 s: with an unknown outcome if it reached
+// raft, otherwise with ErrNoLeader.
 func TestProposeTimesOutOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
@@ -142,7 +141,7 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 		for i := range 40 { // more than may be in flight
 			go func() {
 				_, err := n.Propose(context.Background(), command.KindPush, fmt.Appendf(nil, "%d", i))
-				ends <- end{err, time.Since(start)}
+				ends <- end{err: err, took: time.Since(start)}
 			}()
 			synctest.Wait()
 		}
@@ -151,17 +150,17 @@ func TestProposeTimesOutOnHungDisk(t *testing.T) {
 			e := <-ends
 			switch {
 			case e.took != proposeTimeout:
-				t.Errorf("answered after %s: %v", e.took, e.err)
+				t.Errorf("returned after %s: %v", e.took, e.err)
 			case errors.Is(e.err, sinkapi.ErrOutcomeUnknown):
 				unknown++
 			case errors.Is(e.err, ErrNoLeader):
 				rejected++
 			default:
-				t.Errorf("answer %v", e.err)
+				t.Errorf("unexpected error: %v", e.err)
 			}
 		}
 		if unknown == 0 || unknown > 2*maxInflightEntries+1 || unknown+rejected != 40 {
-			t.Errorf("%d unclear, %d refused", unknown, rejected)
+			t.Errorf("%d unknown, %d rejected", unknown, rejected)
 		}
 		release()
 		if err := n.Close(); err != nil {
@@ -177,17 +176,17 @@ func TestNodeRecoversFromFullDisk(t *testing.T) {
 	s.fail.Store(&full)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("first")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		!errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		t.Errorf("the command that met the full disk: %v", err)
+		t.Errorf("first command on a full disk: %v", err)
 	}
 	waitFor(t, func() bool { return !n.IsLeader() })
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("second")); !errors.Is(err, raftlog.ErrDiskFull) ||
 		errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		t.Errorf("the next one: %v", err)
+		t.Errorf("second command on a full disk: %v", err)
 	}
 	s.fail.Store(nil)
 	waitFor(t, n.IsLeader)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("third")); err != nil {
-		t.Errorf("with room again: %v", err)
+		t.Errorf("after freeing space: %v", err)
 	}
 	if got := m.pushed(); len(got) == 0 || got[len(got)-1] != "third" {
 		t.Errorf("applied %q", got)
@@ -230,8 +229,8 @@ func elect(t *testing.T, s *failingStableStore) (*testNode, error) {
 	return tryOpen(m, func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } })
 }
 
-// TestStableStoreFailureStopsNode checks that a node ends with an error if the disk fails to store
-// a term or a vote. It must neither panic nor hang. If there is no room for a vote, the node does
+// TestStableStoreFailureStopsNode checks that a node stops with an error if the disk fails to store
+// a term or a vote. It must neither panic nor hang. If there is no space for a vote, the node does
 // not vote, and tries again.
 func TestStableStoreFailureStopsNode(t *testing.T) {
 	for _, c := range []struct {

@@ -1,35 +1,23 @@
-// Package raftnode is the raft log of a broker. It makes each command durable on a majority of the
-// nodes and passes it, in log order, to a Machine. A cluster of one node uses an in-memory
-// transport and opens no port.
+// Package raftnode replicates a broker's commands with hashicorp/raft. It makes each command
+// durable on a majority of the nodes and applies it, in log order, to a [StateMachine]. A single
+// node uses an in-memory transport and opens no port.
 //
-// The package is not the state machine: broker/state defines what a command does, and can replay a
-// log without this package. It does not read commands either; it only wraps their bodies into
-// entries (broker/command).
+// Commands are opaque here: broker/command encodes them, broker/state executes them and
+// broker/raftlog stores the log. A command takes this path:
 //
-// The life of a command:
-//
-//	Propose -> queue (proposer.go) -> entry of up to 256 KiB -> raft: one fsync for all entries in flight
-//	        -> Machine.Apply (machine.go) -> the caller's answer
+//	Propose -> queue -> entry of up to 256 KiB -> raft (one fsync for all entries in flight)
+//	        -> StateMachine.Apply -> result
 //
 // Invariants:
 //
-//   - An answer without an error means that the command is durable and applied on this node.
-//
-//   - A command is proposed at most once. ErrOutcomeUnknown means that the outcome is unknown;
-//     every other error means that it did not happen.
-//
+//   - When Propose succeeds, the command is durable and applied on this node.
+//   - A command is proposed at most once. After [ErrOutcomeUnknown] it may or may not be applied;
+//     after any other error it is not.
 //   - Each term begins with a barrier: no command is proposed before this node has applied
 //     everything that earlier leaders may have committed.
+//   - After the state machine or the log's disk fails, nothing more is applied and no command
+//     succeeds (Options.Fatal).
+//   - Startup does not replay entries that the state has already made durable.
 //
-//   - After an error of the Machine, or of the disk below the log, nothing more is applied and no
-//     command succeeds (Options.Fatal).
-//
-//   - A log is opened whole or not at all. A lost end that was acknowledged, an entry that does not
-//     match its checksum, a damaged meta file or a damaged mark is reported in one line that names
-//     the file or the entry, and nothing is changed on the disk. A start does not read entries that
-//     the state has applied and made durable.
-//
-// Read next: node.go (open, lead, close), proposer.go (group commit), clock.go (the time that a
-// command carries). The files that let raft-wal tell damage from a torn write: store.go, mark.go,
-// checksum.go, tail.go, metafile.go.
+// Start with node.go (lifecycle), proposer.go (group commit) and clock.go (timestamps).
 package raftnode

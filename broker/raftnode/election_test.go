@@ -34,16 +34,20 @@ func TestOneVotePerTerm(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		voter := c.others(leader)[0]
-		time.Sleep(time.Second) // no node is fresh any more
+		time.Sleep(time.Second) // until every node can vote
 		var granted []string
 		for _, id := range c.others(voter) {
 			transport := c.nodes[id].transport
 			req := &raft.RequestVoteRequest{
 				RPCHeader: raft.RPCHeader{
-					ProtocolVersion: 3, ID: []byte(id),
-					Addr: transport.EncodePeer(raft.ServerID(id), transport.LocalAddr()),
+					ProtocolVersion: 3,
+					ID:              []byte(id),
+					Addr:            transport.EncodePeer(raft.ServerID(id), transport.LocalAddr()),
 				},
-				Term: 1000, LastLogIndex: 1 << 30, LastLogTerm: 999, LeadershipTransfer: true,
+				Term:               1000,
+				LastLogIndex:       1 << 30,
+				LastLogTerm:        999,
+				LeadershipTransfer: true,
 			}
 			var resp raft.RequestVoteResponse
 			if err := transport.RequestVote(raft.ServerID(voter), raft.ServerAddress(testMember(voter).Address()), req,
@@ -55,7 +59,7 @@ func TestOneVotePerTerm(t *testing.T) {
 			}
 		}
 		if len(granted) != 1 {
-			t.Errorf("node %s gave its vote of one term to the nodes %q", voter, granted)
+			t.Errorf("node %s voted for %q in one term, want exactly one vote", voter, granted)
 		}
 	})
 }
@@ -103,7 +107,7 @@ func (r *leaderHistory) record(t *testing.T, term uint64, id string) {
 	if r.byTerm[term] == nil {
 		r.byTerm[term] = map[string]bool{}
 	}
-	if r.byTerm[term][id] = true; len(r.byTerm[term]) > 1 { // fail at once: the consequences may end the test first
+	if r.byTerm[term][id] = true; len(r.byTerm[term]) > 1 { // fail immediately: the consequences may end the test first
 		t.Errorf("term %d has the leaders %v", term, r.byTerm[term])
 	}
 }
@@ -172,7 +176,7 @@ func TestOneLeaderPerTerm(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		synctest.Wait()
 		if len(r.byTerm) <= elections/2 || len(acked) < 100 {
-			t.Errorf("%d terms with a leader, %d pushes acknowledged: the test does not test",
+			t.Errorf("%d terms with a leader, %d pushes acknowledged: too few to be meaningful",
 				len(r.byTerm), len(acked))
 		}
 		c.checkConverged(acked)
@@ -227,10 +231,10 @@ func TestNodeAwaitingRestoreDoesNotLead(t *testing.T) {
 		if n.raft.State() == raft.Leader || n.IsLeader() {
 			t.Errorf("node %s leads the cluster and its state is being replaced", id)
 		} else if next := c.waitForLeader(c.others(id)...); c.push(next, "after") != nil {
-			t.Errorf("node %s does not take a push", next)
+			t.Errorf("node %s rejected a push", next)
 		}
 		if got := c.states[id].pushed(); !slices.Equal(got, had) {
-			t.Errorf("a state that is being replaced went on: %q", got)
+			t.Errorf("entries were applied to a state that is being replaced: %q", got)
 		}
 		if got := <-restarts; got != id {
 			t.Errorf("node %s asks for a restart", got)
@@ -238,14 +242,17 @@ func TestNodeAwaitingRestoreDoesNotLead(t *testing.T) {
 	})
 }
 
-// TestBootstrapSurvivesPowerLoss checks that a cluster starts even if some or all founders lost
-// power after they wrote the first term, and before the first entry.
+// TestBootstrapSurvivesPowerLoss checks that a cluster starts even if some or all initial voters
+// lost power after they wrote the first term, and before the first entry.
 func TestBootstrapSurvivesPowerLoss(t *testing.T) {
 	for half := 1; half <= 3; half++ {
 		t.Run(fmt.Sprint(half), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := &testCluster{
-					t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+					t:             t,
+					stores:        map[string]*memStore{},
+					states:        map[string]*fakeState{},
+					nodes:         map[string]*Node{},
 					initialVoters: []peer.Member{testMember("1"), testMember("2"), testMember("3")},
 				}
 				defer c.stopAll()
@@ -283,25 +290,34 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 			l, err := c.net.Listen(testMember("3").Raft + "'")
 			if err == nil {
 				mux, err = peer.New(peer.Options{
-					Self: testMember("3"), Token: "secret", Listener: l, ClusterID: func() [16]byte {
+					Self:     testMember("3"),
+					Token:    "secret",
+					Listener: l,
+					ClusterID: func() [16]byte {
 						return [16]byte{}
 					},
-					Now: time.Now, Log: zerolog.Nop(),
+					Now: time.Now,
+					Log: zerolog.Nop(),
 				})
 			}
 			if err != nil {
 				t.Fatal(err)
 			}
 			o := Options{
-				Dir: "node-2", NodeID: "3", Now: time.Now, Log: zerolog.Nop(),
-				Fatal: func(err error) { t.Error("fatal:", err) }, Snapshots: noSnapshots{}, Restart: func() {},
-				Cluster: &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters, Join: join},
+				Dir:       "node-2",
+				NodeID:    "3",
+				Now:       time.Now,
+				Log:       zerolog.Nop(),
+				Fatal:     func(err error) { t.Error("fatal:", err) },
+				Snapshots: noSnapshots{},
+				Restart:   func() {},
+				Cluster:   &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters, Join: join},
 			}
 			withStore(c.stores["2"])(&o)
 			n, err := Open(t.Context(), o, c.states["2"])
 			if err == nil {
 				t.Errorf("node 3 runs on the log of node 2: %v", n.Close())
-			} else if !strings.Contains(err.Error(), "is that of node 2, and this is node 3") {
+			} else if !strings.Contains(err.Error(), "belongs to node 2, but this is node 3") {
 				t.Errorf("join %v: %v", join, err)
 			}
 			if err := mux.Close(); err != nil {

@@ -24,13 +24,14 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	if err != nil {
 		return nil, err
 	}
-	waitCtx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, fmt.Errorf("no answer within %s", proposeTimeout))
+	waitCtx, cancel := context.WithTimeoutCause(ctx, proposeTimeout, fmt.Errorf("no response within %s",
+		proposeTimeout))
 	defer cancel()
 	result := n.fsm.addWaiter(request)
 	defer n.fsm.removeWaiter(request)
 	if err := n.sendToLeader(waitCtx, leader, kind, request, body); err != nil {
 		select {
-		case r := <-result: // applied here although the leader's answer was lost
+		case r := <-result: // applied here although the leader's response was lost
 			return r, nil
 		default:
 			return nil, err
@@ -40,17 +41,17 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	case r := <-result:
 		return r, nil
 	case <-waitCtx.Done():
-		return nil, fmt.Errorf("%w (it is applied on node %s, and not here yet: %w)",
+		return nil, fmt.Errorf("%w (applied on node %s but not yet locally: %w)",
 			ErrOutcomeUnknown, leader, context.Cause(waitCtx))
 	case <-n.failed:
-		return nil, fmt.Errorf("%w (it is applied on node %s, and this node has failed)", ErrOutcomeUnknown, leader)
+		return nil, fmt.Errorf("%w (applied on node %s, but this node has failed)", ErrOutcomeUnknown, leader)
 	case <-n.closed:
-		return nil, fmt.Errorf("%w (it is applied on node %s, and this node stops)", ErrOutcomeUnknown, leader)
+		return nil, fmt.Errorf("%w (applied on node %s, but this node is shutting down)", ErrOutcomeUnknown, leader)
 	}
 }
 
-// sendToLeader sends a command to the leader and waits for the answer, but only while no other node
-// becomes leader.
+// sendToLeader sends a command to the leader and waits for the response, but only while no other
+// node becomes leader.
 func (n *Node) sendToLeader(
 	ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte,
 ) error {
@@ -63,18 +64,17 @@ func (n *Node) sendToLeader(
 	return n.forwarder.send(ctx, string(leader), kind, request, body)
 }
 
-// newRequestID creates a random command id.
+// newRequestID creates a random command ID.
 func (n *Node) newRequestID() (id [16]byte, err error) {
 	if _, err := io.ReadFull(n.opts.Rand, id[:]); err != nil {
-		return id, fmt.Errorf("request id: %w", err)
+		return id, fmt.Errorf("generate request ID: %w", err)
 	}
 	return id, nil
 }
 
-// pendingForwards tracks the commands that this node has forwarded to a leader and that are not
-// answered yet. If that leader hangs, the others elect a new one; without this, callers would wait
-// for the old one until proposeTimeout. Nobody can say yet whether such a command is in the log, so
-// its outcome is unknown.
+// pendingForwards tracks forwarded commands that await the leader's response, so that they fail as
+// soon as a new leader is elected instead of waiting proposeTimeout for a hung one. Their outcome
+// is unknown.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*pendingForward]struct{}
@@ -85,8 +85,8 @@ type pendingForward struct {
 	cancel context.CancelCauseFunc
 }
 
-// register registers a call to a leader. end is called when another node becomes leader, unless
-// done was called before.
+// register tracks a request to leader until done is called. If another node becomes leader first,
+// it calls cancel.
 func (p *pendingForwards) register(leader string, cancel context.CancelCauseFunc) (done func()) {
 	c := &pendingForward{leader: leader, cancel: cancel}
 	p.mu.Lock()
@@ -108,7 +108,7 @@ func (p *pendingForwards) onLeaderChange(leader string) {
 	defer p.mu.Unlock()
 	for c := range p.calls {
 		if c.leader != leader {
-			c.cancel(fmt.Errorf("node %s leads now", leader))
+			c.cancel(fmt.Errorf("leader changed to node %s", leader))
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 }
 
 // TestForwardToHungLeaderEndsAtElection checks a command that was forwarded to a leader that no
-// longer answers. The caller is told that the outcome is unclear as soon as there is a new leader,
+// longer responds. The caller is told that the outcome is unknown as soon as there is a new leader,
 // not at its deadline. The next command succeeds.
 func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -53,11 +53,11 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 		results := make(chan error, len(others))
 		start := time.Now()
 		for _, id := range others {
-			go func() { results <- c.push(id, "at a node that stands still, from "+id) }()
+			go func() { results <- c.push(id, "to a hung leader, from "+id) }()
 		}
 		for range others {
 			if err := <-results; !errors.Is(err, sinkapi.ErrOutcomeUnknown) || time.Since(start) > 4*time.Second {
-				t.Errorf("answered after %s: %v", time.Since(start), err)
+				t.Errorf("returned after %s: %v", time.Since(start), err)
 			}
 		}
 		now := c.waitForLeader(others...)
@@ -67,7 +67,7 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 		c.partition(leader, others, false)
 		time.Sleep(2 * rpcTimeout)
 		for _, id := range c.ids() {
-			if err := c.push(id, "well again, from "+id); err != nil {
+			if err := c.push(id, "after healing, from "+id); err != nil {
 				t.Errorf("node %s: %v", id, err)
 			}
 		}

@@ -22,20 +22,20 @@ import (
 )
 
 // A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md
-// section 9). The leader answers once it has applied the command, and sends no result. The follower
-// takes the result from its own machine when the command, known by its request id, is applied here.
-// So a follower answers from the state that it shows, and results need no encoding.
+// section 9). The leader responds once it has applied the command, and sends no result. The
+// follower takes the result from its own state machine when the command, known by its request ID,
+// is applied here. So clients of a follower read their own writes, and results need no encoding.
 const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
 	headerRequest = "Queen-Request"
 	requestIDLen  = 16
-	maxErrorBytes = 4096 // bytes of a refusal's text that are read
+	maxErrorBytes = 4096 // limit for reading an error response
 	maxIdleConns  = 64
 	idleTimeout   = time.Minute
 )
 
-// HTTP statuses of the leader's answer.
+// HTTP statuses of the leader's response.
 const (
 	statusApplied        = http.StatusNoContent
 	statusNoLeader       = http.StatusServiceUnavailable
@@ -46,7 +46,7 @@ const (
 )
 
 // errNotSent marks calls that cannot have reached the leader.
-var errNotSent = errors.New("the leader could not be reached")
+var errNotSent = errors.New("leader unreachable")
 
 // forwarder is the client and the server of forwarded commands.
 type forwarder struct {
@@ -64,7 +64,7 @@ func newForwarder(n *Node) *forwarder {
 			id = strings.TrimPrefix(id, hostPrefix)
 			peerAddr, ok := n.addressOf(id)
 			if !ok {
-				return nil, fmt.Errorf("%w: node %s is no member", errNotSent, id)
+				return nil, fmt.Errorf("%w: node %s is not a member", errNotSent, id)
 			}
 			conn, err := n.opts.Cluster.Mux.Dial(ctx, id, peerAddr, peer.Forward)
 			if err != nil {
@@ -72,7 +72,9 @@ func newForwarder(n *Node) *forwarder {
 			}
 			return conn, nil
 		},
-		MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleTimeout, DisableCompression: true,
+		MaxIdleConnsPerHost: maxIdleConns,
+		IdleConnTimeout:     idleTimeout,
+		DisableCompression:  true,
 	}}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+proposePath, f.handlePropose)
@@ -81,7 +83,7 @@ func newForwarder(n *Node) *forwarder {
 	return f
 }
 
-const hostPrefix = "node-" // the prefix keeps a node id from being read as an IP address
+const hostPrefix = "node-" // the prefix keeps a node ID from being read as an IP address
 
 func (f *forwarder) start(l net.Listener) {
 	f.wg.Go(func() {
@@ -107,7 +109,7 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
 	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
 	if err != nil || err2 != nil || len(id) != requestIDLen {
-		http.Error(w, "a command needs a kind and a request id", http.StatusBadRequest)
+		http.Error(w, "missing or invalid command kind or request ID", http.StatusBadRequest)
 		return
 	}
 	var body bytes.Buffer
@@ -210,17 +212,17 @@ func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, 
 	return fmt.Errorf("%w (%s)", ErrOutcomeUnknown, reason)
 }
 
-// drain reads the rest of an answer, so that its stream can be reused.
+// drain reads the rest of a response, so that its stream can be reused.
 func drain(body io.ReadCloser) {
-	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxErrorBytes)) // the content does not matter any more
+	_, _ = io.Copy(io.Discard, io.LimitReader(body, maxErrorBytes)) // best effort
 	_ = body.Close()
 }
 
-// A membership change goes to the leader as JSON. The answer is the resulting Membership, or the
-// code of a refusal.
+// A membership change goes to the leader as JSON. The response is the resulting Membership, or the
+// code of a rejection.
 const changePath = "/members"
 
-// changeRequest is a change on its way to the leader. LimitMs is how long the caller waits; 0, from
+// changeRequest is a change forwarded to the leader. LimitMs is how long the caller waits; 0, from
 // an earlier build, means defaultChangeTimeout.
 type changeRequest struct {
 	Change
@@ -244,7 +246,7 @@ func (f *forwarder) handleChange(w http.ResponseWriter, r *http.Request) {
 	var changeErr *ChangeError
 	var err error
 	if !f.node.IsLeader() { // a change is forwarded only once
-		err = changeErrorf("leader_changed", "node %s does not lead", f.node.opts.NodeID)
+		err = changeErrorf("leader_changed", "node %s is not the leader", f.node.opts.NodeID)
 	} else {
 		ctx := r.Context()
 		if req.LimitMs > 0 {
@@ -267,7 +269,7 @@ func (f *forwarder) handleChange(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body) // the caller may be gone
 }
 
-const maxChangeBytes = 1 << 20 // bytes of a change or of its answer
+const maxChangeBytes = 1 << 20 // limit for a request or response
 
 // sendChange forwards a membership change to the leader.
 func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, error) {
@@ -275,7 +277,7 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 	defer cancel()
 	local := f.node.Membership()
 	unreachable := func(reason any) (Membership, error) {
-		return local, changeErrorf("leader_unreachable", "no leader takes the change: %v", reason)
+		return local, changeErrorf("leader_unreachable", "cannot forward the membership change to a leader: %v", reason)
 	}
 	_, leader := f.node.raft.LeaderWithID()
 	if leader == "" || string(leader) == f.node.opts.NodeID {
@@ -296,7 +298,7 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 		return unreachable(err)
 	case err != nil:
 		return local, changeErrorf("timeout",
-			"the leader did not answer; the change may have been made: read the members before it is repeated (%v)",
+			"no response from the leader; the change may have been applied: check the membership before retrying (%v)",
 			err)
 	}
 	defer drain(resp.Body)
@@ -304,7 +306,7 @@ func (f *forwarder) sendChange(ctx context.Context, req Change) (Membership, err
 	if err := json.NewDecoder(io.LimitReader(resp.Body, maxChangeBytes)).Decode(&got); err != nil ||
 		resp.StatusCode != http.StatusOK {
 		return local, changeErrorf("timeout",
-			"the leader's answer cannot be read (%s): read the members before the change is repeated", resp.Status)
+			"invalid response from the leader (%s): check the membership before retrying", resp.Status)
 	}
 	if got.Code != "" {
 		return got.Membership, &ChangeError{Code: got.Code, Message: got.Text}

@@ -16,29 +16,29 @@ import (
 type StateMachine interface {
 	// Apply applies the entry with this raft index and returns one result per command in it. An
 	// index at or below Applied changes nothing. An error names the index, and means that the state
-	// cannot go on.
+	// cannot continue.
 	Apply(index uint64, entry []byte) ([]any, error)
-	// Applied returns the index of the newest entry that the state has applied. It may be lower
+	// Applied returns the index of the latest entry that the state has applied. It may be lower
 	// than the end of the stored log.
 	Applied() uint64
 	// Now returns the log clock after that entry.
 	Now() record.Micros
 }
 
-// errStateFailed is the outcome of entries after a machine error. They are in the log, and are
-// applied after a restart.
-var errStateFailed = errors.New("the state stopped at an error")
+// errStateFailed is the outcome of entries after a state machine error. They are in the log, and
+// are applied after a restart.
+var errStateFailed = errors.New("state machine has failed")
 
-// applyResult is the machine's result for one entry.
+// applyResult is the state machine's result for one entry.
 type applyResult struct {
 	results []any
 	err     error
 }
 
-// fsm is the raft.FSM around a Machine. It stops at the first error: later entries must not be
+// fsm adapts a StateMachine to raft.FSM. It stops at the first error: later entries must not be
 // applied to a state that lacks one.
 //
-// It also reports the members that entries name, and passes results to callers that forwarded a
+// It also reports configuration changes, and passes results to callers that forwarded a
 // command and wait until it is applied here.
 type fsm struct {
 	state           StateMachine
@@ -46,12 +46,12 @@ type fsm struct {
 	onConfiguration func(index uint64, config raft.Configuration)
 	fatal           func(error)
 	failed          atomic.Bool
-	// replaced: a snapshot was received and replaces the state at the next start. The entries after
-	// it are applied then.
+	// replaced is set once a received snapshot is due to replace the state at the next startup.
+	// Later entries are applied after that.
 	replaced atomic.Bool
 
 	mu      sync.Mutex
-	waiters map[[16]byte]chan any // by request id; each channel holds one result
+	waiters map[[16]byte]chan any // by request ID; each channel holds one result
 }
 
 var (
@@ -71,7 +71,7 @@ func (m *fsm) addWaiter(request [16]byte) <-chan any {
 	return c
 }
 
-// removeWaiter ends the wait that expect began.
+// removeWaiter undoes addWaiter.
 func (m *fsm) removeWaiter(request [16]byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -93,7 +93,7 @@ func (m *fsm) notifyWaiters(entry []byte, results []any) {
 	}
 }
 
-// Apply applies one entry; its result is an outcome.
+// Apply applies one entry and returns an applyResult.
 func (m *fsm) Apply(entry *raft.Log) any {
 	if m.failed.Load() {
 		return applyResult{err: errStateFailed}
@@ -112,18 +112,18 @@ func (m *fsm) Apply(entry *raft.Log) any {
 	return applyResult{results: results}
 }
 
-// StoreConfiguration reports the members that a committed entry names.
+// StoreConfiguration reports a committed configuration entry.
 func (m *fsm) StoreConfiguration(index uint64, config raft.Configuration) {
 	if !m.failed.Load() && !m.replaced.Load() {
 		m.onConfiguration(index, config)
 	}
 }
 
-// Snapshot refuses: raft is never asked for one (truncate.go).
+// Snapshot always fails: the broker takes the snapshots, not raft (see truncate.go).
 func (m *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoSnapshots }
 
 // Restore is called after a snapshot was received. It reads nothing: the owner installs the
-// snapshot at the next start.
+// snapshot at the next startup.
 func (m *fsm) Restore(r io.ReadCloser) error {
 	if !m.replaced.Load() {
 		return errNoSnapshots

@@ -14,9 +14,9 @@ import (
 	"queen/broker/raftlog"
 )
 
-// isRoutine matches warnings and errors that raft logs when nothing is wrong: on a lone node at
+// isRoutine matches warnings and errors that raft logs when nothing is wrong: on a single node at
 // every start, in a cluster whenever another node stops, and events that this package logs itself
-// (lead, watchLeader).
+// (leadershipLoop, watchLeader).
 func isRoutine(message string, args []any) bool {
 	switch message {
 	case "heartbeat timeout reached, starting election", "no known peers, aborting election",
@@ -24,7 +24,7 @@ func isRoutine(message string, args []any) bool {
 		"Election timeout reached, restarting election", "appendEntries rejected, sending older logs",
 		"rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
 		return true
-	case "failed to get previous log", "failed to get log": // the follower is behind; any other error is damage
+	case "failed to get previous log", "failed to get log": // the follower is behind; any other error is corruption
 		return slices.ContainsFunc(args, func(a any) bool {
 			err, ok := a.(error)
 			return ok && errors.Is(err, raft.ErrLogNotFound)
@@ -38,7 +38,7 @@ func isRoutine(message string, args []any) bool {
 	return false
 }
 
-// isPeerUnreachable matches messages about a node that does not answer. raft repeats them several
+// isPeerUnreachable matches messages about a node that does not respond. raft repeats them several
 // times a second for each such node.
 func isPeerUnreachable(message string) bool {
 	switch message {
@@ -51,11 +51,11 @@ func isPeerUnreachable(message string) bool {
 	return false
 }
 
-// nonVoterMessage is what raft logs, once, on a node that hears from no leader and has no vote to
-// elect one.
-const nonVoterMessage = "heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election"
+// nonVoterMessage is logged once by raft on a non-voter that loses contact with the leader.
+const nonVoterMessage = "heartbeat timeout reached, not part of a stable configuration or a non-voter, " +
+	"not triggering a leader election"
 
-// unreachableLogInterval is how often a node that does not answer is reported.
+// unreachableLogInterval is how often a node that does not respond is reported.
 const unreachableLogInterval = 30 * time.Second
 
 // newRaftLogger returns the logger for raft.
@@ -81,15 +81,14 @@ func (f *logFilter) demote(message string, args []any) bool {
 		f.logUnreachable(args)
 	case message == nonVoterMessage:
 		f.log.Warn().
-			Msg("this node hears from no leader and has no vote in the cluster: " +
-				"if it was removed from the cluster, stop it")
+			Msg("no contact with a leader and this node is not a voter: if it was removed from the cluster, stop it")
 	default:
 		return false
 	}
 	return true
 }
 
-// logUnreachable reports a node that does not answer, at most once per unreachableLogInterval.
+// logUnreachable reports a node that does not respond, at most once per unreachableLogInterval.
 func (f *logFilter) logUnreachable(args []any) {
 	id := ""
 	reason := error(nil)
@@ -103,11 +102,11 @@ func (f *logFilter) logUnreachable(args []any) {
 			reason = v
 		}
 	}
-	if id == "" { // a second message about the same node that only has its address
+	if id == "" { // a duplicate message that has only the address
 		return
 	}
-	// the node does answer: this is the first election of a new cluster (over the wire, an error is
-	// only its text)
+	// The peer is reachable but cannot vote yet, which is normal in a cluster's first election.
+	// Errors cross the wire as text.
 	if reason != nil && reason.Error() == errCannotVote.Error() {
 		return
 	}
@@ -122,6 +121,5 @@ func (f *logFilter) logUnreachable(args []any) {
 	}
 	f.lastLogged[id] = now
 	f.log.Warn().Str("node", id).AnErr("why", reason).
-		Msg("another node of the cluster does not answer: it is asked again; see whether it runs, " +
-			"and whether its raft port can be reached from here")
+		Msg("peer unreachable, retrying; check that it is running and that its raft port is reachable")
 }

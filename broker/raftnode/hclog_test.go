@@ -15,7 +15,7 @@ import (
 )
 
 // TestRoutineRaftMessagesAreDemoted checks that an ordinary start, stop or removal of a node logs
-// nothing that looks like a fault.
+// nothing that looks like an error.
 func TestRoutineRaftMessagesAreDemoted(t *testing.T) {
 	var b bytes.Buffer
 	l := newRaftLogger(zerolog.New(&b).Level(zerolog.InfoLevel), time.Now)
@@ -24,7 +24,7 @@ func TestRoutineRaftMessagesAreDemoted(t *testing.T) {
 	l.Error("failed to make requestVote RPC", "target", raft.Server{ID: "2"}, "error",
 		errors.New(errCannotVote.Error()))
 	if b.Len() > 0 {
-		t.Errorf("a stop and the elections of a new cluster say %s", &b)
+		t.Errorf("routine messages were logged: %s", &b)
 	}
 	l.Error("failed to accept connection", "error", io.ErrUnexpectedEOF)
 	l.Warn(nonVoterMessage)

@@ -19,7 +19,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeState is a Machine that records what it applied. Its clock follows docs/formats.md section 2.
+// fakeState is a StateMachine that records what it applied. Its clock follows docs/formats.md
+// section 2.
 type fakeState struct {
 	mu         sync.Mutex
 	applied    uint64
@@ -78,7 +79,7 @@ type memStore struct {
 	writes        atomic.Int64
 	gate          atomic.Pointer[chan struct{}] // nil = open; otherwise writes of commands wait until it is closed
 	fail          atomic.Pointer[error]
-	maxWriteBytes atomic.Int64 // most bytes of entries in one write
+	maxWriteBytes atomic.Int64 // entry bytes in the largest write
 }
 
 func newMemStore() *memStore { return &memStore{InmemStore: raft.NewInmemStore()} }
@@ -141,7 +142,7 @@ func withStore(s *memStore) func(*Options) {
 	return func(o *Options) { o.OpenStore = func(string) (raftlog.Store, error) { return s, nil } }
 }
 
-// waitFor polls a condition that has no channel. The deadline of the test limits it.
+// waitFor polls ok until it returns true, for at most a minute.
 func waitFor(t *testing.T, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -152,7 +153,7 @@ func waitFor(t *testing.T, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-limit.C:
-			t.Fatal("did not happen within a minute")
+			t.Fatal("condition not met within a minute")
 		}
 	}
 }

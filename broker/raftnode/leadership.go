@@ -10,10 +10,10 @@ import (
 // barrierRetryDelay is how often a new leader retries the barrier that begins its term.
 const barrierRetryDelay = 20 * time.Millisecond
 
-// leadershipLoop follows the leadership, and begins each term in which this node leads. raft
-// announces a term only once. It refuses the barrier while it still ends an earlier leadership
-// transfer (up to rpcTimeout, if the target does not answer). So lead retries for as long as raft
-// leads here: no other node will become leader meanwhile.
+// leadershipLoop calls beginTerm whenever this node is elected. raft signals an election only once,
+// and rejects the barrier while an earlier leadership transfer is pending (up to rpcTimeout if the
+// target does not respond). The loop therefore retries for as long as this node is raft's leader,
+// since no other node will take over.
 func (n *Node) leadershipLoop(ctx context.Context) {
 	var retry <-chan time.Time // nil: nothing to retry
 	for {
@@ -33,11 +33,11 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 		if !leader || n.hasFailed() {
 			continue
 		}
-		// A node that is not raft's leader now is told again when its next term begins.
+		// If leadership was lost, LeaderCh signals the next election.
 		if err := n.beginTerm(); err != nil && n.raft.State() == raft.Leader {
 			if !logged {
 				n.opts.Log.Warn().Err(err).Uint64("term", n.raft.CurrentTerm()).
-					Msg("this node was elected and cannot take commands yet: it tries until it can")
+					Msg("elected leader but cannot accept commands yet, retrying")
 			}
 			retry = time.After(barrierRetryDelay)
 		}
@@ -53,14 +53,14 @@ func (n *Node) beginTerm() error {
 	if n.hasFailed() {
 		return nil
 	}
-	// a snapshot replaces the state at the next start: until then this node cannot decide anything
+	// The state is stale until a restart installs the received snapshot.
 	if n.fsm.replaced.Load() {
 		n.wg.Go(n.tryTransferLeadership)
 		return nil
 	}
 	n.leading.Store(true)
 	if n.opts.Cluster != nil {
-		n.opts.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node leads the cluster")
+		n.opts.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node is now the leader")
 	}
 	n.wg.Go(n.tryUpdateAddress)
 	select {
@@ -71,8 +71,7 @@ func (n *Node) beginTerm() error {
 	return nil
 }
 
-// watchLeader logs who leads, or that no leader is known. It also ends the wait for commands that
-// were forwarded to an earlier leader.
+// watchLeader logs leader changes and cancels commands forwarded to a previous leader.
 func (n *Node) watchLeader(ctx context.Context) {
 	events := make(chan raft.Observation, 8)
 	o := raft.NewObserver(events, false, func(o *raft.Observation) bool {
@@ -93,11 +92,11 @@ func (n *Node) watchLeader(ctx context.Context) {
 			switch string(l.LeaderID) {
 			case "":
 				n.opts.Log.Warn().Uint64("term", n.raft.CurrentTerm()).
-					Msg("no leader is known: commands wait for an election")
-			case n.opts.NodeID: // lead logs this, once the node accepts commands
+					Msg("no leader, waiting for an election")
+			case n.opts.NodeID: // logged by beginTerm
 			default:
 				n.opts.Log.Info().Str("node", string(l.LeaderID)).Uint64("term", n.raft.CurrentTerm()).
-					Msg("another node leads the cluster")
+					Msg("following a new leader")
 			}
 		}
 	}

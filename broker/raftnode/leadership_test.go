@@ -27,7 +27,7 @@ func (c *testCluster) sendTimeoutNow(from, to string) {
 
 // TestReelectedLeaderRetriesBarrier checks a leader that starts a transfer to a node it cannot
 // reach, loses the leadership to a third one and gets it back, all before the call to the first
-// ends. Until then raft refuses all commands, even the barrier of the new term. Afterwards the node
+// ends. Until then raft rejects all commands, even the barrier of the new term. Afterwards the node
 // must lead: nobody else would, because the others know a leader.
 func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -37,19 +37,20 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
-		// all have it, and the leader's clock does not tick yet: the transfer only waits for its
-		// call
+		// Let the entry replicate, but stay below tickInterval, so that the transfer waits only for
+		// its RPC.
 		time.Sleep(200 * time.Millisecond)
 		offline, third := c.others(leader)[0], c.others(leader)[1]
 		c.net.Cut(testMember(leader).Raft, testMember(offline).Raft, true)
 		n := c.nodes[leader]
-		// ends when the call does
+		// The transfer stays pending until its RPC times out.
 		n.raft.LeadershipTransferToServer(raft.ServerID(offline), raft.ServerAddress(testMember(offline).Address()))
 		synctest.Wait()
 		c.sendTimeoutNow(leader, third)
 		c.sendTimeoutNow(c.waitForLeader(third), leader)
 		if n.raft.State() != raft.Leader || n.IsLeader() {
-			t.Fatalf("node %s is %s and leads: %v; the test does not test", leader, n.raft.State(), n.IsLeader())
+			t.Fatalf("setup failed: node %s is %s, IsLeader=%v; want a leader waiting for its barrier",
+				leader, n.raft.State(), n.IsLeader())
 		}
 		start := time.Now()
 		if c.waitForLeader(leader); time.Since(start) > rpcTimeout+time.Second {
@@ -61,7 +62,7 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 			}
 		}
 		c.net.Cut(testMember(leader).Raft, testMember(offline).Raft, false)
-		time.Sleep(2 * rpcTimeout) // whatever hung has ended
+		time.Sleep(2 * rpcTimeout) // let hung RPCs time out
 		if err := c.push(offline, "after, from "+offline); err != nil {
 			t.Errorf("node %s: %v", offline, err)
 		}
@@ -73,8 +74,8 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 }
 
 // TestLeadershipChangeKeepsOutcomesAccurate checks commands on every node while the leadership
-// moves. An acknowledged command is applied once, on all nodes. A refused one is applied nowhere,
-// so it may be sent again. An unclear one is applied once or not at all.
+// moves. An acknowledged command is applied once, on all nodes. A rejected one is applied nowhere,
+// so it may be sent again. One with an unknown outcome is applied once or not at all.
 func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -113,7 +114,7 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 		}
 		for i := range 6 {
 			time.Sleep(50 * time.Millisecond)
-			if others := c.others(leader); i%3 == 2 { // the others get entries but cannot answer, and go on with them
+			if others := c.others(leader); i%3 == 2 { // followers get entries but cannot ack
 				blockInbound(leader, others, true)
 				next := c.waitForLeader(others...)
 				blockInbound(leader, others, false)
@@ -131,7 +132,7 @@ func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 	})
 }
 
-// checkOutcomes compares the answer to each command with what every node applied.
+// checkOutcomes compares the response to each command with what every node applied.
 func (c *testCluster) checkOutcomes(results map[string]error) {
 	c.t.Helper()
 	done, unknown := 0, 0
@@ -148,12 +149,12 @@ func (c *testCluster) checkOutcomes(results map[string]error) {
 				unknown++
 			case errors.Is(err, ErrNoLeader) && n == 0:
 			default:
-				c.t.Errorf("node %s applied %s %d times, its answer was %v", id, text, n, err)
+				c.t.Errorf("node %s applied %s %d times, Propose returned %v", id, text, n, err)
 			}
 		}
 	}
-	if c.t.Logf("%d commands: %d done, %d unclear, on each node", len(results), done/3, unknown/3); done == 0 ||
+	if c.t.Logf("%d commands: %d done, %d unknown, on each node", len(results), done/3, unknown/3); done == 0 ||
 		unknown == 0 {
-		c.t.Error("the test does not test")
+		c.t.Error("want both successful and unknown outcomes")
 	}
 }

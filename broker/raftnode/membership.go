@@ -16,14 +16,14 @@ import (
 
 // Limits that a membership change is checked against.
 const (
-	livenessTimeout = 3 * heartbeatTimeout // a node counts as live if its last answer is no older than this
-	promoteMaxLag   = 1000                 // how many entries a learner may lack when it becomes a voter
+	livenessTimeout = 3 * heartbeatTimeout // a node counts as live if its last response is no older than this
+	promoteMaxLag   = 1000                 // maximum lag of a promoted learner, in entries
 )
 
-// Membership describes the members of the cluster, in the format of the API (contract R3).
+// Membership describes the cluster membership, in the format of the API (contract R3).
 type Membership struct {
 	NodeID int `json:"nodeId"`
-	// leader: the leader's own knowledge; follower: what this node has heard
+	// Source is "leader" if this is the leader's view, otherwise "follower".
 	Source              string   `json:"source"`
 	ViewAgeMs           int64    `json:"viewAgeMs"`
 	Leader              *int     `json:"leader"`
@@ -62,13 +62,19 @@ func (n *Node) Membership() Membership {
 	inFlight := !slices.Equal(latest.Servers, applied.config.Servers)
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
-		NodeID: numericID(raft.ServerID(n.opts.NodeID)), Source: "follower", Term: n.raft.CurrentTerm(),
-		Voters:          []int{},
-		Learners:        []int{},
-		MembershipIndex: applied.index, MembershipCommitted: !inFlight, ChangeInFlight: inFlight,
-		LastLogIndex: n.raft.LastIndex(), CommittedIndex: committed, LiveWithinMs: livenessTimeout.Milliseconds(),
-		PromoteMaxLag: promoteMaxLag,
-		Members:       []Member{},
+		NodeID:              numericID(raft.ServerID(n.opts.NodeID)),
+		Source:              "follower",
+		Term:                n.raft.CurrentTerm(),
+		Voters:              []int{},
+		Learners:            []int{},
+		MembershipIndex:     applied.index,
+		MembershipCommitted: !inFlight,
+		ChangeInFlight:      inFlight,
+		LastLogIndex:        n.raft.LastIndex(),
+		CommittedIndex:      committed,
+		LiveWithinMs:        livenessTimeout.Milliseconds(),
+		PromoteMaxLag:       promoteMaxLag,
+		Members:             []Member{},
 	}
 	if leader != "" {
 		id := numericID(leader)
@@ -106,7 +112,9 @@ func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member 
 	if string(s.ID) != n.opts.NodeID {
 		f, known := n.progressOf(string(s.ID))
 		since := n.opts.Elapsed() - f.lastAck
-		matched, lag, live = f.matched, last-min(last, f.matched), known && since <= livenessTimeout
+		matched = f.matched
+		lag = last - min(last, f.matched)
+		live = known && since <= livenessTimeout
 		if ack = since.Milliseconds(); !known {
 			m.Matched = &matched
 			m.Lag = &lag
@@ -128,7 +136,7 @@ func (n *Node) progressOf(id string) (progress, bool) {
 	return n.progress.get(id)
 }
 
-// numericID converts a node id, which is a number in this product.
+// numericID parses a node ID. It returns 0 if the ID is not a number.
 func numericID(id raft.ServerID) int {
 	n, err := strconv.Atoi(string(id))
 	if err != nil {
@@ -140,24 +148,23 @@ func numericID(id raft.ServerID) int {
 // defaultChangeTimeout is how long a change may take when the caller sets no deadline.
 const defaultChangeTimeout = 30 * time.Second
 
-// membersKey stores the members of the cluster in the stable store: u64 raft index of the entry
-// that named them, then the data of that entry. The key exists once an entry after the first one
-// named members, or once the log no longer begins at entry 1 (docs/formats.md section 1.2).
+// membersKey is the stable store key of the latest configuration entry: its u64 index, then its
+// data. The key exists once the membership has changed or entry 1 was truncated (docs/formats.md
+// section 1.2).
 //
-// A snapshot holds the members too, for nodes that have nothing else. They are not read from there:
-// a broken snapshot beside an intact state must not keep a node from starting.
+// Snapshots also hold the configuration, but startup does not read it from there: a corrupt
+// snapshot must not prevent a node with an intact state from starting.
 const membersKey = "Members"
 
-// configEntry are the nodes of the cluster, as one log entry names them.
+// configEntry is a raft configuration and the log entry that holds it.
 type configEntry struct {
-	index  uint64 // index of the entry that names them
-	data   []byte // data of that entry
+	index  uint64 // index of the entry
+	data   []byte // encoded config
 	config raft.Configuration
 }
 
-// readMembers reads the members of the cluster: those of the newest applied entry that named them,
-// or else those of entry 1. raft itself reads the entries that are not applied yet. A node that
-// waits to be added has neither.
+// readMembers returns the latest applied configuration entry, or else entry 1. raft reads unapplied
+// entries itself. The result is empty for a node that waits to be added.
 func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	first, err := l.FirstIndex()
 	if err != nil {
@@ -178,7 +185,7 @@ func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 		return configEntry{}, err
 	}
 	if e.Type != raft.LogConfiguration {
-		return configEntry{}, fmt.Errorf("raft log entry 1 does not name the members of the cluster: %w",
+		return configEntry{}, fmt.Errorf("raft log entry 1 is not a configuration entry: %w",
 			raftlog.ErrCorruptEntry)
 	}
 	config, err := decodeMembers(e.Data)
@@ -188,15 +195,14 @@ func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 // decodeConfigEntry decodes the value of membersKey.
 func decodeConfigEntry(value []byte) (configEntry, error) {
 	if len(value) <= 8 {
-		return configEntry{}, errors.New("the raft log begins behind its entry 1, " +
-			"and raft/meta does not name the members of the cluster: restore the folder from a copy")
+		return configEntry{}, errors.New("the raft log no longer has entry 1 and raft/meta has no cluster " +
+			"membership: restore the directory from a backup")
 	}
 	config, err := decodeMembers(value[8:])
 	return configEntry{index: binary.BigEndian.Uint64(value), data: value[8:], config: config}, err
 }
 
-// storeMembers stores the members that a committed entry names. They are durable before the log may
-// be cut after that entry (Truncate).
+// storeMembers persists a committed configuration, so that Truncate may remove its entry.
 func (n *Node) storeMembers(index uint64, config raft.Configuration) {
 	n.membersMu.Lock()
 	defer n.membersMu.Unlock()
@@ -205,7 +211,7 @@ func (n *Node) storeMembers(index uint64, config raft.Configuration) {
 	}
 	m := configEntry{index: index, data: raft.EncodeConfiguration(config), config: config}
 	if err := n.store.Set([]byte(membersKey), m.encode()); err != nil {
-		n.fail(fmt.Errorf("raft log: keep the members of the cluster: %w", err))
+		n.fail(fmt.Errorf("raft log: store cluster membership: %w", err))
 		return
 	}
 	n.members = m
@@ -225,7 +231,7 @@ func (m configEntry) encode() []byte {
 func decodeMembers(data []byte) (config raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the members of the cluster cannot be read: %v: %w", p, raftlog.ErrCorruptEntry)
+			err = fmt.Errorf("decode cluster membership: %v: %w", p, raftlog.ErrCorruptEntry)
 		}
 	}()
 	return raft.DecodeConfiguration(data), nil

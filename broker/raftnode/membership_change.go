@@ -14,7 +14,8 @@ import (
 	"queen/broker/peer"
 )
 
-// Change is a request of the API to change the members.
+// Change is a membership change request. It is forwarded as JSON, so its field names are part of
+// the peer protocol.
 type Change struct {
 	Op    string // add, promote, voters, remove
 	IDs   []int
@@ -27,12 +28,12 @@ type Change struct {
 const (
 	OpAdd     = "add"     // IDs[0] becomes a learner: it receives the log but does not vote
 	OpPromote = "promote" // learners become voters
-	// exactly these are the voters: learners among them are promoted, other voters become learners
+	// OpVoters makes IDs the exact set of voters, promoting and demoting members as needed.
 	OpVoters = "voters"
 	OpRemove = "remove" // IDs[0] is no longer a member
 )
 
-// ChangeError is a refused change. Code is an error code of the API.
+// ChangeError is a rejected change. Code is an error code of the API.
 type ChangeError struct {
 	Code    string
 	Message string
@@ -46,28 +47,25 @@ func changeErrorf(code, format string, args ...any) *ChangeError {
 	return &ChangeError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// ChangeMembership changes the members. The leader does it; any other node forwards the request.
-// Each step changes one member, so that the majorities before and after it overlap. If a step
-// fails, the earlier ones stay done. Each step names the membership that it was checked against,
-// and repeating a change is safe.
+// ChangeMembership applies c on the leader, forwarding it there if necessary. It changes one member
+// per step, so that consecutive majorities overlap, and each step is conditional on the
+// configuration index. A failed step does not undo earlier ones; retrying is safe.
 func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, error) {
 	if n.opts.Cluster == nil {
 		return n.Membership(), changeErrorf("bad_request",
-			"this node is alone: start it with QUEEN_RAFT_PEERS that name it, and QUEEN_RAFT_TOKEN, "+
-				"so that others can reach it")
+			"this node runs in single-node mode: restart it with QUEEN_RAFT_TOKEN "+
+				"and its own address in QUEEN_RAFT_PEERS so that other nodes can reach it")
 	}
 	if !n.IsLeader() {
 		return n.forwarder.sendChange(ctx, c)
 	}
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	select {
-	case n.changing <- struct{}{}:
-	case <-ctx.Done():
+	if n.changing.Acquire(ctx, 1) != nil {
 		return n.Membership(), changeErrorf("in_flight",
-			"another change of the members took all of the time; nothing of this one was begun: repeat it")
+			"timed out waiting for another membership change; nothing was changed, retry")
 	}
-	defer func() { <-n.changing }()
+	defer n.changing.Release(1)
 	err := n.applyChange(ctx, c)
 	return n.Membership(), err
 }
@@ -82,7 +80,7 @@ func withDefaultTimeout(ctx context.Context) (context.Context, context.CancelFun
 func (n *Node) applyChange(ctx context.Context, c Change) error {
 	m := n.Membership()
 	if m.ChangeInFlight {
-		return changeErrorf("in_flight", "another change of the members is not committed yet: wait until it is")
+		return changeErrorf("in_flight", "another membership change is not committed yet; retry later")
 	}
 	switch {
 	case c.Op == OpAdd && len(c.IDs) == 1:
@@ -92,33 +90,33 @@ func (n *Node) applyChange(ctx context.Context, c Change) error {
 	case c.Op == OpVoters && len(c.IDs) > 0:
 		return n.setVoters(ctx, m, c)
 	case c.Op == OpVoters:
-		return changeErrorf("last_voter", "a cluster without a voter decides nothing")
+		return changeErrorf("last_voter", "a cluster needs at least one voter")
 	case c.Op == OpRemove && len(c.IDs) == 1:
 		return n.removeMember(ctx, m, c.IDs[0])
 	}
-	return changeErrorf("bad_request", "%q with %d nodes is no change of the members", c.Op, len(c.IDs))
+	return changeErrorf("bad_request", "invalid membership change: %q with %d nodes", c.Op, len(c.IDs))
 }
 
 func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 	id := c.IDs[0]
 	for what, address := range map[string]string{"raft": c.Raft, "http": c.HTTP} {
-		if host, mux, err := net.SplitHostPort(address); err != nil || host == "" || mux == "" {
-			return changeErrorf("bad_request", "the %s address %q is no host:port", what, address)
+		if host, port, err := net.SplitHostPort(address); err != nil || host == "" || port == "" {
+			return changeErrorf("bad_request", "invalid %s address %q: expected host:port", what, address)
 		}
 	}
 	if id < 1 {
-		return changeErrorf("bad_request", "%d is no node id, it must be a whole number from 1", id)
+		return changeErrorf("bad_request", "invalid node ID %d: must be a positive integer", id)
 	}
 	for _, existing := range m.Members {
 		switch {
 		case existing.NodeID != id && existing.Raft == c.Raft:
-			return changeErrorf("address_mismatch", "node %d has the raft address %s", existing.NodeID, c.Raft)
+			return changeErrorf("address_mismatch", "node %d already uses raft address %s", existing.NodeID, c.Raft)
 		case existing.NodeID == id && (existing.Raft != c.Raft || existing.HTTP != c.HTTP):
 			return changeErrorf("address_mismatch",
-				"node %d is a member at %s/%s: remove it before it is added with other addresses",
+				"node %d is already a member at %s/%s: remove it before adding it with different addresses",
 				id, existing.Raft, existing.HTTP)
 		case existing.NodeID == id && existing.Voter:
-			return changeErrorf("already_voter", "node %d is a voter already", id)
+			return changeErrorf("already_voter", "node %d is already a voter", id)
 		case existing.NodeID == id:
 			return nil
 		}
@@ -132,11 +130,11 @@ func (n *Node) promoteLearners(ctx context.Context, m Membership, c Change) erro
 	for _, id := range c.IDs {
 		member, ok := findMember(m, id)
 		if !ok {
-			return changeErrorf("not_a_learner", "node %d is no learner: add it first", id)
+			return changeErrorf("not_a_learner", "node %d is not a learner: add it first", id)
 		}
 		if !member.Voter && !c.Force && (member.Live == nil || !*member.Live || *member.Lag > promoteMaxLag) {
 			return changeErrorf("learner_behind",
-				"node %d does not answer or lacks more than %d entries: wait, or say force", id, promoteMaxLag)
+				"node %d is unreachable or more than %d entries behind: wait, or set force", id, promoteMaxLag)
 		}
 	}
 	if err := checkQuorum(m, append(slices.Clone(m.Voters), c.IDs...)); err != nil {
@@ -155,7 +153,7 @@ func (n *Node) makeVoter(ctx context.Context, id int) error {
 	member, ok := findMember(m, id)
 	switch {
 	case !ok:
-		return changeErrorf("membership_changed", "node %d was removed meanwhile", id)
+		return changeErrorf("membership_changed", "node %d was removed concurrently", id)
 	case member.Voter:
 		return nil
 	}
@@ -167,7 +165,7 @@ func (n *Node) makeVoter(ctx context.Context, id int) error {
 func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	for _, id := range c.IDs {
 		if _, ok := findMember(m, id); !ok {
-			return changeErrorf("not_a_member", "node %d is no member: add it first", id)
+			return changeErrorf("not_a_member", "node %d is not a member: add it first", id)
 		}
 	}
 	if err := checkQuorum(m, c.IDs); err != nil {
@@ -196,7 +194,7 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 	if member.Voter {
 		rest := slices.DeleteFunc(slices.Clone(m.Voters), func(v int) bool { return v == id })
 		if len(rest) == 0 {
-			return changeErrorf("last_voter", "node %d is the last voter: a cluster without one decides nothing", id)
+			return changeErrorf("last_voter", "cannot remove node %d: it is the last voter", id)
 		}
 		if err := checkQuorum(m, rest); err != nil {
 			return err
@@ -205,8 +203,7 @@ func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {
 	return n.awaitChange(ctx, n.raft.RemoveServer(raft.ServerID(strconv.Itoa(id)), m.MembershipIndex, timeLeft(ctx)))
 }
 
-// checkQuorum refuses a change unless a majority answers both among the current voters and among
-// the new ones.
+// checkQuorum rejects a change unless a majority of both the current and the new voters is live.
 func checkQuorum(m Membership, newVoters []int) error {
 	for _, voters := range [][]int{m.Voters, newVoters} {
 		seen := map[int]bool{}
@@ -219,7 +216,7 @@ func checkQuorum(m Membership, newVoters []int) error {
 		}
 		if live < len(seen)/2+1 {
 			return changeErrorf("no_quorum",
-				"of the voters %v only %d answer: a majority has to, or the cluster would stand still", voters, live)
+				"no quorum: of voters %v only %d are reachable", voters, live)
 		}
 	}
 	return nil
@@ -241,7 +238,7 @@ func timeLeft(ctx context.Context) time.Duration {
 	return defaultChangeTimeout
 }
 
-// waitForConfiguration waits until this node has applied the entry that names the new members.
+// waitForConfiguration waits until this node has applied the configuration entry at index.
 func (n *Node) waitForConfiguration(ctx context.Context, index uint64) error {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
@@ -249,7 +246,7 @@ func (n *Node) waitForConfiguration(ctx context.Context, index uint64) error {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return changeErrorf("timeout", "the change is committed, and not applied here in time")
+			return changeErrorf("timeout", "the change is committed, but applying it on this node timed out")
 		}
 	}
 	return nil
@@ -262,19 +259,19 @@ func (n *Node) awaitChange(ctx context.Context, f raft.IndexFuture) error {
 	select {
 	case <-ctx.Done():
 		return changeErrorf("timeout",
-			"the change is not committed in time; it may still be: read the members before it is repeated")
+			"timed out waiting for the change to commit; it may still succeed: check the membership before retrying")
 	case err := <-done:
 		switch {
 		case err == nil:
 			return n.waitForConfiguration(ctx, f.Index())
 		case errors.Is(err, raft.ErrEnqueueTimeout):
-			return changeErrorf("timeout", "the change was not begun in time: repeat it")
+			return changeErrorf("timeout", "timed out before the change started; retry")
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost),
 			errors.Is(err, raft.ErrLeadershipTransferInProgress):
 			return changeErrorf("leader_changed",
-				"the leader changed meanwhile: read the members before the change is repeated (%v)", err)
+				"the leader changed: check the membership before retrying (%v)", err)
 		}
 		return changeErrorf("membership_changed",
-			"the members changed meanwhile: read them before the change is repeated (%v)", err)
+			"the membership changed concurrently: check it before retrying (%v)", err)
 	}
 }

@@ -16,7 +16,9 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		c.waitCaughtUp(c.others(leader)[0])
-		c.nodes[leader].changing <- struct{}{} // another change is running
+		if !c.nodes[leader].changing.TryAcquire(1) { // simulate a change in progress
+			t.Fatal("a change is already in progress")
+		}
 		req := Change{Op: OpAdd, IDs: []int{4}, Raft: "raft-4:1", HTTP: "http-4:1"}
 		for _, id := range []string{leader, c.others(leader)[0]} {
 			for _, limit := range []time.Duration{time.Second, 100 * time.Second} {
@@ -35,8 +37,8 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 				}
 			}
 		}
-		time.Sleep(time.Second) // the leader's own deadline for them leaves nothing behind
-		<-c.nodes[leader].changing
+		time.Sleep(time.Second) // let the forwarded requests expire on the leader
+		c.nodes[leader].changing.Release(1)
 		for _, id := range []string{c.others(leader)[0], leader} {
 			if m, err := c.nodes[id].ChangeMembership(t.Context(), req); err != nil || len(m.Learners) != 1 {
 				t.Errorf("node %s: %+v, %v", id, m, err)

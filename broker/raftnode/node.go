@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
 	"queen/broker/peer"
@@ -21,30 +22,32 @@ import (
 	"queen/internal/record"
 )
 
-// Timeouts of a cluster of one. No other node can lead, so an election costs only the wait for a
-// leader's heartbeat.
 const (
+	// electionTimeout applies in single-node mode, where it only delays startup.
 	electionTimeout = 20 * time.Millisecond
 	drainTimeout    = 10 * time.Second // how long Close waits for commands in flight
 )
 
-// Options of a Node. Dir, NodeID, Now and Fatal are required.
+// defaultCacheBytes is the default of Options.CacheBytes.
+const defaultCacheBytes = 64 << 20
+
+// Options configures a Node. Dir, NodeID, Now and Fatal are required.
 type Options struct {
-	Dir    string // folder of the raft log; created if missing
-	NodeID string // also the node's raft address while it is the only one
-	// Cluster makes this node one of several. Nil: a cluster of one, which opens no port.
+	Dir    string // directory of the raft log; created if missing
+	NodeID string // also the raft address in single-node mode
+	// Cluster is nil in single-node mode, which opens no port.
 	Cluster *Cluster
 	// Snapshots stores the snapshots that are sent to followers or received from a leader; required
-	// with Cluster. Base is the entry that the newest snapshot covers: the log may begin right
+	// with Cluster. Base is the entry that the latest snapshot covers: the log may begin right
 	// after it.
 	Snapshots Snapshots
 	Base      raftlog.Base
 	// Restart is called once, when a complete snapshot was received: the owner then closes
 	// everything and starts again. It must not wait for Close.
 	Restart func()
-	// Admit checks commands that another node forwards, before they are proposed; nil: none is
-	// refused. It must refuse a command that cannot be applied with ErrUnknownCommand: in the log,
-	// that command would stop every node.
+	// Admit, if set, validates forwarded commands before they are proposed. It must return
+	// ErrUnknownCommand for one that cannot be applied, which would stop every node once it is in
+	// the log.
 	Admit func(kind command.Kind, body []byte) error
 	Now   func() time.Time // wall clock
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
@@ -52,28 +55,29 @@ type Options struct {
 	Elapsed   func() time.Duration
 	Log       zerolog.Logger
 	OpenStore func(dir string) (raftlog.Store, error) // nil: raft-wal on disk
-	Rand      io.Reader                               // request ids; nil: crypto/rand
-	// memory for the newest entries, which followers read back; 0: 64 MiB, below 0: none
+	Rand      io.Reader                               // request IDs; nil: crypto/rand
+	// CacheBytes limits the cache of recent entries used for replication. Zero means 64 MiB; a
+	// negative value disables the cache.
 	CacheBytes int64
-	// Fatal is called once, with the error after which the node cannot go on: the state refused an
-	// entry, or the log's disk failed. It must not wait for Close.
+	// Fatal is called once, with the error after which the node cannot continue: the state rejected
+	// an entry, or the log's disk failed. It must not wait for Close.
 	Fatal func(error)
 }
 
-// Validate reports all problems at once.
+// Validate reports all invalid options.
 func (o Options) Validate() error {
 	var errs []error
 	if o.Dir == "" {
-		errs = append(errs, errors.New("raft node: no folder"))
+		errs = append(errs, errors.New("raft node: Dir is required"))
 	}
 	if o.NodeID == "" {
-		errs = append(errs, errors.New("raft node: no node id"))
+		errs = append(errs, errors.New("raft node: NodeID is required"))
 	}
 	if o.Now == nil {
-		errs = append(errs, errors.New("raft node: no clock"))
+		errs = append(errs, errors.New("raft node: Now is required"))
 	}
 	if o.Fatal == nil {
-		errs = append(errs, errors.New("raft node: no handler of fatal errors"))
+		errs = append(errs, errors.New("raft node: Fatal is required"))
 	}
 	return errors.Join(append(errs, o.validateCluster())...)
 }
@@ -97,9 +101,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Node is one member of the cluster. Beside raft's goroutines it runs lead (follows the
-// leadership), pack and answer (proposer.go) and catchUp; in a cluster also the server of forwarded
-// commands (forward.go), watchLeader and ripen. Close waits for all of them.
+// Node is one member of a cluster. In addition to raft's goroutines it runs leadershipLoop, catchUp
+// and the proposer's two loops; in a multi-node cluster also the forwarder, watchLeader and
+// waitUntilCanVote. Close waits for all of them.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -107,22 +111,22 @@ type Node struct {
 	fsm       *fsm
 	raft      *raft.Raft
 	proposer  *proposer
-	forwarder *forwarder       // nil: a cluster of one
-	progress  *progressTracker // nil: a cluster of one
-	transport *peerTransport   // nil: a cluster of one
+	forwarder *forwarder       // nil in single-node mode
+	progress  *progressTracker // nil in single-node mode
+	transport *peerTransport   // nil in single-node mode
 	voteGate  voteGate
 	forwards  pendingForwards
 
-	changing  chan struct{} // holds one token during a membership change: one change at a time
+	changing  *semaphore.Weighted // serializes membership changes
 	membersMu sync.Mutex
-	members   configEntry // of the newest applied entry that names them
+	members   configEntry // latest applied configuration
 
 	clockMu sync.Mutex
 	clock   Clock
 
 	leading  atomic.Bool   // leader, and the barrier of this term is applied
-	firstLed chan struct{} // closed when leads becomes true for the first time
-	caughtUp chan struct{} // closed when the machine has applied what was in the log at boot
+	firstLed chan struct{} // closed when leading becomes true for the first time
+	caughtUp chan struct{} // closed when the state machine has applied what was in the log at startup
 	closed   chan struct{} // closed by Close
 	failed   chan struct{} // closed by the first fatal error
 	cause    error         // that error; readable once failed is closed
@@ -137,10 +141,9 @@ type Node struct {
 	closeErr  error
 }
 
-// Open starts the node in o.Dir. An empty folder becomes a cluster of one. For a cluster of one,
-// Open returns once the node leads and the machine has applied everything that was in the log. For
-// one of several nodes it returns at once, and CaughtUp tells when the machine has applied the log.
-// If log and machine do not fit together, the error is a sentence for the operator.
+// Open starts the node in o.Dir. In single-node mode it bootstraps an empty directory and returns
+// once the node is leader and has applied its log. In a cluster it returns immediately; see
+// CaughtUp. It fails if the log does not continue the state in m.
 func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -152,7 +155,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		failed:   make(chan struct{}),
 		caughtUp: make(chan struct{}),
 		closed:   make(chan struct{}),
-		changing: make(chan struct{}, 1),
+		changing: semaphore.NewWeighted(1),
 	}
 	store, err := o.OpenStore(o.Dir)
 	if err != nil {
@@ -164,7 +167,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		Fatal:      n.fail,
 		Clustered:  o.Cluster != nil,
 		Applied: func() uint64 {
-			if n.fsm.replaced.Load() { // the next start replaces the current state, so it does not count
+			if n.fsm.replaced.Load() { // a snapshot is about to replace the state
 				return 0
 			}
 			return m.Applied()
@@ -203,7 +206,7 @@ func (n *Node) start(applied uint64) error {
 		return fmt.Errorf("raft log in %s: %w", n.opts.Dir, err)
 	}
 	if err := n.bootstrapSingleNode(); err != nil {
-		return fmt.Errorf("begin a cluster in %s: %w", n.opts.Dir, err)
+		return fmt.Errorf("bootstrap cluster in %s: %w", n.opts.Dir, err)
 	}
 	if err := n.checkMembership(raft.ServerID(n.opts.NodeID)); err != nil {
 		return err
@@ -237,12 +240,12 @@ func (n *Node) start(applied uint64) error {
 	return nil
 }
 
-// startRaft starts raft. raft first reads all entries that the state lacks, and panics on one that
-// it cannot read. run turns the panic into an error, so that the boot ends with one line.
+// startRaft starts raft, which reads all unapplied entries and panics if one is unreadable. The
+// panic is returned as an error.
 func (n *Node) startRaft(snapshots snapshotStore) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the raft log is damaged, restore the folder from a copy: %v", p)
+			err = fmt.Errorf("the raft log is corrupt, restore the directory from a backup: %v", p)
 		}
 	}()
 	stable := raftlog.NewStableStore(n.store, n.fail)
@@ -268,10 +271,10 @@ func (n *Node) raftConfig() *raft.Config {
 	return c
 }
 
-// Propose makes one command durable, applies it, and returns the machine's result. It waits for at
-// most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened.
+// Propose makes one command durable, applies it, and returns the state machine's result. It waits
+// for at most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened.
 // ErrOutcomeUnknown means that the command may have happened, or may still happen. A full disk is
-// raftlog.ErrDiskFull; for the command that meets it first the outcome is unclear as well. The
+// raftlog.ErrDiskFull; for the command that hits it first the outcome is unknown as well. The
 // caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.forwarder != nil && !n.IsLeader() {
@@ -293,7 +296,7 @@ func (n *Node) proposeLocal(ctx context.Context, kind command.Kind, request [16]
 	return result, err
 }
 
-// IsLeader says whether this node accepts proposals.
+// IsLeader reports whether this node accepts proposals.
 func (n *Node) IsLeader() bool {
 	return n.leading.Load() && !n.hasFailed() && !n.fsm.replaced.Load()
 }
@@ -323,7 +326,7 @@ func (n *Node) observeAppliedTime() {
 	n.clock.Applied(now, mono)
 }
 
-// fail stops the node's work and tells the owner, once.
+// fail stops the node and calls Options.Fatal, once.
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
 		n.leading.Store(false)
@@ -333,8 +336,7 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// Flush makes the mark durable, which is not synced with each entry (mark.go). A disk failure is
-// fatal.
+// Flush syncs the log's tail marker, which is not synced with each entry. A failure is fatal.
 func (n *Node) Flush() error {
 	if n.hasFailed() {
 		return nil
@@ -347,7 +349,7 @@ func (n *Node) Flush() error {
 	return nil
 }
 
-// Close answers the commands in flight, refuses those in the queue, and stops raft and its store.
+// Close waits for the commands in flight, rejects those in the queue, and stops raft and its store.
 // It is safe to call twice.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
@@ -363,7 +365,7 @@ func (n *Node) Close() error {
 		timeout := time.NewTimer(drainTimeout)
 		defer timeout.Stop()
 		select {
-		case <-drained: // while raft still runs, so that the answers are true
+		case <-drained: // raft is still running, so callers get definite results
 		case <-timeout.C:
 		}
 		shutdown := n.raft.Shutdown()
@@ -377,22 +379,19 @@ func (n *Node) Close() error {
 	return n.closeErr
 }
 
-// defaultCacheBytes is how much of the newest entries stays in memory for followers.
-const defaultCacheBytes = 64 << 20
-
 // Status describes the node for /status and /health.
 type Status struct {
 	ID       string
 	Role     string // leader, follower, candidate, shutdown
-	Leader   string // id of the leader, empty when none is known
+	Leader   string // ID of the leader, empty when none is known
 	Ready    bool   // this node leads and accepts proposals
 	Term     uint64
 	FirstLog uint64 // lowest index kept, 0 when there is none
 	LastLog  uint64
 	Commit   uint64
-	Applied  uint64 // by the machine; raft's own count moves before the machine has applied
+	Applied  uint64 // by the state machine; raft's applied index runs ahead of it
 	Pending  int64  // commands queued or in flight
-	DiskFull bool   // the disk is full, or nearly: pushes are refused
+	DiskFull bool   // the disk is full, or nearly: pushes are rejected
 	Failure  string // the fatal error, if there was one
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -60,7 +61,7 @@ func TestProposeWaitsForWrite(t *testing.T) {
 	waitFor(t, func() bool { return n.Status().Pending == 3 })
 	select {
 	case err := <-results:
-		t.Fatalf("answered (%v) while the write was held", err)
+		t.Fatalf("returned (%v) while the write was held", err)
 	case <-time.After(200 * time.Millisecond):
 	}
 	if got := m.pushed(); len(got) != 0 {
@@ -85,7 +86,7 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 	}
 	propose("in flight")
 	waitFor(t, func() bool { return n.queued() == 0 && n.Status().Pending == 1 })
-	for range 40 { // one is in raft, some fill what may be in flight, the rest waits in the queue
+	for range 40 { // some go in flight, the rest stay queued
 		propose("later")
 	}
 	waitFor(t, func() bool { return n.Status().Pending == 41 })
@@ -98,13 +99,13 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 		case errors.Is(err, context.Canceled):
 			withdrawn++
 		default:
-			t.Errorf("answer %v", err)
+			t.Errorf("unexpected error: %v", err)
 		}
 	}
 	release()
 	waitFor(t, func() bool { return n.Status().Pending == 0 })
 	if applied := len(m.pushed()); applied != unknown || unknown == 0 {
-		t.Errorf("%d unclear and %d withdrawn, but %d applied", unknown, withdrawn, applied)
+		t.Errorf("%d unknown and %d withdrawn, but %d applied", unknown, withdrawn, applied)
 	}
 }
 
@@ -133,7 +134,7 @@ func TestEntriesStayBelowTheGroupSize(t *testing.T) {
 		wg.Go(func() {
 			body := make([]byte, size)
 			if i == 7 {
-				body = make([]byte, 12<<20) // alone in its entry, and more than its share of what may be in flight
+				body = make([]byte, 12<<20) // gets its own entry and exceeds minEntryWeight
 			}
 			if _, err := n.Propose(t.Context(), command.KindPush, body); err != nil {
 				t.Error(err)
@@ -177,7 +178,7 @@ func TestMachineErrorStopsTheNode(t *testing.T) {
 	}
 	select {
 	case err := <-n.fatal:
-		if err != bad { // the machine names the entry
+		if err != bad { // the state machine names the entry
 			t.Errorf("fatal: %v", err)
 		}
 	case <-time.After(time.Minute):
@@ -203,7 +204,7 @@ func TestBrokenDiskStopsTheNode(t *testing.T) {
 	eio := errors.New("input/output error")
 	s.fail.Store(&eio)
 	if _, err := n.Propose(t.Context(), command.KindPush, []byte("x")); !errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		t.Errorf("answer %v", err)
+		t.Errorf("unexpected error: %v", err)
 	}
 	if err := <-n.fatal; !errors.Is(err, eio) {
 		t.Errorf("fatal: %v", err)
@@ -219,28 +220,22 @@ func TestTickWhenNothingIsProposed(t *testing.T) {
 	}
 }
 
-func TestSingleNodeOpensQuickly(t *testing.T) {
-	least := time.Hour
-	for range 3 {
-		start := time.Now()
-		n := openNode(t, &fakeState{}, func(o *Options) { o.Dir = t.TempDir() })
-		took := time.Since(start)
-		t.Logf("ready after %s", took.Round(time.Millisecond))
-		least = min(least, took) // a disk may stall for a while
-		if err := n.Close(); err != nil {
-			t.Error(err)
+func TestValidateReportsAllMissingOptions(t *testing.T) {
+	err := Options{}.Validate()
+	for _, want := range []string{"Dir is required", "NodeID is required", "Now is required", "Fatal is required"} {
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v does not contain %q", err, want)
 		}
-	}
-	if least > 2*time.Second {
-		t.Errorf("opening an empty folder took %s", least)
 	}
 }
 
-func TestValidateReportsAllMissingOptions(t *testing.T) {
-	err := Options{}.Validate()
-	for _, want := range []string{"no folder", "no node id", "no clock", "no handler"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%v does not say %q", err, want)
+// A single node must not wait for a cluster's election timeout. The fake clock excludes disk time.
+func TestSingleNodeOpensQuickly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		openNode(t, &fakeState{}, func(o *Options) { o.Dir = t.TempDir() })
+		if took := time.Since(start); took >= heartbeatTimeout {
+			t.Errorf("opening an empty directory took %s", took)
 		}
-	}
+	})
 }

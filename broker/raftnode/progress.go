@@ -5,20 +5,20 @@ import (
 	"time"
 )
 
-// progress is what this node knows about another node.
+// progress is the leader's view of one follower.
 type progress struct {
-	matched       uint64        // the highest entry that it is known to have
-	lastAck       time.Duration // time of its last answer, monotonic
-	snapshotIndex uint64        // the entry that the newest snapshot sent to it covers: it only lacks later ones
+	matched       uint64        // highest index known to be replicated
+	lastAck       time.Duration // time of its last response, monotonic
+	snapshotIndex uint64        // index of the latest snapshot sent to it
 }
 
 // logHold describes a part of the log that is kept for a follower.
 type logHold struct {
 	since time.Duration // monotonic
-	below uint64        // the entry at which the log was to be cut at that time
+	below uint64        // truncation index requested when the hold started
 }
 
-// progressTracker records what this node heard from the others.
+// progressTracker tracks the replication progress of the followers.
 type progressTracker struct {
 	elapsed func() time.Duration
 	mu      sync.Mutex
@@ -30,8 +30,8 @@ func newProgressTracker(elapsed func() time.Duration) *progressTracker {
 	return &progressTracker{elapsed: elapsed, byID: map[string]progress{}, holds: map[string]logHold{}}
 }
 
-// recordAck records an answer. A follower that refuses entries may have lost its disk, and has no
-// more than it says.
+// recordAck records an AppendEntries response. A rejection can lower matched, because the follower
+// may have lost its disk.
 func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	now := f.elapsed()
 	f.mu.Lock()
@@ -45,8 +45,8 @@ func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	f.byID[id] = p
 }
 
-// recordSnapshot records that a node is being sent a snapshot. Once it has all of it, the node is
-// silent for a while.
+// recordSnapshot records that a snapshot is being sent to a follower, which will not respond while
+// it installs it.
 func (f *progressTracker) recordSnapshot(id string, index uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -55,9 +55,9 @@ func (f *progressTracker) recordSnapshot(id string, index uint64) {
 	f.byID[id] = p
 }
 
-// truncationLimit returns where the log may be cut for this node, when it is to be cut at index: at
-// index, or lower if the node still needs entries. The time limit applies to each node separately,
-// so that one that answers but makes no progress does not cost the others their log.
+// truncationLimit returns index, or a lower index if the follower still needs earlier entries.
+// maxHoldTime applies per follower, so one that responds without making progress does not use up
+// the time of the others.
 func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()
@@ -69,7 +69,7 @@ func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 		return index
 	}
 	h, ok := f.holds[id]
-	if !ok || reached >= h.below { // the entries that were kept until now have arrived
+	if !ok || reached >= h.below { // the follower has caught up with the previous hold
 		h = logHold{since: now, below: index}
 		f.holds[id] = h
 	}
@@ -79,7 +79,7 @@ func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	return reached
 }
 
-// get returns what was heard of a node.
+// get returns the progress of a follower.
 func (f *progressTracker) get(id string) (progress, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -87,7 +87,7 @@ func (f *progressTracker) get(id string) (progress, bool) {
 	return p, ok
 }
 
-// reset drops all records: what a node had under an earlier leader it may have lost under another.
+// reset discards all progress, which is stale after a leader change.
 func (f *progressTracker) reset() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,9 +12,8 @@ import (
 	"queen/broker/peer"
 )
 
-// TestLogHoldExpiresPerFollower checks how long the log is kept for followers: for one that is
-// briefly behind, each time that the log is to be truncated, and for one that gets nothing, for ten
-// minutes.
+// The log is held for a briefly lagging follower at every truncation, but only for maxHoldTime for
+// a follower that makes no progress.
 func TestLogHoldExpiresPerFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -27,7 +26,7 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 		behind, other := c.others(leader)[0], c.others(leader)[1]
 		advance := func(by time.Duration) {
 			ahead.Add(int64(by))
-			time.Sleep(time.Second) // those that can answer do
+			time.Sleep(time.Second) // let reachable followers respond
 		}
 		truncate := func(want bool) {
 			t.Helper()
@@ -36,9 +35,9 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			time.Sleep(100 * time.Millisecond) // those that can get the entries have them
+			time.Sleep(100 * time.Millisecond) // let reachable followers catch up
 			if complete, err := c.nodes[leader].Truncate(c.states[leader].Applied()); complete != want || err != nil {
-				t.Errorf("after %s the log is cut: %v, %v, want %v",
+				t.Errorf("after %s Truncate returned %v, %v, want %v",
 					c.nodes[leader].opts.Elapsed(), complete, err, want)
 			}
 		}
@@ -53,12 +52,12 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 			truncate(false)
 			ahead.Add(int64(holdAckTimeout) / 2)
 		}
-		c.nodes[leader].progress.recordAck(behind, 0, true) // it answers, and gets nothing
+		c.nodes[leader].progress.recordAck(behind, 0, true) // responds without making progress
 		ahead.Add(int64(maxHoldTime))
 		c.nodes[leader].progress.recordAck(behind, 0, true)
 		truncate(true)
 		time.Sleep(time.Second)
-		// briefly behind: it has its own time, although the other has used up its own
+		// A second follower gets its own hold, although that of the first has expired.
 		c.partition(other, []string{leader}, true)
 		truncate(false)
 		c.partition(other, []string{leader}, false)
@@ -66,14 +65,12 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 	})
 }
 
-// blockingSnapshots is an owner with a snapshot. A node that gets it does not confirm it before it
-// is told to.
+// blockingSnapshots offers one snapshot. The receiver blocks in Commit until release is closed.
 type blockingSnapshots struct {
-	noSnapshots
 	index    atomic.Uint64 // 0 = there is none yet
 	meta     SnapshotMeta
-	received chan struct{} // one has arrived
-	release  chan struct{} // closed = it is confirmed
+	received chan struct{} // signalled when Commit is called
+	release  chan struct{} // close to unblock Commit
 }
 
 func (l *blockingSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) {
@@ -96,7 +93,7 @@ func (l *blockingSnapshots) Commit() error {
 }
 
 // TestLogIsKeptAfterSentSnapshot checks that the log after a snapshot is kept while the
-// follower still examines it. Otherwise the follower would need another snapshot, again and again.
+// follower still verifies it. Otherwise the follower would need another snapshot, again and again.
 func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -169,13 +166,13 @@ func TestWipedNodeIsReportedAsLagging(t *testing.T) {
 		c.start(lost, false)
 		time.Sleep(5 * time.Second)
 		if m, ok := findMember(c.nodes[leader].Membership(), int(lost[0]-'0')); !ok || !*m.Live || *m.Lag < 40 {
-			t.Errorf("node %s has entry %d, live: %v, it lacks %d: it has lost its disk, and lacks more than 40",
+			t.Errorf("wiped node %s: matched %d, live %v, lag %d; want live and a lag of at least 40",
 				lost, *m.Matched, *m.Live, *m.Lag)
 		}
 		release()
 		time.Sleep(15 * time.Second)
 		if m, _ := findMember(c.nodes[leader].Membership(), int(lost[0]-'0')); *m.Lag > 2 {
-			t.Errorf("it lacks %d entries after a while", *m.Lag)
+			t.Errorf("lag is still %d after catching up", *m.Lag)
 		}
 	})
 }

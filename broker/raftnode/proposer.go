@@ -21,18 +21,19 @@ const (
 	maxGroupBytes      = 256 << 10              // waiting commands are joined into one entry up to this size
 	maxInflightEntries = 8                      // entries in flight
 	maxInflightBytes   = 64 << 20               // total bytes of the entries in flight
-	minEntryWeight     = maxInflightBytes >> 3  // each entry counts for at least this much of maxInflightBytes
+	minEntryWeight     = maxInflightBytes >> 3  // minimum share of maxInflightBytes per entry
 	tickInterval       = 500 * time.Millisecond // without commands, a tick moves the log clock this often
 	proposeTimeout     = 30 * time.Second       // after this time the outcome of a proposal counts as unknown
 )
 
-// Errors of Propose. Only ErrOutcomeUnknown means that the outcome is unknown.
+// Errors returned by Propose. Unless an error matches ErrOutcomeUnknown, the command was not
+// applied.
 var (
-	ErrNoLeader       = errors.New("this node does not lead the cluster")
+	ErrNoLeader       = errors.New("this node is not the leader")
 	ErrOutcomeUnknown = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
-	ErrTooLarge       = fmt.Errorf("command is larger than a raft entry may be (%d bytes)", command.MaxEntry)
+	ErrTooLarge       = fmt.Errorf("command exceeds the maximum raft entry size (%d bytes)", command.MaxEntry)
 	ErrUnknownCommand = errors.New(
-		"the leader does not know this command: its node may be of an older version, bring all to one")
+		"the leader does not support this command: run the same version on all nodes")
 )
 
 // applier is the part of raft that the proposer needs.
@@ -40,20 +41,19 @@ type applier interface {
 	Apply(entry []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// proposer turns commands into entries. Callers run propose; one goroutine runs pack, another runs
-// answer:
+// proposer batches commands into raft entries (group commit), in three steps:
 //
-//	propose: put the command into the queue, wait for its answer
-//	pack:    wait for a command and for room in flight; take all waiting commands, up to 256 KiB or one larger command;
-//	         give them a time and encode them; hand the entry to raft
-//	answer:  entries come back in log order; give each command its result
+//   - propose, on the caller's goroutine, queues a command and waits for its response.
+//   - packLoop waits for in-flight capacity, takes up to 256 KiB of queued commands (or one larger
+//     command), timestamps and encodes them, and submits the entry to raft.
+//   - respondLoop awaits the entries in log order and delivers each command's result.
 //
-// raft's channel has room for all entries in flight, so everything that was packed during one fsync
-// shares the next one: the number of fsyncs does not grow with the number of callers.
+// raft's channel can buffer all entries in flight, so everything packed during one fsync shares the
+// next: the number of fsyncs does not grow with the number of callers.
 //
 // Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a
-// withdrawn command. Each packed command gets exactly one answer. A body is only read under mu and
-// before its command is packed: the caller may give up at any moment, and may then reuse the body.
+// withdrawn command. Each packed command gets exactly one response. A body is read only under mu
+// and before its command is marked packed, because the caller may give up at any time and reuse it.
 type proposer struct {
 	log   applier
 	now   func() record.Micros // returns the time for the next entry
@@ -63,7 +63,7 @@ type proposer struct {
 	queue  []*proposal
 	closed bool
 
-	wake     chan struct{} // holds one token while the queue may hold something
+	wake     chan struct{} // signals that the queue may be non-empty
 	capacity *semaphore.Weighted
 	inflight chan inflightEntry
 	pending  atomic.Int64 // commands queued or in flight
@@ -75,7 +75,7 @@ type proposal struct {
 	body    []byte
 	request [16]byte
 	packed  bool          // guarded by proposer.mu
-	done    chan response // buffered: holds one answer
+	done    chan response // buffered: holds one response
 }
 
 type response struct {
@@ -92,7 +92,9 @@ type inflightEntry struct {
 
 func newProposer(log applier, now func() record.Micros, ready func() bool) *proposer {
 	return &proposer{
-		log: log, now: now, ready: ready,
+		log:      log,
+		now:      now,
+		ready:    ready,
 		wake:     make(chan struct{}, 1),
 		capacity: semaphore.NewWeighted(maxInflightBytes),
 		inflight: make(chan inflightEntry, maxInflightEntries),
@@ -119,7 +121,7 @@ func (p *proposer) propose(ctx context.Context, kind command.Kind, request [16]b
 	case <-ctx.Done():
 		return p.abandon(c, ctx.Err())
 	case <-timeout.C:
-		return p.abandon(c, fmt.Errorf("%w: no answer within %s", ErrNoLeader, proposeTimeout))
+		return p.abandon(c, fmt.Errorf("%w: no response within %s", ErrNoLeader, proposeTimeout))
 	}
 }
 
@@ -189,7 +191,7 @@ func (p *proposer) packLoop(ctx context.Context) {
 	}
 }
 
-// tick queues a tick command if this node leads. Nobody waits for its answer.
+// tick queues a tick command if this node leads. Nobody waits for its response.
 func (p *proposer) tick() {
 	if p.ready() {
 		p.enqueue(&proposal{kind: command.KindTick, done: make(chan response, 1)})
@@ -202,7 +204,8 @@ func (p *proposer) hasQueued() bool {
 	return len(p.queue) > 0
 }
 
-// submitEntry waits for room in flight and hands one entry to raft.
+// submitEntry waits for in-flight capacity and submits one entry to raft. It returns false if ctx
+// ends first.
 func (p *proposer) submitEntry(ctx context.Context) bool {
 	if p.capacity.Acquire(ctx, minEntryWeight) != nil {
 		return false
@@ -214,9 +217,9 @@ func (p *proposer) submitEntry(ctx context.Context) bool {
 	}
 	weight := int64(minEntryWeight)
 	if extra := int64(len(entry)) - weight; extra > 0 {
-		// Only this goroutine acquires room, so waiting while it holds a share cannot deadlock. The
-		// wait does not end with ctx: the group is packed already, and a close must not lose it.
-		// Room is released as entries in flight are answered.
+		// Only this goroutine acquires capacity, so waiting while holding some cannot deadlock:
+		// respondLoop releases the rest. The wait ignores ctx because the group is already packed
+		// and must not be lost on Close.
 		if err := p.capacity.Acquire(context.WithoutCancel(ctx), extra); err != nil {
 			panic(err) // cannot happen: there is no deadline, and extra is less than the total
 		}
@@ -251,8 +254,8 @@ func (p *proposer) nextGroup() ([]*proposal, []byte) {
 	return group, p.encodeEntry(group, size)
 }
 
-// encodeEntry encodes a group. All its commands carry the same time; it is spread when they are
-// applied. The caller holds mu.
+// encodeEntry encodes a group. All its commands carry the same time; the state machine makes the
+// timestamps distinct. The caller holds mu.
 func (p *proposer) encodeEntry(group []*proposal, size int) []byte {
 	at := p.now()
 	entry := command.AppendEntry(make([]byte, 0, size))
@@ -269,7 +272,7 @@ func (p *proposer) encodeEntry(group []*proposal, size int) []byte {
 	return entry
 }
 
-// rejectQueued answers the commands that are still queued when the proposer closes.
+// rejectQueued fails the commands that are still queued when the proposer closes.
 func (p *proposer) rejectQueued() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -281,8 +284,8 @@ func (p *proposer) rejectQueued() {
 	p.queue = nil
 }
 
-// respondLoop gives each command its result. It ends when pack has ended and everything in flight
-// is answered.
+// respondLoop delivers each command's result. It returns once packLoop has returned and no entry is
+// in flight.
 func (p *proposer) respondLoop() {
 	for f := range p.inflight {
 		results, err := awaitResults(f.future, len(f.group))
@@ -310,7 +313,7 @@ func awaitResults(f raft.ApplyFuture, n int) ([]any, error) {
 	o, ok := f.Response().(applyResult)
 	switch {
 	case !ok:
-		return nil, fmt.Errorf("%w (the state gave no outcome)", ErrOutcomeUnknown)
+		return nil, fmt.Errorf("%w (no result from the state machine)", ErrOutcomeUnknown)
 	case o.err != nil:
 		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, o.err)
 	case len(o.results) != n:

@@ -12,7 +12,7 @@ import (
 	"queen/internal/record"
 )
 
-// capturingApplier is a log that keeps the entry it is given and never answers.
+// capturingApplier captures the submitted entry and never commits it.
 type capturingApplier struct{ got chan []byte }
 
 func (l capturingApplier) Apply(entry []byte, _ time.Duration) raft.ApplyFuture {
@@ -20,7 +20,7 @@ func (l capturingApplier) Apply(entry []byte, _ time.Duration) raft.ApplyFuture 
 	return failedFuture{}
 }
 
-// failedFuture never succeeds: it ends with an error after the test, which nobody waits for.
+// failedFuture always returns an error.
 type failedFuture struct{ raft.ApplyFuture }
 
 func (failedFuture) Error() error { return errors.New("over") }

@@ -10,9 +10,9 @@ import (
 	"queen/broker/peer"
 )
 
-// rpcFilter filters the calls that other nodes make to this one. It refuses vote requests while
-// this node may not vote (fresh.go), records how far the leader has committed, and watches a
-// snapshot that is being received.
+// rpcFilter filters inbound RPCs. It rejects vote requests while
+// this node may not vote (see voteGate), records how far the leader has committed, and detects
+// stalled snapshot transfers.
 type rpcFilter struct {
 	in       <-chan raft.RPC
 	out      chan raft.RPC
@@ -48,7 +48,7 @@ func (r *rpcFilter) run() {
 	}
 }
 
-// admit says whether raft may see a call.
+// admit reports whether to pass an RPC on to raft.
 func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 	switch c := rpc.Command.(type) {
 	case *raft.RequestVoteRequest, *raft.RequestPreVoteRequest:
@@ -72,7 +72,7 @@ func (r *rpcFilter) close() {
 }
 
 // snapshotReader is a snapshot stream from another node. If it stalls, all accepted raft streams
-// are closed, which ends the wait; the nodes then open new ones. When this node stops, its port
+// are closed, which ends the wait; the nodes then open new ones. When this node stops, the mux
 // closes the streams.
 type snapshotReader struct {
 	io.Reader

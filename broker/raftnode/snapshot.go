@@ -13,43 +13,43 @@ import (
 	"queen/broker/raftlog"
 )
 
-// Snapshots stores the owner's snapshots. Only followers that are too far behind for the log need
-// them.
+// Snapshots gives access to the broker's snapshots. Only followers that are too far behind for the
+// log need them.
 type Snapshots interface {
-	// Latest describes the newest durable snapshot; ok is false when there is none.
+	// Latest describes the latest durable snapshot; ok is false when there is none.
 	Latest() (index uint64, p SnapshotMeta, size int64, ok bool)
-	// Send opens the snapshot at this index as a stream of the size that Newest returned. The
+	// Send opens the snapshot at this index as a stream of the size that Latest returned. The
 	// snapshot is kept until the stream is read to its end or closed.
 	Send(index uint64) (io.ReadCloser, error)
-	// Receive begins to store a snapshot that a leader sends. Once Keep has returned, this snapshot
-	// must replace the state.
+	// Receive begins to store a snapshot that a leader sends. Once Commit has returned, this
+	// snapshot must replace the state.
 	Receive(index uint64, p SnapshotMeta) (IncomingSnapshot, error)
 }
 
 // IncomingSnapshot is a snapshot that is being received.
 type IncomingSnapshot interface {
 	io.Writer
-	Commit() error // the snapshot is complete
-	Abort() error  // the snapshot is incomplete
+	Commit() error // keeps a complete snapshot
+	Abort() error  // discards an incomplete one
 }
 
 // restartDelay is the time between receiving a snapshot and telling the owner to restart. raft
-// answers the leader meanwhile; without an answer the leader would send the snapshot again.
+// responds to the leader meanwhile; without a response the leader would send the snapshot again.
 const restartDelay = 500 * time.Millisecond
 
-// snapshotStore is the snapshot store that raft sees.
+// snapshotStore implements raft.SnapshotStore.
 //
-// At a start it presents the state on this node's disk as a snapshot. raft never opens it
+// At startup it presents the state on this node's disk as a snapshot. raft never opens it
 // (NoSnapshotRestoreOnStart): it only learns that the entries up to that index are applied, and
-// neither reads nor replays them. Later it shows the owner's newest snapshot, which raft sends to a
-// follower that is behind the log.
+// neither reads nor replays them. Later it lists the broker's latest snapshot, which raft sends to
+// a follower that is behind the log.
 //
 // raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader
 // sends one. Otherwise Create must return an error, not a sink that discards: raft would take the
 // discarded snapshot for a good one and truncate the log below it.
 type snapshotStore struct {
 	initial    *raft.SnapshotMeta // nil: the state is empty
-	snapshots  Snapshots          // nil: a cluster of one
+	snapshots  Snapshots          // nil in single-node mode
 	running    *atomic.Bool       // raft has started
 	onReceived func(raftlog.Base) // called when a snapshot was received completely
 }
@@ -58,8 +58,8 @@ var _ raft.SnapshotStore = snapshotStore{}
 
 const stateID = "state"
 
-// newSnapshotStore describes a state that has applied this index. The log still holds that entry,
-// or a snapshot covers it.
+// newSnapshotStore returns the store for a state that has applied this index. The log still holds
+// that entry, or a snapshot covers it.
 func newSnapshotStore(l *raftlog.Log, m configEntry, applied uint64) (snapshotStore, error) {
 	if applied == 0 {
 		return snapshotStore{}, nil
@@ -69,8 +69,12 @@ func newSnapshotStore(l *raftlog.Log, m configEntry, applied uint64) (snapshotSt
 		return snapshotStore{}, err
 	}
 	return snapshotStore{initial: &raft.SnapshotMeta{
-		Version: raft.SnapshotVersionMax, ID: stateID, Index: applied, Term: last.Term,
-		Configuration: m.config, ConfigurationIndex: m.index,
+		Version:            raft.SnapshotVersionMax,
+		ID:                 stateID,
+		Index:              applied,
+		Term:               last.Term,
+		Configuration:      m.config,
+		ConfigurationIndex: m.index,
 	}}, nil
 }
 
@@ -121,12 +125,19 @@ func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, ID: fmt.Sprint(index), Index: index, Term: p.Term,
-		Configuration: config, ConfigurationIndex: p.MembersIndex, Size: size}, nil
+	return &raft.SnapshotMeta{
+		Version:            raft.SnapshotVersionMax,
+		ID:                 fmt.Sprint(index),
+		Index:              index,
+		Term:               p.Term,
+		Configuration:      config,
+		ConfigurationIndex: p.MembersIndex,
+		Size:               size,
+	}, nil
 }
 
-// Open opens the newest snapshot for a follower. raft also opens one that was just received, to
-// restore the state from it. The owner does that at the next start, so raft gets an empty stream.
+// Open opens the latest snapshot for a follower. raft also opens one that was just received, to
+// restore the state from it. The owner does that at the next startup, so raft gets an empty stream.
 func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.snapshots == nil {
 		return nil, nil, errNoSnapshots
@@ -158,7 +169,7 @@ type snapshotSink struct {
 
 var _ raft.SnapshotSink = (*snapshotSink)(nil)
 
-// ID names it.
+// ID implements raft.SnapshotSink.
 func (a *snapshotSink) ID() string { return a.id }
 
 // Close keeps the complete snapshot.
@@ -177,7 +188,7 @@ func (a *snapshotSink) Cancel() error {
 	return a.err
 }
 
-// onSnapshotReceived stops the machine: the snapshot replaces the state at the next start.
+// onSnapshotReceived stops the state machine: the snapshot replaces the state at the next startup.
 func (n *Node) onSnapshotReceived(base raftlog.Base) {
 	n.raftLog.SetBase(base)
 	n.fsm.replaced.Store(true)
@@ -187,4 +198,4 @@ func (n *Node) onSnapshotReceived(base raftlog.Base) {
 
 var errReplaced = errors.New("the state is being replaced by a snapshot from the leader")
 
-var errNoSnapshots = errors.New("this node has no follower: no snapshot is sent or received")
+var errNoSnapshots = errors.New("snapshot transfer is not available on this node")

@@ -15,11 +15,10 @@ import (
 // notFound is the error text of raft's stable stores for a missing key.
 const notFound = "not found"
 
-// bootstrapSingleNode founds a cluster in an empty log: entry 1, of term 1, names its members.
-// raft.BootstrapCluster does the same, but a power loss between its two writes leaves a term
-// without members; raft takes that for a cluster, and no node ever leads. Without entry 1 no
-// election can have taken place, so a later term means that the log is lost. One of several nodes
-// does not found its cluster here (fresh.go).
+// bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1.
+// Unlike raft.BootstrapCluster it recovers from a power loss between the two writes, which leaves a
+// term without members and so a node that never becomes leader. No election can precede entry 1, so
+// an empty log in a later term has been lost. For multi-node clusters see tryBootstrap.
 func (n *Node) bootstrapSingleNode() error {
 	last, err := n.store.LastIndex()
 	if err != nil || last > 0 || n.opts.Cluster != nil {
@@ -31,7 +30,7 @@ func (n *Node) bootstrapSingleNode() error {
 		return err
 	case term > 1:
 		return fmt.Errorf("the raft log is empty but this node has been in term %d: the log is lost, "+
-			"restore the folder from a copy", term)
+			"restore the directory from a backup", term)
 	}
 	if err := n.store.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		return err
@@ -44,7 +43,7 @@ func (n *Node) bootstrapSingleNode() error {
 	})
 }
 
-// checkMembership reads the members of the cluster, and refuses the folder of another node: raft
+// checkMembership reads the cluster membership, and rejects the directory of another node: raft
 // would wait forever for a leader, which this node may not become.
 func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.raftLog, n.store); err != nil {
@@ -56,23 +55,23 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	}
 	switch found := slices.Contains(names, string(id)); {
 	case n.opts.Cluster == nil && found && len(names) > 1:
-		return fmt.Errorf("the raft log in %s is of a cluster of the nodes %s: "+
-			"start this one with QUEEN_RAFT_TOKEN and the address that the others know (QUEEN_RAFT_PEERS or "+
+		return fmt.Errorf("the raft log in %s belongs to a cluster of nodes %s: "+
+			"start this node with QUEEN_RAFT_TOKEN and the address known to its peers (QUEEN_RAFT_PEERS or "+
 			"QUEEN_RAFT_LISTEN)",
 			n.opts.Dir, strings.Join(names, ", "))
 	case found, n.opts.Cluster != nil:
-		// it waits to be added or for the cluster to begin, or it was removed; checkNodeID checks
-		// whose log it is
+		// A clustered node may be absent from the configuration before it joins or after its
+		// removal. checkNodeID has verified that the log is its own.
 		return nil
 	}
-	return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
-		"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder",
+	return fmt.Errorf("the raft log in %s belongs to node %s, but this is node %s: "+
+		"correct QUEEN_RAFT_NODE_ID or use another directory",
 		n.opts.Dir, strings.Join(names, ", "), id)
 }
 
-// ResumeFromSnapshot prepares a log to go on from a snapshot that a leader sent. It removes entries
-// of the history that the snapshot replaces, and stores the members that the snapshot names. It is
-// safe to call again.
+// ResumeFromSnapshot prepares a log to continue from a snapshot that a leader sent. It removes
+// entries of the history that the snapshot replaces, and stores the snapshot's configuration. It is
+// idempotent.
 func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMeta) error {
 	l := raftlog.New(s, raftlog.Options{Clustered: true, Applied: func() uint64 { return 0 }})
 	first, err := l.FirstIndex()
@@ -87,13 +86,13 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 	if first <= index && index <= last {
 		var entry raft.Log
 		if err := l.GetLog(index, &entry); err != nil {
-			return fmt.Errorf("the raft log in %s is damaged, restore the folder from a copy: %w", dir, err)
+			return fmt.Errorf("the raft log in %s is corrupt, restore the directory from a backup: %w", dir, err)
 		}
 		same = entry.Term == p.Term
 	}
 	if last > 0 && !same && first != index+1 {
 		if err := l.DeleteRange(first, last); err != nil {
-			return fmt.Errorf("raft log in %s: make room for what follows a snapshot: %w", dir, err)
+			return fmt.Errorf("raft log in %s: delete entries replaced by the snapshot: %w", dir, err)
 		}
 	}
 	stored, err := readMembers(l, s)
@@ -106,12 +105,12 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 	}
 	if err := s.Set([]byte(membersKey),
 		configEntry{index: p.MembersIndex, data: p.Members, config: config}.encode()); err != nil {
-		return fmt.Errorf("raft log in %s: keep the members of the cluster: %w", dir, err)
+		return fmt.Errorf("raft log in %s: store cluster membership: %w", dir, err)
 	}
 	return nil
 }
 
-// checkNodeID stores which node owns this log, and refuses any other node: it could vote a second
+// checkNodeID stores which node owns this log, and rejects any other node: it could vote a second
 // time in a term in which the owner has voted.
 func (n *Node) checkNodeID() error {
 	const key = "Node"
@@ -120,8 +119,8 @@ func (n *Node) checkNodeID() error {
 		return err
 	}
 	if len(value) > 0 && string(value) != n.opts.NodeID {
-		return fmt.Errorf("the raft log in %s is that of node %s, and this is node %s: "+
-			"give it its own number again (QUEEN_RAFT_NODE_ID), or use another folder", n.opts.Dir, value,
+		return fmt.Errorf("the raft log in %s belongs to node %s, but this is node %s: "+
+			"correct QUEEN_RAFT_NODE_ID or use another directory", n.opts.Dir, value,
 			n.opts.NodeID)
 	}
 	if len(value) > 0 || n.opts.Cluster == nil {
@@ -148,17 +147,17 @@ func lastCommand(l *raftlog.Log, applied, last uint64) (uint64, error) {
 	return applied, nil
 }
 
-// catchUp waits until a leader is known and the machine has applied the last command that was in
-// the log at boot. If the leader lacks some of those entries, they are removed and never applied;
-// then the current end of the log is enough.
+// catchUp waits until a leader is known and the state machine has applied the last command that was
+// in the log at startup. If the leader lacks some of those entries, they are removed and never
+// applied; then the current end of the log is enough.
 func (n *Node) catchUp(ctx context.Context, last uint64) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 &&
 			n.fsm.state.Applied() >= min(last, n.raft.LastIndex()) {
-			// the log clock follows another node's clock: from now on this node's clock has to
-			// prove a leap
+			// The log clock comes from another node, so if the local wall clock is far ahead of it,
+			// that is a jump and needs confirmation.
 			if string(leader) != n.opts.NodeID {
 				n.clockMu.Lock()
 				n.clock.started = true

@@ -50,11 +50,11 @@ func TestRestartReplays(t *testing.T) {
 		t.Fatalf("replayed %d commands, had %d", len(again.pushed()), len(m.pushed()))
 	}
 	if !slices.Equal(again.timestamps, m.timestamps) {
-		t.Error("replayed stamps differ")
+		t.Error("replayed timestamps differ")
 	}
 }
 
-// A node refuses the folder of another node, and the error names both.
+// A node rejects the directory of another node, and the error names both.
 func TestSingleNodeRejectsLogOfAnotherNode(t *testing.T) {
 	s := newMemStore()
 	n, err := tryOpen(&fakeState{}, withStore(s))
@@ -65,7 +65,7 @@ func TestSingleNodeRejectsLogOfAnotherNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = tryOpen(&fakeState{}, func(o *Options) { withStore(s)(o); o.NodeID = "2" })
-	if err == nil || !strings.Contains(err.Error(), "that of node 1, and this is node 2") {
+	if err == nil || !strings.Contains(err.Error(), "belongs to node 1, but this is node 2") {
 		t.Errorf("opened as node 2: %v", err)
 	}
 }
@@ -121,7 +121,7 @@ type unreadableStore struct {
 
 func (u *unreadableStore) GetLog(index uint64, into *raft.Log) error {
 	if index == u.index {
-		return errors.New("checksum differs")
+		return errors.New("checksum mismatch")
 	}
 	return u.memStore.GetLog(index, into)
 }
@@ -138,48 +138,51 @@ func TestUnreadableEntryFailsOpenWithoutPanic(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := tryOpen(&fakeState{}, func(o *Options) {
-		o.OpenStore = func(string) (raftlog.Store, error) { return &unreadableStore{s, 4}, nil }
+		o.OpenStore = func(string) (raftlog.Store, error) { return &unreadableStore{memStore: s, index: 4}, nil }
 	})
-	if err == nil || !strings.Contains(err.Error(), "the raft log is damaged") ||
-		!strings.Contains(err.Error(), "checksum differs") {
+	if err == nil || !strings.Contains(err.Error(), "the raft log is corrupt") ||
+		!strings.Contains(err.Error(), "checksum mismatch") {
 		t.Errorf("open: %v", err)
 	}
 }
 
-// TestResumeFromSnapshotRejectsCorruptEntry checks that Continue does not empty the log when it
-// cannot read the entry at the snapshot's index.
+// ResumeFromSnapshot must not empty the log when it cannot read the entry at the snapshot's index.
 func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 	s, m := filledStore(t, 10)
 	p := SnapshotMeta{
-		Term: 1, MembersIndex: 1, Members: raft.EncodeConfiguration(raft.Configuration{
+		Term:         1,
+		MembersIndex: 1,
+		Members: raft.EncodeConfiguration(raft.Configuration{
 			Servers: []raft.Server{{ID: "1", Address: "1"}},
 		}),
 	}
 	var e raft.Log
-	if err := s.InmemStore.GetLog(m.applied-2, &e); err != nil {
+	if err := s.GetLog(m.applied-2, &e); err != nil {
 		t.Fatal(err)
 	}
 	intact := e
 	e.Data = bytes.Clone(e.Data)
 	e.Data[len(e.Data)-1] ^= 1
-	if err := s.InmemStore.StoreLog(&e); err != nil {
+	if err := s.StoreLog(&e); err != nil {
 		t.Fatal(err)
 	}
 	if err := ResumeFromSnapshot("raft", s, e.Index, p); err == nil ||
 		!strings.Contains(err.Error(), fmt.Sprintf("raft log entry %d", e.Index)) {
-		t.Errorf("with a damaged entry: %v", err)
+		t.Errorf("with a corrupt entry: %v", err)
 	}
 	last, err := s.LastIndex()
 	if err != nil || last < m.applied {
-		t.Fatalf("the refusal left a log that ends at entry %d of %d, %v", last, m.applied, err)
+		t.Fatalf("the failed call left a log that ends at entry %d of %d, %v", last, m.applied, err)
 	}
-	if err := s.InmemStore.StoreLog(&intact); err != nil {
+	if err := s.StoreLog(&intact); err != nil {
 		t.Fatal(err)
 	}
-	// the same entry: the log goes on; another one: nothing of it counts
+	// The log is kept if the entry's term matches the snapshot's, and discarded otherwise.
 	for _, term := range []uint64{intact.Term, intact.Term + 1} {
 		if err := ResumeFromSnapshot("raft", s, intact.Index, SnapshotMeta{
-			Term: term, MembersIndex: p.MembersIndex, Members: p.Members,
+			Term:         term,
+			MembersIndex: p.MembersIndex,
+			Members:      p.Members,
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -194,7 +197,7 @@ func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 }
 
 // TestStartsWithLogTruncatedBackToSnapshot checks a node whose entries after an installed snapshot
-// are all overruled, and which loses power while it deletes them. It starts with an empty log at
+// are all overwritten, and which loses power while it deletes them. It starts with an empty log at
 // the snapshot's index.
 func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -218,7 +221,9 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 		}
 		for i := range uint64(20) {
 			if err := s.StoreLog(&raft.Log{
-				Index: snapshotIndex + 1 + i, Term: 4, Data: make([]byte, 500),
+				Index: snapshotIndex + 1 + i,
+				Term:  4,
+				Data:  make([]byte, 500),
 			}); err != nil {
 				t.Fatal(err)
 			}
@@ -236,7 +241,10 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 		}
 		disk = disk.CrashClone(0, nil, nil)
 		c := &testCluster{
-			t: t, stores: map[string]*memStore{}, states: map[string]*fakeState{}, nodes: map[string]*Node{},
+			t:             t,
+			stores:        map[string]*memStore{},
+			states:        map[string]*fakeState{},
+			nodes:         map[string]*Node{},
 			initialVoters: []peer.Member{testMember("1"), testMember("2"), testMember("3")},
 		}
 		c.configure = func(_ string, _ *peer.Options, o *Options) {
@@ -253,7 +261,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 		for range 2 {
 			c.start("1", false)
 			if at := c.nodes["1"].Status(); at.Applied != snapshotIndex || at.LastLog != snapshotIndex {
-				t.Errorf("it stands at entry %d, and knows %d", at.Applied, at.LastLog)
+				t.Errorf("applied index %d, last index %d, want the snapshot index for both", at.Applied, at.LastLog)
 			}
 			c.stop("1")
 		}
@@ -335,7 +343,7 @@ func TestStartupReadsOnlyUnappliedEntries(t *testing.T) {
 			o.CacheBytes = -1
 		})
 		if got := c.reads.Load(); got > 2*int64(misses)+20 {
-			t.Errorf("%d entries were read at the start of a state that misses %d of %d", got, misses, m.applied)
+			t.Errorf("startup read %d entries with %d of %d unapplied", got, misses, m.applied)
 		}
 		if _, err := n.Propose(t.Context(), command.KindPush, []byte("next")); err != nil {
 			t.Fatal(err)

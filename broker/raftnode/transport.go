@@ -14,7 +14,7 @@ import (
 )
 
 // streamLayer is the StreamLayer of raft's transport. Its addresses have the form `id=address`, so
-// that a stream goes to a certain node and not just to a place.
+// that the handshake can verify the peer's identity.
 type streamLayer struct {
 	net.Listener
 	mux   *peer.Mux
@@ -23,7 +23,7 @@ type streamLayer struct {
 
 var _ raft.StreamLayer = streamLayer{}
 
-// Dial opens a stream of raft's calls.
+// Dial opens a stream for raft RPCs.
 func (s streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -39,8 +39,8 @@ func peerAddress(id raft.ServerID, address raft.ServerAddress) raft.ServerAddres
 	return raft.ServerAddress(id) + "=" + address
 }
 
-// peerTransport is raft's transport. It names the target node in each call, and records what
-// followers answer, because raft does not tell how far they are.
+// peerTransport is raft's transport. It adds the target's node ID to each address and tracks
+// follower progress, which raft does not expose.
 type peerTransport struct {
 	*raft.NetworkTransport
 	progress *progressTracker
@@ -54,26 +54,26 @@ var (
 	_ raft.WithClose   = (*peerTransport)(nil)
 )
 
-// Consumer gives raft the calls of other nodes.
+// Consumer returns the inbound RPCs that passed the filter.
 func (c *peerTransport) Consumer() <-chan raft.RPC { return c.filter.out }
 
-// EncodePeer names a node in calls and votes.
+// EncodePeer implements raft.Transport.
 func (c *peerTransport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	return encodePeer(id, address)
 }
 
-// interrupt ends everything that waits for another node. Call it only while raft shuts down.
+// interrupt aborts all pending network I/O. Call it only while raft shuts down.
 func (c *peerTransport) interrupt() {
 	c.filter.close()
 	c.conns.close()
 }
 
-// maxAppendBytes limits the bytes of entries in one call (a single entry may be larger). It bounds
+// maxAppendBytes limits the bytes of entries in one RPC (a single entry may be larger). It bounds
 // the memory that a lagging follower costs, and what has to arrive within rpcTimeout.
 const maxAppendBytes = 8 << 20
 
-// limitEntries drops the entries of a call that exceed maxAppendBytes. raft reads the call again
-// afterwards, and continues after the last entry in it.
+// limitEntries drops the entries of a request that exceed maxAppendBytes. raft reads the request
+// again afterwards, and continues after the last entry in it.
 func limitEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
@@ -95,7 +95,7 @@ func (c *peerTransport) AppendEntriesPipeline(
 	return newPipeline(p, func(f raft.AppendFuture) { c.recordResponse(id, f.Request(), f.Response(), f.Error()) }), nil
 }
 
-// AppendEntries calls a follower.
+// AppendEntries sends a size-limited request and records the response.
 func (c *peerTransport) AppendEntries(
 	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) error {
@@ -105,14 +105,14 @@ func (c *peerTransport) AppendEntries(
 	return err
 }
 
-// RequestVote calls a voter.
+// RequestVote implements raft.Transport.
 func (c *peerTransport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	return c.NetworkTransport.RequestVote(id, peerAddress(id, target), args, resp)
 }
 
-// RequestPreVote calls a voter.
+// RequestPreVote implements raft.WithPreVote.
 func (c *peerTransport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
@@ -120,7 +120,7 @@ func (c *peerTransport) RequestPreVote(
 }
 
 // InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot
-// covers: it may have restarted before its answer to an earlier snapshot arrived.
+// covers: it may have restarted before its response to an earlier snapshot arrived.
 func (c *peerTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,
@@ -128,7 +128,7 @@ func (c *peerTransport) InstallSnapshot(
 	req := &raft.AppendEntriesRequest{
 		RPCHeader:    args.RPCHeader,
 		Term:         args.Term,
-		Leader:       args.Leader,
+		Leader:       args.Leader, //nolint:staticcheck // raft still sets and reads this field
 		PrevLogEntry: args.LastLogIndex,
 		PrevLogTerm:  args.LastLogTerm,
 	}
@@ -157,7 +157,7 @@ func (c *peerTransport) recordResponse(
 	if err != nil || resp.Term > args.Term {
 		return
 	}
-	matched := resp.LastLog // a follower that refuses has at most this
+	matched := resp.LastLog // an upper bound if the request was rejected
 	if resp.Success {
 		matched = args.PrevLogEntry
 		if k := len(args.Entries); k > 0 {
@@ -167,11 +167,10 @@ func (c *peerTransport) recordResponse(
 	c.progress.recordAck(string(id), matched, resp.Success)
 }
 
-// pipeline passes the answers of a raft pipeline on, and shows each to a callback. It keeps reading
-// answers even when raft does not: raft stops its reader of answers before its sender, and the
-// pipeline below accepts the sender's last calls only while somebody reads. Otherwise raft's
-// goroutine would wait forever: nothing more would be sent to that follower, and the node could not
-// stop.
+// pipeline wraps a raft pipeline and passes each response to a callback. It keeps draining
+// responses when raft does not: raft stops its reader before its sender, and the inner pipeline
+// blocks sends unless responses are consumed. The sender would otherwise hang forever, stalling
+// replication to that follower and preventing shutdown.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -185,9 +184,9 @@ func newPipeline(inner raft.AppendPipeline, observe func(raft.AppendFuture)) *pi
 	return p
 }
 
-// relay gives the answers to raft in order.
+// relay gives the responses to raft in order.
 func (p *pipeline) relay(observe func(raft.AppendFuture)) {
-	var waiting []raft.AppendFuture // few: raft reads at once, and sends little after it stops reading
+	var waiting []raft.AppendFuture // few: raft reads immediately, and sends little after it stops reading
 	for {
 		var out chan raft.AppendFuture
 		var next raft.AppendFuture
@@ -197,7 +196,7 @@ func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 		}
 		select {
 		case f := <-p.AppendPipeline.Consumer():
-			observe(f) // it has its answer by now
+			observe(f) // the future has completed
 			waiting = append(waiting, f)
 		case out <- next:
 			waiting = waiting[1:]
@@ -207,7 +206,7 @@ func (p *pipeline) relay(observe func(raft.AppendFuture)) {
 	}
 }
 
-// AppendEntries sends a call.
+// AppendEntries sends a size-limited request.
 func (p *pipeline) AppendEntries(
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
 ) (raft.AppendFuture, error) {
@@ -215,7 +214,7 @@ func (p *pipeline) AppendEntries(
 	return p.AppendPipeline.AppendEntries(args, resp)
 }
 
-// Consumer gives the answers in order.
+// Consumer gives the responses in order.
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.out }
 
 // Close ends the pipeline.
@@ -224,7 +223,7 @@ func (p *pipeline) Close() error {
 	return p.AppendPipeline.Close()
 }
 
-// encodePeer is a node's identity in raft's calls and votes. It is unique even if two nodes were
+// encodePeer is a node's identity in raft RPCs and votes. It is unique even if two nodes were
 // given the same address.
 func encodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	return []byte(peerAddress(id, address))

@@ -29,7 +29,7 @@ func (l pipeLayer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, e
 }
 
 // TestPipelineSendsWithoutConsumer checks that the sender of a pipeline does not block when raft no
-// longer reads its answers. raft stops reading at an answer that reveals a gap or a newer term,
+// longer reads its responses. raft stops reading at a response that reveals a gap or a newer term,
 // while it still sends. If the sender blocked, the follower would get nothing more, and the node
 // could not stop.
 func TestPipelineSendsWithoutConsumer(t *testing.T) {
@@ -42,7 +42,9 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 				t.Fatal(err)
 			}
 			ends[address] = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-				Stream: pipeLayer{l, &n}, MaxPool: 1, Timeout: rpcTimeout,
+				Stream:  pipeLayer{Listener: l, net: &n},
+				MaxPool: 1,
+				Timeout: rpcTimeout,
 			})
 		}
 		ctx, stop := context.WithCancel(t.Context())
@@ -80,16 +82,16 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 				t.Error(err)
 			}
 		case <-time.After(time.Hour):
-			t.Error("the sender still waits for somebody to read the answers")
+			t.Error("sender is blocked on unread responses")
 		}
 		synctest.Wait()
 		for i := range uint64(observed) { // a reader gets them in order
 			if got := (<-p.Consumer()).Request().PrevLogEntry; got != i {
-				t.Errorf("answer %d is that of call %d", i, got)
+				t.Errorf("response %d belongs to request %d", i, got)
 			}
 		}
 		if observed != calls {
-			t.Errorf("%d of %d calls were answered", observed, calls)
+			t.Errorf("%d of %d requests got a response", observed, calls)
 		}
 		stop()
 		if err := errors.Join(p.Close(), ends["a"].Close(), ends["b"].Close()); err != nil {
@@ -98,7 +100,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 	})
 }
 
-// TestAppendEntriesSizeIsBounded checks that one call carries at most 8 MiB of entries, or
+// TestAppendEntriesSizeIsBounded checks that one RPC carries at most 8 MiB of entries, or
 // a single larger entry, and that the follower gets all of them.
 func TestAppendEntriesSizeIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -123,7 +125,7 @@ func TestAppendEntriesSizeIsBounded(t *testing.T) {
 			t.Errorf("the follower has %d commands, the leader %d", len(got), len(want))
 		}
 		if maxBytes := c.stores[offline].maxWriteBytes.Load(); maxBytes < 9*mib || maxBytes > 9*mib+1000 {
-			t.Errorf("one call carried %d bytes of entries", maxBytes)
+			t.Errorf("one RPC carried %d bytes of entries", maxBytes)
 		}
 		c.stop(offline)
 		for i := range 6 {
@@ -136,7 +138,7 @@ func TestAppendEntriesSizeIsBounded(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
 		if maxBytes := c.stores[offline].maxWriteBytes.Load(); maxBytes < 3*mib || maxBytes > maxAppendBytes {
-			t.Errorf("one call carried %d bytes of entries", maxBytes)
+			t.Errorf("one RPC carried %d bytes of entries", maxBytes)
 		}
 		if got := len(c.states[offline].pushed()); got != 14 {
 			t.Errorf("the follower has %d commands of 14", got)

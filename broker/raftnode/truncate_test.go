@@ -39,7 +39,7 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 		t.Fatal(before, err)
 	}
 	if _, err := n.Truncate(at + 1); err == nil {
-		t.Error("what was not applied may be cut off")
+		t.Error("Truncate accepted an unapplied index")
 	}
 	for range 2 {
 		if complete, err := n.Truncate(at); err != nil || !complete {
@@ -57,12 +57,12 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	}
 	for _, missing := range []uint64{1, 2, at} {
 		if _, err := tryOpen(&fakeState{applied: at - missing}, disk); err == nil ||
-			!strings.Contains(err.Error(), "what lies between is missing") {
+			!strings.Contains(err.Error(), "the entries in between are missing") {
 			t.Errorf("a state that is %d entries behind the first one: %v", missing, err)
 		}
 	}
 	if _, err := tryOpen(m, func(o *Options) { disk(o); o.NodeID = "2" }); err == nil ||
-		!strings.Contains(err.Error(), "that of node 1, and this is node 2") {
+		!strings.Contains(err.Error(), "belongs to node 1, but this is node 2") {
 		t.Errorf("another node: %v", err)
 	}
 	again := &fakeState{applied: m.applied, now: m.now}
@@ -79,15 +79,15 @@ func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	}
 }
 
-// TestMissingMembershipIsDetected checks that a log without entry 1 is refused if nothing else
-// names the members.
+// TestMissingMembershipIsDetected checks that a log without entry 1 is rejected if nothing else
+// holds the membership.
 func TestMissingMembershipIsDetected(t *testing.T) {
 	s, m := filledStore(t, 10)
 	if err := s.DeleteRange(1, m.applied-1); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := tryOpen(&fakeState{applied: m.applied, now: m.now}, withStore(s)); err == nil ||
-		!strings.Contains(err.Error(), "does not name the members") {
+		!strings.Contains(err.Error(), "has no cluster membership") {
 		t.Errorf("%v", err)
 	}
 	if err := s.Set([]byte(membersKey), []byte("12345678 what raft cannot read")); err != nil {

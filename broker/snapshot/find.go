@@ -15,17 +15,17 @@ import (
 	"queen/internal/record"
 )
 
-// pendingName is the folder of a snapshot that is being taken.
+// pendingName is the directory of a snapshot that is being taken.
 const pendingName = "new"
 
-// VerifyDir is a folder beside the snapshots, in which one may be laid out to verify it. Clean
-// removes it.
+// VerifyDir is a scratch directory in the snapshot root, where a snapshot can be restored to verify
+// it. Clean removes it.
 const VerifyDir = "trial"
 
-// Info is a snapshot in a folder.
+// Info describes a snapshot on disk.
 type Info struct {
 	Dir      string
-	Name     string    // folder name, made from the index
+	Name     string    // directory name, made from the index
 	Index    uint64    // last index that its state has applied
 	Manifest *Manifest // nil if it cannot be read
 	Err      error     // why it must not be used; names the file
@@ -38,10 +38,10 @@ func parseDirName(name string) (index uint64, ok bool) {
 	return index, err == nil && name == dirName(index)
 }
 
-// Find returns the snapshots in a folder, newest first, and checks each one (docs/formats.md
-// section 6.2). For that it reads only small files, and the lengths of all others. A missing folder
-// has no snapshots. A seed of zeros belongs to a node that does not know its seed yet, and matches
-// any snapshot.
+// Find returns the snapshots in a directory, newest first, and checks each one (docs/formats.md
+// section 6.2). For that it reads only small files, and the lengths of all others. A missing
+// directory has no snapshots. A cluster ID of zeros belongs to a node that does not know its
+// cluster ID yet, and matches any snapshot.
 func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	names, err := listDir(disk, root)
 	if err != nil {
@@ -61,7 +61,7 @@ func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	return found, nil
 }
 
-// Describe describes a complete snapshot that was just taken or found.
+// Describe returns the Info of a snapshot that is known to be valid.
 func Describe(disk vfs.FS, root string, m *Manifest) Info {
 	name := dirName(m.Applied)
 	return Info{Dir: disk.PathJoin(root, name), Name: name, Index: m.Applied, Manifest: m}
@@ -75,15 +75,15 @@ func listDir(disk vfs.FS, dir string) ([]string, error) {
 	return names, nil
 }
 
-// check sets Manifest and Fault.
+// check validates the snapshot and sets Manifest and Err.
 func (f *Info) check(disk vfs.FS, clusterID [16]byte) {
 	path := disk.PathJoin(f.Dir, manifestName)
 	m, err := readManifest(disk, path)
 	if err == nil && clusterID != [16]byte{} && m.ClusterID != clusterID {
-		err = fmt.Errorf("it is of the cluster with the seed %x, this folder is of %x", m.ClusterID, clusterID)
+		err = fmt.Errorf("snapshot has cluster ID %x, but the data directory has %x", m.ClusterID, clusterID)
 	}
 	if err == nil && m.Applied != f.Index {
-		err = fmt.Errorf("it is of entry %d, its folder is named for entry %d", m.Applied, f.Index)
+		err = fmt.Errorf("snapshot has index %d, but its directory is named for index %d", m.Applied, f.Index)
 	}
 	if err != nil {
 		f.Err = fmt.Errorf("%s: %w", path, err)
@@ -116,28 +116,28 @@ func readAll(disk vfs.FS, path string) ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-// check returns what is wrong with a file, or nil.
+// check verifies the file's length and, if it has one, its checksum.
 func (f File) check(disk vfs.FS, path string) error {
 	info, err := disk.Stat(path)
 	if err != nil {
 		return err
 	}
 	if n := info.Size(); n < f.Length || n > f.Length && !strings.HasSuffix(f.Path, ".seg") {
-		return fmt.Errorf("it has %d bytes, the snapshot was taken with %d", n, f.Length)
+		return fmt.Errorf("file has %d bytes, the manifest lists %d", n, f.Length)
 	}
 	if !f.HasChecksum {
 		return nil
 	}
 	text, err := readAll(disk, path)
 	if err == nil && checksum(text) != f.Checksum {
-		err = errors.New("its checksum differs, the file is damaged")
+		err = errors.New("checksum mismatch, file is corrupt")
 	}
 	return err
 }
 
 // PinnedBytes returns the size of files that only the snapshot keeps: the state has rewritten them
 // since, or their records were removed, which gone reports for a segment. It is called every few
-// seconds, and there may be ten thousand queues, so it reads only the state's folder.
+// seconds, and there may be ten thousand queues, so it reads only the state's directory.
 func (m *Manifest) PinnedBytes(
 	disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool,
 ) (n int64, err error) {
@@ -175,7 +175,7 @@ func parseSegment(path string) (queue record.QueueID, seg uint32, ok bool) {
 }
 
 // Prune removes unfinished work and all snapshots except the one at this index: the others are
-// older or broken.
+// older or corrupt.
 func Prune(disk vfs.FS, root string, index uint64) error { return Clean(disk, root, dirName(index)) }
 
 // Clean removes unfinished work. If keep names a snapshot, it also removes all others.
@@ -187,7 +187,8 @@ func Clean(disk vfs.FS, root, keep string) error {
 	removed := false
 	for _, name := range names {
 		_, isSnapshot := parseDirName(name)
-		if name != pendingName && name != VerifyDir && !(isSnapshot && keep != "" && name != keep) {
+		obsolete := isSnapshot && keep != "" && name != keep
+		if name != pendingName && name != VerifyDir && !obsolete {
 			continue
 		}
 		if err := disk.RemoveAll(disk.PathJoin(root, name)); err != nil {

@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Names in a snapshot's folder.
+// Names in a snapshot's directory.
 const (
 	manifestName = "SNAPSHOT"
 	formatName   = "FORMAT"
@@ -21,17 +21,17 @@ const (
 
 // Manifest is the content of the file SNAPSHOT.
 type Manifest struct {
-	ClusterID    [16]byte // seed of the cluster
+	ClusterID    [16]byte // stored as "seed"
 	Applied      uint64   // raft index of the last entry that the state has applied
 	Term         uint64   // term of that entry
-	MembersIndex uint64   // raft index of the entry that named the members of the cluster
+	MembersIndex uint64   // index of the latest configuration entry
 	Members      []byte   // data of that entry
 	Files        []File   // in path order
 }
 
 // File is one file of a snapshot.
 type File struct {
-	Path        string // relative to the snapshot's folder, with slashes
+	Path        string // relative to the snapshot's directory, with slashes
 	Length      int64  // bytes; a segment may be longer
 	HasChecksum bool   // false: the file format has its own checksums
 	Checksum    uint32 // CRC32C of the whole file
@@ -57,21 +57,21 @@ func (m *Manifest) encode() []byte {
 // trailer returns the last line of a manifest, which holds the checksum of the text before it.
 func trailer(text []byte) string { return fmt.Sprintf("end %08x\n", checksum(text)) }
 
-// decode parses exactly what encode writes, and refuses everything else.
+// decode parses exactly what encode writes, and rejects everything else.
 func decode(text []byte) (*Manifest, error) {
 	if line, _, found := bytes.Cut(text, []byte("\n")); found && string(line) != firstLine &&
 		strings.HasPrefix(string(line), "queen snapshot ") {
-		return nil, fmt.Errorf("version %q is not known, this binary reads %q", line, firstLine)
+		return nil, fmt.Errorf("unsupported version %q, expected %q", line, firstLine)
 	}
 	body := bytes.TrimSuffix(text, []byte("\n"))
 	last := bytes.LastIndexByte(body, '\n') + 1
 	if string(text[last:]) != trailer(text[:last]) {
-		return nil, errors.New("its checksum differs, the file is cut or damaged")
+		return nil, errors.New("checksum mismatch, file is truncated or corrupt")
 	}
 	lines := strings.Split(strings.TrimSuffix(string(text[:last]), "\n"), "\n")
 	const head = 5
 	if len(lines) < head {
-		return nil, errors.New("it has too few lines")
+		return nil, errors.New("manifest has too few lines")
 	}
 	m := &Manifest{}
 	var clusterID, members string
@@ -104,7 +104,7 @@ func decode(text []byte) (*Manifest, error) {
 		m.Files = append(m.Files, f)
 	}
 	if !bytes.Equal(m.encode(), text) {
-		return nil, errors.New("it is not written as a snapshot's is")
+		return nil, errors.New("manifest is not in canonical form")
 	}
 	return m, nil
 }
@@ -116,7 +116,7 @@ func parseFile(line string) (f File, err error) {
 	}
 	for part := range strings.SplitSeq(f.Path, "/") {
 		if part == "" || part == "." || part == ".." {
-			return f, errors.New("a path that leads out of the folder")
+			return f, errors.New("path escapes the snapshot directory")
 		}
 	}
 	if f.HasChecksum = sumField != "-"; f.HasChecksum {

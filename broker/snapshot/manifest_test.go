@@ -13,8 +13,11 @@ import (
 
 func exampleManifest() *Manifest {
 	return &Manifest{
-		ClusterID: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersIndex: 1,
-		Members: []byte{0x81, 0xa7},
+		ClusterID:    [16]byte([]byte("0123456789abcdef")),
+		Applied:      4711,
+		Term:         3,
+		MembersIndex: 1,
+		Members:      []byte{0x81, 0xa7},
 		Files: []File{
 			{Path: "FORMAT", Length: 51, HasChecksum: true, Checksum: 0xabc},
 			{Path: "segments/0000000000000001-00000001.idx", Length: 136},
@@ -51,11 +54,11 @@ func TestManifestMatchesDocumentedFormat(t *testing.T) {
 }
 
 // TestCorruptManifestIsRejected checks that a truncated manifest and one with a flipped bit are
-// refused.
+// rejected.
 func TestCorruptManifestIsRejected(t *testing.T) {
 	for i := range exampleText {
 		if _, err := decode([]byte(exampleText[:i])); err == nil {
-			t.Errorf("cut at byte %d: accepted", i)
+			t.Errorf("input truncated to %d bytes was accepted", i)
 		}
 		for bit := range 8 {
 			text := []byte(exampleText)
@@ -66,7 +69,7 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 		}
 	}
 	_, err := decode([]byte(strings.Replace(exampleText, "snapshot 1", "snapshot 2", 1)))
-	if err == nil || !strings.Contains(err.Error(), `version "queen snapshot 2" is not known`) {
+	if err == nil || !strings.Contains(err.Error(), `unsupported version "queen snapshot 2"`) {
 		t.Errorf("another version: %v", err)
 	}
 }
@@ -89,7 +92,7 @@ func FuzzManifest(f *testing.F) {
 		}
 		for _, file := range m.Files {
 			if strings.Contains("/"+file.Path+"/", "/../") || strings.HasPrefix(file.Path, "/") {
-				t.Errorf("a path that leads out: %q", file.Path)
+				t.Errorf("accepted a path that escapes the directory: %q", file.Path)
 			}
 		}
 	})
@@ -108,7 +111,7 @@ func TestPinnedBytesCountsUnsharedFiles(t *testing.T) {
 			t.Errorf("%s: %d, %v, want %d", what, n, err, want)
 		}
 	}
-	check("no folder")
+	check("no directory")
 	if err := disk.MkdirAll("/state", 0o755); err != nil {
 		t.Fatal(err)
 	}

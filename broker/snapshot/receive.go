@@ -13,26 +13,25 @@ import (
 	"queen/internal/durable"
 )
 
-// incomingName is the folder of a snapshot that is being received.
+// incomingName is the directory of a snapshot that is being received.
 const incomingName = "incoming"
 
 // Receiver receives the stream of Send and builds a snapshot from it. If anything goes wrong, no
 // snapshot was added, and the existing ones are unchanged.
 //
-// Lists and checksums are collected in head until they are complete; file content is written to
-// disk as it arrives.
+// The manifest and checksums are collected in buf until they are complete; file content is written
+// to disk as it arrives.
 type Receiver struct {
 	disk vfs.FS
 	root string
-	want Manifest // the expected Seed (zeros: any), Applied and Term
+	want Manifest // the expected ClusterID (zeros: any), Applied and Term
 
 	buf       []byte
-	manifest  *Manifest // nil until the list of files has arrived
+	manifest  *Manifest // nil until the manifest has arrived
 	next      int       // index of the current file
 	file      vfs.File
 	remaining int64
-	// a copy: a vfs.File may change the bytes that it is given, but those belong to the caller of
-	// Write
+	// scratch holds a copy of the caller's bytes, because vfs.File.Write may modify its argument.
 	scratch []byte
 	sum     hash.Hash32
 	err     error // the first error: nothing is accepted after it
@@ -41,7 +40,7 @@ type Receiver struct {
 // Receive begins to receive the snapshot of an entry. It removes the remains of an earlier attempt.
 func Receive(disk vfs.FS, root string, clusterID [16]byte, applied, term uint64) (*Receiver, error) {
 	if err := disk.MkdirAll(root, 0o755); err != nil {
-		return nil, fmt.Errorf("receive a snapshot: %w", err)
+		return nil, fmt.Errorf("receive snapshot: %w", err)
 	}
 	r := &Receiver{disk: disk, root: root, want: Manifest{ClusterID: clusterID, Applied: applied, Term: term}}
 	if err := CleanIncoming(disk, root); err != nil {
@@ -49,7 +48,7 @@ func Receive(disk vfs.FS, root string, clusterID [16]byte, applied, term uint64)
 	}
 	for _, part := range []string{stateName, segmentsName} {
 		if err := disk.MkdirAll(r.path(part), 0o755); err != nil {
-			return nil, fmt.Errorf("receive a snapshot: %w", err)
+			return nil, fmt.Errorf("receive snapshot: %w", err)
 		}
 	}
 	return r, durable.SyncDir(disk, disk.PathDir(root))
@@ -58,7 +57,7 @@ func Receive(disk vfs.FS, root string, clusterID [16]byte, applied, term uint64)
 // CleanIncoming removes the remains of an interrupted transfer.
 func CleanIncoming(disk vfs.FS, root string) error {
 	if err := disk.RemoveAll(disk.PathJoin(root, incomingName)); err != nil {
-		return fmt.Errorf("remove a snapshot that did not come in whole: %w", err)
+		return fmt.Errorf("remove partly received snapshot: %w", err)
 	}
 	return nil
 }
@@ -76,19 +75,19 @@ func (r *Receiver) Write(b []byte) (int, error) {
 		consumed, err := r.consume(b[n:])
 		n += consumed
 		if err != nil {
-			r.err = fmt.Errorf("receive a snapshot: %w", err)
+			r.err = fmt.Errorf("receive snapshot: %w", err)
 		}
 	}
 	return len(b), r.err
 }
 
-// consume consumes the bytes of b that belong to the current part of the stream.
+// consume processes the bytes of b that belong to the current part of the stream.
 func (r *Receiver) consume(b []byte) (int, error) {
 	switch {
 	case r.manifest == nil:
 		return r.consumeManifest(b)
 	case r.next == len(r.manifest.Files):
-		return 0, errors.New("bytes behind its end")
+		return 0, errors.New("unexpected data after the last file")
 	case r.file == nil:
 		if err := r.openFile(); err != nil {
 			return 0, err
@@ -111,7 +110,7 @@ func (r *Receiver) consume(b []byte) (int, error) {
 	return n, r.finishFile()
 }
 
-// fill appends bytes of b to head, until head has size bytes.
+// fill appends bytes of b to buf, until buf has size bytes.
 func (r *Receiver) fill(b []byte, size int) int {
 	n := min(len(b), size-len(r.buf))
 	r.buf = append(r.buf, b[:n]...)
@@ -123,13 +122,13 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 	if len(r.buf) < headerLen {
 		n := r.fill(b, headerLen)
 		if len(r.buf) == headerLen && string(r.buf[:len(streamMagic)]) != streamMagic {
-			return n, fmt.Errorf("it begins with %q, this binary reads %q", r.buf[:len(streamMagic)], streamMagic)
+			return n, fmt.Errorf("stream starts with %q, expected %q", r.buf[:len(streamMagic)], streamMagic)
 		}
 		return n, nil
 	}
 	size := int(binary.BigEndian.Uint32(r.buf[len(streamMagic):]))
 	if size > maxManifestBytes {
-		return 0, fmt.Errorf("a list of files of %d bytes", size)
+		return 0, fmt.Errorf("manifest is too large (%d bytes)", size)
 	}
 	n := r.fill(b, headerLen+size)
 	if len(r.buf) < headerLen+size {
@@ -137,13 +136,13 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 	}
 	m, err := decode(r.buf[headerLen:])
 	if err != nil {
-		return n, fmt.Errorf("the list of its files: %w", err)
+		return n, fmt.Errorf("manifest: %w", err)
 	}
 	switch none := [16]byte{}; {
 	case r.want.ClusterID != none && m.ClusterID != r.want.ClusterID:
-		return n, fmt.Errorf("it is of the cluster with the seed %x, this node is of %x", m.ClusterID, r.want.ClusterID)
+		return n, fmt.Errorf("snapshot has cluster ID %x, but this node has %x", m.ClusterID, r.want.ClusterID)
 	case m.Applied != r.want.Applied || m.Term != r.want.Term:
-		return n, fmt.Errorf("it stands at entry %d of term %d, entry %d of term %d was announced",
+		return n, fmt.Errorf("snapshot has index %d and term %d, expected index %d and term %d",
 			m.Applied, m.Term, r.want.Applied, r.want.Term)
 	}
 	r.manifest = m
@@ -151,19 +150,20 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 	return n, nil
 }
 
-// openFile begins the next file. An empty file only lacks its checksum.
+// openFile creates the next file of the manifest.
 func (r *Receiver) openFile() (err error) {
 	f := r.manifest.Files[r.next]
 	if subdir, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") ||
 		subdir != stateName && subdir != segmentsName) {
-		return fmt.Errorf("a file %s, which is no part of a snapshot", f.Path)
+		return fmt.Errorf("unexpected file %s in manifest", f.Path)
 	}
 	r.file, err = r.disk.Create(r.path(f.Path), vfs.WriteCategoryUnspecified)
-	r.remaining, r.sum = f.Length, crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	r.remaining = f.Length
+	r.sum = crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	return err
 }
 
-// finishFile verifies the checksum in head and makes the file durable.
+// finishFile verifies the checksum in buf and makes the file durable.
 func (r *Receiver) finishFile() error {
 	f := r.manifest.Files[r.next]
 	got := binary.BigEndian.Uint32(r.buf)
@@ -173,19 +173,19 @@ func (r *Receiver) finishFile() error {
 	r.file = nil
 	r.next++
 	if err == nil && got != r.sum.Sum32() {
-		return fmt.Errorf("%s was damaged on its way: its checksum differs", f.Path)
+		return fmt.Errorf("%s was corrupted in transit: checksum mismatch", f.Path)
 	}
 	if err == nil && f.HasChecksum && f.Checksum != r.sum.Sum32() {
-		return fmt.Errorf("%s is damaged where it comes from: its checksum differs", f.Path)
+		return fmt.Errorf("%s is corrupt on the sender: checksum mismatch", f.Path)
 	}
 	return err
 }
 
 // Finish makes the received snapshot complete and durable, and returns it. It is still in its
-// temporary folder.
+// temporary directory.
 func (r *Receiver) Finish() (Info, error) {
 	if r.err == nil && (r.manifest == nil || r.next < len(r.manifest.Files)) {
-		r.err = errors.New("receive a snapshot: it broke off")
+		r.err = errors.New("receive snapshot: stream ended early")
 	}
 	if r.err != nil {
 		return Info{}, errors.Join(r.err, r.Abort())
@@ -200,14 +200,14 @@ func (r *Receiver) Finish() (Info, error) {
 	return found, durable.WriteFile(r.disk, found.Dir, manifestName, r.manifest.encode())
 }
 
-// Commit makes it one of the folder's snapshots, durably. Call Whole first.
+// Commit durably renames the snapshot to its final name. Call Finish first.
 func (r *Receiver) Commit() error {
 	to := r.disk.PathJoin(r.root, dirName(r.manifest.Applied))
 	if err := r.disk.RemoveAll(to); err != nil {
-		return fmt.Errorf("receive a snapshot: %w", err)
+		return fmt.Errorf("receive snapshot: %w", err)
 	}
 	if err := r.disk.Rename(r.disk.PathJoin(r.root, incomingName), to); err != nil {
-		return fmt.Errorf("receive a snapshot: %w", err)
+		return fmt.Errorf("receive snapshot: %w", err)
 	}
 	return durable.SyncDir(r.disk, r.root)
 }

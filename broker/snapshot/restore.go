@@ -12,7 +12,7 @@ import (
 	"queen/internal/durable"
 )
 
-// Restore converts a snapshot to a state and segments in two empty folders, durably. Files that
+// Restore converts a snapshot to a state and segments in two empty directories, durably. Files that
 // never change are hard-linked, the others are copied. It does not change the snapshot. If it
 // fails, the caller must remove what it created.
 func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
@@ -35,7 +35,7 @@ func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
 			err = copyFile(disk, from, to)
 		}
 		if err != nil {
-			return fmt.Errorf("lay out %s: %w", from, err)
+			return fmt.Errorf("restore %s: %w", from, err)
 		}
 	}
 	if err := durable.SyncDir(disk, stateDir); err != nil {

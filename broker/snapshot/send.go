@@ -12,13 +12,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the head, the
-// list of files as in SNAPSHOT, then each file up to its recorded length, followed by a checksum.
-// The checksums protect the transfer; in the list, only some files have one.
+// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the magic, the
+// manifest, then each file up to its recorded length, followed by a checksum. The checksums protect
+// the transfer; in the manifest, only some files have one.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4
-	maxManifestBytes = 64 << 20 // limit for the list of files, in bytes
+	maxManifestBytes = 64 << 20 // limit for the manifest, in bytes
 )
 
 // StreamSize returns the length of the stream that Send returns for a manifest.
@@ -45,7 +45,7 @@ type streamReader struct {
 	disk  vfs.FS
 	dir   string
 	files []File
-	buf   []byte // what comes before the next file content: the list, or a checksum
+	buf   []byte // pending output: the manifest or a checksum
 
 	file      vfs.File
 	name      string
@@ -82,7 +82,7 @@ func (r *streamReader) Read(b []byte) (int, error) {
 	n, err := r.file.Read(b[:min(int64(len(b)), r.remaining)])
 	r.sum.Write(b[:n])
 	if r.remaining -= int64(n); err != nil && (r.remaining > 0 || !errors.Is(err, io.EOF)) {
-		return n, fmt.Errorf("%s, %d bytes before its end: %w", r.name, r.remaining, err)
+		return n, fmt.Errorf("read %s with %d bytes remaining: %w", r.name, r.remaining, err)
 	}
 	return n, nil
 }
@@ -92,7 +92,8 @@ func (r *streamReader) open() (err error) {
 	r.files = r.files[1:]
 	r.name = r.disk.PathJoin(r.dir, r.disk.PathJoin(strings.Split(next.Path, "/")...))
 	r.file, err = r.disk.Open(r.name, vfs.SequentialReadsOption)
-	r.remaining, r.sum = next.Length, crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	r.remaining = next.Length
+	r.sum = crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	return err
 }
 

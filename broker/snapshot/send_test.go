@@ -11,13 +11,17 @@ import (
 	"queen/internal/durable"
 )
 
-// exampleStream returns the folder of a snapshot with some content, and the stream that Send makes
-// of it.
+// exampleStream returns the directory of a snapshot with some content, and the stream that Send
+// makes of it.
 func exampleStream(t *testing.T) (Info, []byte) {
 	t.Helper()
 	disk := vfs.NewMem()
 	m := &Manifest{
-		ClusterID: [16]byte([]byte("0123456789abcdef")), Applied: 4711, Term: 3, MembersIndex: 1, Members: []byte{0x81},
+		ClusterID:    [16]byte([]byte("0123456789abcdef")),
+		Applied:      4711,
+		Term:         3,
+		MembersIndex: 1,
+		Members:      []byte{0x81},
 	}
 	for _, f := range []struct {
 		path, text string
@@ -97,7 +101,7 @@ func TestSendAndReceive(t *testing.T) {
 		}
 		again, err := io.ReadAll(r)
 		if err != nil || !bytes.Equal(again, text) {
-			t.Errorf("sent again it is another: %v", err)
+			t.Errorf("received snapshot yields a different stream: %v", err)
 		}
 	}
 }
@@ -113,19 +117,19 @@ func TestCorruptStreamIsRejected(t *testing.T) {
 	step := max(1, len(text)/300)
 	for i := 0; i < len(text); i += step {
 		if receive(t, disk, text[:i], 1<<20) == nil {
-			t.Errorf("cut at byte %d: taken", i)
+			t.Errorf("input truncated to %d bytes was accepted", i)
 		}
 		bad := bytes.Clone(text)
 		bad[i] ^= 1 << (i % 8)
 		if receive(t, disk, bad, 1<<20) == nil {
-			t.Errorf("a bit of byte %d differs: taken", i)
+			t.Errorf("bit flip in byte %d was accepted", i)
 		}
 	}
 	if receive(t, disk, append(bytes.Clone(text), 0), 1<<20) == nil {
-		t.Error("a byte too many: taken")
+		t.Error("trailing byte was accepted")
 	}
 	found, err := Find(disk, "/to/snapshots", [16]byte{})
 	if err != nil || len(found) != 1 || found[0].Err != nil {
-		t.Errorf("the one that was there: %+v, %v", found, err)
+		t.Errorf("existing snapshot: %+v, %v", found, err)
 	}
 }

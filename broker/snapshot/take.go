@@ -20,8 +20,8 @@ import (
 // Source is the running node of which a snapshot is taken.
 type Source struct {
 	FS       vfs.FS
-	Format   string // path of the data folder's FORMAT file
-	Root     string // folder of the snapshots; created if missing
+	Format   string // path of the data directory's FORMAT file
+	Root     string // directory of the snapshots; created if missing
 	Latest   uint64 // index of its newest complete snapshot, which is not taken again; 0: none
 	State    *state.State
 	Segments *segment.Store
@@ -30,8 +30,8 @@ type Source struct {
 
 // ErrNoLinks means that the file system has no hard links: a snapshot would have to copy
 // everything.
-var ErrNoLinks = errors.New("the file system of the data folder makes no hard links, " +
-	"so no snapshot is taken and the raft log is kept whole: put the folder on one that does")
+var ErrNoLinks = errors.New("snapshots and raft log truncation are disabled because the file system does not " +
+	"support hard links: move the data directory to one that does")
 
 // Take takes a snapshot of everything that is applied when it is called, or a little later, and
 // returns it once it is durable. It returns nil if there is nothing new. It may run concurrently
@@ -77,12 +77,12 @@ func (s Source) take() (*Manifest, error) {
 	return m, s.finish(dir, m)
 }
 
-// prepareDir creates an empty folder for the new snapshot. It removes the remains of earlier
+// prepareDir creates an empty directory for the new snapshot. It removes the remains of earlier
 // attempts.
 func (s Source) prepareDir() error {
 	if _, err := s.FS.Stat(s.Root); errors.Is(err, fs.ErrNotExist) {
 		if err := s.FS.MkdirAll(s.Root, 0o755); err != nil {
-			return fmt.Errorf("make %s: %w", s.Root, err)
+			return fmt.Errorf("create %s: %w", s.Root, err)
 		}
 		if err := durable.SyncDir(s.FS, s.FS.PathDir(s.Root)); err != nil {
 			return err
@@ -95,7 +95,7 @@ func (s Source) prepareDir() error {
 	}
 	dir := s.FS.PathJoin(s.Root, pendingName)
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
-		return fmt.Errorf("make %s: %w", dir, err)
+		return fmt.Errorf("create %s: %w", dir, err)
 	}
 	// checked first, because pebble would silently copy what it cannot link
 	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil {
@@ -126,7 +126,7 @@ func (s Source) listState(dir string, m *Manifest) error {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	for _, name := range names {
-		if name == "LOCK" { // belongs to whoever read the folder
+		if name == "LOCK" { // left by opening the checkpoint
 			continue
 		}
 		f, err := s.describe(s.FS.PathJoin(dir, stateName, name))
@@ -145,8 +145,8 @@ func (s Source) listState(dir string, m *Manifest) error {
 	return durable.SyncDir(s.FS, s.FS.PathJoin(dir, stateName))
 }
 
-// isImmutable says whether a file of the state is one that pebble never changes: the snapshot then
-// shares it through a hard link.
+// isImmutable reports whether a file of the state is one that pebble never changes: the snapshot
+// then shares it through a hard link.
 func isImmutable(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
@@ -179,7 +179,7 @@ func (s Source) finish(dir string, m *Manifest) error {
 		return err
 	}
 	to := s.FS.PathJoin(s.Root, dirName(m.Applied))
-	// a broken snapshot of the same entry: a complete one would not be taken again
+	// An existing snapshot at this index is corrupt, or it would not have been taken again.
 	if err := s.FS.RemoveAll(to); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}

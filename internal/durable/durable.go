@@ -1,9 +1,8 @@
-// Package durable writes small files and names to a disk so that a crash leaves either the old
-// content or the new one, and nothing in between.
+// Package durable replaces small files atomically: a crash leaves either the old content or the
+// new.
 //
-// Only this package has the order that this takes: write the data under a temporary name and sync
-// it, rename it, then sync the folder. It knows no formats; what a file means is up to package
-// broker and its parts, whose crash tests also test this package.
+// It writes and syncs a temporary file, renames it, then syncs the directory. The broker's
+// power-loss tests cover this sequence.
 package durable
 
 import (
@@ -14,11 +13,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TempExt ends the name of a file that is not complete yet. Such a file belongs to nobody: whoever
-// finds one after a crash may remove it.
+// TempExt is the suffix of incomplete files. They are safe to remove after a crash.
 const TempExt = ".tmp"
 
-// WriteFile writes a file durably: when it returns nil, no crash brings back what was there before.
+// WriteFile replaces a file atomically and durably.
 func WriteFile(disk vfs.FS, dir, name string, data []byte) error {
 	if err := Replace(disk, dir, name, data, vfs.WriteCategoryUnspecified); err != nil {
 		return err
@@ -26,8 +24,8 @@ func WriteFile(disk vfs.FS, dir, name string, data []byte) error {
 	return SyncDir(disk, dir)
 }
 
-// Replace writes a file, completely or not at all. Until its folder is synced, a crash may bring
-// back what was there before.
+// Replace replaces a file atomically. A crash may restore the old content until the directory is
+// synced.
 func Replace(disk vfs.FS, dir, name string, data []byte, category vfs.DiskWriteCategory) error {
 	path := disk.PathJoin(dir, name)
 	temp := path + TempExt
@@ -48,18 +46,18 @@ func Replace(disk vfs.FS, dir, name string, data []byte, category vfs.DiskWriteC
 	return nil
 }
 
-// SyncDir makes the names in a folder durable: everything created, renamed and removed there before
-// the call.
+// SyncDir makes the names in a directory durable: everything created, renamed and removed there
+// before the call.
 func SyncDir(disk vfs.FS, dir string) error {
 	d, err := disk.OpenDir(dir)
 	if dir == "." && errors.Is(err, fs.ErrNotExist) {
-		d, err = disk.OpenDir("/") // a vfs in memory has no working folder but its root
+		d, err = disk.OpenDir("/") // an in-memory vfs has no working directory
 	}
 	if err != nil {
-		return fmt.Errorf("sync folder %s: %w", dir, err)
+		return fmt.Errorf("sync directory %s: %w", dir, err)
 	}
 	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("sync folder %s: %w", dir, err)
+		return fmt.Errorf("sync directory %s: %w", dir, err)
 	}
 	return nil
 }

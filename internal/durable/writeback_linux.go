@@ -5,14 +5,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// StartWriteback asks the system to begin writing bytes of a file to the disk. It makes nothing
-// durable. It is for code that writes much and syncs seldom, because one large fsync delays every
-// other fsync on the disk. The call may take a while when the disk's queue is full.
+// StartWriteback asks the kernel to start writing a range of f to disk, without making it durable.
+// It is for callers that write a lot and sync rarely, because one large fsync delays every other
+// fsync on the disk. It may block when the disk's queue is full.
 //
-// It is a hint, so its errors are ignored: a system or a sandbox may not have the call, and the
-// next fsync reports what the disk refuses.
+// Errors are ignored: the system call may be unavailable, and the next fsync reports disk errors.
 func StartWriteback(f vfs.File, offset, length int64) {
 	if fd := f.Fd(); fd != vfs.InvalidFd { // a real file
-		_ = unix.SyncFileRange(int(fd), offset, length, unix.SYNC_FILE_RANGE_WRITE) // what is not being written yet
+		_ = unix.SyncFileRange(int(fd), offset, length, unix.SYNC_FILE_RANGE_WRITE) // only a hint
 	}
 }

@@ -20,9 +20,9 @@ func TestStartWritebackAcceptsAnyFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// the last: EBADF
+	// The system call fails with EBADF for badFdFile.
 	for name, f := range map[string]vfs.File{
-		"of the system": disk, "in memory": memory, "that is not open": badFdFile{disk},
+		"on disk": disk, "in memory": memory, "that is not open": badFdFile{disk},
 	} {
 		for range 2 {
 			if _, err := f.Write([]byte("some bytes")); err != nil {

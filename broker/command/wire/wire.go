@@ -1,4 +1,4 @@
-// Package wire encodes and decodes the few field types in commands and state rows: fixed-width
+// Package wire encodes and decodes the few field types in commands and state entries: fixed-width
 // big-endian integers, minimal unsigned LEB128 (uvarint), and strings with a uvarint length in
 // front (str).
 //
@@ -114,7 +114,7 @@ func (r *Reader) Uvarint() uint64 {
 		r.Failf("bad uvarint")
 		return 0
 	case n > 1 && r.rest[n-1] == 0:
-		r.Failf("uvarint longer than it has to be")
+		r.Failf("non-minimal uvarint")
 		return 0
 	}
 	r.rest = r.rest[n:]

@@ -38,7 +38,7 @@ func TestFirstErrorIsSticky(t *testing.T) {
 	first := r.Err()
 	r.Failf("second")
 	if r.U8() != 0 || r.U32() != 0 || r.U64() != 0 || r.ID() != [16]byte{} || r.Bytes() != nil || r.Len() != 0 {
-		t.Error("reads go on after a fault")
+		t.Error("reads returned data after an error")
 	}
 	if r.End() != first || !errors.Is(first, wire.ErrMalformed) {
 		t.Errorf("%v, want %v", r.End(), first)
@@ -48,7 +48,7 @@ func TestFirstErrorIsSticky(t *testing.T) {
 func TestEndRejectsTrailingBytes(t *testing.T) {
 	r := wire.NewReader(wire.AppendBytes(wire.AppendString(nil, "a"), []byte("bc")))
 	if r.String() != "a" || r.End() == nil {
-		t.Error("bytes that are left over are no fault")
+		t.Error("End accepted trailing bytes")
 	}
 	r = wire.NewReader(wire.AppendBytes(wire.AppendString(nil, "a"), []byte("bc")))
 	if r.String() != "a" || string(r.Bytes()) != "bc" || r.End() != nil {
@@ -56,8 +56,8 @@ func TestEndRejectsTrailingBytes(t *testing.T) {
 	}
 }
 
-// TestCountIsBoundedByInput checks that an impossible number of items is refused before anything is
-// allocated for it.
+// TestCountIsBoundedByInput checks that an impossible number of items is rejected before anything
+// is allocated for it.
 func TestCountIsBoundedByInput(t *testing.T) {
 	for n, ok := range map[uint64]bool{0: true, 2: true, 3: false, math.MaxUint64: false} {
 		r := wire.NewReader(append(binary.AppendUvarint(nil, n), 1, 2, 3, 4, 5))

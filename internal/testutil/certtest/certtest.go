@@ -1,5 +1,4 @@
-// Package certtest makes certificates for tests: of an authority, and of the nodes that it signs,
-// as PEM files.
+// Package certtest generates CA and node certificates for tests, as PEM files.
 package certtest
 
 import (
@@ -19,13 +18,13 @@ import (
 
 // Authority signs certificates.
 type Authority struct {
-	CA   string // its own certificate, a file
+	CA   string // path of the CA certificate
 	dir  string
 	key  *ecdsa.PrivateKey
 	cert *x509.Certificate
 }
 
-// New makes an authority. Its files are removed with the test.
+// New creates a certificate authority. Its files are removed when the test ends.
 func New(t *testing.T) *Authority {
 	t.Helper()
 	a := &Authority{dir: t.TempDir(), key: newKey(t)}
@@ -39,8 +38,8 @@ func New(t *testing.T) *Authority {
 	return a
 }
 
-// Node returns the files with the certificate and the key of a node at a host, which is a name or
-// an IP address.
+// Node issues a certificate for a host name or IP address and returns the paths of the certificate
+// and its key.
 func (a *Authority) Node(t *testing.T, host string) (cert, key string) {
 	t.Helper()
 	k := newKey(t)
@@ -73,7 +72,8 @@ func (a *Authority) sign(t *testing.T, c *x509.Certificate, key *ecdsa.PublicKey
 	t.Helper()
 	c.SerialNumber = big.NewInt(1)
 	c.Subject = pkix.Name{CommonName: "queen"}
-	c.NotBefore, c.NotAfter = time.Unix(0, 0), time.Unix(1<<32, 0) // the clock of a synctest bubble starts in 2000
+	c.NotBefore = time.Unix(0, 0)
+	c.NotAfter = time.Unix(1<<32, 0) // the clock of a synctest bubble starts in 2000
 	parent := a.cert
 	if parent == nil {
 		parent = c

@@ -1,9 +1,8 @@
-// Package crashdisk is pebble's in-memory disk that can be copied as a crash would leave it, for
-// tests that copy it while it is in use. The disk of the raft log, which is not a vfs, is package
-// crashwal.
+// Package crashdisk wraps pebble's crashable in-memory file system so that it can be cloned while
+// in use. For the raft log, see package crashwal.
 //
-// In pebble's own (v2.1), Link and Lock take the read lock twice, and CrashClone takes the write
-// lock. When that comes in between, all of them wait for ever. This package prevents that.
+// In pebble v2.1, Link and Lock take the read lock twice, and deadlock if CrashClone requests the
+// write lock in between. The wrapper serializes these calls.
 package crashdisk
 
 import (
@@ -13,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is such a disk.
+// FS is a crashable in-memory file system.
 type FS struct {
 	*vfs.MemFS
 	mu sync.Mutex // held by Link, Lock and CrashClone

@@ -3,11 +3,11 @@
 // that a machine would find after a power cut.
 //
 // It is for tests of the raft log within one process (the broker's simulation): there are no files
-// and no fsync, and a crash can come at any moment. Production opens raft-wal on its own fs package
-// and on the meta file of broker/raftnode (raft/meta); this disk keeps what a sync makes durable
-// with those. It does not simulate read errors or a full disk.
+// and no fsync, and a crash can come at any moment. It gives the same durability guarantees as
+// raft-wal's fs package and broker/raftlog's meta file. It does not simulate read errors or a full
+// disk.
 //
-// Read FS, then CrashClone. Package broker/raftnode uses it.
+// Read FS, then CrashClone.
 package crashwal
 
 import (
@@ -25,8 +25,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// Dir is the one folder of the disk, and SegmentSize the length in bytes at which Open's log starts
-// a new segment: small, so that tests meet rotation, and because every byte of it is RAM.
+// Dir is the disk's only directory. SegmentSize is the segment size used by Open, kept small to
+// exercise rotation and save memory.
 const (
 	Dir         = "raft"
 	SegmentSize = 256 << 10
@@ -35,7 +35,7 @@ const (
 // Op is an operation on the disk.
 type Op string
 
-// The operations that a hook is told about.
+// The operations reported to a hook.
 const (
 	Create      Op = "create"
 	Write       Op = "write"
@@ -45,24 +45,24 @@ const (
 	SetStable   Op = "set stable"   // raft's term and vote
 )
 
-// Event is a moment at which a machine may stop: just before (Done false) and just after an
-// operation.
+// Event is a possible crash point, just before (Done is false) or just after an operation.
 type Event struct {
 	Op   Op
 	Name string // file, or stable key
 	Done bool
 }
 
-// FS is the disk: a types.VFS, with its MetaStore beside it. It is safe for many goroutines.
+// FS is a types.VFS with an attached MetaStore. It is safe for concurrent use.
 //
-// What is durable, as raft-wal's fs package on a journalling file system has it:
+// Durability follows raft-wal's fs package on a journaling file system:
 //
-//	bytes of a file     after Sync of any handle that can write; until then each 512-byte sector may be there or not
-//	length of a file    with its bytes: a file that was preallocated and never synced may be empty
-//	a new name          after the first Sync of the handle from Create, or a Delete: both sync the folder, with all its names.
-//	                    Sync of a handle from OpenWriter does not
-//	a deleted name      when Delete returns
-//	meta store          when the call returns; before that either the old or the new state, never a mixture
+//   - File data is durable after Sync on any writable handle. Until then each 512-byte sector may
+//     or may not survive.
+//   - File length is durable with the data: a preallocated file that was never synced may be empty.
+//   - A new name is durable after the first Sync on a handle from Create, or after any Delete. Both
+//     sync the whole directory; Sync on a handle from OpenWriter does not.
+//   - A deletion is durable when Delete returns.
+//   - A meta store update is atomic, and durable when the call returns.
 type FS struct {
 	hook func(Event)
 
@@ -78,8 +78,8 @@ var (
 	_ types.ReadableFile = (*reader)(nil)
 )
 
-// New returns an empty disk. hook, if not nil, is called at every moment at which a machine may
-// stop, by the goroutine that changes the disk. No lock is held, so it may call CrashClone.
+// New returns an empty disk. hook, if not nil, is called at every crash point, by the goroutine
+// that changes the disk. No lock is held, so it may call CrashClone.
 func New(hook func(Event)) *FS {
 	return &FS{hook: hook, live: make(map[string]*file), synced: make(map[string]*file), meta: newMeta()}
 }
@@ -132,7 +132,7 @@ func (d *FS) emit(e Event) {
 	}
 }
 
-// syncDir makes the folder durable. The caller holds mu.
+// syncDir makes the directory durable. The caller holds mu.
 func (d *FS) syncDir() {
 	clear(d.synced)
 	for name, f := range d.live {
@@ -164,7 +164,7 @@ func (d *FS) ListDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-// Create implements types.VFS. The file has its whole size at once, as a preallocated one has.
+// Create implements types.VFS. The file is preallocated to size.
 func (d *FS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	if err := checkDir("open", dir); err != nil {
 		return nil, err
@@ -184,7 +184,7 @@ func (d *FS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	return &writer{reader: reader{d: d, f: f}, name: name, created: true}, nil
 }
 
-// Delete implements types.VFS. Like the real one it syncs the folder.
+// Delete implements types.VFS. Like the real one it syncs the directory.
 func (d *FS) Delete(dir, name string) error {
 	if err := checkDir("remove", dir); err != nil {
 		return err
@@ -253,7 +253,7 @@ func (r *reader) ReadAt(b []byte, off int64) (int, error) {
 type writer struct {
 	reader
 	name    string
-	created bool // from Create: the first Sync makes the folder durable too
+	created bool // from Create: the first Sync makes the directory durable too
 }
 
 func (w *writer) WriteAt(b []byte, off int64) (int, error) {
@@ -286,10 +286,9 @@ func (w *writer) Sync() error {
 // sectorSize is the number of bytes that a disk writes completely or not at all.
 const sectorSize = 512
 
-// CrashClone returns the disk that a machine finds when it stops now: all that is durable, and of
-// the rest each name, each sector and a state just being committed with a chance of percent in 100
-// (rng may be nil when that is 0). The old disk is not changed and can still be used. hook is that
-// of the new disk.
+// CrashClone returns the disk as a crash at this point would leave it. Durable data survives. Each
+// unsynced name, sector and pending commit survives with the given probability in percent; rng may
+// be nil if that is 0. The clone reports to hook, and d remains usable.
 func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	keep := func() bool { return percent > 0 && rng.IntN(100) < percent }
 	d.mu.Lock()
@@ -319,7 +318,7 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 
 func (f *file) clone(keep func() bool) *file {
 	data := slices.Clone(f.synced)
-	if len(f.data) > len(data) && keep() { // the length is there without the bytes
+	if len(f.data) > len(data) && keep() { // the length may survive without the data
 		data = append(data, make([]byte, len(f.data)-len(data))...)
 	}
 	for _, e := range f.dirty {

@@ -26,19 +26,16 @@ type ackedState struct {
 	deleteFrom   uint64 // entries from this one on are being deleted
 }
 
-type crash struct {
-	disk *FS
-	want ackedState
-	at   Event
-}
-
 func entry(i uint64, term int) *raft.Log {
 	size := int(i*7919) % 9000
 	if i%50 == 0 {
 		size = SegmentSize + 1000 // larger than a segment
 	}
 	return &raft.Log{
-		Index: i, Term: uint64(term), Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i), byte(term)}, size/2),
+		Index: i,
+		Term:  uint64(term),
+		Type:  raft.LogCommand,
+		Data:  bytes.Repeat([]byte{byte(i), byte(term)}, size/2),
 	}
 }
 
@@ -86,7 +83,7 @@ func checkOpen(w *wal.WAL, want ackedState, term int) error {
 	return nil
 }
 
-// runLog stores, votes and truncates, and calls stop at every moment at which a machine may stop,
+// runLog stores, votes and truncates, and calls stop at every crash point,
 // with all that was acknowledged so far.
 func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 	t.Helper()
@@ -122,13 +119,13 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 		}
 		must(w.StoreLogs(batch))
 		update(func() { ack.last, ack.first = next-1, max(ack.first, 1) })
-		switch {
-		case round%10 == 7: // from the front, as after a snapshot
+		switch round % 10 {
+		case 7: // from the front, as after a snapshot
 			to := ack.first + (next-ack.first)/2
 			update(func() { ack.deleteBefore = to + 1 })
 			must(w.DeleteRange(ack.first, to))
 			update(func() { ack.first, ack.deleteBefore = to+1, 0 })
-		case round%10 == 4: // from the back, as after a conflict
+		case 4: // from the back, as after a conflict
 			update(func() { ack.deleteFrom = next - 2 })
 			must(w.DeleteRange(next-2, next-1))
 			next -= 2
@@ -144,7 +141,7 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 // Entries acknowledged by StoreLogs survive a crash at any moment, whatever unsynced data the disk
 // kept, and the log accepts new entries. There is one exception, caused by raft-wal (v0.4.2) and
 // not by the disk: after a stop between the sync that fills a file and the commit of the next one,
-// the log refuses every append. broker/raftnode repairs that when it opens the log.
+// the log rejects every append. broker/raftlog repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
@@ -255,7 +252,7 @@ func TestOnlySyncedDataSurvives(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := a.Sync(); err != nil || lost("a") || lost("b") {
-		t.Error("the first Sync of a created file makes the folder durable", err)
+		t.Error("the first Sync of a created file did not sync the directory", err)
 	}
 	if got := content("b"); got != "" {
 		t.Errorf("a file that was never synced holds %q", got)
@@ -284,7 +281,7 @@ func TestDeleteIsDurable(t *testing.T) {
 		return errors.Is(err, fs.ErrNotExist)
 	}
 	if err := disk.Delete(Dir, "a"); err != nil || !lost("a") || lost("b") {
-		t.Error("a deleted name comes back, or the folder was not synced", err)
+		t.Error("a deleted name comes back, or the directory was not synced", err)
 	}
 	if all := disk.CrashClone(100, rand.New(rand.NewPCG(1, 1)), nil); len(all.live) != 1 {
 		t.Errorf("%d files", len(all.live))
@@ -309,7 +306,7 @@ func TestCheckLogDetectsLostEntry(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := checkLog(before, ackedState{first: 1, last: 3}, 1); err == nil {
-		t.Error("a lost entry is not noticed")
+		t.Error("checkLog missed a lost entry")
 	}
 }
 

@@ -6,12 +6,12 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// meta is the content of the meta store: a state and a few keys, each replaced whole. It is guarded
-// by FS.mu.
+// meta is the content of the meta store: a state and a few keys, each replaced atomically. It is
+// guarded by FS.mu.
 type meta struct {
 	state   types.PersistentState
 	stable  map[string][]byte
-	pending func(*meta) // a commit that has begun: a crash may find it done
+	pending func(*meta) // a commit in progress, which may survive a crash
 }
 
 func newMeta() meta { return meta{stable: make(map[string][]byte)} }
@@ -50,7 +50,7 @@ func (s *metaStore) Load(dir string) (types.PersistentState, error) {
 	return cloneState(s.d.meta.state), nil
 }
 
-// commit runs a change as a transaction that a crash finds done or not done.
+// commit applies change atomically with respect to crashes.
 func (s *metaStore) commit(op Op, name string, change func(*meta)) error {
 	s.d.mu.Lock()
 	s.d.meta.pending = change

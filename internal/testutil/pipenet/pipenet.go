@@ -27,7 +27,7 @@ type Net struct {
 	changed      chan struct{}  // closed at each change of a link
 }
 
-// Listen opens an address, which is any text.
+// Listen listens on address, which may be any string.
 func (n *Net) Listen(address string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -35,7 +35,7 @@ func (n *Net) Listen(address string) (net.Listener, error) {
 		n.listeners = map[string]*listener{}
 	}
 	if n.listeners[address] != nil {
-		return nil, fmt.Errorf("listen on %s: it is taken", address)
+		return nil, fmt.Errorf("listen on %s: address in use", address)
 	}
 	l := &listener{net: n, address: address, conns: make(chan net.Conn), stop: make(chan struct{})}
 	n.listeners[address] = l
@@ -90,9 +90,8 @@ func (n *Net) track(c *conn) *conn {
 	return c
 }
 
-// Kill ends everything at an address, like a power cut: its listener, and every stream from it or
-// to it. After it has returned, nothing more comes from there. The address can be listened on
-// again.
+// Kill closes the listener at address and every stream from or to it, like a power loss. The
+// address can then be reused.
 func (n *Net) Kill(address string) {
 	n.mu.Lock()
 	l := n.listeners[address]
@@ -123,7 +122,7 @@ func (n *Net) Cut(from, to string, cut bool) {
 	for c := range n.pendingClose {
 		if !n.cut[[2]string{c.from, c.to}] {
 			delete(n.pendingClose, c)
-			_ = c.Conn.Close() // of a pipe, which cannot fail
+			_ = c.Conn.Close() // closing a pipe cannot fail
 		}
 	}
 	close(n.changeSignal())
@@ -188,7 +187,7 @@ type conn struct {
 	done     chan struct{}
 
 	mu       sync.Mutex
-	deadline time.Time // of writes
+	deadline time.Time // write deadline
 }
 
 // Write waits while the link is cut.
@@ -232,7 +231,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the stream here at once. The other end learns of it as soon as the link is not cut.
+// Close ends the stream here immediately. The other end learns of it as soon as the link is not
+// cut.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -274,7 +274,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	return c.ifOpen(func() error { c.deadline = t; return c.Conn.SetWriteDeadline(t) })
 }
 
-// ifOpen sets deadlines while the stream is open.
+// ifOpen calls set under mu unless the stream is closed.
 func (c *conn) ifOpen(set func() error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

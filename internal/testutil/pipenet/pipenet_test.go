@@ -15,7 +15,7 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // TestCutLinkBlocksWritesAndClose checks that data written on a cut link, and the end of a stream,
-// arrive when the link is restored. Close returns at once.
+// arrive when the link is restored. Close returns immediately.
 func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Net
@@ -53,10 +53,10 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 			}
 		}
 		if err := <-localErr; !errors.Is(err, net.ErrClosed) {
-			t.Errorf("who closed reads %v", err)
+			t.Errorf("read after Close: %v", err)
 		}
 		if _, err := a.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
-			t.Errorf("who closed writes: %v", err)
+			t.Errorf("write after Close: %v", err)
 		}
 		time.Sleep(time.Hour)
 		select {
@@ -66,7 +66,7 @@ func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 		}
 		n.Cut("a", "b", false)
 		if err := <-remoteErr; !errors.Is(err, io.EOF) {
-			t.Errorf("when it heals the other side reads %v", err)
+			t.Errorf("remote read after healing: %v, want EOF", err)
 		}
 	})
 }
