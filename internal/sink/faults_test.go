@@ -227,10 +227,10 @@ func TestUnknownIntent(t *testing.T) {
 	const start = `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x",`
 	for _, c := range []struct{ intent, says string }{
 		{start + `"format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, "orc"},
-		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","dictionary":"d"}`, `member "dictionary"`},
+		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","dictionary":"d"}`, `field "dictionary"`},
 		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","key":"00112233aabbccdd"}`,
 			"encrypted with key 00112233aabbccdd and this node has none"},
-		{start + `"format":"jsonl","compression":"zstd","level":"best","layout":"merged","align":"none","prefix":"queen"}`, `member "level" holds`},
+		{start + `"format":"jsonl","compression":"zstd","level":"best","layout":"merged","align":"none","prefix":"queen"}`, `the value of field "level"`},
 	} {
 		withFixture(t, func(w *fixture) {
 			w.broker.push("orders", "p", 1)
