@@ -19,7 +19,7 @@ CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./inte
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 
 .PHONY: help build demo generate bench deps vulncheck lint test race-core e2e-core demo-test sim-fixed \
-	ci-full cross race e2e corruption compat mutation chaos sim fuzz
+	ci-full cross test-long race e2e corruption compat mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -52,7 +52,7 @@ lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutatio
 	cd test && $(GO) test -count=1 -short ./lint ./mutation
 
 test: ## run the unit and integration tests; needs only Go
-	$(GO) test ./...
+	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
 	$(GO) test -race -short -timeout 20m $(CONCURRENT)
@@ -70,11 +70,14 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make cross" "make race" "make e2e" "make corruption" "make compat" "make mutation" \
-		"make chaos" "make sim" "make fuzz"
+	@test/steps.sh "make cross" "make test-long" "make race" "make e2e" "make corruption" \
+		"make compat" "make mutation" "make chaos" "make sim" "make fuzz"
 
 cross: ## compile for linux/arm64 and darwin/arm64
 	for os in linux darwin; do CGO_ENABLED=0 GOOS=$$os GOARCH=arm64 $(GO) build -o /dev/null ./cmd/queen || exit; done
+
+test-long: ## run the tests of `make test` with more rounds and larger inputs
+	$(GO) test -timeout 20m ./...
 
 race: ## run all packages under the race detector
 	$(GO) test -race -short -timeout 40m ./...
