@@ -70,8 +70,8 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make cross" "make test-long" "make race" "make e2e" "make corruption" \
-		"make compat" "make mutation" "make chaos" "make sim" "make fuzz"
+	@test/steps.sh "make e2e" "make chaos" "make compat" "make mutation" "make corruption" \
+		"make sim" "make fuzz" "make test-long" "make race" "make cross"
 
 cross: ## compile for linux/arm64 and darwin/arm64
 	for os in linux darwin; do CGO_ENABLED=0 GOOS=$$os GOARCH=arm64 $(GO) build -o /dev/null ./cmd/queen || exit; done

@@ -12,7 +12,7 @@ Duration: 5.01s, Total samples = 9.50s (189.6%)
 Showing nodes accounting for 9.50s, 100% of 9.50s total
       flat  flat%   sum%        cum   cum%
      4.00s 42.11% 42.11%      4.20s 44.21%  github.com/klauspost/compress/zstd.(*doubleFastEncoder).Encode
-     2.00s 21.05% 63.16%      2.00s 21.05%  github.com/klauspost/compress/internal/race.ReadSlice[go.shape.uint8] (inline)
+   2.00s 21.05% 63.16%    2.00s 21.05%  github.com/klauspost/compress/internal/race.ReadSlice[go.shape.uint8] (inline)
      1.00s 10.53% 73.69%      1.10s 11.58%  queen/encode/jsonl.(*lines).record /src/encode/jsonl/line.go:95
          0     0% 73.69%      1.10s 11.58%  runtime.mcall
      0.50s  5.26% 78.95%      0.50s  5.26%  queen/stages.noted[go.shape.*uint8,queen/stages.Chunk].Do

@@ -16,7 +16,6 @@ import (
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
-	"queen/internal/testutil/rounds"
 	"queen/upload"
 )
 
@@ -80,12 +79,9 @@ func TestEverySetting(t *testing.T) {
 			t.Errorf("%s has no test case", s.Env)
 		}
 	}
-	for i, env := range slices.Sorted(maps.Keys(cases)) {
+	for _, env := range slices.Sorted(maps.Keys(cases)) {
 		if !known[env] {
 			t.Errorf("%s is no setting", env)
-		}
-		if i%rounds.Of(1, 4) != 0 {
-			continue
 		}
 		seen := map[string]bool{}
 		for _, f := range cases[env] {

@@ -1,6 +1,6 @@
 // Package rounds scales the iteration counts of tests: enough to hit rare cases by default, and
-// each kind of case once with -short. Race tests use -short, because the detector is ten times
-// slower and needs only one iteration to find a race.
+// each kind of case once with -short. `make test` and the race targets use -short, and `make
+// test-long` does not.
 package rounds
 
 import "testing"
