@@ -27,7 +27,7 @@ import (
 
 // fixturesDir holds data directories of earlier builds and their expected contents; see the
 // README.md there.
-const fixturesDir = "testdata/folders"
+const fixturesDir = "testdata/datadirs"
 
 var newFixtureName = flag.String("write", "", "write a data directory fixture with this name, such as v1-2762678")
 

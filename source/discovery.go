@@ -26,7 +26,7 @@ type Options struct {
 func (opts Options) Validate() error {
 	switch {
 	case opts.Log == nil:
-		return fmt.Errorf("discovery: no log")
+		return fmt.Errorf("discovery: a log is required")
 	case opts.Guard < 0:
 		return fmt.Errorf("discovery: guard %v: want 0 or more", opts.Guard)
 	case opts.Interval <= 0:

@@ -25,8 +25,8 @@ func (b *hookContext) Err() error {
 // manifest would name it.
 func TestFailureDuringWaitIsReported(t *testing.T) {
 	for name, wait := range map[string]func(p *putGroup) error{
-		"idle": (*putGroup).waitIdle,
-		"room": func(p *putGroup) error { return p.waitForCapacity(1) },
+		"idle":     (*putGroup).waitIdle,
+		"capacity": func(p *putGroup) error { return p.waitForCapacity(1) },
 	} {
 		p := newPutGroup(t.Context(), 1, func(string) {})
 		errDenied := errors.New("rejected")

@@ -1,7 +1,7 @@
-// Package child starts the processes that a benchmark needs, reads what they print, and ends them
+// Package child starts the processes that a benchmark needs, reads what they print, and stops them
 // again.
 //
-// Each process is ended by its own pid and in no other way: when it is told to end, when its
+// Each process is stopped by its own pid and in no other way: when it is told to stop, when its
 // context ends, or when the benchmark that started it does. The programs themselves are up to
 // package measure.
 package child
@@ -89,7 +89,7 @@ func (p *Process) add(l Line) {
 // Pid is the process id.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Done is closed when the process has ended and all it printed was read.
+// Done is closed when the process has exited and all it printed was read.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
 // Lines are the lines printed so far.
@@ -122,7 +122,7 @@ func (p *Process) WaitLine(ctx context.Context, text string) (Line, error) {
 			select {
 			case <-newLine: // the last lines came with the end
 			default:
-				return Line{}, p.failure(fmt.Errorf("ended before it printed %q", text))
+				return Line{}, p.failure(fmt.Errorf("exited before it printed %q", text))
 			}
 		case <-ctx.Done():
 			return Line{}, p.failure(fmt.Errorf("did not print %q: %w", text, context.Cause(ctx)))
@@ -139,7 +139,7 @@ func (p *Process) failure(err error) error {
 // Signal sends a signal to the process.
 func (p *Process) Signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) }
 
-// Stop asks the process to end (SIGTERM) and kills it when it has not within limit, which is an
+// Stop asks the process to exit (SIGTERM) and kills it when it has not within limit, which is an
 // error. So is a failure of its own.
 func (p *Process) Stop(limit time.Duration) error {
 	p.Signal(syscall.SIGTERM)
@@ -153,17 +153,17 @@ func (p *Process) Stop(limit time.Duration) error {
 		return nil
 	case <-timer.C:
 		p.Kill()
-		return p.failure(fmt.Errorf("did not end within %s of SIGTERM", limit))
+		return p.failure(fmt.Errorf("did not exit within %s of SIGTERM", limit))
 	}
 }
 
-// Kill ends the process at once and waits until it is gone. It is safe to call twice.
+// Kill terminates the process at once and waits until it is gone. It is safe to call twice.
 func (p *Process) Kill() {
 	p.Signal(syscall.SIGKILL)
 	<-p.done
 }
 
-// Result waits for the end of a process that prints one JSON value as its last line, and reads
+// Result waits for the exit of a process that prints one JSON value as its last line, and reads
 // that.
 func (p *Process) Result(into any) error {
 	<-p.done

@@ -40,7 +40,7 @@ func TestStop(t *testing.T) {
 	if _, err := ignores.WaitLine(t.Context(), "ready"); err != nil {
 		t.Fatal(err)
 	}
-	if err := ignores.Stop(10 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not end") {
+	if err := ignores.Stop(10 * time.Millisecond); err == nil || !strings.Contains(err.Error(), "did not exit") {
 		t.Errorf("%v", err)
 	}
 	if syscall.Kill(ignores.Pid(), 0) == nil {

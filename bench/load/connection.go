@@ -84,7 +84,7 @@ func runConnection(ctx context.Context, o Options, number int, start time.Time, 
 	defer c.Close()
 	b := newBody(o, number)
 	r := bufio.NewReaderSize(c, 64<<10)
-	var answer bytes.Buffer
+	var respBody bytes.Buffer
 	for n := uint64(0); ctx.Err() == nil; n++ {
 		due, ok := waitUntilDue(ctx, o, number, n, start)
 		if !ok {
@@ -94,7 +94,7 @@ func runConnection(ctx context.Context, o Options, number int, start time.Time, 
 		if err := c.SetDeadline(time.Now().Add(pushTimeout)); err != nil {
 			return fmt.Errorf("load: %w", err)
 		}
-		if err := push(c, r, b.bytes, o.Batch, &answer); err != nil {
+		if err := push(c, r, b.bytes, o.Batch, &respBody); err != nil {
 			return fmt.Errorf("load: push %d of connection %d: %w", n, number, err)
 		}
 		p.record(due, time.Now())
@@ -124,7 +124,7 @@ func waitUntilDue(ctx context.Context, o Options, number int, n uint64, start ti
 var queued = []byte(`"status":"queued"`)
 
 // push sends one request and reads its response.
-func push(c io.Writer, r *bufio.Reader, request []byte, batch int, answer *bytes.Buffer) error {
+func push(c io.Writer, r *bufio.Reader, request []byte, batch int, respBody *bytes.Buffer) error {
 	if _, err := c.Write(request); err != nil {
 		return err
 	}
@@ -133,12 +133,12 @@ func push(c io.Writer, r *bufio.Reader, request []byte, batch int, answer *bytes
 		return err
 	}
 	defer resp.Body.Close()
-	answer.Reset()
-	if _, err := answer.ReadFrom(resp.Body); err != nil {
+	respBody.Reset()
+	if _, err := respBody.ReadFrom(resp.Body); err != nil {
 		return err
 	}
-	if n := bytes.Count(answer.Bytes(), queued); resp.StatusCode != http.StatusCreated || n != batch {
-		return fmt.Errorf("%s, %d of %d queued: %.300s", resp.Status, n, batch, answer.Bytes())
+	if n := bytes.Count(respBody.Bytes(), queued); resp.StatusCode != http.StatusCreated || n != batch {
+		return fmt.Errorf("%s, %d of %d queued: %.300s", resp.Status, n, batch, respBody.Bytes())
 	}
 	return nil
 }

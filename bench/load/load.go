@@ -81,11 +81,11 @@ type phase struct {
 
 // record takes a push that was due at one time and completed at another. Only pushes completely
 // inside the measured time count.
-func (p *phase) record(due, answered time.Time) {
+func (p *phase) record(due, completed time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.from.IsZero() && !due.Before(p.from) && p.to.IsZero() {
-		p.latencies = append(p.latencies, answered.Sub(due))
+		p.latencies = append(p.latencies, completed.Sub(due))
 	}
 }
 

@@ -47,11 +47,11 @@ func (s *stub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, "["+strings.Repeat(s.response+",", len(q.Items)-1)+s.response+"]")
 }
 
-func run(t *testing.T, o Options, answer string, pushes int) ([]request, Result, error) {
+func run(t *testing.T, o Options, respBody string, pushes int) ([]request, Result, error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	s := &stub{want: pushes, enough: cancel, response: answer}
+	s := &stub{want: pushes, enough: cancel, response: respBody}
 	server := httptest.NewServer(s)
 	defer server.Close()
 	o.Address = strings.TrimPrefix(server.URL, "http://")

@@ -37,7 +37,7 @@ type broker struct {
 // address is host:port.
 func (q *broker) address() string { return strings.TrimPrefix(q.url, "http://") }
 
-// lineBuffer is room for what a broker logs while nobody reads: ten thousand queues log several
+// lineBuffer is the capacity for what a broker logs while nobody reads: ten thousand queues log several
 // lines each.
 const lineBuffer = 1 << 17
 

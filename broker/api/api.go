@@ -71,16 +71,16 @@ type Options struct {
 func (o Options) Validate() error {
 	var errs []error
 	if o.Broker == nil {
-		errs = append(errs, errors.New("api: no broker"))
+		errs = append(errs, errors.New("api: a broker is required"))
 	}
 	if o.MaxBody <= 0 || o.MaxBody > command.MaxEntry {
 		errs = append(errs, errors.New("api: the body limit must be between 1 byte and 48 MiB"))
 	}
 	if o.Now == nil {
-		errs = append(errs, errors.New("api: no clock"))
+		errs = append(errs, errors.New("api: a clock is required"))
 	}
 	if o.Rand == nil {
-		errs = append(errs, errors.New("api: no source of random bytes"))
+		errs = append(errs, errors.New("api: a source of random bytes is required"))
 	}
 	return errors.Join(errs...)
 }

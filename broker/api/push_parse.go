@@ -307,7 +307,7 @@ func parseString(v jsontext.Value, field string) ([]byte, error) {
 	}
 	b, err := v.Unquote()
 	if err != nil {
-		return nil, &jsontext.Error{Offset: v.Offset, Reason: field + " holds half a surrogate pair"}
+		return nil, &jsontext.Error{Offset: v.Offset, Reason: field + " has an unpaired surrogate"}
 	}
 	return b, nil
 }

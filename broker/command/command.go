@@ -62,7 +62,7 @@ type Command struct {
 func (k Kind) String() string {
 	switch k {
 	case KindBootstrap:
-		return "found"
+		return "bootstrap"
 	case KindTick:
 		return "tick"
 	case KindPush:

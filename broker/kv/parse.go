@@ -204,7 +204,7 @@ func (p *opParser) decodeField(name, reason, what string, into any) {
 	case json.Unmarshal(raw, into) != nil:
 		p.fail(badRequest(reason, "%s is not %s", name, what))
 	case hasLoneSurrogate(raw): // the decoder replaces each with U+FFFD, which would make two different names equal
-		p.fail(badRequest(reason, "%s holds half a surrogate pair", name))
+		p.fail(badRequest(reason, "%s has an unpaired surrogate", name))
 	}
 }
 
@@ -267,7 +267,7 @@ func (p *opParser) parseExpiry(op *Op) {
 	var seconds int64
 	p.decodeField("ttlSeconds", BadTTL, "an integer", &seconds)
 	if p.err == nil && (seconds < 1 || seconds > MaxTTL) {
-		p.fail(badRequest(BadTTL, "ttlSeconds is not 1 to %d", int64(MaxTTL)))
+		p.fail(badRequest(BadTTL, "ttlSeconds is not between 1 and %d", int64(MaxTTL)))
 		return
 	}
 	op.TTL = record.Micros(seconds) * 1_000_000

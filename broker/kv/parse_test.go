@@ -214,7 +214,7 @@ func FuzzParseBatch(f *testing.F) {
 	})
 }
 
-// A key with half a surrogate pair is rejected: it has no UTF-8 form, and as U+FFFD it would be the
+// A key with an unpaired surrogate is rejected: it has no UTF-8 form, and as U+FFFD it would be the
 // same as another key.
 func TestLoneSurrogateIsRejected(t *testing.T) {
 	for text, want := range map[string]bool{
@@ -228,7 +228,7 @@ func TestLoneSurrogateIsRejected(t *testing.T) {
 			`"op":"getPrefix","prefix":"a","after":` + text,
 		} {
 			_, err := kv.ParseBatch([]byte(`[{"ns":"n",` + op + `}]`))
-			if rejected := err != nil && strings.Contains(err.Error(), "half a surrogate pair"); rejected != want ||
+			if rejected := err != nil && strings.Contains(err.Error(), "an unpaired surrogate"); rejected != want ||
 				(err != nil) != want {
 				t.Errorf("%s: %v", op, err)
 			}

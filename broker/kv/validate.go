@@ -47,7 +47,7 @@ func validateOp(op *Op) *Error {
 		return badRequest(UnknownOp, "unknown operation %d", op.Kind)
 	}
 	if !validNamespace(op.NS) {
-		return badRequest(BadNamespace, "the namespace has to match ^[a-z0-9][a-z0-9._-]{0,63}$")
+		return badRequest(BadNamespace, "the namespace must match ^[a-z0-9][a-z0-9._-]{0,63}$")
 	}
 	if err := validateKeys(op); err != nil {
 		return err
@@ -89,7 +89,7 @@ func validateKeys(op *Op) *Error {
 			return badRequest(PrefixRequired, "prefix is missing or empty")
 		}
 		if op.Limit < 1 || op.Limit > MaxLimit {
-			return badRequest(BadBody, "limit is not 1 to %d", MaxLimit)
+			return badRequest(BadBody, "limit is not between 1 and %d", MaxLimit)
 		}
 	}
 	return validateKey(op.Key)
@@ -120,13 +120,13 @@ func validateExpect(op *Op) *Error {
 func validateExpiry(op *Op) *Error {
 	switch {
 	case op.Forever && op.TTL != 0:
-		return badRequest(BadTTL, "ttlSeconds and forever exclude each other")
+		return badRequest(BadTTL, "ttlSeconds and forever are mutually exclusive")
 	case op.Forever:
 		return nil
 	case op.TTL == 0:
 		return badRequest(ExpiryNotSpecified, "give ttlSeconds or forever:true")
 	case op.TTL < 0 || op.TTL > MaxTTL*record.Micros(1_000_000):
-		return badRequest(BadTTL, "ttlSeconds is not 1 to %d", MaxTTL)
+		return badRequest(BadTTL, "ttlSeconds is not between 1 and %d", MaxTTL)
 	}
 	return nil
 }

@@ -93,14 +93,14 @@ func (s OptionSpec) Check(o command.Option) error {
 	case o.Type == command.TypeDefault:
 		return nil
 	case o.Type != s.Type:
-		return fmt.Errorf("%s: the value has another type", s.Name)
+		return fmt.Errorf("%s: the value has the wrong type", s.Name)
 	case s.Type == command.TypeInt && !s.Clamp && (o.Int < s.Min || o.Int > s.Max):
 		if s.Max == math.MaxInt64 {
 			return fmt.Errorf("%s: %d is below %d", s.Name, o.Int, s.Min)
 		}
-		return fmt.Errorf("%s: %d is not %d to %d", s.Name, o.Int, s.Min, s.Max)
+		return fmt.Errorf("%s: %d is not between %d and %d", s.Name, o.Int, s.Min, s.Max)
 	case s.Type == command.TypeString && !sinkName.MatchString(o.Str):
-		return fmt.Errorf("%s: %q has to match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
+		return fmt.Errorf("%s: %q must match [A-Za-z0-9._-]{0,64}", s.Name, o.Str)
 	}
 	return nil
 }

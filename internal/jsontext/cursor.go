@@ -198,7 +198,7 @@ type Name struct {
 	plain bool // known to hold no escape
 }
 
-// Text returns the decoded name; ok is false when it holds half a surrogate pair and so has no
+// Text returns the decoded name; ok is false when it has an unpaired surrogate and so has no
 // UTF-8 form.
 func (n Name) Text() (text []byte, ok bool) {
 	if n.plain || bytes.IndexByte(n.Raw, '\\') < 0 {

@@ -19,7 +19,7 @@ func (v Value) Unquote() ([]byte, error) {
 	}
 	out, ok := appendUnescaped(make([]byte, 0, len(inner)), inner)
 	if !ok {
-		return nil, &Error{Offset: v.Offset, Reason: "half a surrogate pair in a string"}
+		return nil, &Error{Offset: v.Offset, Reason: "an unpaired surrogate in a string"}
 	}
 	return out, nil
 }

@@ -208,7 +208,7 @@ func checkUnquote(t *testing.T, v Value) {
 	if jerr := json.Unmarshal(v.Text, &want); jerr != nil {
 		t.Fatalf("encoding/json took %q, then: %v", v.Text, jerr)
 	}
-	if err != nil { // only half a surrogate pair, which encoding/json replaces
+	if err != nil { // only an unpaired surrogate, which encoding/json replaces
 		if !strings.Contains(want, "\uFFFD") {
 			t.Fatalf("Unquote(%q): %v, want %q", v.Text, err, want)
 		}

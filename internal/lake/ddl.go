@@ -180,18 +180,18 @@ func (s shape) idColumn() string {
 }
 
 // typeNames are an engine's names for the kinds of columns that there are.
-type typeNames struct{ text, whole, stamp, json, before, between, after string }
+type typeNames struct{ text, integer, timestamp, json, before, between, after string }
 
 // columns lists the columns of an object, each as the engine writes it: before, name, between,
 // type, after.
 func (s shape) columns(y typeNames) string {
-	timestamp := y.stamp
+	timestamp := y.timestamp
 	if s.format == "jsonl" && timestamp == "" {
 		timestamp = y.text
 	}
 	var out []string
 	for _, c := range [][2]string{
-		{"partition", y.text}, {"offset", y.whole}, {s.idColumn(), y.text}, {"ts", timestamp}, {"payload", y.json},
+		{"partition", y.text}, {"offset", y.integer}, {s.idColumn(), y.text}, {"ts", timestamp}, {"payload", y.json},
 	} {
 		out = append(out, y.before+c[0]+y.between+c[1]+y.after)
 	}
@@ -227,13 +227,13 @@ func duckDB(t *table) string {
 			read = "read_json([" + strings.Join(globs,
 				", ") + "], format = 'newline_delimited', maximum_object_size = 134217728,\n    columns = {" +
 				s.columns(typeNames{
-					text:    "VARCHAR",
-					whole:   "BIGINT",
-					stamp:   "TIMESTAMPTZ",
-					json:    "JSON",
-					before:  "\"",
-					between: "\": '",
-					after:   "'",
+					text:      "VARCHAR",
+					integer:   "BIGINT",
+					timestamp: "TIMESTAMPTZ",
+					json:      "JSON",
+					before:    "\"",
+					between:   "\": '",
+					after:     "'",
 				}) + "}"
 		}
 		return fmt.Sprintf("SELECT partition, \"offset\", %s AS transaction_id, ts, payload::JSON AS payload, dt, "+
@@ -253,13 +253,13 @@ func clickHouse(t *table) string {
 			format = "Parquet"
 		}
 		columns := s.columns(typeNames{
-			text:    "String",
-			whole:   "Int64",
-			stamp:   "DateTime64(6, 'UTC')",
-			json:    "Nullable(String)",
-			before:  "",
-			between: " ",
-			after:   "",
+			text:      "String",
+			integer:   "Int64",
+			timestamp: "DateTime64(6, 'UTC')",
+			json:      "Nullable(String)",
+			before:    "",
+			between:   " ",
+			after:     "",
 		})
 		return fmt.Sprintf("SELECT partition, offset, %s AS transaction_id, ts, payload, extract(_path, "+
 			"'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour\n"+
@@ -280,13 +280,13 @@ func spark(t *table) string {
 	return strings.Join(t.eachShape(func(s shape) string {
 		using := map[string]string{"jsonl": "json", "parquet": "parquet"}[s.format]
 		columns := s.columns(typeNames{
-			text:    "STRING",
-			whole:   "BIGINT",
-			stamp:   "TIMESTAMP",
-			json:    "STRING",
-			before:  "`",
-			between: "` ",
-			after:   "",
+			text:      "STRING",
+			integer:   "BIGINT",
+			timestamp: "TIMESTAMP",
+			json:      "STRING",
+			before:    "`",
+			between:   "` ",
+			after:     "",
 		})
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
 			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
@@ -297,17 +297,17 @@ func athena(t *table) string {
 	return t.singleTable("Athena", func(s shape) string {
 		kind := "ROW FORMAT SERDE 'org.openx.data.jsonserde.JsonSerDe'"
 		y := typeNames{
-			text:    "string",
-			whole:   "bigint",
-			stamp:   "",
-			json:    "string",
-			before:  "`",
-			between: "` ",
-			after:   "",
+			text:      "string",
+			integer:   "bigint",
+			timestamp: "",
+			json:      "string",
+			before:    "`",
+			between:   "` ",
+			after:     "",
 		}
 		if s.format == "parquet" {
 			kind = "STORED AS PARQUET"
-			y.stamp = "timestamp"
+			y.timestamp = "timestamp"
 		}
 		template := t.url("s3") + "/dt=${dt}"
 		projected := "\n  'projection.enabled' = 'true', 'projection.dt.type' = 'date', " +
@@ -328,17 +328,17 @@ func trino(t *table) string {
 	return t.singleTable("Trino", func(s shape) string {
 		format := "OPENX_JSON"
 		y := typeNames{
-			text:    "varchar",
-			whole:   "bigint",
-			stamp:   "",
-			json:    "varchar",
-			before:  "\"",
-			between: "\" ",
-			after:   "",
+			text:      "varchar",
+			integer:   "bigint",
+			timestamp: "",
+			json:      "varchar",
+			before:    "\"",
+			between:   "\" ",
+			after:     "",
 		}
 		if s.format == "parquet" {
 			format = "PARQUET"
-			y.stamp = "timestamp(6)"
+			y.timestamp = "timestamp(6)"
 		}
 		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, "+
 			"format = '%s', partitioned_by = ARRAY['%s']);\n"+

@@ -176,7 +176,7 @@ func stores(t *testing.T, m memStore) map[string]Store {
 			t.Fatal(err)
 		}
 	}
-	return map[string]Store{"memory": m, "folder": Dir(dir)}
+	return map[string]Store{"memory": m, "directory": Dir(dir)}
 }
 
 func TestValidLakePasses(t *testing.T) {
@@ -235,7 +235,7 @@ func TestList(t *testing.T) {
 }
 
 // If the manifest of a window between others is gone, cat and ls lack its records and say so. An
-// incomplete export is no success.
+// incomplete export is a failure.
 func TestGapIsReported(t *testing.T) {
 	m := validLake(t)
 	delete(m, manifestDir+"0000000002.json")

@@ -126,7 +126,7 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 			"is named by the manifest of window 1 but does not exist"},
 		"object more": {func(m memStore) { m[stem1+"-p-c-000000000000-000000000000.jsonl.zst"] = nil },
 			"is not listed in any manifest"},
-		"merged object beside": {func(m memStore) { m[stem1+".jsonl.zst"] = nil }, "is not listed in any manifest"},
+		"extra merged object": {func(m memStore) { m[stem1+".jsonl.zst"] = nil }, "is not listed in any manifest"},
 		"stale range": {func(m memStore) { m[stem1+"-p-b-000000000004-000000000009.jsonl.zst"] = nil },
 			"is not listed in any manifest"},
 		"other partition": {swap(`"partition":"b"`, `"partition":"c"`),

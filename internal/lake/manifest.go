@@ -84,14 +84,14 @@ func parseManifest(text []byte) (Manifest, error) {
 func (m *Manifest) bytes() []byte {
 	var b []byte
 	text := func(name, value string) { b = quote(append(b, `,"`+name+`":`...), value) }
-	whole := func(name string, value int64) { b = fmt.Appendf(b, `,"%s":%d`, name, value) }
+	appendInt := func(name string, value int64) { b = fmt.Appendf(b, `,"%s":%d`, name, value) }
 	text("sink", m.Sink)
 	b[0] = '{'
 	text("tenant", m.Tenant)
 	text("queue", m.Queue)
 	b = fmt.Appendf(b, `,"k":%d`, m.K)
-	whole("tStart", int64(m.Start))
-	whole("tEnd", int64(m.End))
+	appendInt("tStart", int64(m.Start))
+	appendInt("tEnd", int64(m.End))
 	text("format", m.Format)
 	text("compression", m.Compression)
 	text("layout", m.Layout)
@@ -110,14 +110,14 @@ func (m *Manifest) bytes() []byte {
 		b = append(b, '}')
 	}
 	b = append(b, ']')
-	whole("records", m.Records)
-	whole("bytes", m.Bytes)
-	whole("partitions", int64(m.Partitions))
+	appendInt("records", m.Records)
+	appendInt("bytes", m.Bytes)
+	appendInt("partitions", int64(m.Partitions))
 	if m.MinTS != nil {
-		whole("minTs", int64(*m.MinTS))
+		appendInt("minTs", int64(*m.MinTS))
 	}
 	if m.MaxTS != nil {
-		whole("maxTs", int64(*m.MaxTS))
+		appendInt("maxTs", int64(*m.MaxTS))
 	}
 	b = append(b, `,"lost":[`...)
 	for i, l := range m.Lost {

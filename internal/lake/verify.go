@@ -248,19 +248,19 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 // checkObjects checks every object of a window, and what they hold together.
 func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
 	sum := objectChecker{manifest: m}
-	whole := true
+	complete := true
 	for _, o := range m.Objects {
 		r, err := a.checkObject(ctx, q, m, o, h)
 		if err != nil {
 			return err
 		}
 		if r == nil {
-			whole = false
+			complete = false
 			continue
 		}
 		sum.add(r)
 	}
-	if !whole {
+	if !complete {
 		return nil
 	}
 	if sum.partitions != m.Partitions {

@@ -257,7 +257,7 @@ func TestPressureOfNewPartitions(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)
 		l := w.start(func(c *config.Sink) { c.MemoryBytes, c.TargetBytes, c.MaxWindow = 1<<20, 1<<30, time.Hour })
-		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		const partitions = 4000
 		for i := range partitions {
 			w.broker.push("orders", fmt.Sprint(i), 1)

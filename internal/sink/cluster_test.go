@@ -226,7 +226,7 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 		for i, rule := range []fakes3.Rule{
 			{Status: 403, Code: "AccessDenied"}, {Hold: make(chan struct{})}, {Status: 503},
 		} {
-			name := []string{"refused", "hanging", "failing"}[i]
+			name := []string{"rejected", "hanging", "failing"}[i]
 			rule.Op, rule.Key = "put", "queen/tenant=*/queue=q1/*/*/*"
 			w.s3.Script(rule)
 			for _, q := range queues {
@@ -277,7 +277,7 @@ func TestPausedOwnerIsFenced(t *testing.T) {
 		before := w.objects()
 		a.stall.end()
 		close(hold)
-		w.waitFor(2*time.Second, "refused", hasState(a, "orders", "fenced"))
+		w.waitFor(2*time.Second, "rejected", hasState(a, "orders", "fenced"))
 		if text := metricsText(t, a.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 1") {
 			t.Error(text)
 		}

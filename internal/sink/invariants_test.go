@@ -127,7 +127,7 @@ func TestStartIsDecidedOnce(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(nil)
-		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		l.killAndWait()
 		elapse(time.Minute)
 		l = w.start(func(c *config.Sink) { c.Start = "latest" })

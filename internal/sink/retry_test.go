@@ -89,7 +89,7 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 // to the pointer batch. If the response is lost, the next recovery finds the entry.
 func TestCommittedWindowIsReportedOnce(t *testing.T) {
 	for name, fault := range map[string]committest.Fault{
-		"answered": committest.None, "answer lost": committest.UnknownApplied,
+		"response received": committest.None, "response lost": committest.UnknownApplied,
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {

@@ -173,7 +173,7 @@ func requestCases() map[string][]settingCase {
 				r.broker.push("orders", "p", 1)
 				l := r.run() // the store expects another secret
 				defer l.killAndWait()
-				r.waitFor(10*time.Minute, "refused", func() bool { return failingBucket(r.fixture, l) })
+				r.waitFor(10*time.Minute, "rejected", func() bool { return failingBucket(r.fixture, l) })
 				return fmt.Sprint(r.s3.Requests()[0].Status)
 			}}},
 		"QUEEN_S3_SESSION_TOKEN": {{nil, "", "", header(token)}, {nil, "t=1", "t=1", header(token)}},
@@ -261,7 +261,7 @@ func windowCases() map[string][]settingCase {
 		r.broker.push("orders", "p", 5)
 		elapse(time.Second)
 		l := r.run()
-		r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		r.broker.push("orders", "p", 2)
 		r.waitFor(10*time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		defer l.stop()
@@ -323,7 +323,7 @@ func nodeCases() map[string][]settingCase {
 		r.broker.push("orders", "p", 1)
 		l := r.run()
 		defer l.stop()
-		r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		count := func() int {
 			r.broker.mu.Lock()
 			defer r.broker.mu.Unlock()
@@ -368,7 +368,7 @@ func leaseTTL(r *settingsFixture) string {
 	})
 	l := r.run()
 	defer l.stop()
-	r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+	r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 	elapse(time.Minute)
 	mu.Lock()
 	defer mu.Unlock()
@@ -379,7 +379,7 @@ func owner(r *settingsFixture) string {
 	r.broker.push("orders", "p", 1)
 	l := r.run()
 	defer l.stop()
-	r.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+	r.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 	var entry struct{ Instance string }
 	if err := json.Unmarshal(r.broker.kv.Get(leaseKey).Value, &entry); err != nil {
 		r.t.Fatal(err)

@@ -58,7 +58,7 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 		elapse(time.Second) // a record timestamped exactly at the safeTime of the recovery would belong to window 1
 		latest := func(c *config.Sink) { c.Start = "latest" }
 		l := w.start(latest)
-		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		w.broker.push("orders", "p1", 6)
 		elapse(time.Second)
 		l.killAndWait() // before any commit: the next process must not skip these six
@@ -118,7 +118,7 @@ func TestLatestOnANodeThatWasAway(t *testing.T) {
 		}
 		ended := make(chan error, 1)
 		go func() { ended <- l.s.Run(w.t.Context()) }()
-		w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		elapse(time.Second)
 		w.broker.push("orders", "p1", 6)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })

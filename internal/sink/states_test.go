@@ -107,7 +107,7 @@ func healthyStates() []stateCase {
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "missing", hasState(l, "orders", "missing"))
 				w.broker.push("orders", "p", 5)
-				w.waitFor(time.Minute, "adopted", hasState(l, "orders", "filling"))
+				w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 				w.broker.trim("orders")
 				w.broker.push("orders", "p", 2)
 			}, until: func(w *fixture, l *process) bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 },

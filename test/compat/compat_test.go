@@ -24,7 +24,7 @@ type row struct {
 }
 
 // typedPayloads returns payloads that every reader can take as columns and values. textOnlyPayloads
-// returns those that some reader only takes as text (half a surrogate pair, a number that no type
+// returns those that some reader only takes as text (an unpaired surrogate, a number that no type
 // holds, a duplicate name): for them, lines are compared.
 func typedPayloads() []string {
 	return []string{
