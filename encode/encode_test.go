@@ -93,7 +93,7 @@ func TestOutputMatchesGoldenBytes(t *testing.T) {
 				h.Write(small)
 				h.Write(empty)
 				if got, want := hex.EncodeToString(h.Sum(nil)), golden[f.Encoder()]; got != want {
-					t.Errorf("%s, %d procs, %d readers: %s, want %q: other bytes need another Encoder()",
+					t.Errorf("%s, %d procs, %d readers: %s, want %q: changed bytes need a new Encoder() id",
 						f.Encoder(), procs, readers, got, want)
 				}
 			}

@@ -47,7 +47,7 @@ const (
 	stride    = 2654435761 // odd and large: visits partitions in a scattered order
 )
 
-// Make fills the directory and closes it in order.
+// Make fills the directory and shuts the broker down cleanly.
 func Make(ctx context.Context, s Spec) (err error) {
 	if s.Append < 1 || s.Partitions < 1 || s.Payload < records.MinPayload {
 		return fmt.Errorf("fill: %+v is not a valid spec", s)
@@ -100,10 +100,10 @@ type filler struct {
 	broker *broker.Broker
 	tenant [16]byte
 
-	mu   sync.Mutex
-	next int64 // record
-	at   int64 // append
-	done atomic.Int64
+	mu             sync.Mutex
+	nextRecord     int64
+	nextAppend     int64
+	writersStarted atomic.Int64
 }
 
 // claim takes the next push: its first record, its first append, and how many records it has.
@@ -112,17 +112,17 @@ func (f *filler) claim() (record, at, count int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	appends := min(max(1, int64(pushBytes/s.Payload/s.Append)), int64(s.Partitions))
-	count = min(appends*int64(s.Append), s.Records-f.next)
-	record = f.next
-	at = f.at
-	f.next += count
-	f.at += (count + int64(s.Append) - 1) / int64(s.Append)
+	count = min(appends*int64(s.Append), s.Records-f.nextRecord)
+	record = f.nextRecord
+	at = f.nextAppend
+	f.nextRecord += count
+	f.nextAppend += (count + int64(s.Append) - 1) / int64(s.Append)
 	return record, at, count
 }
 
 // write pushes until all records are claimed.
 func (f *filler) write(ctx context.Context) error {
-	ids := rand.NewChaCha8([32]byte{byte(f.done.Add(1))}) // message ids: any 16 bytes do
+	ids := rand.NewChaCha8([32]byte{byte(f.writersStarted.Add(1))}) // message ids: any 16 bytes do
 	for {
 		record, at, count := f.claim()
 		if count == 0 {
@@ -183,10 +183,10 @@ func (f *filler) propose(ctx context.Context, p command.Push) error {
 // queues puts a record into each of many queues.
 func (f *filler) queues(ctx context.Context) error {
 	ids := rand.NewChaCha8([32]byte{})
-	const together = 500
-	for first := 0; first < f.spec.Queues; first += together {
+	const queuesPerPush = 500
+	for first := 0; first < f.spec.Queues; first += queuesPerPush {
 		p := command.Push{Tenant: f.tenant}
-		for i := first; i < min(first+together, f.spec.Queues); i++ {
+		for i := first; i < min(first+queuesPerPush, f.spec.Queues); i++ {
 			p.Queues = append(p.Queues, command.PushQueue{Name: fmt.Sprintf("idle-%d", i)})
 			p.Appends = append(p.Appends, command.PushAppend{
 				Queue:     i - first,

@@ -24,7 +24,7 @@ type body struct {
 	ids        []int // where each item's transaction id is
 }
 
-// digits is how many a partition's number has.
+// digits is the width of a partition number.
 const digits = 4
 
 func newBody(o Options, connection int) *body {

@@ -37,8 +37,8 @@ func backfillTarget(format string, perAppend int) float64 {
 // statedMB is the payload that the targets of backfill and memory are stated for, MB.
 const statedMB = 2000
 
-// encoderTarget is the minimum share of the bare compressor, scaleTarget the most that a record may
-// cost with many partitions.
+// encoderTarget is the minimum share of the bare compressor, scaleTarget the maximum cost of a
+// record with many partitions.
 const (
 	encoderTarget = 0.90
 	scaleTarget   = 1.5
@@ -164,7 +164,7 @@ func (b *Bench) backfill(ctx context.Context, s *store, perAppend, partitions in
 func (b *Bench) backfillOnce(
 	ctx context.Context, s *store, dir string, settings map[string]string, records int64,
 ) (m mirrorResult, profile string, err error) {
-	if _, err := s.manifests(ctx); err != nil { // what was sent before is forgotten
+	if _, err := s.manifests(ctx); err != nil { // resets the store's statistics
 		return m, "", err
 	}
 	q, err := b.start(ctx, dir, settings)

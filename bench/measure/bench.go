@@ -50,7 +50,7 @@ const (
 	pushPayload     = 256
 )
 
-// pushBatch is how many messages per push has.
+// pushBatch is the number of messages per push.
 const pushBatch = 100
 
 // Bench is one run of the benchmarks.

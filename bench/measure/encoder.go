@@ -133,9 +133,9 @@ func (b *Bench) encodersLine(all []pair) error {
 }
 
 // noEncoderLine says that there is nothing to compare with, and why.
-func (b *Bench) noEncoderLine(why string) error {
+func (b *Bench) noEncoderLine(reason string) error {
 	return b.add(report.Line{Row: "encoder.parquet", What: "encoder alone, Parquet: the other writer cannot be built",
 		Target:   fmt.Sprintf(">= %.2f a core", otherTarget),
-		Measured: "-", Ratio: "-", Result: report.NoResult, Notes: []string{"go build in test/parquetgo: " + why}},
+		Measured: "-", Ratio: "-", Result: report.NoResult, Notes: []string{"go build in test/parquetgo: " + reason}},
 		"-only parquet-encoder")
 }

@@ -48,7 +48,7 @@ type idleCost struct {
 // burst has the maxima of a process while all queues had work at once.
 type burst struct {
 	took       time.Duration // until all are mirrored
-	anon       float64       // MB, most
+	anon       float64       // peak, MB
 	after      float64       // MB, when it was over
 	goroutines int
 }

@@ -82,7 +82,7 @@ func (b *Bench) lagOnce(
 	if err := waitCommitted(ctx, q, pushedQueue(run)); err != nil {
 		return o, err
 	}
-	if _, err := s.seen(ctx); err != nil { // what was sent before is forgotten
+	if _, err := s.seen(ctx); err != nil { // resets the store's statistics
 		return o, err
 	}
 	sampling := int(b.Sizes.Lag / lagPollInterval)

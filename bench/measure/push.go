@@ -171,7 +171,7 @@ func (b *Bench) busyLine(with, without []load.Result) error {
 
 func pushesOf(r load.Result) float64 { return float64(r.Pushes) }
 
-// busyWarm is short: the backlog does not wait.
+// busyWarm is short, because the sink already consumes the backlog during the warm-up.
 const busyWarm = 200 * time.Millisecond
 
 // pushWithSink pushes from the sink's start until the backlog is mirrored.

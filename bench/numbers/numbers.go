@@ -1,5 +1,5 @@
-// Package numbers is the arithmetic of the benchmarks: medians, percentiles and how numbers are
-// printed.
+// Package numbers implements the arithmetic of the benchmarks: medians, percentiles and how numbers
+// are printed.
 //
 // It measures nothing and knows no unit but the ones it prints. Package measure takes the samples,
 // package report shows them.

@@ -9,9 +9,9 @@ import (
 )
 
 func TestParseStat(t *testing.T) {
-	const behind = " S 1 2 3 0 -1 4194560 100 0 0 0 250 75 0 0 20 0 9 0 12345 1000 200 18446744073709551615"
+	const suffix = " S 1 2 3 0 -1 4194560 100 0 0 0 250 75 0 0 20 0 9 0 12345 1000 200 18446744073709551615"
 	for _, name := range []string{"(queen)", "(a b)", "(odd) 1 2)"} {
-		got, err := ParseStat("4711 " + name + behind)
+		got, err := ParseStat("4711 " + name + suffix)
 		if err != nil || got != 3250*time.Millisecond {
 			t.Errorf("%s: %v %v", name, got, err)
 		}

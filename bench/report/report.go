@@ -60,7 +60,7 @@ func verdictFor(met bool, short float64, stated bool) Verdict {
 
 // Line is one result.
 type Line struct {
-	Row      string   `json:"row"`      // the number of the contract that it is of
+	Row      string   `json:"row"`      // the contract target that this line measures
 	What     string   `json:"what"`     // backfill, 100 records per append, 10 partitions
 	Target   string   `json:"target"`   // as the contract states it; "-" when there is none
 	Measured string   `json:"measured"` // the median, with its unit

@@ -80,24 +80,24 @@ func TestWarning(t *testing.T) {
 // target counts as missing.
 func TestGaps(t *testing.T) {
 	r := sample(t)
-	why := map[string]string{}
+	reason := map[string]string{}
 	for _, a := range r.Gaps() {
-		why[a.Row.ID] = a.Reason
+		reason[a.Row.ID] = a.Reason
 	}
-	if len(why) != len(contract.Targets())-1 {
-		t.Errorf("%d rows are absent: %v", len(why), why)
+	if len(reason) != len(contract.Targets())-1 {
+		t.Errorf("%d rows are absent: %v", len(reason), reason)
 	}
 	for id, part := range map[string]string{
 		"push.cpu": "", "push.spread": "FAILED", "restart.ready": "-only restart", "restart.takeover": "-only takeover",
 	} {
-		if got := why[id]; (got == "") != (part == "") || !strings.Contains(got, part) {
+		if got := reason[id]; (got == "") != (part == "") || !strings.Contains(got, part) {
 			t.Errorf("%s: %q", id, got)
 		}
 	}
 	spread := Line{
 		Row: "push.spread", What: "s", Target: "-", Measured: "1", Ratio: "-", Result: Reported, Command: "c",
 	}
-	if err := r.Add(spread); err != nil || len(r.Gaps()) != len(why)-1 {
+	if err := r.Add(spread); err != nil || len(r.Gaps()) != len(reason)-1 {
 		t.Errorf("%v, %d absent", err, len(r.Gaps()))
 	}
 }

@@ -93,7 +93,7 @@ func appendRecord(dst []byte, r record.Record) []byte {
 	return append(append(dst, r.TxID...), r.Payload...)
 }
 
-// setPosition and spot keep a position of up to 2^64 bytes in an Append.
+// setPosition and position keep a position of up to 2^64 bytes in an Append.
 func setPosition(part uint32, at, size int) record.Append {
 	return record.Append{Partition: part, Seg: uint32(uint64(at) >> 32), Off: uint32(at), Len: uint32(size)}
 }

@@ -98,7 +98,7 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	return removals, batch.Commit(pebble.NoSync)
 }
 
-// segmentSyncInjector returns the segments that can be deleted now. more reports whether there are
+// deadSegments returns the segments that can be deleted now. more reports whether there are
 // other dead ones, which startup would still read.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below

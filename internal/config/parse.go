@@ -250,7 +250,7 @@ func article(noun string) string {
 	return "a"
 }
 
-// escapeMessage quotes a value with control characters, so that an error message stays one line.
+// oneLine quotes a value with control characters, so that an error message stays one line.
 func oneLine(v string) string {
 	if strings.ContainsFunc(v, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return strconv.Quote(v)

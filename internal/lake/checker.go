@@ -92,7 +92,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	r.low = min(r.low, row.Offset)
 	r.high = max(r.high, row.Offset)
 	if p := r.object.Partition; p != nil && *p != row.Partition {
-		r.reportf(n, "is of partition %q, its object of %q", row.Partition, *p)
+		r.reportf(n, "has partition %q, but its object is for partition %q", row.Partition, *p)
 	}
 	if !r.hasRecords || row.Partition != r.last.Partition {
 		r.partitions++
@@ -106,7 +106,7 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	return nil
 }
 
-// checkOrder: partition name as bytes, then ts, then offset.
+// checkOrder checks the sort order: partition name as bytes, then ts, then offset.
 func (r *objectChecker) checkOrder(n int64, row Row) {
 	if !r.hasRecords {
 		return
@@ -122,8 +122,8 @@ func (r *objectChecker) checkOrder(n int64, row Row) {
 	}
 }
 
-// checkOffset: each record is in the lake once, and none is left out. A partition that was deleted
-// and created again begins at 0.
+// checkOffset checks that each record is in the lake once, and none is left out. A partition that
+// was deleted and created again begins at 0.
 func (r *objectChecker) checkOffset(n int64, row Row) {
 	at := r.history.partitions[row.Partition]
 	if at == nil {
@@ -136,13 +136,14 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 	case row.Offset < at.next && row.TS > at.ts && (row.Offset == 0 || r.isLost(row.Partition, 0, row.Offset-1)):
 		at.first = row.Offset
 	case row.Offset < at.next:
-		r.reportf(n, "has offset %d of partition %q once more: %d comes next", row.Offset, row.Partition, at.next)
+		r.reportf(n, "has offset %d of partition %q again (duplicate): expected offset %d",
+			row.Offset, row.Partition, at.next)
 		return
 	case row.Offset > at.next:
-		r.reportf(n, "has offset %d of partition %q: %d to %d are neither here nor in lost",
+		r.reportf(n, "has offset %d of partition %q: %d to %d are missing and not listed as lost",
 			row.Offset, row.Partition, at.next, row.Offset-1)
 	default:
-		r.reportf(n, "has offset %d of partition %q with a timestamp before that of the offset before it",
+		r.reportf(n, "has offset %d of partition %q with an earlier timestamp than the previous offset",
 			row.Offset, row.Partition)
 	}
 	if len(r.history.lost[row.Partition]) > 0 {
@@ -193,7 +194,7 @@ func (r *objectChecker) finish(s objectStats) {
 	o := r.object
 	a.summary.Bytes += s.bytes
 	if r.suppressed > 0 {
-		a.reportf(r.key, "has %s more of this kind", count(r.suppressed, "problem"))
+		a.reportf(r.key, "has %s more (not shown)", count(r.suppressed, "problem"))
 	}
 	if s.sum != o.SHA256 {
 		a.reportf(r.key, "has sha256 %s, its manifest says %s", s.sum, o.SHA256)

@@ -80,13 +80,13 @@ func TestEachCorruptionIsReported(t *testing.T) {
 			"line 2 has offset 0 after 0"},
 		"record twice in windows": {func(m memStore) {
 			m.put(t, 2, strings.Replace(lines2, `"offset":2`, `"offset":1`, 1))
-		}, `line 1 has offset 1 of partition "cust-1" once more: 2 comes next`},
+		}, `line 1 has offset 1 of partition "cust-1" again (duplicate): expected offset 2`},
 		"record left out": {func(m memStore) {
 			m.put(t, 2, strings.Replace(lines2, `"offset":2`, `"offset":3`, 1))
-		}, `line 1 has offset 3 of partition "cust-1": 2 to 2 are neither here nor in lost`},
+		}, `line 1 has offset 3 of partition "cust-1": 2 to 2 are missing and not listed as lost`},
 		"lost says too little": {func(m memStore) {
 			swap(m, metaKey("2"), `,{"partition":"cust-2","from":3,"to":3}`, "")
-		}, `"cust-2": 1 to 3 are neither here nor in lost`},
+		}, `"cust-2": 1 to 3 are missing and not listed as lost`},
 		"lost backwards": {func(m memStore) { swap(m, metaKey("2"), `"from":1,"to":2`, `"from":2,"to":1`) },
 			`lost range 2 to 1 of "cust-2"`},
 		"before its window": {func(m memStore) {
@@ -129,7 +129,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 			"has 2 partitions, its manifest says 1"},
 		"manifest: maxTs": {func(m memStore) {
 			swap(m, metaKey("1"), `"maxTs":1791009457501942`, `"maxTs":1791009457501943`)
-		}, "its manifest says otherwise"},
+		}, "which differ from its manifest's minTs and maxTs"},
 		"manifest: other k": {func(m memStore) { swap(m, metaKey("3"), `"k":3`, `"k":4`) }, "names window 4"},
 		"manifest: other queue": {func(m memStore) { swap(m, metaKey("3"), `"queue":"orders"`, `"queue":"other"`) },
 			`queue "other"`},
@@ -205,11 +205,12 @@ func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 				_, _ = f.Write(rest[:min(step, len(rest))])
 			}
 			if !f.done || f.trailing != 0 {
-				t.Errorf("%d bytes of text in steps of %d: done %v, %d behind", len(text), step, f.done, f.trailing)
+				t.Errorf("%d bytes of text in steps of %d: done %v, %d trailing bytes",
+					len(text), step, f.done, f.trailing)
 			}
 			_, _ = f.Write([]byte("xy"))
 			if f.trailing != 2 {
-				t.Errorf("%d behind, not 2", f.trailing)
+				t.Errorf("%d trailing bytes, want 2", f.trailing)
 			}
 		}
 	}
@@ -231,7 +232,7 @@ func TestProblemsPerObjectAreCapped(t *testing.T) {
 	m.put(t, 3, strings.Repeat("nonsense\n", 1000))
 	_, problems := verify(t, m, Options{})
 	if len(problems) > maxLineProblems+5 ||
-		!strings.Contains(strings.Join(problems, "\n"), "has 990 problems more of this kind") {
+		!strings.Contains(strings.Join(problems, "\n"), "has 990 problems more (not shown)") {
 		t.Errorf("%d problems: %s", len(problems), strings.Join(problems, "\n"))
 	}
 }

@@ -31,7 +31,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 	}
 	if _, problems := verify(t, lines(record(aboveFloat53)+record(aboveFloat53+2), aboveFloat53),
 		Options{}); len(problems) != 1 ||
-		!strings.Contains(problems[0], fmt.Sprintf("%d to %d are neither", aboveFloat53+1, aboveFloat53+1)) {
+		!strings.Contains(problems[0], fmt.Sprintf("%d to %d are missing", aboveFloat53+1, aboveFloat53+1)) {
 		t.Errorf("%d is nowhere, and: %q", aboveFloat53+1, problems)
 	}
 	line := record(aboveFloat53)

@@ -325,7 +325,7 @@ func TestLostInAnEarlierWindow(t *testing.T) {
 		"another's":  move(`{"partition":"cust-1","from":1,"to":3}`, ""),
 	} {
 		if _, problems := verify(t, m, Options{}); len(problems) != 1 ||
-			!strings.Contains(problems[0], `partition "cust-2": 1 to 3 are neither here nor in lost`) {
+			!strings.Contains(problems[0], `partition "cust-2": 1 to 3 are missing and not listed as lost`) {
 			t.Errorf("%s: %q", name, problems)
 		}
 	}

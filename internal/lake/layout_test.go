@@ -130,7 +130,7 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 		"stale range": {func(m memStore) { m[stem1+"-p-b-000000000004-000000000009.jsonl.zst"] = nil },
 			"is not listed in any manifest"},
 		"other partition": {swap(`"partition":"b"`, `"partition":"c"`),
-			`line 1 is of partition "b", its object of "c"`},
+			`line 1 has partition "b", but its object is for partition "c"`},
 		"first offset": {swap(`"firstOffset":0,"lastOffset":9`, `"firstOffset":1,"lastOffset":9`),
 			"has offsets from 0 to 9, its manifest says 1 to 9"},
 		"last offset": {swap(`"firstOffset":0,"lastOffset":9`, `"firstOffset":0,"lastOffset":8`),
@@ -154,12 +154,12 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 		"layout says merged": {swap("per-partition", "merged"), "a merged window has one"},
 		"partitions":         {swap(`"partitions":3`, `"partitions":2`), "has 3 partitions, its manifest says 2"},
 		"minTs": {swap(`"minTs":1791007200000000`, `"minTs":1791007200000001`),
-			"its manifest says otherwise"},
+			"which differ from its manifest's minTs and maxTs"},
 		"objects in other order": {func(m memStore) { swapEntries(m, metaKey) },
 			`object 1 of partition "a b" comes after that of "b"`},
 		"record in another": {func(m memStore) {
 			m[stem1+"-p-"+parts[0].key+".jsonl.zst"] = packZstd(t, parts[0].lines+parts[1].lines)
-		}, `is of partition "b", its object of "a b"`},
+		}, `has partition "b", but its object is for partition "a b"`},
 		"offset twice in windows": {swap(`"lost":[]`, `"lost":[{"partition":"b","from":4,"to":1}]`),
 			"lost range 4 to 1"},
 	} {

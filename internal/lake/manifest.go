@@ -65,7 +65,8 @@ func parseManifest(text []byte) (Manifest, error) {
 	}
 	for i, o := range m.Objects {
 		if (o.Partition == nil) != (o.First == nil) || (o.First == nil) != (o.Last == nil) {
-			return m, fmt.Errorf("is not a manifest: object %d has some of partition, firstOffset and lastOffset", i)
+			return m, fmt.Errorf(
+				"is not a manifest: object %d needs all or none of partition, firstOffset and lastOffset", i)
 		}
 	}
 	want := m.bytes()
@@ -175,7 +176,7 @@ func (m *Manifest) check(at parsedKey) []string {
 	want(records == m.Records && bytes == m.Bytes, "sums are %d records, %d bytes, its objects have %d, %d",
 		m.Records, m.Bytes, records, bytes)
 	want((m.MinTS == nil) == (m.Records == 0) && (m.MaxTS == nil) == (m.Records == 0),
-		"minTs and maxTs do not fit %d records", m.Records)
+		"minTs and maxTs are inconsistent with %d records", m.Records)
 	for _, l := range m.Lost {
 		want(l.From >= 0 && l.From <= l.To, "lost range %d to %d of %q", l.From, l.To, l.Partition)
 	}

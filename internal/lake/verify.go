@@ -267,7 +267,8 @@ func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *M
 		a.reportf(key, "has %s, its manifest says %d", count(sum.partitions, "partition"), m.Partitions)
 	}
 	if sum.hasRecords && (m.MinTS == nil || m.MaxTS == nil || *m.MinTS != sum.minTS || *m.MaxTS != sum.maxTS) {
-		a.reportf(key, "has timestamps from %d to %d, its manifest says otherwise", sum.minTS, sum.maxTS)
+		a.reportf(key, "has timestamps from %d to %d, which differ from its manifest's minTs and maxTs",
+			sum.minTS, sum.maxTS)
 	}
 	return nil
 }
@@ -285,8 +286,8 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 	return text, nil
 }
 
-// checkObject checks the key and the size of a data object, and then its content. The reader is nil
-// when it could not be read.
+// checkObject checks the key and the size of a data object, and then its content. The checker is
+// nil if the object could not be read.
 func (a *audit) checkObject(
 	ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history,
 ) (*objectChecker, error) {

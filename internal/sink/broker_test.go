@@ -30,9 +30,9 @@ type fakeBroker struct {
 	hidden  bool
 	readErr error                  // error of every read of bodies
 	panics  bool                   // reading bodies panics
-	pollErr error                  // error of Moved
-	hooks   hooks                  // at "moved" and "list"
-	polls   int                    // number of calls of Moved
+	pollErr error                  // error of ChangedQueues
+	hooks   hooks                  // at "poll" and "list"
+	polls   int                    // number of calls of ChangedQueues
 	stuck   chan struct{}          // reads of bodies wait until it is closed
 	reads   map[record.QueueID]int // number of reads that had to wait, by queue
 	pad     int                    // minimum length of the text field in payloads
@@ -191,7 +191,7 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 func (m *fakeBroker) ChangedQueues(
 	_ context.Context, since record.Micros,
 ) (moved []record.QueueID, safe record.Micros, err error) {
-	m.hooks.at("moved")
+	m.hooks.at("poll")
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.pollErr != nil {

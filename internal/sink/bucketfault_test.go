@@ -21,9 +21,9 @@ func TestBucketFaults(t *testing.T) {
 	// two hours ahead: a synctest bubble starts at midnight
 	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat)
 	for _, f := range []struct {
-		name, says string
-		lag        float64 // minimum lag in seconds at the end of the fault
-		rule       fakes3.Rule
+		name, wantText string
+		lag            float64 // minimum lag in seconds at the end of the fault
+		rule           fakes3.Rule
 	}{
 		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110,
 			fakes3.Rule{Disconnect: fakes3.BeforeBody}},
@@ -71,7 +71,7 @@ func TestBucketFaults(t *testing.T) {
 					synctest.Wait()
 					lag, _ := lagOf(l.queue("orders"))
 					worst = max(worst, lag)
-					message = message || strings.Contains(statusErrors(l), f.says)
+					message = message || strings.Contains(statusErrors(l), f.wantText)
 					// A hanging request keeps its memory for a second attempt, since nobody waits
 					// for it here. TestHungBucketDoesNotDelayOtherSinks covers the other case.
 					released = released || message && (w.shared.budget.Used() == 0 || f.name == "hangs")

@@ -237,8 +237,8 @@ func TestStatusAndMetrics(t *testing.T) {
 	})
 }
 
-// The grace also limits a drain during an upload in parts, even when the store does not respond the
-// abort either.
+// The grace also limits a drain during an upload in parts, even when the store does not respond to
+// the abort either.
 func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.pad = 500_000

@@ -15,12 +15,13 @@ const (
 	otherKey = "ffffffffffffffff"
 )
 
-// failedFor reports whether a queue is failed and not owned here, with an error that contains says.
-func failedFor(l *process, queue, says string) func() bool {
+// failedFor reports whether a queue is failed and not owned here, with an error that contains
+// wantText.
+func failedFor(l *process, queue, wantText string) func() bool {
 	return func() bool {
 		st := l.queue(queue)
 		return st.State == "failed" && !st.OwnedHere &&
-			strings.Contains(fmt.Sprint(st.LastError), says)
+			strings.Contains(fmt.Sprint(st.LastError), wantText)
 	}
 }
 
@@ -28,7 +29,7 @@ func failedFor(l *process, queue, says string) func() bool {
 // intent names the key. Another node leaves such a queue alone, even when a window has to be
 // redone, and mirrors the others.
 func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
-	for _, c := range []struct{ key, says string }{
+	for _, c := range []struct{ key, wantText string }{
 		{"", "this node has none"}, {otherKey, "this node has " + otherKey},
 	} {
 		withFixture(t, func(w *fixture) {
@@ -39,7 +40,7 @@ func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 			w.key = c.key
 			l := w.start(queues)
 			w.waitFor(time.Minute, "left alone",
-				failedFor(l, "orders", "encrypted with key "+rightKey+" and "+c.says))
+				failedFor(l, "orders", "encrypted with key "+rightKey+" and "+c.wantText))
 			w.waitFor(time.Minute, "the other queue", func() bool { return l.k("open") == 1 })
 			elapse(10 * time.Minute)
 			if w.broker.kv.Get("s3:default:orders:intent").Version != 0 ||
@@ -59,7 +60,7 @@ func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 			w.key = c.key
 			elapse(time.Minute) // the lease of the dead process expires
 			l = w.start(queues)
-			w.waitFor(time.Minute, "the redo left alone", failedFor(l, "orders", c.says))
+			w.waitFor(time.Minute, "the redo left alone", failedFor(l, "orders", c.wantText))
 			elapse(10 * time.Minute)
 			if w.requests("put") != before {
 				t.Error("the redo was put by a node without the key")

@@ -28,9 +28,9 @@ func (w *fixture) created() (events []string) {
 // before the crash is not sent again.
 func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 	for _, c := range []struct {
-		point string
-		most  int // maximum number of events for an object
-		large bool
+		point     string
+		maxEvents int // maximum number of events for an object
+		large     bool
 	}{
 		{"after_intent", 1, false}, {"mid_upload", 2, false}, {"after_upload", 1, false}, {"before_commit", 1, false},
 		{"after_commit", 1, false},
@@ -58,9 +58,9 @@ func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 					events[key] = append(events[key], sum)
 				}
 				for key, sums := range events {
-					if len(sums) > c.most || len(slices.Compact(sums)) > 1 {
+					if len(sums) > c.maxEvents || len(slices.Compact(sums)) > 1 {
 						t.Errorf("%d events of %s, want %d at most, all of the same bytes: %v",
-							len(sums), key, c.most, sums)
+							len(sums), key, c.maxEvents, sums)
 					}
 				}
 				if want := map[bool]int{true: 1, false: 2}[c.large]; len(events) != want || records == 0 {

@@ -131,7 +131,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 	})
 }
 
-// Unknown outcomes to batches that write an intent or a pointer, applied or not, neither skip a
+// Unknown outcomes of batches that write an intent or a pointer, applied or not, neither skip a
 // window nor fence the queue.
 func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -225,7 +225,7 @@ func TestOverlongNameStopsOnlyItsQueue(t *testing.T) {
 // says why, and sends nothing.
 func TestUnknownIntent(t *testing.T) {
 	const start = `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x",`
-	for _, c := range []struct{ intent, says string }{
+	for _, c := range []struct{ intent, wantText string }{
 		{start + `"format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, "orc"},
 		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","dictionary":"d"}`, `field "dictionary"`},
 		{start + `"format":"jsonl","compression":"zstd","level":3,"layout":"merged","align":"none","prefix":"queen","key":"00112233aabbccdd"}`,
@@ -239,7 +239,7 @@ func TestUnknownIntent(t *testing.T) {
 			l := w.start(nil)
 			w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
 			if st := l.queue("orders"); st.OwnedHere ||
-				!strings.Contains(fmt.Sprint(st.LastError.Message), c.says) {
+				!strings.Contains(fmt.Sprint(st.LastError.Message), c.wantText) {
 				t.Errorf("status %+v", st)
 			}
 			elapse(5 * time.Minute)

@@ -51,8 +51,8 @@ func (w *fixture) waitAndDrain(l *process) {
 	l.stop()
 }
 
-// drainAndAuditContent is settled for tests in which the encoder changes: there, one key may have
-// had two contents.
+// drainAndAuditContent is drainAndAudit for tests in which the encoder changes: there, one key may
+// have had two contents.
 func (w *fixture) drainAndAuditContent(l *process) {
 	w.t.Helper()
 	w.waitAndDrain(l)
@@ -180,7 +180,7 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 	})
 }
 
-// After an unknown outcome to the batch that moves the pointer, the node reads the entry back. Here
+// After an unknown outcome of the batch that moves the pointer, the node reads the entry back. Here
 // the batch was not applied, so going on would skip a window.
 func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -207,7 +207,7 @@ func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 }
 
 // killWithDelayedBatch runs a sink until it sends the batch that writes the given entry, and kills
-// it there. The batch arrives later, with Land.
+// it there. The batch arrives later, with ApplyDelayed.
 func (w *fixture) killWithDelayedBatch(key string) {
 	var sent atomic.Bool
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {

@@ -83,8 +83,8 @@ func TestThresholdBelowAPart(t *testing.T) {
 
 const three = 3
 
-// hungQueue starts three queues. The store never responds uploads of q0; once q0 hangs, records are
-// pushed to the others.
+// hungQueue starts three queues. The store never responds to uploads of q0; once q0 hangs, records
+// are pushed to the others.
 func (w *fixture) hungQueue(memory int64) *process {
 	w.broker.push("q0", "p", 5)
 	w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q0/*/*/*", Hold: make(chan struct{})})
@@ -95,7 +95,7 @@ func (w *fixture) hungQueue(memory int64) *process {
 	return l
 }
 
-// A queue whose uploads are never responded to does not hold up the others.
+// A queue whose uploads never get a response does not hold up the others.
 func TestHungQueueDoesNotDelayOthers(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.hungQueue(512 << 20)

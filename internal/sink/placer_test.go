@@ -37,7 +37,7 @@ func TestHeartbeatBacksOff(t *testing.T) {
 			return committest.None
 		})
 		fewest := 2
-		// a poll at the applied entries follows soon
+		// a poll of the applied entries follows soon
 		for start := time.Now(); time.Since(start) < 70*time.Second; elapse(50 * time.Millisecond) {
 			fewest = min(fewest, placementOf(a).Nodes)
 		}

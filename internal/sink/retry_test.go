@@ -47,7 +47,7 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 		most  time.Duration // from the blip to the next window
 	}{
 		{"a blip", errors.New("blip"), 10, 10 * time.Second},
-		{"damage", record.ErrCorrupt, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
+		{"corruption", record.ErrCorrupt, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
@@ -129,7 +129,7 @@ func TestCommittedWindowIsReportedOnce(t *testing.T) {
 }
 
 // A pointer that is rejected because another process holds the queue counts as one lost
-// precondition. Later polls at the lease do not count.
+// precondition. Later polls of the lease do not count.
 func TestRejectedPointerIsCounted(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})

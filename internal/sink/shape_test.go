@@ -168,7 +168,8 @@ func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 	if slices.Contains([]string{"held", "missing", "fenced", "drained", "released"}, state) {
 		gone := st["completeThrough"] == nil && st["safeTime"] == nil && st["lagSeconds"] == nil &&
 			st["redo"] == false
-		check(!gone || !zero("bufferedBytes", "partitions"), "does not run here, and has figures of a queue that does")
+		check(!gone || !zero("bufferedBytes", "partitions"),
+			"does not run here, and has statistics of a queue that does")
 		check(st["ownedHere"] != false, "does not run here and is owned")
 	}
 	if e := st["lastError"]; e != nil {

@@ -81,11 +81,11 @@ func panicInPoll() { panic("in a poll") }
 // too.
 func TestRestartedSinkMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		l := w.supervise(func(c *config.Sink) { c.Start = "latest" })
 		w.waitFor(time.Minute, "backoff", func() bool { return l.sinkReport().Phase == "backoff" })
 		w.broker.push("orders", "p", 5)
-		w.broker.hooks.set("moved", nil)
+		w.broker.hooks.set("poll", nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		if n := w.audit("orders"); n != 5 {
 			t.Errorf("%d records, want 5", n)
@@ -102,10 +102,10 @@ func TestSinkRestartsAfterPanic(t *testing.T) {
 		l := w.supervise(nil)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.committed() == 1 })
 		puts := requestsCounted(t, l)
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		w.broker.push("orders", "p", 5)
 		w.waitFor(time.Minute, "backoff", func() bool { return l.sinkReport().Phase == "backoff" })
-		w.broker.hooks.set("moved", nil)
+		w.broker.hooks.set("poll", nil)
 		u := l.sinkReport()
 		if u.LastExit != "discovery: panic: in a poll" || u.BackoffMs != 1000 || u.Restarts != 0 ||
 			u.UptimeMs != 0 || u.Running || u.Error != "" {
@@ -176,7 +176,7 @@ func TestRestartsBackOff(t *testing.T) {
 			})
 			return u.BackoffMs
 		}
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		var waits []int64
 		for range 7 {
 			waits = append(waits, fall())
@@ -184,15 +184,15 @@ func TestRestartsBackOff(t *testing.T) {
 		if got := fmt.Sprint(waits); got != "[1000 2000 4000 8000 16000 30000 30000]" {
 			t.Errorf("it waited %s ms", got)
 		}
-		w.broker.hooks.set("moved", nil)
+		w.broker.hooks.set("poll", nil)
 		elapse(59 * time.Minute)
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		if wait := fall(); wait != 30000 {
 			t.Errorf("after 59 minutes it waited %d ms", wait)
 		}
-		w.broker.hooks.set("moved", nil)
+		w.broker.hooks.set("poll", nil)
 		elapse(61 * time.Minute)
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		if wait := fall(); wait != 1000 {
 			t.Errorf("after an hour without a fault it waited %d ms", wait)
 		}
@@ -211,7 +211,7 @@ func TestRestartsBackOff(t *testing.T) {
 // A panic in any part that serves all queues ends only the sink, and status names the part.
 func TestPanicInAnyComponentRestartsSink(t *testing.T) {
 	for part, point := range map[string]string{
-		"discovery": "moved", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached",
+		"discovery": "poll", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached",
 		"refresh":  leaseKey,
 		"presence": commit.PresencePrefix("default") + record.EscapeName("node-1@h"),
 	} {
@@ -254,7 +254,7 @@ func TestStuckSinkEndsSupervisor(t *testing.T) {
 		held := make(chan struct{})
 		l.hooks.set(leaseKey, func() { <-held })
 		elapse(20 * time.Second) // a refresh has started
-		w.broker.hooks.set("moved", panicInPoll)
+		w.broker.hooks.set("poll", panicInPoll)
 		before := time.Now()
 		<-l.ended
 		if l.err == nil || !strings.Contains(l.err.Error(), "did not stop within 30s") {

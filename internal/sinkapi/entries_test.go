@@ -29,10 +29,10 @@ func TestParseEntries(t *testing.T) {
 	}
 	const iso = `"2026-11-29T10:00:00.000005Z"`
 	for _, c := range []struct {
-		read func(string) (string, error)
-		row  string
-		want string // for an entry that is accepted
-		err  string // for one that is rejected
+		read  func(string) (string, error)
+		entry string
+		want  string // for an entry that is accepted
+		err   string // for one that is rejected
 	}{
 		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`,
 			"k=7 end=1795946400000005", ""},
@@ -74,12 +74,12 @@ func TestParseEntries(t *testing.T) {
 		{intent, `{"k":1,"tStart":2,"tEnd":3`, "", "not a JSON object"},
 		{intent, `17`, "", "not a JSON object"},
 	} {
-		got, err := c.read(c.row)
+		got, err := c.read(c.entry)
 		switch {
 		case c.err == "" && (err != nil || got != c.want):
-			t.Errorf("%s: %s, %v, want %s", c.row, got, err, c.want)
+			t.Errorf("%s: %s, %v, want %s", c.entry, got, err, c.want)
 		case c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)):
-			t.Errorf("%s: %s, %v, want an error with %q", c.row, got, err, c.err)
+			t.Errorf("%s: %s, %v, want an error with %q", c.entry, got, err, c.err)
 		}
 	}
 }

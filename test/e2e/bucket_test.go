@@ -27,7 +27,7 @@ type bucketFault struct {
 // bucketFaults returns faults that last until status reports them. No setting shortens that: a
 // temporary fault is retried for up to 31 s before the window is given up, a permanent one is
 // reported at once. TestBucketFaults of package sink has two minutes of each in simulated time. It
-// also has the store that accepts requests and never responses, which takes one or two minutes to
+// also has the store that accepts requests and never responds, which takes one or two minutes to
 // be reported, too long for here.
 func bucketFaults() []bucketFault {
 	const brief, long = 10 * time.Second, 40 * time.Second

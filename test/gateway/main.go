@@ -4,8 +4,8 @@
 //
 //	gateway ROOT ADDR ACCESS SECRET BUCKET...
 //
-// Objects are plain files under ROOT/<bucket>/<key>, so any reader opens them directly. It prints
-// "ready" and then serves until SIGTERM.
+// Objects are plain files under ROOT/buckets/<bucket>/<key>, so any reader opens them directly. It
+// prints "ready" and then serves until SIGTERM.
 package main
 
 import (
