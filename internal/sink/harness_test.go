@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -43,7 +44,7 @@ type fixture struct {
 	s3     *fakes3.Server
 	logs   lockedBuffer
 	now    stages.Now // clock of the sinks; nil = the test's
-	rand   io.Reader  // randomness of the sinks; nil = the system's
+	rand   io.Reader  // randomness of the sinks
 
 	shared *Shared // shared by all processes; nil = each has its own
 	key    string  // fingerprint of the encryption key of the next process
@@ -54,12 +55,25 @@ func withFixture(t *testing.T, test func(w *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})}
+		w.rand = &seededReader{source: rand.NewChaCha8([32]byte{})}
 		defer func() { w.s3.Close() }() // a test may have put another one in its place
 		test(w)
 		if strings.Contains(w.logs.String(), secret) {
 			t.Error("the log shows the secret")
 		}
 	})
+}
+
+// seededReader gives the sinks the same jitter in every run.
+type seededReader struct {
+	mu     sync.Mutex
+	source *rand.ChaCha8
+}
+
+func (r *seededReader) Read(p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.source.Read(p)
 }
 
 // process is the sink of one process.

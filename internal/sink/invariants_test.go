@@ -77,7 +77,9 @@ func TestNothingJoinsAListedWindow(t *testing.T) {
 				elapse(70 * time.Millisecond)
 			}
 			w.drainAndAudit(l)
-			if k := l.k("orders"); k < 10 {
+			// The pushes span 21 s. A window takes up to three polls: one to see its first record,
+			// and one or two until that is a second old.
+			if k := l.k("orders"); k < 7 {
 				t.Errorf("guard %v: only %d windows", guard, k)
 			}
 		})
