@@ -57,6 +57,8 @@ type Options struct {
 	Version string
 	// Status returns the `s3` field of /status. If it is nil or returns nil, the field is omitted.
 	Status func() any
+	// Configured, if not nil, is called after a request to this node has configured a queue.
+	Configured func(*state.QueueConfig)
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
 	// Ready is closed when the node has replayed its log after startup; until then /api returns
@@ -174,6 +176,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e := asError(err)
 	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
 		s.opts.Log.Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
+	} else {
+		s.opts.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
+			Str("code", string(e.Code)).Msg("request rejected")
 	}
 	route.errorFormat.write(w, r, e)
 }

@@ -33,11 +33,16 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	defer cancel()
 	applied, err := s.opts.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
 	if err != nil {
+		s.logIfOutcomeUnknown(r, err, cmd.Queue, "queue may have been configured")
 		return err
 	}
 	meta, ok := applied.(*state.QueueConfig)
 	if !ok {
 		return fmt.Errorf("configure: unexpected result type %T", applied)
+	}
+	s.logChange(r).Str("queue", meta.Name).Dict("options", nonDefaultOptions(meta)).Msg("queue configured")
+	if s.opts.Configured != nil {
+		s.opts.Configured(meta)
 	}
 	s.warnIneffectiveOptions(meta, cmd.Options)
 	for _, name := range unknown {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/rs/zerolog"
+
+	"queen/internal/sinkapi"
 )
 
 // TestIneffectiveOptionsAreLogged checks that an option without effect is logged each time it is
@@ -28,7 +30,7 @@ func TestIneffectiveOptionsAreLogged(t *testing.T) {
 		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: ignoring unknown queue option"},
 	} {
 		var lines bytes.Buffer
-		f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines) })
+		f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })
 		for range 2 {
 			f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"orders","options":`+options+`}`)
 		}
@@ -43,4 +45,29 @@ func TestIneffectiveOptionsAreLogged(t *testing.T) {
 			t.Errorf("%s:\n%swant\n%s", options, lines.String(), all.String())
 		}
 	}
+}
+
+func TestQueueChangesAreLogged(t *testing.T) {
+	var lines bytes.Buffer
+	var broker *fakeBroker
+	f := newFixture(t, func(o *Options) {
+		o.Log = zerolog.New(&lines).Level(zerolog.InfoLevel)
+		broker = o.Broker.(*fakeBroker)
+	})
+	check := func(method, path, body, want string) {
+		t.Helper()
+		lines.Reset()
+		f.do(method, path, []byte(body))
+		if got := lines.String(); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("%s %s logged %q, want %q", method, path, got, want)
+		}
+	}
+	const queue = "/api/v1/resources/queues/q"
+	check("POST", "/api/v1/configure", `{"queue":"q","options":{"retentionSeconds":60}}`,
+		`"queue":"q","options":{"retentionSeconds":60},"message":"queue configured"`)
+	check("DELETE", queue, "", `"queue":"q","message":"queue deleted"`)
+	check("DELETE", queue, "", "")
+	broker.proposeErr = sinkapi.ErrOutcomeUnknown
+	check("DELETE", queue, "", "queue may have been deleted")
+	check("POST", "/api/v1/configure", `{"queue":"q"}`, "queue may have been configured")
 }

@@ -70,8 +70,8 @@ const plaintextWarningInterval = time.Minute
 // encryptionEnabled.
 func (s *server) warnPlaintext(queue string) {
 	now := s.opts.Now().UnixNano()
-	if last := s.lastPlaintextWarning.Load(); last != 0 && now-last < int64(plaintextWarningInterval) ||
-		!s.lastPlaintextWarning.CompareAndSwap(s.lastPlaintextWarning.Load(), now) {
+	last := s.lastPlaintextWarning.Load()
+	if last != 0 && now-last < int64(plaintextWarningInterval) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
 		return
 	}
 	s.opts.Log.Warn().Str("queue", queue).Msg(plaintextWarning)

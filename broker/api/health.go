@@ -43,6 +43,12 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 	})
 }
 
+// handleLiveness serves GET /livez. It depends on neither a quorum, disk space nor the bucket,
+// because a restart would fix none of them. After an error that needs one, the process exits.
+func (s *server) handleLiveness(w http.ResponseWriter, _ *http.Request, _ []string) error {
+	return writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"})
+}
+
 func newRaftStatus(st raftnode.Status) RaftStatus {
 	apply := ApplyStatus{Skipped: []uint64{}}
 	if failure := Text(st.Failure); failure != "" {

@@ -151,6 +151,9 @@ func (s *server) changeMembership(
 	ctx, cancel := context.WithTimeout(r.Context(), time.Duration(timeoutMs)*time.Millisecond)
 	defer cancel()
 	m, err := s.opts.Members.ChangeMembership(ctx, c)
+	// Failures are logged too: a change that timed out may still take effect.
+	s.logChange(r).Str("request", r.Method+" "+r.URL.Path).Ints("nodes", c.IDs).Bool("ok", err == nil).Err(err).
+		Msg("membership change requested")
 	var changeErr *raftnode.ChangeError
 	switch {
 	case errors.As(err, &changeErr):

@@ -222,6 +222,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	applied, err := s.opts.Broker.Propose(ctx, command.KindDelete,
 		command.Delete{Tenant: s.tenant, Queue: params[0]}.Append(nil))
 	if err != nil {
+		s.logIfOutcomeUnknown(r, err, params[0], "queue may have been deleted")
 		return err
 	}
 	out, ok := applied.(*state.DeleteResult)
@@ -229,7 +230,9 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 		return fmt.Errorf("delete queue: unexpected result type %T", applied)
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(params[0])}
-	if !out.Existed {
+	if out.Existed {
+		s.logChange(r).Str("queue", params[0]).Msg("queue deleted")
+	} else {
 		resp.Message = "Queue not found"
 	}
 	return writeJSON(w, http.StatusOK, resp)

@@ -26,6 +26,11 @@ func (d Decimal) MarshalJSON() ([]byte, error) {
 	return strconv.AppendFloat(nil, float64(d), 'f', 3, 64), nil
 }
 
+// LivenessResponse is the body of GET /livez.
+type LivenessResponse struct {
+	Status string `json:"status"` // always "alive"
+}
+
 // HealthResponse is the body of GET /health.
 type HealthResponse struct {
 	Status  string     `json:"status"` // "healthy" or "settling"

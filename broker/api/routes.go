@@ -39,6 +39,7 @@ func Routes() []Route {
 		{"PUT", "/api/v1/system/raft/membership/voters", formatStandard, (*server).handleSetVoters},
 		{"DELETE", "/api/v1/system/raft/membership/members/:id", formatStandard, (*server).handleRemoveMember},
 		{"GET", "/health", formatStandard, (*server).handleHealth},
+		{"GET", "/livez", formatStandard, (*server).handleLiveness},
 		{"GET", "/status", formatStandard, (*server).handleStatus},
 		{"GET", "/metrics", formatStandard, (*server).handleMetrics},
 		{"GET", "/metrics/prometheus", formatStandard, (*server).handlePrometheus},

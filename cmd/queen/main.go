@@ -61,6 +61,7 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	root.SetArgs(append([]string{}, args...)) // cobra reads os.Args if given nil
 	root.SetOut(stdout)
 	root.SetErr(stderr)
+	addBuiltinCommands(root)
 	cmd, err := root.ExecuteC()
 	var code exitError
 	switch {
@@ -95,9 +96,32 @@ func newRootCommand(environ []string) *cobra.Command {
 	root.AddCommand(
 		newLakeCommand(environ),
 		newSettingsCommand(),
-		&cobra.Command{Use: "version", Short: "Print the version", Run: printVersion},
+		&cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs, Run: printVersion},
 	)
 	return root
+}
+
+// addBuiltinCommands adds cobra's help and completion commands, and makes them reject unknown
+// arguments, for which they would print help and succeed. The output of root must already be set.
+func addBuiltinCommands(root *cobra.Command) {
+	root.InitDefaultHelpCmd()
+	root.InitDefaultCompletionCmd()
+	for _, cmd := range root.Commands() {
+		switch cmd.Name() {
+		case "completion":
+			cmd.RunE = func(*cobra.Command, []string) error {
+				return errors.New("completion requires a shell: bash, fish, powershell or zsh")
+			}
+		case "help":
+			cmd.Args = func(_ *cobra.Command, args []string) error {
+				topic, rest, err := root.Find(args)
+				if err != nil {
+					return err
+				}
+				return cobra.NoArgs(topic, rest)
+			}
+		}
+	}
 }
 
 func newSettingsCommand() *cobra.Command {

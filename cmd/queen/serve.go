@@ -37,9 +37,18 @@ func serve(environ []string, stderr io.Writer) int {
 		return failStartup(logline.New(stderr, false, time.Now), err, exitConfig)
 	}
 	c, err := config.FromEnv(environ)
-	log := logline.New(stderr, c.LogJSON, now)
+	log, logOutput := openLog(stderr, c, now)
+	defer logOutput.Close(logFlushTimeout)
+	defer ignoreHangups(logline.Named(log, "queen"))()
 	if err != nil {
 		return failStartup(log, err, exitConfig)
+	}
+	if c.PprofAddr != "" {
+		stop, err := servePprof(c.PprofAddr, logline.Named(log, "queen"))
+		if err != nil {
+			return failStartup(log, err, exitFailed)
+		}
+		defer stop()
 	}
 	grace := stopGrace
 	if c.Sink != nil {
@@ -49,12 +58,13 @@ func serve(environ []string, stderr io.Writer) int {
 		fatal := make(chan error, 1)
 		restart := make(chan struct{}, 1)
 		n, err := node.New(node.Options{
-			Config: c,
-			Now:    now,
-			Log:    log,
-			Abort:  abort,
-			Memory: node.MemoryLimit(),
-			Tune:   node.Tune(environ),
+			Config:          c,
+			Now:             now,
+			Log:             log,
+			Memory:          node.MemoryLimit(),
+			Tune:            node.Tune(environ),
+			Abort:           abort,
+			DroppedLogLines: logOutput.Dropped,
 			Fatal: func(err error) {
 				select {
 				case fatal <- err:

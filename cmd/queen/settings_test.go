@@ -90,7 +90,19 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 			`{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
 		return fmt.Sprint(between(" "+text, " ", " "), " ", searchAndRemoveFiles(t, encryptedDir, "plain-to-be-seen"))
 	}
+	debugLines := func(t *testing.T, r *process) string {
+		return fmt.Sprint(strings.Contains(strings.Join(r.lines, ""), " DEBUG "))
+	}
+	profiles := func(t *testing.T, r *process) string {
+		url := r.url
+		if address := between(r.lines[0], "/debug/pprof/ without authentication listen=", "\n"); address != "" {
+			url = "http://" + address
+		}
+		return request(t, &process{url: url}, "GET", "/debug/pprof/goroutine", "")[:3]
+	}
 	return map[string][]settingCase{
+		"QUEEN_LOG_LEVEL":  {{nil, "false", debugLines}, {[]string{"QUEEN_LOG_LEVEL=debug"}, "true", debugLines}},
+		"QUEEN_PPROF_ADDR": {{nil, "404", profiles}, {[]string{"QUEEN_PPROF_ADDR=127.0.0.1:0"}, "200", profiles}},
 		"QUEEN_ENCRYPTION_KEY": {{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(encryptedDir, "a")}, "201 true",
 			pushEncrypted},
 			{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(encryptedDir, "b"),

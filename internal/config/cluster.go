@@ -77,6 +77,13 @@ func isHostPort(v string) bool {
 	return err == nil && err2 == nil && host != "" && !strings.Contains(host, " ") && n > 0
 }
 
+// isListenAddress is like isHostPort, but allows an empty host and port 0.
+func isListenAddress(v string) bool {
+	_, port, err := net.SplitHostPort(v)
+	_, err2 := strconv.ParseUint(port, 10, 16)
+	return err == nil && err2 == nil
+}
+
 func parseJoin(s *Setting, c *Config, _ environment, v string) error {
 	join, err := s.parseBool(v)
 	if join {
@@ -86,7 +93,7 @@ func parseJoin(s *Setting, c *Config, _ environment, v string) error {
 }
 
 func parseListen(_ *Setting, c *Config, _ environment, v string) error {
-	if _, port, err := net.SplitHostPort(v); err != nil || port == "" {
+	if !isListenAddress(v) {
 		return fmt.Errorf("QUEEN_RAFT_LISTEN=%q is not host:port", v)
 	}
 	c.ensureCluster().Listen = v

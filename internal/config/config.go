@@ -9,6 +9,8 @@ package config
 import (
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"queen/internal/secret"
 )
 
@@ -20,6 +22,10 @@ type Config struct {
 	NodeID  int    // QUEEN_RAFT_NODE_ID, 1
 	MaxBody int64  // QUEEN_MAX_BODY_BYTES, 32 MiB, at most 48 MiB
 	LogJSON bool   // QUEEN_LOG_FORMAT=json
+	// LogLevel is QUEEN_LOG_LEVEL, info.
+	LogLevel zerolog.Level
+	// PprofAddr is QUEEN_PPROF_ADDR, as host:port; unset = no profiles are served.
+	PprofAddr string
 	// EncryptionKey is QUEEN_ENCRYPTION_KEY, 64 hex digits; unset = payloads are not encrypted.
 	EncryptionKey secret.String
 	Cluster       *Cluster // nil in single-node mode

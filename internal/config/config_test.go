@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/rs/zerolog"
 
 	"queen/internal/record"
 	"queen/internal/secret"
@@ -28,7 +29,7 @@ const encryptionKey = "000102030405060708090A0b0c0d0e0f101112131415161718191a1b1
 
 func defaults() Config {
 	return Config{
-		Port: 6632, Bind: "0.0.0.0", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20,
+		Port: 6632, Bind: "0.0.0.0", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
 		Sink: &Sink{
 			Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"},
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
@@ -92,6 +93,8 @@ func TestEverySetting(t *testing.T) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},
 		"QUEEN_LOG_FORMAT": {"JSON": func(c *Config) { c.LogJSON = true }, "text": func(*Config) {}},
+		"QUEEN_LOG_LEVEL":  {"Warning": func(c *Config) { c.LogLevel = zerolog.WarnLevel }, "info": func(*Config) {}},
+		"QUEEN_PPROF_ADDR": {":6060": func(c *Config) { c.PprofAddr = ":6060" }},
 		"QUEEN_S3_EMBEDDED": {
 			"Yes": func(*Config) {}, "1": func(*Config) {}, "on": func(*Config) {}, "off": noSink, "0": noSink,
 			"NO": noSink,
@@ -239,7 +242,7 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 // be useless.
 func TestEveryFieldIsFilled(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms",
-		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t",
+		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca"))

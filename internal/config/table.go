@@ -158,6 +158,23 @@ func brokerSettings() []Setting {
 			Purpose: "the format of log lines on stderr",
 			parse:   parseLogFormat,
 		},
+		{
+			Env: "QUEEN_LOG_LEVEL", Scope: Broker, Kind: Choice, Default: "info", Noun: "log level",
+			Options: []Option{
+				{Value: "error", Description: "logs only failures"},
+				{Value: "warn", Aliases: []string{"warning"}, Description: "adds retries and ineffective settings"},
+				{Value: "info", Description: "adds startup, commits and configuration changes"},
+				{Value: "debug", Description: "adds rejected requests and raft's routine messages"},
+			},
+			Purpose: "the lowest severity that is logged",
+			parse:   parseLogLevel,
+		},
+		{
+			Env: "QUEEN_PPROF_ADDR", Scope: Broker,
+			Purpose: "the host:port that serves Go's profiles at /debug/pprof/ without authentication, " +
+				"such as 127.0.0.1:6060; unset opens no port",
+			parse: parsePprofAddr,
+		},
 	}
 }
 

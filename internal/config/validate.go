@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/rs/zerolog"
+
 	"queen/internal/secret"
 )
 
@@ -42,6 +44,23 @@ func parseLogFormat(s *Setting, c *Config, _ environment, v string) error {
 	format, err := s.parseChoice(v)
 	c.LogJSON = format == "json"
 	return err
+}
+
+func parseLogLevel(s *Setting, c *Config, _ environment, v string) error {
+	level, err := s.parseChoice(v)
+	if err != nil {
+		return err
+	}
+	c.LogLevel, err = zerolog.ParseLevel(level)
+	return err
+}
+
+func parsePprofAddr(s *Setting, c *Config, _ environment, v string) error {
+	if !isListenAddress(v) {
+		return fmt.Errorf("%s=%s is not host:port. It is %s", s.Env, oneLine(v), s.Purpose)
+	}
+	c.PprofAddr = v
+	return nil
 }
 
 func parseEmbedded(s *Setting, c *Config, _ environment, v string) error {

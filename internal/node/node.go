@@ -25,6 +25,7 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/encryption"
+	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/logline"
 )
@@ -52,6 +53,8 @@ type Options struct {
 	Memory uint64
 	// Tune, if not nil, adjusts the Go runtime to the sink's load.
 	Tune func(Tuning)
+	// DroppedLogLines, if not nil, returns how many lines of Log could not be written.
+	DroppedLogLines func() int64
 }
 
 // Validate reports every problem.
@@ -95,6 +98,9 @@ func New(o Options) (*Node, error) {
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
+	}
+	if o.DroppedLogLines == nil {
+		o.DroppedLogLines = func() int64 { return 0 }
 	}
 	var key *encryption.Key
 	if text := o.Config.EncryptionKey; text.Set() {
@@ -168,6 +174,7 @@ func (n *Node) startSink() {
 	select {
 	case <-n.broker.Ready():
 		n.sink.start()
+		n.checkAllSinkHolds()
 	case <-n.stopping:
 	}
 }
@@ -190,7 +197,18 @@ func (n *Node) newHandler() (http.Handler, error) {
 		o.Status = n.sink.status
 		o.Gatherers = []prometheus.Gatherer{n.sink.metrics()}
 	}
+	o.Gatherers = append(o.Gatherers, n.logMetrics())
+	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
 	return api.New(o)
+}
+
+func (n *Node) logMetrics() prometheus.Gatherer {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "queen_log_lines_dropped_total",
+		Help: "Log lines dropped because stderr was blocked or failing.",
+	}, func() float64 { return float64(n.opts.DroppedLogLines()) }))
+	return registry
 }
 
 // logStartup logs where the node listens, where its data is, and what the sink does.

@@ -1,0 +1,43 @@
+package api
+
+import (
+	"errors"
+	"net/http"
+
+	"github.com/rs/zerolog"
+
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/internal/sinkapi"
+)
+
+// logChange starts the log line of an administrative change. Only the node that received the
+// request logs it: that node knows the client, and a replay of the log repeats nothing.
+func (s *server) logChange(r *http.Request) *zerolog.Event {
+	return s.opts.Log.Info().Str("client", r.RemoteAddr)
+}
+
+// logIfOutcomeUnknown logs a failed change to a queue that may still have been applied, for example
+// after the client disconnected.
+func (s *server) logIfOutcomeUnknown(r *http.Request, err error, queue, message string) {
+	if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		s.opts.Log.Warn().Str("client", r.RemoteAddr).Str("queue", queue).Err(err).Msg(message)
+	}
+}
+
+// nonDefaultOptions returns the options of a queue that differ from their defaults.
+func nonDefaultOptions(meta *state.QueueConfig) *zerolog.Event {
+	options := zerolog.Dict()
+	for _, spec := range state.OptionSpecs() {
+		switch o := meta.Option(spec.Number); {
+		case o == spec.Default:
+		case spec.Type == command.TypeBool:
+			options.Bool(spec.Name, o.Bool)
+		case spec.Type == command.TypeString:
+			options.Str(spec.Name, o.Str)
+		default:
+			options.Int64(spec.Name, o.Int)
+		}
+	}
+	return options
+}

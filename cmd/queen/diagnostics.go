@@ -1,0 +1,88 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	stdlog "log"
+	"net"
+	"net/http"
+	"net/http/pprof"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
+	"queen/internal/logline"
+)
+
+// logFlushTimeout is how long an exiting process waits for the reader of stderr.
+const logFlushTimeout = 5 * time.Second
+
+// openLog returns the logger of a broker, and its output, which the caller must close. A reader of
+// stderr that stalls or exits does not affect the process.
+func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerolog.Logger, out *logline.AsyncWriter) {
+	// Unlike signal.Ignore, this is not inherited by a credential_process.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	out = logline.NewAsyncWriter(stderr, func(dropped int64) {
+		logger := logline.Named(log, "queen")
+		logger.Error().Int64("lines", dropped).Msg("dropped log lines because stderr was blocked or failing")
+	})
+	log = logline.New(out, c.LogJSON, now).Level(c.LogLevel)
+	stdlog.SetFlags(0)
+	stdlog.SetOutput(logline.Named(log, "library")) // net/http, for one, would write to stderr directly
+	return log, out
+}
+
+// ignoreHangups logs and ignores SIGHUP, which log rotation and closing terminals send. After stop,
+// it is ignored silently.
+func ignoreHangups(log zerolog.Logger) (stop func()) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	done := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for {
+			select {
+			case <-hangups:
+				log.Info().Msg("ignoring SIGHUP: settings are read only at startup")
+			case <-done:
+				return
+			}
+		}
+	})
+	return func() {
+		close(done)
+		wg.Wait()
+	}
+}
+
+// servePprof serves Go's profiles until stop is called. They have their own port, so that they are
+// not exposed to API clients, and are available while the node starts, stops or is overloaded.
+func servePprof(address string, log zerolog.Logger) (stop func(), err error) {
+	listener, err := net.Listen("tcp", address)
+	if err != nil {
+		return nil, fmt.Errorf("QUEEN_PPROF_ADDR: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second}
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			log.Error().Err(err).Msg("pprof server failed")
+		}
+	})
+	log.Info().Str("listen", listener.Addr().String()).Msg("serving /debug/pprof/ without authentication")
+	return func() {
+		server.Close()
+		wg.Wait()
+	}, nil
+}

@@ -1,0 +1,57 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/commit"
+	"queen/internal/logline"
+	"queen/internal/record"
+)
+
+// checkAllSinkHolds checks every queue at startup, because a sink may have been renamed or removed.
+func (n *Node) checkAllSinkHolds() {
+	var queues []*state.QueueConfig
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = n.broker.State().Read(func(r *state.Reader) error {
+		queues = r.Queues(uuid.MustParse(record.DefaultTenant))
+		return nil
+	})
+	n.checkSinkHolds(queues...)
+}
+
+// checkSinkHolds warns, once per sink name, about queues whose retentionSinkHold names no sink that
+// mirrors them. Such a hold keeps records for its maximum time, which can fill the disk.
+func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
+	unmirrored := map[string][]string{} // queue names by sink name
+	for _, q := range queues {
+		if sink := q.Option(command.OptRetentionSinkHold).Str; sink != "" && !n.mayMirror(sink, q.Name) {
+			unmirrored[sink] = append(unmirrored[sink], q.Name)
+		}
+	}
+	log := logline.Named(n.opts.Log, "queen")
+	for _, sink := range slices.Sorted(maps.Keys(unmirrored)) {
+		names := unmirrored[sink]
+		log.Warn().Str("sink", sink).Str("queue", names[0]).Int("other_queues", len(names)-1).
+			Msg("retentionSinkHold names no running sink of this queue, so records are kept for " +
+				"retentionSinkHoldMaxSeconds: compare it with QUEEN_S3_SINK and QUEEN_S3_QUEUES")
+	}
+}
+
+// mayMirror reports whether a running sink may mirror a queue. The queues of a sink that runs only
+// on other nodes are not known here.
+func (n *Node) mayMirror(sink, queue string) bool {
+	if local := n.opts.Config.Sink; local != nil && local.Name == sink {
+		return local.All || slices.Contains(local.Queues, queue)
+	}
+	if n.opts.Config.Cluster == nil {
+		return false
+	}
+	nodes, err := n.broker.LocalKV(record.DefaultTenant).Prefix(context.Background(), commit.PresencePrefix(sink))
+	return err != nil || len(nodes) > 0
+}
