@@ -109,6 +109,15 @@ func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	return run()
 }
 
+// GetLog reads one entry. raft-wal alone would still return entries that were truncated from the
+// front of its newest file, until it is opened again.
+func (s *walStore) GetLog(index uint64, dst *raft.Log) error {
+	if first, err := s.FirstIndex(); err == nil && index < first {
+		return raft.ErrLogNotFound
+	}
+	return s.WAL.GetLog(index, dst)
+}
+
 // StoreLog stores one entry.
 func (s *walStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{e}) }
 

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -138,4 +139,18 @@ func checkTail(m crashImage) error {
 		}
 	}
 	return s.Close()
+}
+
+func TestTruncatedEntriesAreNotFound(t *testing.T) {
+	s, err := OpenDisk(t.TempDir(), 1<<20, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	if err := errors.Join(s.StoreLogs([]*raft.Log{{Index: 1}, {Index: 2}}), s.DeleteRange(1, 1)); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.GetLog(1, &raft.Log{}); !errors.Is(err, raft.ErrLogNotFound) {
+		t.Errorf("got %v, want ErrLogNotFound", err)
+	}
 }
