@@ -57,6 +57,11 @@ type Options struct {
 	// owner then has to close this broker and open another one on the same directory. Required with
 	// Cluster; it must not wait for Close.
 	Restart func()
+	// ForceRecover makes this node the only member of its cluster, unless the previous start had
+	// this option too (recover.go).
+	ForceRecover bool
+	// UpgradeInterval is how often a leader tries to raise the cluster version; 0 means never.
+	UpgradeInterval time.Duration
 }
 
 // Validate reports all problems at once.
@@ -106,6 +111,7 @@ type Broker struct {
 	wakeFlush chan struct{}         // signals that diskCheckBytes more were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
 	diskFull  atomic.Bool           // less than the reserve is free on disk
+	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
 	stop      context.CancelFunc // stops the loops
@@ -179,6 +185,9 @@ func (b *Broker) open(ctx context.Context) error {
 	b.checkDiskSpace()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
+	if b.opts.UpgradeInterval > 0 {
+		b.loops.Go(func() { b.upgradeLoop(loopCtx) })
+	}
 	return nil
 }
 
@@ -275,7 +284,7 @@ func (b *Broker) admit(kind command.Kind) error {
 	case kind == command.KindPush && b.diskFull.Load():
 		return raftlog.ErrDiskFull
 	}
-	return nil
+	return b.checkClusterVersion(kind)
 }
 
 // State returns the applied state of this node.

@@ -18,8 +18,7 @@ import (
 // Cluster configures a node as a member of a cluster.
 type Cluster struct {
 	Self          peer.Member   // the node's ID, and the addresses at which others reach it
-	InitialVoters []peer.Member // the initial voters, including this node; used when the log is empty
-	Join          bool          // if the log is empty, wait until a leader adds this node
+	InitialVoters []peer.Member // used when the log is empty, and includes this node; none: wait to be added
 	Token         string        // shared by all nodes of the cluster
 	Listener      net.Listener  // accepts connections on the raft port
 	TLS           *tls.Config   // for the streams between nodes; nil: not encrypted
@@ -42,41 +41,52 @@ func (c *Cluster) Validate() error {
 	return errors.Join(errs...)
 }
 
-// openPeerPort opens the raft port to the other nodes. It returns nil in single-node mode. storedID
-// is the cluster ID from FORMAT, or zero. It is advertised until the state has one again, which may
-// require a leader: an initial voter that lost its disk asks its peers whether a cluster already
-// exists.
+// handshakeID returns the ID by which nodes tell their cluster from others: that of the latest
+// recovery, or else the cluster ID. storedID is the cluster ID from FORMAT, or zero. It is
+// advertised until the state has one again, which may require a leader: an initial voter that lost
+// its disk asks its peers whether a cluster already exists.
+func (b *Broker) handshakeID(storedID [16]byte) [16]byte {
+	if id, ok := b.state.RecoveryID(); ok {
+		return id
+	}
+	if id, ok := b.state.ClusterID(); ok {
+		return id
+	}
+	return storedID
+}
+
+func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
+	c := b.opts.Cluster
+	return peer.Options{
+		Self:           c.Self,
+		Token:          c.Token,
+		Listener:       c.Listener,
+		Dial:           c.Dial,
+		TLS:            c.TLS,
+		ClusterID:      func() [16]byte { return b.handshakeID(storedID) },
+		ClusterVersion: b.state.ClusterVersion,
+		MaxVersion:     command.MaxClusterVersion,
+		Now:            b.opts.Now,
+		Log:            b.opts.Log,
+	}
+}
+
+// openPeerPort opens the raft port to the other nodes. It returns nil in single-node mode.
 func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 	c := b.opts.Cluster
 	if c == nil {
 		return nil, nil
 	}
-	clusterID := func() [16]byte {
-		if clusterID, known := b.state.ClusterID(); known {
-			return clusterID
-		}
-		return storedID
-	}
 	last, err := b.logStore.LastIndex()
 	if err != nil {
 		return nil, fmt.Errorf("raft log: %w", err)
 	}
-	mux, err := peer.New(peer.Options{
-		Self:         c.Self,
-		Token:        c.Token,
-		Listener:     c.Listener,
-		Dial:         c.Dial,
-		TLS:          c.TLS,
-		ClusterID:    clusterID,
-		Bootstrapped: storedID == [16]byte{} && last > raftnode.BootstrapEntries,
-		Now:          b.opts.Now,
-		Log:          b.opts.Log,
-	})
-	if err != nil {
+	opts := b.peerOptions(storedID)
+	opts.Bootstrapped = storedID == [16]byte{} && last > raftnode.BootstrapEntries
+	if b.mux, err = peer.New(opts); err != nil {
 		return nil, err
 	}
-	b.mux = mux
-	return &raftnode.Cluster{Mux: mux, Self: c.Self, InitialVoters: c.InitialVoters, Join: c.Join}, nil
+	return &raftnode.Cluster{Mux: b.mux, Self: c.Self, InitialVoters: c.InitialVoters}, nil
 }
 
 // closePeerPort closes the raft port, which the raft node has already done if it was started.

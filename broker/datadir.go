@@ -27,6 +27,8 @@ const (
 	segmentsDir = "segments"
 
 	snapshotsDir = "snapshots"
+	outgoingDir  = "snapshots-outgoing" // the snapshot that a backup is reading
+	recoveryFile = "RECOVERY"
 	restoreFile  = "RESTORE"
 	// fromLeader is the second line of RESTORE if the snapshot came from another node. The raft log
 	// then continues from the snapshot.

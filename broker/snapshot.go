@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"queen/broker/raftnode"
 	"queen/broker/snapshot"
 )
 
@@ -84,14 +85,7 @@ func (b *Broker) takeSnapshot() error {
 	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 { // may have changed since snapshotDue
 		return nil
 	}
-	source := snapshot.Source{
-		FS:       b.disk,
-		Format:   filepath.Join(b.opts.Dir, formatFile),
-		Root:     filepath.Join(b.opts.Dir, snapshotsDir),
-		State:    b.state,
-		Segments: b.segments,
-		Meta:     b.node.SnapshotMeta,
-	}
+	source := b.snapshotSource(b.snapshotsPath(), b.node.SnapshotMeta)
 	if b.snapshots.newest != nil {
 		source.Latest = b.snapshots.newest.Applied
 	}
@@ -108,6 +102,18 @@ func (b *Broker) takeSnapshot() error {
 		return nil // the state is empty
 	}
 	return b.compactLog(b.snapshots.newest.Applied)
+}
+
+// snapshotSource describes this node for a snapshot in the directory root.
+func (b *Broker) snapshotSource(root string, meta func(uint64) (raftnode.SnapshotMeta, error)) snapshot.Source {
+	return snapshot.Source{
+		FS:       b.disk,
+		Format:   filepath.Join(b.opts.Dir, formatFile),
+		Root:     root,
+		State:    b.state,
+		Segments: b.segments,
+		Meta:     meta,
+	}
 }
 
 // compactLog removes the older snapshots and the part of the raft log that the snapshot at this

@@ -50,7 +50,7 @@ func (t snapshotTransfer) Send(index uint64) (io.ReadCloser, error) {
 	return &outgoingSnapshot{ReadCloser: r, release: sync.OnceFunc(func() { s.sending.Add(-1) })}, nil
 }
 
-// outgoingSnapshot is the stream of a snapshot to another node.
+// outgoingSnapshot is the stream of a snapshot to another node or to a backup.
 type outgoingSnapshot struct {
 	io.ReadCloser
 	release func() // releases the snapshot; must not block, because that would delay the last bytes

@@ -87,7 +87,9 @@ func (b *Broker) unload() error {
 	if b.state != nil {
 		errs = append(errs, b.state.Close())
 	}
-	errs = append(errs, b.segments.Close())
+	if b.segments != nil {
+		errs = append(errs, b.segments.Close())
+	}
 	b.state = nil
 	b.segments = nil
 	return errors.Join(errs...)
@@ -158,6 +160,12 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		return err
 	}
 	if err := snapshot.CleanIncoming(b.disk, b.snapshotsPath()); err != nil {
+		return err
+	}
+	if err := b.disk.RemoveAll(filepath.Join(b.opts.Dir, outgoingDir)); err != nil {
+		return fmt.Errorf("remove the snapshot of an interrupted backup: %w", err)
+	}
+	if err := b.recoverIfRequested(ctx, clusterID); err != nil {
 		return err
 	}
 	cluster, err := b.openPeerPort(clusterID)

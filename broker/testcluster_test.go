@@ -73,7 +73,7 @@ func (c *testCluster) options(id int, join bool) Options {
 	opts.Restart = func() { c.restarts <- id }
 	opts.NodeID, opts.Now, opts.Log = id, time.Now, zerolog.Nop()
 	opts.Cluster = &Cluster{
-		Self: testMember(id), InitialVoters: c.initialVoters, Join: join, Token: "secret", Listener: l,
+		Self: testMember(id), InitialVoters: c.initialVoters, Token: "secret", Listener: l,
 		Dial: c.net.Dialer(testMember(id).Raft),
 	}
 	if join {

@@ -40,6 +40,8 @@ type Options struct {
 	// Members manages cluster membership. It is nil in single-node mode, which disables the
 	// membership routes.
 	Members Members
+	// Backup opens a backup of this node as a stream of size bytes. Nil disables the route.
+	Backup func() (stream io.ReadCloser, size int64, err error)
 	// MaxBody is the size limit of a request body, in bytes.
 	MaxBody int64
 	// Memory is the memory limit of the process in bytes, or 0 if unknown. Large request bodies

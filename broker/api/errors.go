@@ -35,6 +35,7 @@ const (
 	codeOutcomeUnknown Code = "outcome_unknown"
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
+	codeBackupRunning  Code = "backup_running"
 	codeInternal       Code = "internal"
 )
 
@@ -69,6 +70,7 @@ func errorTable() []errorSpec {
 			"disk full, nothing was stored: free up space in this node's data directory, then try again"},
 		{codeEncryption, http.StatusConflict, 0,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
+		{codeBackupRunning, http.StatusConflict, 0, "this node is already sending a backup: wait until it is done"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }

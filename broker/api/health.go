@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 
+	"queen/broker/command"
 	"queen/broker/raftnode"
 )
 
@@ -39,7 +40,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 		Status:  health,
 		Engine:  "raft",
 		Version: s.opts.Version,
-		Raft:    newRaftStatus(st),
+		Raft:    s.raftStatus(st),
 	})
 }
 
@@ -49,20 +50,22 @@ func (s *server) handleLiveness(w http.ResponseWriter, _ *http.Request, _ []stri
 	return writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"})
 }
 
-func newRaftStatus(st raftnode.Status) RaftStatus {
+func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 	apply := ApplyStatus{Skipped: []uint64{}}
 	if failure := Text(st.Failure); failure != "" {
 		apply.Failure = &failure
 	}
 	return RaftStatus{
-		Role:         st.Role,
-		Leader:       st.Role == "leader",
-		Term:         st.Term,
-		Applied:      st.Applied,
-		Commit:       st.Commit,
-		Lag:          st.Commit - min(st.Applied, st.Commit),
-		StorageReady: st.Failure == "" && !st.DiskFull,
-		Apply:        apply,
+		Role:              st.Role,
+		Leader:            st.Role == "leader",
+		Term:              st.Term,
+		Applied:           st.Applied,
+		Commit:            st.Commit,
+		Lag:               st.Commit - min(st.Applied, st.Commit),
+		StorageReady:      st.Failure == "" && !st.DiskFull,
+		ClusterVersion:    s.opts.Broker.State().ClusterVersion(),
+		MaxClusterVersion: command.MaxClusterVersion,
+		Apply:             apply,
 	}
 }
 

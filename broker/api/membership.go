@@ -29,7 +29,7 @@ const (
 func changeStatus(code string) int {
 	switch code {
 	case "in_flight", "no_quorum", "last_voter", "learner_behind", "already_voter", "address_mismatch",
-		"membership_changed", "leader_changed":
+		"membership_changed", "leader_changed", "version_too_old", "wrong_cluster":
 		return http.StatusConflict
 	case "leader_unreachable":
 		return http.StatusServiceUnavailable
@@ -110,12 +110,12 @@ func (s *server) handleRemoveMember(w http.ResponseWriter, r *http.Request, para
 }
 
 // rejectTenant rejects a request made on behalf of a tenant, and reports whether it did. Only the
-// operator manages membership.
+// operator uses the system routes.
 func (s *server) rejectTenant(w http.ResponseWriter, r *http.Request) bool {
 	if r.Header.Get("X-Queen-Tenant") == "" {
 		return false
 	}
-	writeChangeError(w, "forbidden", "tenants cannot access cluster membership: remove the x-queen-tenant header")
+	writeChangeError(w, "forbidden", "tenants cannot access system routes: remove the x-queen-tenant header")
 	return true
 }
 

@@ -147,7 +147,7 @@ func (s *server) handleMetrics(w http.ResponseWriter, _ *http.Request, _ []strin
 		Memory:   MemoryUsage{RSS: residentBytes()},
 		CPU:      CPUUsage{User: usage.Utime.Nano() / 1000, System: usage.Stime.Nano() / 1000},
 		Engine:   "raft",
-		Raft:     newRaftStatus(s.opts.Broker.Status()),
+		Raft:     s.raftStatus(s.opts.Broker.Status()),
 	})
 }
 

@@ -49,8 +49,12 @@ type RaftStatus struct {
 	Lag     uint64 `json:"lag"` // entries committed but not yet applied
 	// StorageReady means that a push can be stored: there was no fatal error, and free disk space
 	// is above the reserve.
-	StorageReady bool        `json:"storageReady"`
-	Apply        ApplyStatus `json:"apply"`
+	StorageReady bool `json:"storageReady"`
+	// ClusterVersion is the version that all members support; MaxClusterVersion is the highest one
+	// that this node does.
+	ClusterVersion    int         `json:"clusterVersion"`
+	MaxClusterVersion int         `json:"maxClusterVersion"`
+	Apply             ApplyStatus `json:"apply"`
 }
 
 // ApplyStatus reports whether the state machine has failed.

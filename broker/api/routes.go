@@ -33,6 +33,7 @@ func Routes() []Route {
 		{"GET", "/api/v1/resources/queues", formatStandard, (*server).handleListQueues},
 		{"GET", "/api/v1/resources/queues/:queue", formatPlain, (*server).handleQueueDetail},
 		{"DELETE", "/api/v1/resources/queues/:queue", formatPlain, (*server).handleDeleteQueue},
+		{"GET", BackupPath, formatStandard, (*server).handleBackup},
 		{"GET", "/api/v1/system/raft/membership", formatStandard, (*server).handleMembership},
 		{"POST", "/api/v1/system/raft/membership/learners", formatStandard, (*server).handleAddLearner},
 		{"POST", "/api/v1/system/raft/membership/promote", formatStandard, (*server).handlePromote},
@@ -60,7 +61,8 @@ func (r *Route) needsState() bool {
 // routesFor leaves out routes that this node cannot serve.
 func routesFor(opts Options) []Route {
 	return slices.DeleteFunc(Routes(), func(r Route) bool {
-		return opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath)
+		return opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath) ||
+			opts.Backup == nil && r.Pattern == BackupPath
 	})
 }
 

@@ -28,6 +28,8 @@ const (
 	KindConfigure Kind = 5 // body: Configure
 	KindRetain    Kind = 6 // body: Retain
 	KindDelete    Kind = 7 // body: Delete
+	KindUpgrade   Kind = 8 // body: u32 cluster version
+	KindRecover   Kind = 9 // body: 16 bytes recovery ID
 )
 
 // Sizes, in bytes.
@@ -75,6 +77,10 @@ func (k Kind) String() string {
 		return "retain"
 	case KindDelete:
 		return "delete"
+	case KindUpgrade:
+		return "upgrade"
+	case KindRecover:
+		return "recover"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }
@@ -148,7 +154,7 @@ func decodeOne(b []byte) (Command, int, error) {
 	}
 	c := Command{Kind: Kind(b[1]), Time: record.Micros(binary.BigEndian.Uint64(b[8:])), Body: body}
 	copy(c.RequestID[:], b[16:])
-	if c.Kind < KindBootstrap || c.Kind > KindDelete {
+	if c.Kind.ClusterVersion() == 0 {
 		return Command{}, 0, fmt.Errorf("%v: %w", c.Kind, ErrVersion)
 	}
 	if flags := binary.BigEndian.Uint16(b[2:]); flags != 0 {

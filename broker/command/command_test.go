@@ -218,7 +218,7 @@ func TestUnknownVersionOrKindIsRejected(t *testing.T) {
 		"entry version":   {2},
 		"command version": entryWithHeader(func(h []byte) { h[0] = 2 }),
 		"kind 0":          entryWithHeader(func(h []byte) { h[1] = 0 }),
-		"kind 8":          entryWithHeader(func(h []byte) { h[1] = 8 }),
+		"kind 200":        entryWithHeader(func(h []byte) { h[1] = 200 }),
 		"flags":           entryWithHeader(func(h []byte) { h[3] = 1 }),
 	} {
 		if _, err := command.Decode(entry); !errors.Is(err, command.ErrVersion) {

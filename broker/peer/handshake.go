@@ -16,6 +16,8 @@ import (
 //	client: kind, nonce[32], clusterID[16], len+client ID, len+expected server ID, proof[32]
 //	server: result, clusterID[16], proof[32]
 //
+// The kind byte also carries a cluster version (kindBits).
+//
 // A proof is an HMAC-SHA256, keyed with the token, over the sender's role ("dialler" or
 // "acceptor"), both nonces, both node IDs, the kind and the sender's cluster ID. It is therefore
 // valid for one stream in one direction. The token itself is never sent.
@@ -35,6 +37,22 @@ const (
 	Raft    Kind = 1 // raft RPCs
 	Forward Kind = 2 // HTTP: commands and membership changes for the leader
 	Probe   Kind = 3 // handshake only, to learn the server's cluster ID
+)
+
+// kindBits is the number of low bits that hold the Kind in the first byte of a hello. The others
+// hold the cluster version that the server must support, minus one. Builds that know of no cluster
+// versions thus accept version 1, and reject any other as an unknown kind.
+const kindBits = 3
+
+// maxVersion is the highest cluster version that fits into a hello.
+const maxVersion = 1 << (8 - kindBits)
+
+// Reasons why a peer cannot be a member of this node's cluster.
+var (
+	ErrTooOld = errors.New(
+		"peer runs an older version of queen that does not support the cluster version: upgrade it")
+	ErrWrongCluster = errors.New(
+		"peer belongs to another cluster, or only one of the two nodes has been through a recovery")
 )
 
 // Handshake results.
@@ -62,11 +80,11 @@ func resultError(result byte) error {
 	case resultWrongNode:
 		return errors.New("a different node is listening at this address")
 	case resultWrongCluster:
-		return errors.New("peer belongs to another cluster")
+		return ErrWrongCluster
 	case resultNoClusterID:
 		return errNoClusterID
 	case resultBadKind:
-		return errors.New("peer does not support this stream kind; it may run an older version")
+		return ErrTooOld
 	}
 	return fmt.Errorf("peer rejected the handshake (code %d)", result)
 }
@@ -74,15 +92,18 @@ func resultError(result byte) error {
 // hello is the client's message.
 type hello struct {
 	kind      Kind
+	version   int // the cluster version that the server must support; 0 means 1
 	nonce     [nonceLen]byte
 	clusterID [clusterIDLen]byte
 	from, to  string
 }
 
+func (h hello) kindByte() byte { return byte(h.kind) | byte(max(h.version-1, 0))<<kindBits }
+
 func (h hello) proof(token string, side string, serverNonce [nonceLen]byte, clusterID [clusterIDLen]byte) []byte {
 	m := hmac.New(sha256.New, []byte(token))
 	for _, part := range [][]byte{
-		[]byte(side), serverNonce[:], h.nonce[:], {byte(h.kind), byte(len(h.from)), byte(len(h.to))}, []byte(h.from),
+		[]byte(side), serverNonce[:], h.nonce[:], {h.kindByte(), byte(len(h.from)), byte(len(h.to))}, []byte(h.from),
 		[]byte(h.to), clusterID[:],
 	} {
 		m.Write(part)
@@ -113,7 +134,7 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 	if _, err := rand.Read(h.nonce[:]); err != nil {
 		return clusterID, err
 	}
-	out := append([]byte{byte(h.kind)}, h.nonce[:]...)
+	out := append([]byte{h.kindByte()}, h.nonce[:]...)
 	out = append(out, h.clusterID[:]...)
 	for _, id := range []string{h.from, h.to} {
 		out = append(append(out, byte(len(id))), id...)
@@ -142,7 +163,7 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 // so that the client can log it. A bootstrapped node that does not know its cluster ID yet rejects
 // a Probe; otherwise the client would conclude that no cluster exists.
 func serverHandshake(
-	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool,
+	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool, supported int,
 ) (hello, error) {
 	var nonce [nonceLen]byte
 	if _, err := rand.Read(nonce[:]); err != nil {
@@ -163,12 +184,16 @@ func serverHandshake(
 	case h.kind != Raft && h.kind != Forward && h.kind != Probe:
 		result = resultBadKind
 		err = fmt.Errorf("unknown stream kind %d", h.kind)
+	case h.version > supported:
+		result = resultBadKind
+		err = fmt.Errorf("peer asks for cluster version %d, this build supports up to %d: upgrade this node",
+			h.version, supported)
 	case h.to != self:
 		result = resultWrongNode
 		err = fmt.Errorf("peer expected node %s, but this is node %s", h.to, self)
 	case !clusterIDsMatch(clusterID, h.clusterID):
 		result = resultWrongCluster
-		err = errors.New("peer belongs to another cluster")
+		err = ErrWrongCluster
 	case bootstrapped && h.kind == Probe && clusterID == [clusterIDLen]byte{}:
 		result = resultNoClusterID
 		err = errNoClusterID
@@ -191,7 +216,8 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 	if _, err := io.ReadFull(c, head[:]); err != nil {
 		return h, nil, err
 	}
-	h.kind = Kind(head[0])
+	h.kind = Kind(head[0] & (1<<kindBits - 1))
+	h.version = int(head[0]>>kindBits) + 1
 	copy(h.nonce[:], head[1:])
 	copy(h.clusterID[:], head[1+nonceLen:])
 	for _, dst := range []*string{&h.from, &h.to} {

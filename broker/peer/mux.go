@@ -27,7 +27,7 @@ var errDialTimeout = fmt.Errorf(
 	"handshake timed out after %s: the peer is overloaded, hung or not a queen node",
 	dialTimeout)
 
-// Options configures a Mux. All but Dial and TLS are required.
+// Options configures a Mux. Self, Token, Listener, ClusterID and Now are required.
 type Options struct {
 	Self     Member
 	Token    string
@@ -37,11 +37,30 @@ type Options struct {
 	TLS  *tls.Config // mutual TLS; nil disables encryption
 	// ClusterID returns the cluster ID, or zeros while it is not known.
 	ClusterID func() [16]byte
+	// ClusterVersion returns the cluster version. No stream is opened to a node that does not
+	// support it. Nil means 1.
+	ClusterVersion func() int
+	// MaxVersion is the highest cluster version that this node supports, at most 32; 0 means 1.
+	MaxVersion int
 	// Bootstrapped says that the node's log belongs to a cluster, even if its cluster ID is not
 	// known.
 	Bootstrapped bool
 	Now          func() time.Time
 	Log          zerolog.Logger
+}
+
+func (o *Options) setDefaults() {
+	o.MaxVersion = max(o.MaxVersion, 1)
+	if o.ClusterVersion == nil {
+		o.ClusterVersion = func() int { return 1 }
+	}
+	if o.Dial == nil {
+		dialer := &net.Dialer{Timeout: dialTimeout}
+		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+			return dialer.DialContext(ctx, "tcp", address)
+		}
+	}
+	o.wrapTLS()
 }
 
 // Mux accepts streams from the other nodes of a cluster and opens streams to them.
@@ -67,13 +86,10 @@ func New(o Options) (*Mux, error) {
 	if o.Self.ID == "" || o.Token == "" || o.Listener == nil || o.ClusterID == nil || o.Now == nil {
 		return nil, errors.New("peer: Self.ID, Token, Listener, ClusterID and Now are required")
 	}
-	if o.Dial == nil {
-		dialer := &net.Dialer{Timeout: dialTimeout}
-		o.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-			return dialer.DialContext(ctx, "tcp", address)
-		}
+	if o.MaxVersion > maxVersion {
+		return nil, fmt.Errorf("peer: MaxVersion is %d, the handshake allows %d", o.MaxVersion, maxVersion)
 	}
-	o.wrapTLS()
+	o.setDefaults()
 	m := &Mux{opts: o, stop: make(chan struct{}), accepted: map[net.Conn]Kind{}}
 	m.bootstrapped.Store(o.Bootstrapped)
 	address := raftAddr(o.Self.Address())
@@ -97,11 +113,29 @@ func (m *Mux) Listener(k Kind) net.Listener {
 // ProbeClusterID returns a member's cluster ID, or zeros if it knows of no cluster. It fails if the
 // member belongs to a cluster whose ID it has not learned yet.
 func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte, error) {
-	c, clusterID, err := m.dial(ctx, to, address, Probe)
+	c, clusterID, err := m.dial(ctx, to, address, Probe, m.opts.ClusterVersion())
 	if err != nil {
 		return clusterID, err
 	}
 	return clusterID, ignoreClosed(c.Close())
+}
+
+// ProbeVersion returns nil if a member confirms that it supports a cluster version, and ErrTooOld
+// if it responds that it does not.
+func (m *Mux) ProbeVersion(ctx context.Context, to, address string, version int) error {
+	c, _, err := m.dial(ctx, to, address, Probe, version)
+	if err != nil {
+		return err
+	}
+	return ignoreClosed(c.Close())
+}
+
+// InSameCluster reports whether a member responds and has the cluster ID of o. Unlike a Mux, it
+// accepts no connections meanwhile.
+func InSameCluster(ctx context.Context, o Options, member Member) bool {
+	o.setDefaults()
+	clusterID, err := (&Mux{opts: o}).ProbeClusterID(ctx, member.ID, member.Address())
+	return err == nil && clusterID == o.ClusterID()
 }
 
 // MarkBootstrapped records that a leader has contacted this node.
@@ -120,11 +154,13 @@ func (m *Mux) observeClusterID(clusterID [16]byte) {
 
 // Dial opens a stream of one kind to a member. address is the one in raft's configuration.
 func (m *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
-	c, _, err := m.dial(ctx, to, address, k)
+	c, _, err := m.dial(ctx, to, address, k, m.opts.ClusterVersion())
 	return c, err
 }
 
-func (m *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [clusterIDLen]byte, error) {
+func (m *Mux) dial(
+	ctx context.Context, to, address string, k Kind, version int,
+) (net.Conn, [clusterIDLen]byte, error) {
 	var clusterID [clusterIDLen]byte
 	member := ParseMember(to, address)
 	if member.Raft == "" {
@@ -140,6 +176,7 @@ func (m *Mux) dial(ctx context.Context, to, address string, k Kind) (net.Conn, [
 	stop := context.AfterFunc(ctx, func() { closeConn(c) })
 	clusterID, err = clientHandshake(c, m.opts.Token, hello{
 		kind:      k,
+		version:   version,
 		clusterID: m.opts.ClusterID(),
 		from:      m.opts.Self.ID,
 		to:        to,
@@ -184,7 +221,8 @@ func (m *Mux) handleConn(c net.Conn) {
 		return
 	}
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
-	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load())
+	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load(),
+		m.opts.MaxVersion)
 	if !timeout.Stop() && err == nil {
 		err = errors.New("handshake timed out")
 	}

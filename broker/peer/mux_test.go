@@ -174,7 +174,7 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 			_, _ = io.Copy(io.Discard, local)
 		}
 	}()
-	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, false); err == nil {
+	if _, err := serverHandshake(remote, "secret", "2", [16]byte{}, false, 1); err == nil {
 		t.Error("replayed handshake was accepted")
 	}
 	closeConn(remote)
@@ -336,4 +336,19 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			t.Errorf("%d silent connections are held open after %s", got, handshakeTimeout)
 		}
 	})
+}
+
+func TestNoStreamToNodeBelowClusterVersion(t *testing.T) {
+	a, _ := openMux(t, "1", "secret", 7)
+	_, address := openMux(t, "2", "secret", 7)
+	if err := a.ProbeVersion(t.Context(), "2", address, 1); err != nil {
+		t.Errorf("probe for version 1: %v", err)
+	}
+	if err := a.ProbeVersion(t.Context(), "2", address, 2); !errors.Is(err, ErrTooOld) {
+		t.Errorf("probe for version 2: %v", err)
+	}
+	a.opts.ClusterVersion = func() int { return 2 }
+	if _, err := a.Dial(t.Context(), "2", address, Raft); !errors.Is(err, ErrTooOld) {
+		t.Errorf("stream at version 2: %v", err)
+	}
 }

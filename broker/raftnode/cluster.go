@@ -26,8 +26,7 @@ const (
 type Cluster struct {
 	Mux           *peer.Mux
 	Self          peer.Member
-	InitialVoters []peer.Member // includes this node; used only when the log is empty
-	Join          bool          // with an empty log, wait until a leader adds this node
+	InitialVoters []peer.Member // used when the log is empty, and includes this node; none: wait to be added
 }
 
 func (o Options) validateCluster() error {
@@ -74,13 +73,21 @@ func (o Options) initialConfiguration() raft.Configuration {
 	return config
 }
 
-// address is this node's address in raft's configuration. It is the node's ID while no other node
-// can reach it.
+// address is this node's address in raft's configuration.
 func (o Options) address() raft.ServerAddress {
-	if o.Cluster == nil || o.Cluster.Self.Raft == "" {
+	if o.Cluster == nil {
 		return raft.ServerAddress(o.NodeID)
 	}
-	return raft.ServerAddress(o.Cluster.Self.Address())
+	return serverAddress(o.Cluster.Self)
+}
+
+// serverAddress is a member's address in raft's configuration. It is the member's ID while no other
+// node can reach it.
+func serverAddress(m peer.Member) raft.ServerAddress {
+	if m.Raft == "" {
+		return raft.ServerAddress(m.ID)
+	}
+	return raft.ServerAddress(m.Address())
 }
 
 // newTransport returns the transport for raft RPCs to other nodes.

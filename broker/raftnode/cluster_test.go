@@ -92,7 +92,7 @@ func (c *testCluster) start(id string, join bool) {
 		},
 		Log:       zerolog.Nop(),
 		Fatal:     func(err error) { c.t.Errorf("node %s: fatal: %v", id, err) },
-		Cluster:   &Cluster{Self: testMember(id), InitialVoters: c.initialVoters, Join: join},
+		Cluster:   &Cluster{Self: testMember(id), InitialVoters: c.initialVoters},
 		Snapshots: noSnapshots{},
 		Restart: func() {
 			c.t.Error("unexpected snapshot received")

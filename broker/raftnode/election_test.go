@@ -311,7 +311,10 @@ func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 				Fatal:     func(err error) { t.Error("fatal:", err) },
 				Snapshots: noSnapshots{},
 				Restart:   func() {},
-				Cluster:   &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters, Join: join},
+				Cluster:   &Cluster{Mux: mux, Self: testMember("3"), InitialVoters: c.initialVoters},
+			}
+			if join {
+				o.Cluster.InitialVoters = nil
 			}
 			withStore(c.stores["2"])(&o)
 			n, err := Open(t.Context(), o, c.states["2"])

@@ -121,8 +121,11 @@ func (n *Node) addLearner(ctx context.Context, m Membership, c Change) error {
 			return nil
 		}
 	}
-	at := peer.Member{Raft: c.Raft, HTTP: c.HTTP}
-	return n.awaitChange(ctx, n.raft.AddNonvoter(raft.ServerID(strconv.Itoa(id)), raft.ServerAddress(at.Address()),
+	at := peer.Member{ID: strconv.Itoa(id), Raft: c.Raft, HTTP: c.HTTP}
+	if err := n.checkCanJoin(ctx, at); err != nil {
+		return err
+	}
+	return n.awaitChange(ctx, n.raft.AddNonvoter(raft.ServerID(at.ID), raft.ServerAddress(at.Address()),
 		m.MembershipIndex, timeLeft(ctx)))
 }
 

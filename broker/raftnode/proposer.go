@@ -33,7 +33,7 @@ var (
 	ErrOutcomeUnknown = fmt.Errorf("raft: %w", sinkapi.ErrOutcomeUnknown)
 	ErrTooLarge       = fmt.Errorf("command exceeds the maximum raft entry size (%d bytes)", command.MaxEntry)
 	ErrUnknownCommand = errors.New(
-		"the leader does not support this command: run the same version on all nodes")
+		"the cluster does not support this command: run the same version on all nodes")
 )
 
 // applier is the part of raft that the proposer needs.

@@ -110,23 +110,30 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 	return nil
 }
 
+// ownerKey is the stable store key of the ID of the cluster node that owns the log.
+const ownerKey = "Node"
+
 // checkNodeID stores which node owns this log, and rejects any other node: it could vote a second
 // time in a term in which the owner has voted.
 func (n *Node) checkNodeID() error {
-	const key = "Node"
-	value, err := n.store.Get([]byte(key))
-	if err != nil && err.Error() != notFound {
+	owned, err := checkOwner(n.opts.Dir, n.store, n.opts.NodeID)
+	if err != nil || owned || n.opts.Cluster == nil {
 		return err
 	}
-	if len(value) > 0 && string(value) != n.opts.NodeID {
-		return fmt.Errorf("the raft log in %s belongs to node %s, but this is node %s: "+
-			"correct QUEEN_RAFT_NODE_ID or use another directory", n.opts.Dir, value,
-			n.opts.NodeID)
+	return n.store.Set([]byte(ownerKey), []byte(n.opts.NodeID))
+}
+
+// checkOwner reports whether the node with this ID owns the log, and fails if another one does.
+func checkOwner(dir string, s raftlog.Store, id string) (bool, error) {
+	owner, err := s.Get([]byte(ownerKey))
+	if err != nil && err.Error() != notFound {
+		return false, err
 	}
-	if len(value) > 0 || n.opts.Cluster == nil {
-		return nil
+	if len(owner) > 0 && string(owner) != id {
+		return false, fmt.Errorf("the raft log in %s belongs to node %s, but this is node %s: "+
+			"correct QUEEN_RAFT_NODE_ID or use another directory", dir, owner, id)
 	}
-	return n.store.Set([]byte(key), []byte(n.opts.NodeID))
+	return len(owner) > 0, nil
 }
 
 // pollInterval is the poll interval of the loops that wait for this node to catch up.

@@ -3,9 +3,9 @@
 // (docs/formats.md section 6).
 //
 // The package takes a snapshot (take.go), lists and validates snapshots (find.go), converts one
-// back to a state and segments (restore.go), and sends one to another node (send.go, receive.go).
-// It has no policy: when to take or use a snapshot, and what of the log may be removed, is up to
-// the broker (broker/snapshot.go, broker/restore.go).
+// back to a state and segments (restore.go), and sends one to another node (send.go, receive.go) or
+// to a backup (backup.go). It has no policy: when to take or use a snapshot, and what of the log
+// may be removed, is up to the broker (broker/snapshot.go, broker/restore.go).
 //
 // Invariants:
 //

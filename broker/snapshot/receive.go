@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash"
 	"hash/crc32"
+	"io"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,17 +25,25 @@ const incomingName = "incoming"
 type Receiver struct {
 	disk vfs.FS
 	root string
-	want Manifest // the expected ClusterID (zeros: any), Applied and Term
+	want Manifest // the expected ClusterID (zeros: any), Applied (0: any) and Term
+	// create creates a file, given its path in the manifest.
+	create func(path string) (syncWriter, error)
 
 	buf       []byte
 	manifest  *Manifest // nil until the manifest has arrived
 	next      int       // index of the current file
-	file      vfs.File
+	file      syncWriter
 	remaining int64
 	// scratch holds a copy of the caller's bytes, because vfs.File.Write may modify its argument.
 	scratch []byte
 	sum     hash.Hash32
 	err     error // the first error: nothing is accepted after it
+}
+
+// syncWriter is the part of a file that a Receiver needs.
+type syncWriter interface {
+	io.WriteCloser
+	Sync() error
 }
 
 // Receive begins to receive the snapshot of an entry. It removes the remains of an earlier attempt.
@@ -43,6 +52,7 @@ func Receive(disk vfs.FS, root string, clusterID [16]byte, applied, term uint64)
 		return nil, fmt.Errorf("receive snapshot: %w", err)
 	}
 	r := &Receiver{disk: disk, root: root, want: Manifest{ClusterID: clusterID, Applied: applied, Term: term}}
+	r.create = func(path string) (syncWriter, error) { return disk.Create(r.path(path), vfs.WriteCategoryUnspecified) }
 	if err := CleanIncoming(disk, root); err != nil {
 		return nil, err
 	}
@@ -141,7 +151,7 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 	switch none := [16]byte{}; {
 	case r.want.ClusterID != none && m.ClusterID != r.want.ClusterID:
 		return n, fmt.Errorf("snapshot has cluster ID %x, but this node has %x", m.ClusterID, r.want.ClusterID)
-	case m.Applied != r.want.Applied || m.Term != r.want.Term:
+	case r.want.Applied != 0 && (m.Applied != r.want.Applied || m.Term != r.want.Term):
 		return n, fmt.Errorf("snapshot has index %d and term %d, expected index %d and term %d",
 			m.Applied, m.Term, r.want.Applied, r.want.Term)
 	}
@@ -157,7 +167,7 @@ func (r *Receiver) openFile() (err error) {
 		subdir != stateName && subdir != segmentsName) {
 		return fmt.Errorf("unexpected file %s in manifest", f.Path)
 	}
-	r.file, err = r.disk.Create(r.path(f.Path), vfs.WriteCategoryUnspecified)
+	r.file, err = r.create(f.Path)
 	r.remaining = f.Length
 	r.sum = crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	return err
@@ -173,7 +183,7 @@ func (r *Receiver) finishFile() error {
 	r.file = nil
 	r.next++
 	if err == nil && got != r.sum.Sum32() {
-		return fmt.Errorf("%s was corrupted in transit: checksum mismatch", f.Path)
+		return fmt.Errorf("%s was corrupted in transit or in storage: checksum mismatch", f.Path)
 	}
 	if err == nil && f.HasChecksum && f.Checksum != r.sum.Sum32() {
 		return fmt.Errorf("%s is corrupt on the sender: checksum mismatch", f.Path)
@@ -181,14 +191,19 @@ func (r *Receiver) finishFile() error {
 	return err
 }
 
+// checkComplete fails unless the whole stream has arrived intact.
+func (r *Receiver) checkComplete() error {
+	if r.err == nil && (r.manifest == nil || r.next < len(r.manifest.Files)) {
+		r.err = errors.New("receive snapshot: stream ended early, it is truncated")
+	}
+	return r.err
+}
+
 // Finish makes the received snapshot complete and durable, and returns it. It is still in its
 // temporary directory.
 func (r *Receiver) Finish() (Info, error) {
-	if r.err == nil && (r.manifest == nil || r.next < len(r.manifest.Files)) {
-		r.err = errors.New("receive snapshot: stream ended early")
-	}
-	if r.err != nil {
-		return Info{}, errors.Join(r.err, r.Abort())
+	if err := r.checkComplete(); err != nil {
+		return Info{}, errors.Join(err, r.Abort())
 	}
 	for _, part := range []string{stateName, segmentsName} {
 		if err := durable.SyncDir(r.disk, r.path(part)); err != nil {

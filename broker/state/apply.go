@@ -149,6 +149,12 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindDelete:
 		body, err := command.DecodeDelete(c.Body)
 		return deleteEffect{Delete: body}, err
+	case command.KindUpgrade:
+		version, err := command.DecodeUpgrade(c.Body)
+		return upgradeEffect{version: version}, err
+	case command.KindRecover:
+		id, err := command.DecodeRecover(c.Body)
+		return recoverEffect{id: id}, err
 	}
 	return nil, fmt.Errorf("%v: %w", c.Kind, command.ErrVersion)
 }
@@ -179,4 +185,6 @@ var (
 	_ effect = configureEffect{}
 	_ effect = retainEffect{}
 	_ effect = deleteEffect{}
+	_ effect = upgradeEffect{}
+	_ effect = recoverEffect{}
 )

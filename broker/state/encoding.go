@@ -43,6 +43,10 @@ const (
 	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3
 	// the tables of removed data (W, Z, F, L).
 	metaVersion = 3
+
+	// upgradedMetaVersion adds the cluster version and the recovery ID. It is written only once the
+	// cluster version was raised: until then, a node may go back to an earlier build.
+	upgradedMetaVersion = 4
 )
 
 // meta is the only entry of table M: the applied index, the clocks and the counters.
@@ -53,21 +57,34 @@ type meta struct {
 	nextPartition uint64
 	nextVersion   uint64   // of the next change of a document
 	clusterID     [16]byte // zero until the cluster is bootstrapped
+
+	clusterVersion int      // 0 until it is first raised
+	recoveryID     [16]byte // zero until the first recovery
 }
 
 func (m *meta) append(dst []byte) []byte {
-	dst = append(dst, metaVersion)
+	if m.clusterVersion == 0 {
+		dst = append(dst, metaVersion)
+	} else {
+		dst = append(dst, upgradedMetaVersion)
+	}
 	for _, n := range []uint64{
 		m.applied, uint64(m.now), uint64(m.ttlNow), m.nextQueue, m.nextPartition, m.nextVersion,
 	} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
 	}
-	return append(dst, m.clusterID[:]...)
+	dst = append(dst, m.clusterID[:]...)
+	if m.clusterVersion == 0 {
+		return dst
+	}
+	dst = binary.BigEndian.AppendUint32(dst, uint32(m.clusterVersion))
+	return append(dst, m.recoveryID[:]...)
 }
 
 func decodeMeta(value []byte) (m meta, err error) {
-	if len(value) > 0 && (value[0] == 2 || value[0] == metaVersion) {
-		value = append([]byte{formatVersion}, value[1:]...) // version 2 and 3 have the same fields as version 1
+	upgraded := len(value) > 0 && value[0] == upgradedMetaVersion
+	if upgraded || len(value) > 0 && (value[0] == 2 || value[0] == metaVersion) {
+		value = append([]byte{formatVersion}, value[1:]...) // all versions begin with the fields of version 1
 	}
 	r, err := newValueReader(value)
 	if err != nil {
@@ -82,7 +99,15 @@ func decodeMeta(value []byte) (m meta, err error) {
 		nextVersion:   r.U64(),
 		clusterID:     r.ID(),
 	}
-	return m, r.End()
+	if !upgraded {
+		return m, r.End()
+	}
+	m.clusterVersion = int(r.U32())
+	m.recoveryID = r.ID()
+	if err := r.End(); err != nil {
+		return m, err
+	}
+	return m, command.CheckUpgrade(m.clusterVersion)
 }
 
 // QueueConfig holds the configuration of a queue, and the key of its encrypted payloads. It is

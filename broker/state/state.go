@@ -85,6 +85,8 @@ type State struct {
 	pushes    atomic.Uint64 // applied by this process
 	unflushed atomic.Int64  // bytes of raft entries applied since the last flush began
 
+	clusterVersion atomic.Int64 // meta.clusterVersion, published
+
 	changedMu sync.Mutex
 	changed   chan struct{} // nil means nobody waits
 
@@ -161,6 +163,7 @@ func (s *State) Read(fn func(r *Reader) error) error {
 // everything else.
 func (s *State) publish(size int) {
 	s.unflushed.Add(int64(size))
+	s.clusterVersion.Store(int64(s.meta.clusterVersion))
 	s.now.Store(int64(s.meta.now))
 	s.applied.Store(s.meta.applied)
 	s.changedMu.Lock()

@@ -1,4 +1,5 @@
-// Command queen runs the broker and its S3 sink, and provides tools to inspect a lake.
+// Command queen runs the broker and its S3 sink, and provides tools to back it up and to inspect a
+// lake.
 //
 // Without arguments it runs the broker, with settings from the environment. This package only
 // handles arguments, signals and exit codes: package node runs the broker and the sink, package
@@ -94,6 +95,8 @@ func newRootCommand(environ []string) *cobra.Command {
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 	root.AddCommand(
+		newBackupCommand(),
+		newRestoreCommand(),
 		newLakeCommand(environ),
 		newSettingsCommand(),
 		&cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs, Run: printVersion},

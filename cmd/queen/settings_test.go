@@ -127,6 +127,9 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 // testedElsewhere lists the settings whose effect a single process cannot show, and where they are
 // tested.
 var testedElsewhere = map[string]string{
+	"QUEEN_RAFT_FORCE_RECOVER":      "test/e2e: a cluster recovers from a lost quorum",
+	"QUEEN_RAFT_CLUSTER_VERSION_MS": "test/e2e: the version is raised once no member runs an old build",
+
 	"QUEEN_RAFT_TOKEN":    "broker/peer: a node with another token is rejected",
 	"QUEEN_RAFT_TLS_CERT": "broker/peer: a certificate for another host is rejected",
 	"QUEEN_RAFT_TLS_KEY":  "broker/peer: an invalid key is rejected",

@@ -92,6 +92,16 @@ func parseJoin(s *Setting, c *Config, _ environment, v string) error {
 	return err
 }
 
+// parseForceRecover takes a node ID and not a boolean, so that only one node recovers even if all
+// of them share their settings.
+func parseForceRecover(_ *Setting, c *Config, _ environment, v string) (err error) {
+	if c.ForceRecover, err = strconv.Atoi(v); err != nil || c.ForceRecover < 1 {
+		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER=%s is not a node ID: set it to the ID of the surviving node "+
+			"(this is node %d), or unset it", oneLine(v), c.NodeID)
+	}
+	return nil
+}
+
 func parseListen(_ *Setting, c *Config, _ environment, v string) error {
 	if !isListenAddress(v) {
 		return fmt.Errorf("QUEEN_RAFT_LISTEN=%q is not host:port", v)

@@ -31,6 +31,9 @@ type Config struct {
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
 	Warnings      []string
+
+	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
+	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never
 }
 
 // Cluster holds the settings of a cluster member (contract R3).

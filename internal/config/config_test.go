@@ -30,6 +30,7 @@ const encryptionKey = "000102030405060708090A0b0c0d0e0f101112131415161718191a1b1
 func defaults() Config {
 	return Config{
 		Port: 6632, Bind: "0.0.0.0", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
+		UpgradeInterval: time.Second,
 		Sink: &Sink{
 			Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"},
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
@@ -78,6 +79,8 @@ func TestEverySetting(t *testing.T) {
 			"yes": func(c *Config) { c.Cluster = &Cluster{Join: true, Listen: "0.0.0.0:7400", Token: "raftsecret"} },
 			"no":  func(*Config) {},
 		},
+		"QUEEN_RAFT_FORCE_RECOVER":      {"2": func(c *Config) { c.ForceRecover = 2 }},
+		"QUEEN_RAFT_CLUSTER_VERSION_MS": {"0": func(c *Config) { c.UpgradeInterval = 0 }},
 		"QUEEN_RAFT_LISTEN": {"127.0.0.1:9": func(c *Config) {
 			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "raftsecret"}
 		}},
@@ -244,7 +247,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms",
 		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
-		"QUEEN_RAFT_TOKEN=hunter2hunter2",
+		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca"))
 	if err != nil {
 		t.Fatal(err)

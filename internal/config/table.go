@@ -111,6 +111,19 @@ func brokerSettings() []Setting {
 			parse:   parseJoin,
 		},
 		{
+			Env: "QUEEN_RAFT_FORCE_RECOVER", Scope: Broker,
+			Purpose: "after a majority of the nodes is lost for good: the ID of the surviving node, which becomes " +
+				"the only member; it acts once, and is safe to leave set (docs/recovery.md)",
+			parse: parseForceRecover,
+		},
+		{
+			Env: "QUEEN_RAFT_CLUSTER_VERSION_MS", Scope: Broker, Kind: Number, Default: "1000", Min: 0,
+			Max: 3_600_000, Unit: ms,
+			Purpose: "how often the leader checks whether all members support the next cluster version; " +
+				"0 keeps the current version, so that an upgrade can be rolled back",
+			field: func(c *Config) any { return &c.UpgradeInterval },
+		},
+		{
 			Env: "QUEEN_RAFT_LISTEN", Scope: Broker,
 			DefaultDoc: "0.0.0.0 with this node's port in QUEEN_RAFT_PEERS, or else 7400",
 			Purpose:    "the host:port to listen on for other cluster nodes; no port is opened in single-node mode",

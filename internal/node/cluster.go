@@ -28,6 +28,13 @@ func (n *Node) openBroker(ctx context.Context) error {
 		FilterBytes: dedupFilterBytes(n.opts.Memory),
 		Key:         n.key,
 		Log:         logline.Named(n.opts.Log, "broker"),
+
+		ForceRecover:    n.opts.Config.ForceRecover == n.opts.Config.NodeID,
+		UpgradeInterval: n.opts.Config.UpgradeInterval,
+	}
+	if id := n.opts.Config.ForceRecover; id != 0 && !opts.ForceRecover {
+		opts.Log.Warn().Int("names", id).Int("node", opts.NodeID).
+			Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because it names another node")
 	}
 	if c := n.opts.Config.Cluster; c != nil {
 		l, err := net.Listen("tcp", c.Listen)
@@ -52,7 +59,6 @@ func (n *Node) openBroker(ctx context.Context) error {
 func clusterOptions(c config.Config, l net.Listener) (*broker.Cluster, error) {
 	out := &broker.Cluster{
 		Self:     peerMember(c.Cluster.Self),
-		Join:     c.Cluster.Join,
 		Token:    c.Cluster.Token.Reveal(),
 		Listener: l,
 	}

@@ -183,6 +183,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 	o := api.Options{
 		Broker:  n.broker,
 		Members: n.broker.Node(),
+		Backup:  n.broker.Backup,
 		MaxBody: n.opts.Config.MaxBody,
 		Memory:  n.opts.Memory,
 		Now:     n.opts.Now,

@@ -72,7 +72,7 @@ func (proc *process) options() broker.Options {
 	return broker.Options{
 		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: zerolog.Nop(),
 		FS:        errorfs.Wrap(m.disk, proc),
-		SealBytes: 32 << 10, SnapshotBytes: 128 << 10,
+		SealBytes: 32 << 10, SnapshotBytes: 128 << 10, UpgradeInterval: time.Second,
 		Cluster: &broker.Cluster{
 			Self:          memberOf(m.id),
 			InitialVoters: first,

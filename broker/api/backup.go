@@ -1,0 +1,83 @@
+package api
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/snapshot"
+)
+
+// BackupPath is the route that streams a backup.
+const BackupPath = "/api/v1/system/backup"
+
+// A backup may take any time, but the client must accept each chunk within backupStallTimeout.
+const (
+	backupChunkBytes   = 256 << 10
+	backupStallTimeout = time.Minute
+)
+
+// handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
+// before the request. With ?stale=true it has what this node has applied, which needs no quorum.
+func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if s.rejectTenant(w, r) {
+		return nil
+	}
+	switch stale := r.URL.Query().Get("stale"); stale {
+	case "true":
+	case "", "false": // once the tick is applied here, so is everything before it
+		if _, err := s.opts.Broker.Propose(r.Context(), command.KindTick, nil); err != nil {
+			return err
+		}
+	default:
+		return newError(codeBadRequest, "stale must be true or false, not "+strconv.Quote(stale))
+	}
+	stream, size, err := s.opts.Backup()
+	switch {
+	case errors.Is(err, snapshot.ErrBackupRunning):
+		return newError(codeBackupRunning, "")
+	case err != nil:
+		return newError(codeInternal, err.Error())
+	}
+	defer stream.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.FormatInt(size, 10))
+	if r.Method == http.MethodHead {
+		return nil
+	}
+	if err := s.sendBackup(w, stream); err != nil { // the client sees a body that is too short
+		s.opts.Log.Warn().Err(err).Str("client", r.RemoteAddr).Msg("backup failed")
+		return nil
+	}
+	s.opts.Log.Info().Int64("bytes", size).Str("client", r.RemoteAddr).Msg("backup sent")
+	return nil
+}
+
+// sendBackup copies the stream to the client, without the server's limit on the total time.
+func (s *server) sendBackup(w http.ResponseWriter, stream io.Reader) error {
+	// Setting a deadline fails only if there is no connection.
+	conn := http.NewResponseController(w)
+	_ = conn.SetWriteDeadline(time.Time{})
+	stalled := time.AfterFunc(backupStallTimeout, func() { _ = conn.SetWriteDeadline(time.Unix(1, 0)) })
+	defer stalled.Stop()
+	var chunk bytes.Buffer
+	for !s.stopping() {
+		// Reading ahead ends the stream before the client has all of it and may ask for another.
+		n, err := chunk.ReadFrom(io.LimitReader(stream, backupChunkBytes))
+		if err != nil {
+			return err
+		}
+		if _, err := chunk.WriteTo(w); err != nil {
+			return err
+		}
+		if n < backupChunkBytes {
+			return conn.Flush()
+		}
+		stalled.Reset(backupStallTimeout)
+	}
+	return errors.New("this node is shutting down")
+}

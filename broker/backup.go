@@ -1,0 +1,160 @@
+package broker
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/broker/snapshot"
+	"queen/broker/state"
+	"queen/internal/durable"
+)
+
+// Backup takes a snapshot of everything that this node has applied, and opens it as a stream of
+// size bytes, which the caller must close. Until then, another call fails with
+// snapshot.ErrBackupRunning.
+//
+// The snapshot has a directory of its own, so a slow reader delays neither the node's snapshots nor
+// the truncation of its log.
+func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
+	if !b.backingUp.CompareAndSwap(false, true) {
+		return nil, 0, snapshot.ErrBackupRunning
+	}
+	root := filepath.Join(b.opts.Dir, outgoingDir)
+	release := sync.OnceFunc(func() {
+		if err := b.disk.RemoveAll(root); err != nil {
+			b.opts.Log.Warn().Err(err).Msg("cannot remove the snapshot of a backup; the next backup or start does")
+		}
+		b.backingUp.Store(false)
+	})
+	b.snapshots.mu.Lock() // keeps segment files and log entries from being removed
+	m, err := snapshot.Take(b.snapshotSource(root, b.node.SnapshotMeta))
+	b.snapshots.mu.Unlock()
+	if err == nil && m == nil {
+		err = errors.New("this node has no data yet")
+	}
+	if err == nil {
+		stream, err = snapshot.Send(b.disk, snapshot.Describe(b.disk, root, m))
+	}
+	if err != nil {
+		release()
+		return nil, 0, fmt.Errorf("take a snapshot: %w", err)
+	}
+	return &outgoingSnapshot{ReadCloser: stream, release: release}, snapshot.StreamSize(m), nil
+}
+
+// Restore makes a data directory from the stream of Backup, verifies every record in it, and
+// returns the manifest of the backup. dir must be empty, or missing from an existing parent. If
+// Restore fails, dir is as it was.
+//
+// The directory belongs to no node yet. The first one that opens it becomes the only member of a
+// new cluster (recover.go).
+func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Manifest, err error) {
+	dir = filepath.Clean(dir)
+	if err = os.Mkdir(dir, 0o755); err == nil {
+		defer func() {
+			if err != nil {
+				err = errors.Join(err, os.Remove(dir))
+			}
+		}()
+		if err := durable.SyncDir(vfs.Default, filepath.Dir(dir)); err != nil {
+			return nil, err
+		}
+	} else if !errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf("data directory: %w", err)
+	}
+	if err := checkEmpty(dir); err != nil {
+		return nil, err
+	}
+	lock, err := lockDataDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkEmpty(dir); err != nil { // another process may have had the lock meanwhile
+		return nil, errors.Join(err, lock.release())
+	}
+	// Errors of the state also come back from the calls that read and close it.
+	b := &Broker{disk: vfs.Default, opts: Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}}
+	if m, err = b.unpackBackup(ctx, backup); err != nil {
+		for _, name := range []string{
+			formatFile, formatTemp, recoveryFile, recoveryFile + durable.TempExt,
+			raftDir, stateDir, segmentsDir, snapshotsDir, lockFile,
+		} {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, name)))
+		}
+	}
+	return m, errors.Join(err, lock.release())
+}
+
+// checkEmpty fails unless dir is empty, apart from the lock and what a new file system contains.
+func checkEmpty(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	for _, e := range entries {
+		if e.Name() != "lost+found" && e.Name() != lockFile {
+			return fmt.Errorf("data directory %s is not empty (it contains %s): move it away or use another directory",
+				dir, e.Name())
+		}
+	}
+	return nil
+}
+
+// unpackBackup fills an empty data directory. It writes FORMAT last, so that no node starts on what
+// a killed process has left.
+func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.Manifest, error) {
+	dir := b.opts.Dir
+	snap, err := snapshot.Import(b.disk, b.snapshotsPath(), backup)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.unpackSnapshot(&snap, filepath.Join(dir, stateDir), filepath.Join(dir, segmentsDir)); err != nil {
+		return nil, err
+	}
+	m := snap.Manifest
+	if err := b.verifyData(ctx, m); err != nil {
+		return nil, fmt.Errorf("verify the data in the backup: %w", err)
+	}
+	if err := createSubdirs(b.disk, dir, formatTruncatedLog, m.ClusterID); err != nil {
+		return nil, err
+	}
+	if err := durable.WriteFile(b.disk, dir, recoveryFile, []byte(recoveryFromBackup)); err != nil {
+		return nil, err
+	}
+	return m, writeFormat(b.disk, dir, formatTruncatedLog, m.ClusterID)
+}
+
+// verifyData reads the whole state and all records. The checksums of the stream do not cover
+// corruption that happened on the disk of the node that sent it.
+func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err error) {
+	defer func() { err = errors.Join(err, b.unload()) }()
+	if err := b.load(m.ClusterID); err != nil {
+		return err
+	}
+	if applied := b.state.Applied(); applied != m.Applied {
+		return fmt.Errorf("the state is at entry %d, expected %d", applied, m.Applied)
+	}
+	if err := guardStateOpen(filepath.Join(b.opts.Dir, stateDir), b.state.Recover); err != nil {
+		return err
+	}
+	if _, err := b.state.ScanReplicated(func(_, _ []byte) {}); err != nil {
+		return err
+	}
+	return b.state.Read(func(r *state.Reader) error {
+		for _, id := range r.QueueIDs() {
+			if err := b.segments.Verify(ctx, id); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,64 @@
+package command
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+)
+
+// The cluster version says which commands every member can apply. A leader raises it once all
+// members support the next one, and it is never lowered.
+//
+// To add a kind of command, increment MaxClusterVersion and return the new value from
+// Kind.ClusterVersion. A new field or a changed effect needs a new version too.
+const (
+	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
+	MinClusterVersion = 1
+	// MaxClusterVersion is the highest version that this build supports.
+	MaxClusterVersion = 2
+)
+
+// ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not
+// know the kind.
+func (k Kind) ClusterVersion() int {
+	switch k {
+	case KindBootstrap, KindTick, KindPush, KindKV, KindConfigure, KindRetain, KindDelete:
+		return 1
+	case KindUpgrade, KindRecover:
+		return 2
+	}
+	return 0
+}
+
+// AppendUpgrade appends the body of a command that raises the cluster version.
+func AppendUpgrade(dst []byte, version int) []byte {
+	return binary.BigEndian.AppendUint32(dst, uint32(version))
+}
+
+// DecodeUpgrade returns the cluster version of an upgrade command. A version that this build does
+// not support is ErrVersion.
+func DecodeUpgrade(body []byte) (int, error) {
+	if len(body) != 4 {
+		return 0, fmt.Errorf("upgrade body has %d bytes, expected 4", len(body))
+	}
+	version := int(binary.BigEndian.Uint32(body))
+	return version, CheckUpgrade(version)
+}
+
+// CheckUpgrade returns ErrVersion unless this build can run a cluster that was raised to version.
+func CheckUpgrade(version int) error {
+	if version <= MinClusterVersion || version > MaxClusterVersion {
+		return fmt.Errorf("%w: cluster version %d, this build supports up to %d: upgrade this node",
+			ErrVersion, version, MaxClusterVersion)
+	}
+	return nil
+}
+
+// DecodeRecover returns the recovery ID of a recover command. Zeros are rejected, because the state
+// uses them for "none".
+func DecodeRecover(body []byte) (id [16]byte, err error) {
+	if len(body) != len(id) || [16]byte(body) == id {
+		return id, errors.New("recover body must be 16 bytes, not all zero")
+	}
+	return [16]byte(body), nil
+}

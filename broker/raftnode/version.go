@@ -1,0 +1,55 @@
+package raftnode
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/peer"
+)
+
+// RaiseClusterVersion raises the cluster version if this node leads and every member, voter or
+// learner, confirms that it supports the new one. Otherwise the error says what is in the way.
+func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
+	members := n.Members()
+	for _, s := range members {
+		if string(s.ID) == n.opts.NodeID {
+			continue
+		}
+		if err := n.opts.Cluster.Mux.ProbeVersion(ctx, string(s.ID), string(s.Address), version); err != nil {
+			return err
+		}
+	}
+	// Acquired after the probes, so that an unreachable member does not delay its own removal.
+	if err := n.changing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer n.changing.Release(1)
+	if !slices.Equal(members, n.Members()) {
+		return errors.New("the membership changed")
+	}
+	request, err := n.newRequestID()
+	if err != nil {
+		return err
+	}
+	if _, err := n.proposeLocal(ctx, command.KindUpgrade, request, command.AppendUpgrade(nil, version)); err != nil {
+		return fmt.Errorf("propose cluster version %d: %w", version, err)
+	}
+	return nil
+}
+
+// checkCanJoin rejects a node that is too old for the cluster or has the data of another one. A
+// node that does not respond may be added: each handshake with it makes the same checks.
+func (n *Node) checkCanJoin(ctx context.Context, m peer.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, timeLeft(ctx)/2))
+	defer cancel()
+	switch _, err := n.opts.Cluster.Mux.ProbeClusterID(ctx, m.ID, m.Address()); {
+	case errors.Is(err, peer.ErrTooOld):
+		return changeErrorf("version_too_old", "%v", err)
+	case errors.Is(err, peer.ErrWrongCluster):
+		return changeErrorf("wrong_cluster", "%v: start it on an empty data directory with QUEEN_RAFT_JOIN=true", err)
+	}
+	return nil
+}

@@ -1,0 +1,157 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"queen/broker/peer"
+	"queen/broker/raftlog"
+	"queen/broker/raftnode"
+	"queen/broker/snapshot"
+	"queen/internal/durable"
+)
+
+// A recovery makes this node the only member of a new cluster with the data of the old one. It runs
+// before raft starts: at the first start after Restore, and for Options.ForceRecover.
+//
+// Invariants:
+//
+//   - The new cluster and the old one never exchange raft messages, although their logs have
+//     different entries at the same indexes: handshakes carry the new recovery ID.
+//   - A recovery that has begun is finished by the next start, whatever its options.
+//   - ForceRecover has no effect if the previous start had it too.
+//
+// The file RECOVERY holds one of these lines.
+const (
+	recoveryFromBackup = "from backup\n" // written by Restore: a recovery is due
+	recoveryStarted    = "started\n"     // a forced recovery has begun
+	recoveryDone       = "done\n"        // the previous start had ForceRecover
+)
+
+// recoverIfRequested runs a recovery if one is due. storedID is the cluster ID from FORMAT.
+func (b *Broker) recoverIfRequested(ctx context.Context, storedID [16]byte) error {
+	path := filepath.Join(b.opts.Dir, recoveryFile)
+	stage, err := readSmallFile(b.disk, path)
+	missing := errors.Is(err, fs.ErrNotExist)
+	switch {
+	case missing && !b.opts.ForceRecover:
+		return nil
+	case missing:
+		err = b.forceRecover(ctx, storedID)
+	case err != nil:
+		return fmt.Errorf("data directory: %w", err)
+	case stage == recoveryFromBackup && b.opts.Cluster != nil && len(b.opts.Cluster.InitialVoters) != 1:
+		return fmt.Errorf("data directory %s was restored from a backup, so it starts a new cluster: list only this "+
+			"node in QUEEN_RAFT_PEERS, unset QUEEN_RAFT_JOIN, and add the other nodes afterwards; "+
+			"to replace a member of a running cluster, use an empty directory", b.opts.Dir)
+	case stage == recoveryFromBackup, stage == recoveryStarted:
+		err = b.recoverCluster()
+	case stage != recoveryDone:
+		return fmt.Errorf("%s is corrupt (%q): restore the directory from a backup", path, stage)
+	case b.opts.ForceRecover:
+		b.opts.Log.Warn().Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because the previous start had it too: " +
+			"unset it; to recover again, first start once without it")
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("recover cluster: %w", err)
+	}
+	if b.opts.ForceRecover {
+		return durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryDone))
+	}
+	if err := b.disk.Remove(path); err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	return durable.SyncDir(b.disk, b.opts.Dir)
+}
+
+// forceRecover runs a recovery, unless this node has no data or its cluster still has a quorum.
+func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
+	last, err := b.logStore.LastIndex()
+	if err != nil {
+		return fmt.Errorf("raft log: %w", err)
+	}
+	if b.handshakeID(storedID) == [16]byte{} || max(last, b.state.Applied()) <= raftnode.BootstrapEntries {
+		b.opts.Log.Warn().Str("dir", b.opts.Dir).
+			Msg("ignoring QUEEN_RAFT_FORCE_RECOVER because the data directory has nothing to recover")
+		return nil
+	}
+	if err := b.checkQuorumLost(ctx, storedID); err != nil {
+		return err
+	}
+	if err := durable.WriteFile(b.disk, b.opts.Dir, recoveryFile, []byte(recoveryStarted)); err != nil {
+		return err
+	}
+	return b.recoverCluster()
+}
+
+// checkQuorumLost fails if other voters respond that make a majority with this node. A node in
+// single-node mode has no token and cannot ask.
+func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
+	r := b.recovery()
+	voters, err := r.Voters()
+	if err != nil || b.opts.Cluster == nil {
+		return err
+	}
+	var others []string
+	needed := len(voters)/2 + 1
+	for _, m := range voters {
+		if m.ID == r.Self.ID {
+			needed--
+		} else if peer.InSameCluster(ctx, b.peerOptions(storedID), m) {
+			others = append(others, m.ID)
+		}
+	}
+	if len(others) > 0 && len(others) >= needed {
+		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER is set, but the quorum is not lost (running voters: %s): "+
+			"unset it, or stop the other nodes for good", strings.Join(others, ", "))
+	}
+	return ctx.Err()
+}
+
+func (b *Broker) recovery() raftnode.Recovery {
+	self := peer.Member{ID: strconv.Itoa(b.opts.NodeID)}
+	if b.opts.Cluster != nil {
+		self = b.opts.Cluster.Self
+	}
+	return raftnode.Recovery{
+		Dir:   filepath.Join(b.opts.Dir, raftDir),
+		Self:  self,
+		Store: b.logStore,
+		Base:  b.base,
+		State: b.state,
+	}
+}
+
+// recoverCluster runs a recovery. It may be repeated after a crash at any point.
+func (b *Broker) recoverCluster() error {
+	var id [16]byte
+	if _, err := io.ReadFull(b.opts.Rand, id[:]); err != nil {
+		return fmt.Errorf("generate recovery ID: %w", err)
+	}
+	err := b.recovery().Run(id, func(meta raftnode.SnapshotMeta) error {
+		m, err := snapshot.Take(b.snapshotSource(b.snapshotsPath(),
+			func(uint64) (raftnode.SnapshotMeta, error) { return meta, nil }))
+		if err != nil {
+			return fmt.Errorf("take a snapshot: %w", err)
+		}
+		b.snapshots.newest = m
+		b.base = raftlog.Base{Index: m.Applied, Term: m.Term}
+		if err := snapshot.Prune(b.disk, b.snapshotsPath(), m.Applied); err != nil {
+			return err
+		}
+		return markLogTruncated(b.disk, b.opts.Dir)
+	})
+	if err != nil {
+		return err
+	}
+	b.opts.Log.Warn().Uint64("entry", b.state.Applied()).Hex("recovery_id", id[:]).
+		Msg("cluster recovered: this node is its only member; other nodes must join with empty data directories")
+	return nil
+}

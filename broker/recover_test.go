@@ -1,0 +1,87 @@
+package broker
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+)
+
+func (c *testCluster) requireVoters(id int, want ...int) {
+	c.t.Helper()
+	if got := c.nodes[id].Node().Membership().Voters; !slices.Equal(got, want) {
+		c.t.Fatalf("node %d has the voters %v, want %v", id, got, want)
+	}
+}
+
+// The lost majority comes back and elects a leader with a longer log and a higher term.
+func TestOldMajorityCannotReachRecoveredNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		c.pushRange(0, 3)
+		time.Sleep(time.Second)
+		c.stopAll()
+		c.configure = func(id int, opts *Options) { opts.ForceRecover = id == 1 }
+		c.start(1, false)
+		c.pushRange(3, 1)
+		for round := range uint64(3) {
+			c.start(2, false)
+			c.start(3, false)
+			c.push(2, "old", 100+round, 1, 10)
+			time.Sleep(time.Second)
+			c.stop(2)
+			c.stop(3)
+		}
+		c.requireVoters(1, 1)
+		c.pushRange(4, 1)
+		c.waitSameAppends(5, 1)
+	})
+}
+
+// The option acts only when it is newly set, so not after the node has replaced its disk with it.
+func TestForceRecoverActsOnlyWhenNewlySet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.stopAll()
+		force := true
+		c.configure = func(id int, opts *Options) { opts.ForceRecover = force && id == 1 }
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		c.pushRange(0, 3)
+		for _, force = range []bool{true, false} {
+			c.stopAll()
+			c.start(1, false)
+			c.requireVoters(1, 1, 2, 3)
+		}
+		c.stop(1)
+		force = true
+		c.start(1, false)
+		c.requireVoters(1, 1)
+		c.waitSameAppends(3, 1)
+	})
+}
+
+func TestPowerLossDuringRecoveryLosesNothing(t *testing.T) {
+	t.Parallel()
+	c := newCrashRecorder(testSeed(t))
+	c.captureEveryWrite(false)
+	opts := memoryOptions(errorfs.Wrap(c.disk, c), c.wal, func(err error) { t.Error("fatal:", err) })
+	b := startBroker(t, opts)
+	must(t, pushAndRecord(t.Context(), b, c, 0, 12))
+	must(t, b.Close())
+	c.allOrNothing = func() bool { return true } // pebble opens the state
+	c.captureEveryWrite(true)
+	opts.ForceRecover = true
+	b = startBroker(t, opts)
+	c.captureEveryWrite(false)
+	if _, recovered := b.State().RecoveryID(); !recovered {
+		t.Error("there was no recovery")
+	}
+	must(t, b.Close())
+	c.verifyImages(t, 60)
+}

@@ -1,0 +1,51 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/raftnode"
+)
+
+// upgradeLogInterval is how often a leader logs why it cannot raise the cluster version.
+const upgradeLogInterval = time.Minute
+
+// upgradeLoop raises the cluster version, one step at a time, whenever this node leads and all
+// members support the next one. It returns once the cluster has the highest version of this build.
+func (b *Broker) upgradeLoop(ctx context.Context) {
+	tick := time.NewTicker(b.opts.UpgradeInterval)
+	defer tick.Stop()
+	var logged time.Time
+	for {
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+		next := b.state.ClusterVersion() + 1
+		if next > command.MaxClusterVersion {
+			return
+		}
+		if !b.node.IsLeader() {
+			continue
+		}
+		if err := b.node.RaiseClusterVersion(ctx, next); err == nil {
+			b.opts.Log.Info().Int("version", next).Msg("cluster version raised")
+		} else if now := b.opts.Now(); ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {
+			logged = now
+			b.opts.Log.Info().Int("version", next).AnErr("why", err).
+				Msg("waiting for all members to support the next cluster version")
+		}
+	}
+}
+
+// checkClusterVersion rejects a kind of command that some member may not be able to apply.
+func (b *Broker) checkClusterVersion(kind command.Kind) error {
+	if need, have := kind.ClusterVersion(), b.state.ClusterVersion(); need > have {
+		return fmt.Errorf("%w (%v needs cluster version %d, the cluster has %d)",
+			raftnode.ErrUnknownCommand, kind, need, have)
+	}
+	return nil
+}

@@ -1,0 +1,198 @@
+package e2e
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+// The tests in this file follow the runbooks of docs/recovery.md.
+
+// pushIDs pushes one record for each transaction ID to partition p of the queue orders. It retries
+// during an election.
+func pushIDs(t *testing.T, b *harness.Broker, ids ...string) {
+	t.Helper()
+	for _, id := range ids {
+		harness.Eventually(t, 30*time.Second, func() (bool, string) {
+			err := b.Push(harness.Item{Queue: "orders", Partition: "p", TxID: id, Payload: fmt.Sprintf("%q", id)})
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+}
+
+// waitForIDs waits until a node has exactly these records of pushIDs.
+func waitForIDs(t *testing.T, b *harness.Broker, want ...string) {
+	t.Helper()
+	harness.Eventually(t, 30*time.Second, func() (bool, string) {
+		var got []string
+		for _, r := range fetchAll(t, b, "orders", "p") {
+			got = append(got, r.TransactionID)
+		}
+		return slices.Equal(got, want), fmt.Sprintf("got records %q, want %q", got, want)
+	})
+}
+
+func mustRunCommand(t *testing.T, args ...string) {
+	t.Helper()
+	if code, out := harness.RunCommand(t, args...); code != 0 {
+		t.Fatalf("queen %s: exit code %d: %s", strings.Join(args, " "), code, out)
+	}
+}
+
+// requireRefusal checks that a node logs the text and exits with code 1.
+func requireRefusal(t *testing.T, b *harness.Broker, text string) {
+	t.Helper()
+	if code, err := b.Wait(30 * time.Second); code != 1 || b.Count(text) == 0 {
+		t.Fatalf("exit code %d (%v), want 1 and %q", code, err, text)
+	}
+}
+
+func requireVoters(t *testing.T, b *harness.Broker, want ...int) {
+	t.Helper()
+	if got := b.Membership(t).Voters; !slices.Equal(got, want) {
+		t.Fatalf("voters are %v, want %v", got, want)
+	}
+}
+
+func removeDataDir(t *testing.T, dir string) {
+	t.Helper()
+	if err := os.RemoveAll(dir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// growToThree follows "Grow to three nodes" from node 1. The new nodes get the settings in pairs.
+func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
+	t.Helper()
+	for _, id := range []int{2, 3} {
+		removeDataDir(t, c.Dir(id))
+		b := c.Launch(id, append([]string{"QUEEN_RAFT_JOIN", "true"}, pairs...)...)
+		if status, out := c.AddLearner(1, id); status != 200 {
+			t.Fatalf("add node %d: %d %s", id, status, out)
+		}
+		b.WaitHealthy(t)
+		harness.Eventually(t, 30*time.Second, func() (bool, string) {
+			body := fmt.Appendf(nil, `{"ids":[%d]}`, id)
+			status, out, err := c.Nodes[1].Do("POST", harness.MembershipPath+"/promote", body)
+			return status == 200, fmt.Sprint(status, string(out), err)
+		})
+	}
+	requireVoters(t, c.Nodes[1], 1, 2, 3)
+}
+
+// A backup of a follower is restored to a single node, and as the first node of a new cluster.
+func TestRunbookRestoreBackup(t *testing.T) {
+	c := harness.StartCluster(t, nil)
+	pushIDs(t, c.Nodes[1], "a", "b")
+	follower := c.Nodes[1].Membership(t).Leader%3 + 1
+	backup := filepath.Join(t.TempDir(), "queen.backup")
+	mustRunCommand(t, "backup", backup, "--broker", c.Nodes[follower].URL)
+	pushIDs(t, c.Nodes[1], "after the backup")
+
+	for id, b := range c.Nodes {
+		b.Kill()
+		removeDataDir(t, c.Dir(id))
+	}
+	mustRunCommand(t, "restore", backup, "--dir", c.Dir(1))
+	requireRefusal(t, c.Launch(1), "list only this node in QUEEN_RAFT_PEERS")
+	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1)).WaitHealthy(t)
+	growToThree(t, c)
+	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
+	for _, b := range c.Nodes {
+		waitForIDs(t, b, "a", "b", "c")
+	}
+
+	dir := t.TempDir()
+	mustRunCommand(t, "restore", backup, "--dir", dir)
+	env := harness.Env{"QUEEN_RAFT_NODE_ID": "7"}
+	single := harness.StartBroker(t, dir, env)
+	pushIDs(t, single, "d")
+	single.Kill()
+	waitForIDs(t, harness.StartBroker(t, dir, env), "a", "b", "d")
+}
+
+func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	pushIDs(t, b, "a record")
+	work := t.TempDir()
+	backup := filepath.Join(work, "queen.backup")
+	mustRunCommand(t, "backup", backup, "--broker", b.URL)
+	intact, err := os.ReadFile(backup)
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustFail := func(want string, args ...string) {
+		t.Helper()
+		if code, out := harness.RunCommand(t, args...); code != 1 || !strings.Contains(out, want) {
+			t.Errorf("%v: exit code %d, %s; want 1 and %q", args, code, out, want)
+		}
+		if left, err := os.ReadDir(work); err != nil || len(left) != 1 {
+			t.Errorf("%v left %v (%v)", args, left, err)
+		}
+	}
+	mustFail("is not empty", "restore", backup, "--dir", b.Dir)
+	waitForIDs(t, b, "a record")
+
+	b.Kill()
+	mustFail("connection refused", "backup", backup, "--broker", b.URL)
+	if now, err := os.ReadFile(backup); err != nil || !bytes.Equal(now, intact) {
+		t.Errorf("a failed backup changed the previous one (%v)", err)
+	}
+	for want, content := range map[string][]byte{
+		"truncated":         intact[:len(intact)-1],
+		"checksum mismatch": bytes.Replace(intact, []byte("a record"), []byte("a rekord"), 1),
+	} {
+		if err := os.WriteFile(backup, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		mustFail(want, "restore", backup, "--dir", filepath.Join(work, "data"))
+	}
+}
+
+// The survivor is behind the nodes that are lost. The variable stays set, on all nodes.
+func TestRunbookLostQuorum(t *testing.T) {
+	force := []string{"QUEEN_RAFT_FORCE_RECOVER", "1"}
+	c := harness.StartCluster(t, nil)
+	for _, b := range c.Nodes {
+		pushIDs(t, b, "a", "b")
+	}
+	c.Stop(1)
+	requireRefusal(t, c.Launch(1, force...), "the quorum is not lost")
+	pushIDs(t, c.Nodes[2], "only on the lost nodes")
+	c.Nodes[2].Kill()
+	c.Nodes[3].Kill()
+
+	c.Launch(1, force...).WaitHealthy(t)
+	requireVoters(t, c.Nodes[1], 1)
+	pushIDs(t, c.Nodes[1], "c")
+
+	// An old member comes back with its data.
+	c.Launch(3, force...)
+	if _, err := c.Nodes[1].WaitLine("peer belongs to another cluster", 30*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	if status, out := c.AddLearner(1, 3); status != 409 || !strings.Contains(out, "wrong_cluster") {
+		t.Errorf("add an old member: %d %s", status, out)
+	}
+	c.Nodes[3].Kill()
+
+	growToThree(t, c, force...)
+	pushIDs(t, c.Nodes[2], "d")
+	for _, b := range c.Nodes {
+		b.Kill()
+	}
+	requireVoters(t, c.Launch(1, force...), 1, 2, 3) // alone, and yet it does not recover again
+	c.Launch(2, force...)
+	c.Launch(3, force...)
+	for _, b := range c.Nodes {
+		b.WaitHealthy(t)
+		waitForIDs(t, b, "a", "b", "c", "d")
+	}
+}

@@ -1,0 +1,104 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+// oldRevision is a commit from before cluster versions.
+const oldRevision = "5cb5f37"
+
+// oldBinary returns the program that QUEEN_TEST_OLD_BINARY names, or else builds oldRevision.
+func oldBinary(t *testing.T) string {
+	t.Helper()
+	if path := os.Getenv("QUEEN_TEST_OLD_BINARY"); path != "" {
+		return path
+	}
+	dir := t.TempDir()
+	archive := filepath.Join(dir, "source.tar")
+	if out, err := exec.Command("git", "-C", "../..", "archive", "-o", archive, oldRevision).
+		CombinedOutput(); err != nil {
+		t.Skipf("needs commit %s or QUEEN_TEST_OLD_BINARY: %v: %s", oldRevision, err, out)
+	}
+	build := exec.Command("sh", "-c", "tar xf source.tar && go build -buildvcs=false -o queen ./cmd/queen")
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v: %s", oldRevision, err, out)
+	}
+	return filepath.Join(dir, "queen")
+}
+
+func waitForClusterVersion(t *testing.T, b *harness.Broker, version int) {
+	t.Helper()
+	harness.Eventually(t, 30*time.Second, func() (bool, string) {
+		_, out, err := b.Do("GET", "/health", nil)
+		return strings.Contains(string(out), fmt.Sprintf(`"clusterVersion":%d,`, version)), fmt.Sprint(string(out), err)
+	})
+}
+
+// The cluster version stays while one member runs the old build. Once it is raised, that build has
+// no way back into the cluster.
+func TestClusterVersionWithOldBuild(t *testing.T) {
+	old := oldBinary(t)
+	c := harness.NewCluster(t, harness.Env{"QUEEN_RAFT_CLUSTER_VERSION_MS": "100"})
+	launchOld := func(id int, pairs ...string) *harness.Broker {
+		c.Nodes[id] = harness.LaunchBroker(t, c.Dir(id), c.Env(id).With(pairs...), "sh", "-c", `exec "$0"`, old)
+		return c.Nodes[id]
+	}
+	waitForLine := func(id int, text string) {
+		t.Helper()
+		if _, err := c.Nodes[id].WaitLine(text, 30*time.Second); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// A new node follows an old leader.
+	launchOld(2)
+	launchOld(3).WaitHealthy(t)
+	c.Launch(1).WaitHealthy(t)
+	pushIDs(t, c.Nodes[1], "a")
+	waitForClusterVersion(t, c.Nodes[1], 1)
+	c.Stop(2)
+	c.Launch(2).WaitHealthy(t)
+
+	// Node 1 goes back to the old build, and follows a new leader.
+	c.Stop(1)
+	c.Stop(3)
+	c.Launch(3).WaitHealthy(t)
+	launchOld(1).WaitHealthy(t)
+	waitForLine(1, "a stream of kind 11") // the leader has asked for the next version
+	pushIDs(t, c.Nodes[1], "b")
+	waitForIDs(t, c.Nodes[2], "a", "b")
+	waitForClusterVersion(t, c.Nodes[2], 1)
+
+	c.Stop(1)
+	c.Launch(1)
+	for _, b := range c.Nodes {
+		waitForClusterVersion(t, b, 2)
+	}
+
+	launchOld(4, "QUEEN_RAFT_JOIN", "true").Membership(t)
+	if status, out := c.AddLearner(1, 4); status != 409 || !strings.Contains(out, "version_too_old") {
+		t.Errorf("add an old node: %d %s", status, out)
+	}
+	c.Stop(1)
+	requireRefusal(t, launchOld(1), "version")
+	removeDataDir(t, c.Dir(1))
+	launchOld(1)
+	waitForLine(1, "a stream of kind 9") // a raft stream that requires version 2
+	pushIDs(t, c.Nodes[2], "c")
+	if m := c.Nodes[1].Membership(t); m.Leader != 0 || len(m.Voters) > 0 {
+		t.Errorf("an old node has taken the place of a member: %+v", m)
+	}
+	c.Stop(1)
+	c.Launch(1).WaitHealthy(t)
+	pushIDs(t, c.Nodes[1], "d")
+	waitForIDs(t, c.Nodes[1], "a", "b", "c", "d")
+}
