@@ -173,7 +173,11 @@ linters:
             - {pkg: queen/internal/testutil, desc: "test helpers stay out of the binary"}
         aws:
           list-mode: lax
-          files: ["$all", "!${base-path}/upload/s3client/**", "!${base-path}/internal/testutil/fakes3/**"]
+          files:
+            - "$all"
+            - "!${base-path}/upload/s3client/**"
+            - "!${base-path}/internal/testutil/fakes3/**"
+            - "!${base-path}/test/harness/**"
           deny:
             - {pkg: github.com/aws, desc: "use upload/s3client"}
         raft:

@@ -10,16 +10,19 @@ CHAOS ?= 5m
 
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
+MINIO_VERSION       := 2025.01.20.14.49.07
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
+MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
 
 MODULES    := . cmd/demo test test/sim
 CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./internal/node \
 	./broker ./broker/raftnode ./broker/raftlog
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
+MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build demo generate bench deps vulncheck lint test race-core e2e-core demo-test sim-fixed \
-	ci-full cross test-long race e2e corruption compat mutation chaos sim fuzz
+	ci-full cross test-long race e2e minio corruption compat mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -70,7 +73,7 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make chaos" "make compat" "make mutation" "make corruption" \
+	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make mutation" "make corruption" \
 		"make sim" "make fuzz" "make test-long" "make race" "make cross"
 
 cross: ## compile for linux/arm64 and darwin/arm64
@@ -84,6 +87,9 @@ race: ## run all packages under the race detector
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
 	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
+
+minio: $(MINIO) .venv/ready ## run the guide, crash points and error advice against MinIO (needs micromamba, or MINIO=path)
+	cd test && QUEEN_TEST_MINIO="$(abspath $(MINIO))" $(GO) test -count=1 -timeout 20m -v -run '^($(MINIO_E2E))' ./e2e
 
 corruption: ## simulate bit flips and power loss in a data directory, with a new seed (SEED=n repeats one)
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
@@ -110,6 +116,11 @@ $(GOLANGCI):
 
 $(GOVULNCHECK):
 	GOBIN="$(CURDIR)/$(@D)" $(GO) install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+bin/minio-$(MINIO_VERSION)/bin/minio:
+	@command -v micromamba >/dev/null || { echo "install micromamba, or set MINIO to the path of a MinIO server"; exit 1; }
+	micromamba create --yes --quiet --prefix "$(CURDIR)/bin/minio-$(MINIO_VERSION)" \
+		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
 
 # The independent lake audit (test/lakecheck) is written in Python.
 .venv/ready:

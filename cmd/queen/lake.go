@@ -93,15 +93,17 @@ func completeFlag(cmd *cobra.Command, name string, values []string) {
 	}
 }
 
-// validate checks the arguments and normalizes the alignment.
+// validate checks and normalizes the arguments.
 func (a *lakeArgs) validate() error {
+	a.target = strings.TrimSpace(a.target)
+	a.prefix = strings.TrimSpace(a.prefix)
 	remote, s3 := strings.CutPrefix(a.target, "s3://")
-	_, targetPrefix, _ := strings.Cut(remote, "/")
+	bucket, targetPrefix, _ := strings.Cut(remote, "/")
 	targetPrefix = strings.Trim(targetPrefix, "/")
 	switch {
 	case s3 && targetPrefix != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != targetPrefix:
 		return fmt.Errorf("conflicting prefixes: %s in TARGET, %s in --prefix", targetPrefix, a.prefix)
-	case a.target == "":
+	case a.target == "", s3 && bucket == "":
 		return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket", a.verb)
 	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
 		return errors.New("--for must be one of " + strings.Join(lake.Engines(), ", "))
@@ -118,7 +120,7 @@ func (a *lakeArgs) validate() error {
 func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	store, options, location, err := a.open(environ)
+	store, options, location, err := a.open(environ, stderr)
 	if err != nil {
 		fmt.Fprintf(stderr, "queen: %v\n", err)
 		return exitConfig
@@ -163,7 +165,7 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 
 // open returns the store for the target. A directory needs no settings; a bucket's settings come
 // from the environment.
-func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Location, error) {
+func (a *lakeArgs) open(environ []string, stderr io.Writer) (lake.Store, lake.Options, lake.Location, error) {
 	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
 	if a.broker != "" {
 		opts.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
@@ -171,7 +173,7 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Locati
 	path, remote := strings.CutPrefix(a.target, "s3://")
 	bucket, prefix, _ := strings.Cut(path, "/")
 	// Arguments override the environment, because the first occurrence of a variable wins.
-	env := []string{"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_CRASH_AT=never", "QUEEN_S3_PARTITIONS="}
+	var env []string
 	if p := strings.Trim(prefix, "/"); remote && p != "" && a.prefix == "" {
 		env = append(env, "QUEEN_S3_PREFIX="+p)
 	} else if a.prefix != "" {
@@ -183,13 +185,12 @@ func (a *lakeArgs) open(environ []string) (lake.Store, lake.Options, lake.Locati
 		env = append(env, "QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
 			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none")
 	}
-	c, err := config.FromEnv(append(env, environ...))
+	c, err := config.BucketFromEnv(append(env, environ...))
 	if err != nil {
-		var configErr *config.Error
-		if errors.As(err, &configErr) {
-			return nil, opts, lake.Location{}, errors.New(configErr.Message)
-		}
 		return nil, opts, lake.Location{}, err
+	}
+	for _, warning := range c.Warnings {
+		fmt.Fprintln(stderr, "queen: warning:", warning)
 	}
 	opts.Prefix = c.Sink.Prefix
 	if !remote {

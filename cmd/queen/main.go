@@ -12,6 +12,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -53,7 +54,18 @@ func exitWith(code int) error {
 }
 
 func main() {
+	trimExternalSettings()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
+}
+
+// trimExternalSettings trims the variables that libraries read, as package config does with ours. A
+// secret that was created from a file often ends with a newline.
+func trimExternalSettings() {
+	for _, entry := range os.Environ() {
+		if name, _, _ := strings.Cut(entry, "="); config.IsExternal(name) {
+			_ = os.Setenv(name, strings.TrimSpace(os.Getenv(name))) // cannot fail for an existing variable
+		}
+	}
 }
 
 // run executes a command line and returns the exit code.

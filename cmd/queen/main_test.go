@@ -97,12 +97,13 @@ func TestTargetSelectsPrefix(t *testing.T) {
 	env := []string{
 		"QUEEN_S3_ENDPOINT=http://127.0.0.1:1", "QUEEN_S3_REGION=r", "QUEEN_S3_ACCESS_KEY=a", "QUEEN_S3_SECRET_KEY=s",
 		"QUEEN_S3_BUCKET=other", "QUEEN_S3_PREFIX=root", "QUEEN_S3_QUEUES=orders",
+		"PORT=x", "QUEEN_RAFT_PEERS=x", // settings of the broker are not read
 	}
 	for target, want := range map[string]string{
 		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "dir": "root",
 	} {
 		a := lakeArgs{verb: "ls", target: target}
-		_, o, _, err := a.open(env)
+		_, o, _, err := a.open(env, io.Discard)
 		if err != nil || o.Prefix != want {
 			t.Errorf("%s: prefix %q %v", target, o.Prefix, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/logline"
 	"queen/internal/node"
+	"queen/upload/s3client"
 )
 
 // Time limits for closing a node. Anything not flushed by then is in the raft log and is replayed
@@ -40,6 +41,9 @@ func serve(environ []string, stderr io.Writer) int {
 	log, logOutput := openLog(stderr, c, now)
 	defer logOutput.Close(logFlushTimeout)
 	defer ignoreHangups(logline.Named(log, "queen"))()
+	if err == nil && c.Sink != nil {
+		err = s3client.CheckCABundle()
+	}
 	if err != nil {
 		return failStartup(log, err, exitConfig)
 	}

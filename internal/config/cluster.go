@@ -60,6 +60,8 @@ func parsePeer(text string) (p Peer, err error) {
 	if p.ID, err = strconv.Atoi(strings.TrimSpace(id)); err != nil || p.ID < 1 {
 		return p, fmt.Errorf("%q: %q is not a valid node ID: use a positive integer", text, id)
 	}
+	raft = strings.TrimSpace(raft)
+	http = strings.TrimSpace(http)
 	if !isHostPort(raft) {
 		return p, fmt.Errorf("%q: the raft address %q is not host:port", text, raft)
 	}

@@ -1,6 +1,10 @@
 package config
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+	"unicode"
+)
 
 // resolveCredentials selects the credentials that sign requests: the configured keys, or else the
 // default AWS credential chain (contract B11). It rejects an incomplete key pair, because falling
@@ -14,13 +18,27 @@ func (s *Sink) resolveCredentials(env environment) error {
 		}
 	}
 	if s.AccessKey != "" {
-		return nil
+		return checkCredentialText(env, "QUEEN_S3_ACCESS_KEY", "QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN")
 	}
 	if s.SessionToken.Set() {
 		return fmt.Errorf("QUEEN_S3_SESSION_TOKEN is set but QUEEN_S3_ACCESS_KEY is not: the token would be ignored")
 	}
 	s.Ambient = true
-	return checkAWSPairs(env)
+	if err := checkAWSPairs(env); err != nil {
+		return err
+	}
+	return checkCredentialText(env, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+}
+
+// checkCredentialText rejects credentials that were wrapped or joined when they were pasted. Some
+// stores allow spaces in a secret key. The error never includes a value.
+func checkCredentialText(env environment, idVar, secretVar, tokenVar string) error {
+	for _, name := range []string{idVar, secretVar, tokenVar} {
+		if v := env[name]; strings.ContainsFunc(v, unicode.IsControl) || name != secretVar && strings.Contains(v, " ") {
+			return fmt.Errorf("%s contains white space or a control character: copy the value again", name)
+		}
+	}
+	return nil
 }
 
 // checkAWSPairs returns an error for the first AWS SDK variable that is set without its

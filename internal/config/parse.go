@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -60,6 +61,26 @@ func FromEnv(environ []string) (Config, error) {
 	return c, nil
 }
 
+// BucketFromEnv reads only the settings that locate a lake and give access to it, by the rules of
+// FromEnv, so that a command that reads a lake does not fail on a setting of the broker.
+func BucketFromEnv(environ []string) (Config, error) {
+	env := parseEnviron(environ)
+	c := Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}
+	for _, s := range targetSettings() {
+		switch s.Env {
+		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID":
+			continue // only for writing
+		}
+		if err := s.load(&c, env); err != nil {
+			return Config{}, err
+		}
+	}
+	if err := cmp.Or(c.Sink.resolveCredentials(env), checkProxies(env)); err != nil {
+		return Config{}, err
+	}
+	return c, nil
+}
+
 func fromEnv(env environment) (Config, error) {
 	c := Config{}
 	if err := rejectUnsafe(env); err != nil {
@@ -96,6 +117,9 @@ func (c *Config) loadSink(env environment) error {
 		return fmt.Errorf("QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: the key id would be ignored")
 	}
 	if err := c.Sink.resolveCredentials(env); err != nil {
+		return err
+	}
+	if err := checkProxies(env); err != nil {
 		return err
 	}
 	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))

@@ -229,7 +229,7 @@ func targetSettings() []Setting {
 		{
 			Env: "QUEEN_S3_REGION", Scope: PerSink, Required: true,
 			Purpose: "the region that requests are signed for; gateways commonly accept us-east-1",
-			field:   func(c *Config) any { return &c.Sink.Region },
+			parse:   parseRegion,
 		},
 		{
 			Env: "QUEEN_S3_BUCKET", Scope: PerSink, Required: true,

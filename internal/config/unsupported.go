@@ -78,7 +78,21 @@ func warnings(env environment, sinkEnabled bool) []string {
 	if len(obsolete) > 0 {
 		out = append(out, strings.Join(obsolete, " and ")+" belonged to the standalone sink: ignored")
 	}
-	return append(out, ineffectiveWarnings(env, sinkEnabled)...)
+	return slices.Concat(out, quoteWarnings(env), ineffectiveWarnings(env, sinkEnabled))
+}
+
+// quoteWarnings warns about values in quotes, which `docker run --env-file` does not remove. They
+// are kept, because they could be part of a secret or a name.
+func quoteWarnings(env environment) []string {
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(env)) {
+		v := env[name]
+		quoted := len(v) >= 2 && (v[0] == '"' || v[0] == '\'') && v[len(v)-1] == v[0]
+		if quoted && (strings.HasPrefix(name, "QUEEN_") || IsExternal(name)) {
+			out = append(out, oneLine(name)+" is enclosed in quotes, which are used as part of the value")
+		}
+	}
+	return out
 }
 
 // ineffectiveWarnings warns about valid settings that other settings make ineffective.

@@ -144,6 +144,14 @@ func hidePassword(v string) string {
 	return secret.Mask + v[at:]
 }
 
+func parseRegion(s *Setting, c *Config, _ environment, v string) error {
+	if strings.Trim(v, nameChars) != "" {
+		return fmt.Errorf("%s=%s is not a region name. It is %s", s.Env, oneLine(v), s.Purpose)
+	}
+	c.Sink.Region = v
+	return nil
+}
+
 func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 	if strings.ContainsFunc(v, func(r rune) bool { return r == '/' || r == '\\' || r <= ' ' || r == 0x7f }) {
 		return fmt.Errorf(
@@ -176,7 +184,7 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 }
 
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
-	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(sinkNameChars, r) })
+	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameChars, r) })
 	if bad || len(v) > 64 {
 		return fmt.Errorf(
 			"%s=%s is not a sink name: 1..=64 of [A-Za-z0-9._-]. It scopes the KV documents and is in no object key, "+
@@ -186,4 +194,4 @@ func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
-const sinkNameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
+const nameChars = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -117,7 +118,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 				"QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_CA"},
 		{"QUEEN_RAFT_PEERS=1=a/b,2=c/d", `QUEEN_RAFT_PEERS: "1=a/b": the raft address "a" is not host:port`},
 		{"QUEEN_RAFT_PEERS= , ", "QUEEN_RAFT_PEERS=, names no node"},
-		{"QUEEN_RAFT_PEERS=1=a:1/ b:2", `QUEEN_RAFT_PEERS: "1=a:1/ b:2": the HTTP address " b:2" is not host:port`},
+		{"QUEEN_RAFT_PEERS=1=a:1/b c:2", `QUEEN_RAFT_PEERS: "1=a:1/b c:2": the HTTP address "b c:2" is not host:port`},
 		{"QUEEN_RAFT_PEERS=1=a:1", `QUEEN_RAFT_PEERS: "1=a:1" is not id=host:raftport/host:httpport`},
 		{"QUEEN_RAFT_PEERS=x=a:1/b:2",
 			`QUEEN_RAFT_PEERS: "x=a:1/b:2": "x" is not a valid node ID: use a positive integer`},
@@ -338,5 +339,26 @@ func checkValues(t *testing.T, c *Config) {
 	if c.Sink.Endpoint == "" || c.Sink.Bucket == "" || c.Sink.Prefix == "" || c.Sink.Name == "" ||
 		!c.Sink.All && len(c.Sink.Queues) == 0 {
 		t.Fatalf("accepted without a usable value: %+v", c.Sink)
+	}
+}
+
+func TestBrokerAndLakeCommandsCheckInputAlike(t *testing.T) {
+	for entry, want := range map[string]string{
+		"QUEEN_S3_SECRET_KEY=hunter2\nx":     "QUEEN_S3_SECRET_KEY contains white space",
+		"QUEEN_S3_ACCESS_KEY=id hunter2":     "QUEEN_S3_ACCESS_KEY contains white space",
+		"QUEEN_S3_SECRET_KEY='hunter2'":      "QUEEN_S3_SECRET_KEY is enclosed in quotes",
+		"QUEEN_S3_REGION=us east":            "is not a region name",
+		"HTTPS_PROXY=http://u:hunter2%@p:1":  "HTTPS_PROXY=http://***@p:1 is not a proxy URL",
+		"HTTPS_PROXY=http://u:1/hunter2@p:1": "is not a proxy URL",
+		"http_proxy=ftp://p":                 "is not a proxy URL",
+		"HTTPS_PROXY=u:hunter2@p:3128\n":     "[] <nil>",
+		"QUEEN_S3_SECRET_KEY=a pass phrase":  "[] <nil>",
+	} {
+		for _, read := range []func([]string) (Config, error){FromEnv, BucketFromEnv} {
+			c, err := read(sinkEnv(entry))
+			if got := fmt.Sprint(c.Warnings, err); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+				t.Errorf("%q: got %s, want %s", entry, got, want)
+			}
+		}
 	}
 }

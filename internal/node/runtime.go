@@ -25,6 +25,9 @@ func Tune(environ []string) func(Tuning) {
 	tuneGC := true
 	tuneProcs := true
 	for _, entry := range environ {
+		if _, value, _ := strings.Cut(entry, "="); strings.TrimSpace(value) == "" {
+			continue // a blank value counts as unset
+		}
 		tuneGC = tuneGC && !strings.HasPrefix(entry, "GOGC=") && !strings.HasPrefix(entry, "GOMEMLIMIT=")
 		tuneProcs = tuneProcs && !strings.HasPrefix(entry, "GOMAXPROCS=")
 	}

@@ -25,14 +25,13 @@ func TestBucketFaults(t *testing.T) {
 		lag            float64 // minimum lag in seconds at the end of the fault
 		rule           fakes3.Rule
 	}{
-		{"down", "the connection was closed: EOF (check that http://fakes3.test can be reached from here)", 110,
+		{"down", "the connection was closed: EOF (endpoint http://fakes3.test)", 110,
 			fakes3.Rule{Disconnect: fakes3.BeforeBody}},
 		{"busy", "503 SlowDown: Please reduce your request rate (throttled by the store; retrying at a lower rate)", 20,
 			fakes3.Rule{Status: 503, Code: "SlowDown", Body: "Please reduce your request rate.", SkipEvery: 10}},
-		{"hangs", "timed out after 1m0s waiting for response headers (check that http://fakes3.test can be " +
-			"reached from here)", 110,
+		{"hangs", "timed out after 1m0s waiting for response headers (endpoint http://fakes3.test)", 110,
 			fakes3.Rule{}},
-		{"half-read bodies", "(check that http://fakes3.test can be reached from here)", 110,
+		{"half-read bodies", "(endpoint http://fakes3.test)", 110,
 			fakes3.Rule{Op: "put", Disconnect: fakes3.MidBody}},
 		{"200 with an error",
 			"500 InternalError: We encountered an internal error (the store or a proxy is overloaded or " +
@@ -51,7 +50,7 @@ func TestBucketFaults(t *testing.T) {
 				Status: 301, Code: "PermanentRedirect", Header: http.Header{"X-Amz-Bucket-Region": {"eu-west-1"}},
 			}},
 		{"missing permission",
-			"(the access key needs s3:PutObject on this bucket and prefix; also check the secret key and the clock)",
+			"(the access key needs s3:PutObject on this bucket and prefix)",
 			110,
 			fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"}},
 	} {

@@ -238,7 +238,7 @@ func bucketStates() []stateCase {
 			}),
 		},
 		{
-			name: "no response at startup", state: "claiming", wantText: "check that http://fakes3.test can be reached",
+			name: "no response at startup", state: "claiming", wantText: "endpoint http://fakes3.test",
 			prepare: func(w *fixture) { w.broker.push("orders", "p", 5); w.s3.SetBlackhole(true) },
 			until:   failingBucket,
 		},
@@ -246,7 +246,8 @@ func bucketStates() []stateCase {
 			name: "permission is revoked", state: "filling", wantText: "the access key needs s3:GetObject",
 			then: func(w *fixture, l *process) {
 				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-				w.s3.Script(fakes3.Rule{Op: "head", Status: 403})
+				w.s3.Script(fakes3.Rule{Op: "head", Status: 403},
+					fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 			}, until: failingBucket,
 		},
 		{

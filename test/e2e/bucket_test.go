@@ -32,11 +32,11 @@ type bucketFault struct {
 func bucketFaults() []bucketFault {
 	const brief, long = 10 * time.Second, 40 * time.Second
 	return []bucketFault{
-		{"down", harness.Down, "(check that http://127.0.0.1:", long, 30},
+		{"down", harness.Down, "no response: ", long, 30},
 		{"busy", harness.ThrottleNineOfTen(),
 			"503 SlowDown: Please reduce your request rate (throttled by the store; retrying at a lower rate)", long,
 			8},
-		{"half-read bodies", harness.HalfRead, "(check that http://127.0.0.1:", long, 30},
+		{"half-read bodies", harness.HalfRead, "no response: ", long, 30},
 		{"200 with an error",
 			harness.OnlyUploads(harness.Reject(200, "InternalError", "We encountered an internal error.", nil)),
 			"500 InternalError: We encountered an internal error (the store or a proxy is overloaded or " +
@@ -50,8 +50,8 @@ func bucketFaults() []bucketFault {
 			"(the bucket is in region eu-west-1, requests are signed for us-east-1: set the region and its endpoint)",
 			brief, 6},
 		{"missing permission", harness.OnlyUploads(harness.Reject(403, "AccessDenied", "Access Denied", nil)),
-			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix; " +
-				"also check the secret key and the clock)", brief, 6},
+			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix)",
+			brief, 6},
 		// the object is there, and its window is not committed
 		{"manifests only",
 			harness.OnlyKeysWith("/_queen/",

@@ -115,7 +115,7 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	t.Helper()
 	dir := filepath.Join(work, "data")
 	harness.CopyDir(t, origin, dir)
-	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
+	g := harness.StartStore(t, filepath.Join(work, "s3"), "lake")
 	proxy := harness.StartProxy(t, g.URL)
 	env := crashEnv(proxy.URL).With(more...)
 	if point == "" {

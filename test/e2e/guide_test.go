@@ -22,7 +22,7 @@ const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 // partitions of a new queue, one window, two objects, payloads as the producer wrote them, and a
 // reader that does not know Queen.
 func TestGuide(t *testing.T) {
-	g := harness.StartGateway(t, t.TempDir(), "lake")
+	g := harness.StartStore(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		queue, err := b.QueueStatus("orders")

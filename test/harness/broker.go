@@ -20,7 +20,7 @@ type Broker struct {
 	Dir string
 }
 
-// Env are the variables of one broker; the process sees no other QUEEN_ variable.
+// Env are the variables of one broker; the process sees no other QUEEN_, AWS_ or proxy variable.
 type Env map[string]string
 
 // With returns a copy with the given pairs changed; an empty value removes a variable.
@@ -75,7 +75,9 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	line := append(append([]string{}, wrap...), bins.Queen)
 	cmd := exec.Command(line[0], line[1:]...)
 	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "QUEEN_") {
+		name, _, _ := strings.Cut(strings.ToUpper(kv), "=")
+		if !strings.HasPrefix(name, "QUEEN_") && !strings.HasPrefix(name, "AWS_") &&
+			!strings.HasSuffix(name, "_PROXY") {
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}

@@ -55,7 +55,8 @@ type Options struct {
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
 
-	// Dial opens connections. The default has a timeout of 5 s.
+	// Dial opens connections. The default has a timeout of 5 s. The proxy variables and
+	// AWS_CA_BUNDLE apply only with the default.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Observe is called with the HTTP status of each attempt, or 0 if there was no response.
 	Observe  func(op Op, code int)
@@ -80,9 +81,6 @@ const (
 )
 
 func (o *Options) setDefaults() {
-	if o.Dial == nil {
-		o.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}).DialContext
-	}
 	if o.Observe == nil {
 		o.Observe = func(Op, int) {}
 	}
@@ -130,14 +128,11 @@ func New(o Options) (*Client, error) {
 		return nil, err
 	}
 	o.setDefaults()
-	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: &http.Transport{
-		DialContext:           o.Dial,
-		TLSHandshakeTimeout:   tlsTimeout,
-		ResponseHeaderTimeout: o.ResponseTimeout,
-		IdleConnTimeout:       idleTimeout,
-		MaxIdleConnsPerHost:   16,
-		DisableCompression:    true, // objects must be read exactly as stored
-	}}
+	transport, err := o.newTransport()
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: transport}
 	c.api = s3.New(s3.Options{
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
 		Region:                     o.Region,

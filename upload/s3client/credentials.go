@@ -1,6 +1,7 @@
 package s3client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,13 +9,17 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials"
+	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/logging"
 	"golang.org/x/sync/semaphore"
 )
 
@@ -47,8 +52,13 @@ const expiryWindow = time.Minute
 type credentialsError struct{ err error }
 
 func (e *credentialsError) Error() string {
+	text := e.err.Error()
+	// The SDK quotes the output of a credential_process, which contains the secret key.
+	if strings.Contains(text, "parse failed of process output") {
+		text = "the output of credential_process is not valid JSON in the expected format"
+	}
 	return "no credentials available: " +
-		sanitize(strings.TrimPrefix(e.err.Error(), "failed to refresh cached credentials, "), maxMessage)
+		sanitize(strings.TrimPrefix(text, "failed to refresh cached credentials, "), maxMessage)
 }
 
 func (e *credentialsError) Unwrap() error { return e.err }
@@ -62,20 +72,67 @@ func (o *Options) newCredentialSource() *credentialSource {
 	}
 	region := o.Region
 	load := func(ctx context.Context) (aws.CredentialsProvider, error) {
-		// Connections are not kept, since this runs about once an hour. Proxy variables are
-		// ignored, as for the store itself.
+		// Connections are not kept, since this runs about once an hour. The SDK adds AWS_CA_BUNDLE.
 		client := awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
-			t.Proxy = nil
+			t.Proxy = credentialsProxy
+			t.OnProxyConnectResponse = checkTunnel
 			t.DisableKeepAlives = true
 		})
 		c, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithHTTPClient(client),
 			awsconfig.WithDefaultRegion(region),
+			awsconfig.WithLogger(logging.Nop{}), // the default writes to stderr, which may block
+			awsconfig.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
+				o.TokenRetriever = trimmedIdentityToken{next: o.TokenRetriever}
+			}),
+			awsconfig.WithEndpointCredentialOptions(func(o *endpointcreds.Options) {
+				o.HTTPClient = client
+				if next := o.AuthorizationTokenProvider; next != nil {
+					o.AuthorizationTokenProvider = endpointcreds.TokenProviderFunc(func() (string, error) {
+						token, err := next.GetToken()
+						return strings.TrimSpace(token), err
+					})
+				}
+			}),
 			awsconfig.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) {
 				o.ExpiryWindow = expiryWindow
 			}))
 		return c.Credentials, err
 	}
 	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
+}
+
+// trimmedIdentityToken removes the newline that a token file may end with.
+type trimmedIdentityToken struct {
+	next stscreds.IdentityTokenRetriever
+}
+
+func (t trimmedIdentityToken) GetIdentityToken() ([]byte, error) {
+	token, err := t.next.GetIdentityToken()
+	return bytes.TrimSpace(token), err
+}
+
+// retrieveTrimmed returns credentials without surrounding white space, which the store would report
+// as a wrong key. It fails if a control character remains.
+func retrieveTrimmed(ctx context.Context, provider aws.CredentialsProvider) (aws.Credentials, error) {
+	creds, err := provider.Retrieve(ctx)
+	if err != nil {
+		return aws.Credentials{}, err
+	}
+	for _, field := range []struct {
+		name  string
+		value *string
+	}{
+		{name: "access key", value: &creds.AccessKeyID},
+		{name: "secret key", value: &creds.SecretAccessKey},
+		{name: "session token", value: &creds.SessionToken},
+	} {
+		*field.value = strings.TrimSpace(*field.value)
+		if strings.ContainsFunc(*field.value, unicode.IsControl) {
+			return aws.Credentials{}, fmt.Errorf("the %s from %s contains a line break or another control character",
+				field.name, creds.Source)
+		}
+	}
+	return creds, nil
 }
 
 // Retrieve implements aws.CredentialsProvider: it is called for each request. Its error is a
@@ -85,7 +142,7 @@ func (s *credentialSource) Retrieve(ctx context.Context) (aws.Credentials, error
 	if err != nil {
 		return aws.Credentials{}, &credentialsError{err: err}
 	}
-	creds, err := provider.Retrieve(ctx) // may block, so it runs without the lock
+	creds, err := retrieveTrimmed(ctx, provider) // may block, so it runs without the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
@@ -145,7 +202,7 @@ func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if err != nil {
 		return false // keep the current credentials
 	}
-	creds, err := provider.Retrieve(ctx)
+	creds, err := retrieveTrimmed(ctx, provider)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil || sameCredentials(creds, s.last) {
@@ -192,7 +249,7 @@ func sameCredentials(a, b aws.Credentials) bool {
 func isCredentialsRejected(e *Error) bool {
 	switch e.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey",
-		"XAdminUserNotFound", "SignatureDoesNotMatch":
+		"InvalidTokenId", "XAdminUserNotFound", "SignatureDoesNotMatch":
 		return true
 	}
 	return false
@@ -213,7 +270,7 @@ func (o *Options) validateCredentials() []error {
 		problems = append(problems, errors.New("secret key: not set"))
 	}
 	if strings.ContainsFunc(o.AccessKey, func(r rune) bool { return r <= ' ' || r == 0x7f }) {
-		problems = append(problems, fmt.Errorf("access key: %q contains a space or a control character", o.AccessKey))
+		problems = append(problems, errors.New("access key: contains a space or a control character"))
 	}
 	return problems
 }

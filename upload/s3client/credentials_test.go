@@ -41,13 +41,13 @@ func writeFile(t *testing.T, dir, name, text string) {
 }
 
 // B11: requests are signed with credentials from every source of the AWS SDK, including the session
-// token.
+// token. White space around the values is ignored.
 func TestDefaultChainSupportsEverySource(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
 		"environment": func(t *testing.T, _ string) {
 			t.Setenv("AWS_ACCESS_KEY_ID", want.Access)
-			t.Setenv("AWS_SECRET_ACCESS_KEY", want.Secret)
+			t.Setenv("AWS_SECRET_ACCESS_KEY", want.Secret+"\r\n")
 			t.Setenv("AWS_SESSION_TOKEN", want.Token)
 		},
 		"file": func(t *testing.T, dir string) {
@@ -65,16 +65,18 @@ func TestDefaultChainSupportsEverySource(t *testing.T) {
 			writeFile(t, dir, "give",
 				"#!/bin/sh\necho '"+
 					`{"Version":1,"AccessKeyId":"AKIDSOURCE",`+
-					`"SecretAccessKey":"source-secret","SessionToken":"source-token"}`+"'\n")
+					`"SecretAccessKey":"source-secret","SessionToken":" source-token "}`+"'\n")
 			writeFile(t, dir, "config", "[default]\ncredential_process="+filepath.Join(dir, "give")+"\n")
 		},
 		"web identity": func(t *testing.T, dir string) {
-			writeFile(t, dir, "token", "the-web-token")
+			writeFile(t, dir, "token", "the-web-token\n")
 			t.Setenv("AWS_WEB_IDENTITY_TOKEN_FILE", filepath.Join(dir, "token"))
 			t.Setenv("AWS_ROLE_ARN", "arn:aws:iam::123456789012:role/lake")
 			t.Setenv("AWS_ENDPOINT_URL_STS", newFakeSTS(t, func(int) fakes3.Credentials { return want }, time.Hour).URL)
 		},
-		"container": func(t *testing.T, _ string) {
+		"container": func(t *testing.T, dir string) {
+			writeFile(t, dir, "token", "the-container-token\n")
+			t.Setenv("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", filepath.Join(dir, "token"))
 			t.Setenv("AWS_CONTAINER_CREDENTIALS_FULL_URI", serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 				fmt.Fprintf(w, `{"AccessKeyId":%q,"SecretAccessKey":%q,"Token":%q,"Expiration":"2099-01-01T00:00:00Z"}`,
 					want.Access, want.Secret, want.Token)
@@ -124,7 +126,7 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 	var n atomic.Int64
 	return serveHTTP(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.ParseForm() != nil || r.Form.Get("Action") != "AssumeRoleWithWebIdentity" ||
-			r.Form.Get("WebIdentityToken") == "" {
+			r.Form.Get("WebIdentityToken") == "" || strings.Contains(r.Form.Get("WebIdentityToken"), "\n") {
 			w.WriteHeader(http.StatusBadRequest)
 			return
 		}
@@ -277,5 +279,31 @@ func TestHungProviderRespectsContext(t *testing.T) {
 	endFirst()
 	if err := <-done; !errors.Is(err, context.Canceled) {
 		t.Error(err)
+	}
+}
+
+func TestMalformedCredentialsAreNotQuoted(t *testing.T) {
+	for output, want := range map[string]string{
+		`{"Version":1,"AccessKeyId":"A","SecretAccessKey":"hunter2",}`:   "not valid JSON",
+		`{"Version":1,"AccessKeyId":"A","SecretAccessKey":"hunter2\nx"}`: "secret key from ProcessProvider contains",
+	} {
+		dir := fakes3.IsolateCredentials(t)
+		writeFile(t, dir, "output", output)
+		writeFile(t, dir, "config", "[default]\ncredential_process=cat "+filepath.Join(dir, "output")+"\n")
+		err := newDefaultCredentialsBucket(t, fakes3.Credentials{}).Probe(t.Context(), "queen")
+		if text := fmt.Sprint(err); !strings.Contains(text, want) || strings.Contains(text, "hunter2") {
+			t.Errorf("got %s, want %s", text, want)
+		}
+	}
+}
+
+func TestMetadataHosts(t *testing.T) {
+	for host, want := range map[string]bool{
+		"169.254.169.254": true, "169.254.170.2": true, "fd00:ec2::23": true,
+		"sts.amazonaws.com": false, "10.0.0.1": false,
+	} {
+		if got := isMetadataHost(host); got != want {
+			t.Errorf("%s: got %v", host, got)
+		}
 	}
 }

@@ -82,7 +82,7 @@ func TestTransportErrorNamesEndpoint(t *testing.T) {
 		var e *Error
 		if !errors.As(err, &e) || !e.Retryable || e.Status != 0 ||
 			err.Error() != "put s3://lake/k: no response: the connection was closed: "+
-				"EOF (check that http://fakes3.test can be reached from here)" {
+				"EOF (endpoint http://fakes3.test)" {
 			t.Fatalf("got %v", err)
 		}
 	})

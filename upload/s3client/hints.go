@@ -1,17 +1,21 @@
 package s3client
 
 import (
+	"crypto/x509"
+	"encoding/xml"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"strings"
+	"syscall"
 	"time"
 
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
 // hint returns advice for the operator, which is printed after the store's message (contract B8).
+// It returns "" unless the failure identifies its cause: wrong advice is worse than none.
 func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.transportHint(e)
@@ -21,20 +25,39 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 		return clockHint(e.skew)
 	case "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound":
 		return "unknown access key: correct it or create it in the store"
-	case "ExpiredToken", "TokenRefreshRequired", "InvalidToken":
+	case "ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidTokenId":
 		return "the credentials have expired or the session token is invalid: provide new credentials"
 	case "SignatureDoesNotMatch":
-		return "the secret key is wrong, the region does not match the bucket, or a proxy modifies requests"
+		return "the secret key is wrong, or a proxy modifies requests"
+	case "AccessDenied":
+		return accessDeniedHint(e)
+	case "InvalidBucketName":
+		return "correct the bucket name" + c.pathStyleHint(requestHost(resp))
 	case "NoSuchBucket":
-		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name", c.opts.Bucket, c.opts.Endpoint)
+		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name%s",
+			c.opts.Bucket, c.opts.Endpoint, c.pathStyleHint(requestHost(resp)))
 	case "KeyTooLongError", "XMinioInvalidObjectName":
 		return "the key is too long or not allowed in this store: use a shorter prefix or queue name"
 	case "ObjectParentIsFile", "XMinioParentIsObject":
 		return "a parent directory of this key is an object that queen did not write: use another prefix"
 	case "XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "InsufficientStorage":
 		return "the store is full: free up space or raise the quota; no data is lost"
-	case "PermanentRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException", "TemporaryRedirect":
+	case "PermanentRedirect", "IllegalLocationConstraintException", "TemporaryRedirect":
 		return c.regionHint(resp)
+	case "AuthorizationHeaderMalformed":
+		if mentions(e, "region") && !mentions(e, "mal-formed") { // the latter is about the access key
+			return c.regionHint(resp)
+		}
+	case "KMS.NotFoundException", "KMS.DisabledException", "KMS.KMSInvalidStateException":
+		key := "the default KMS key"
+		if c.opts.KMSKeyID != "" {
+			key = "the key in QUEEN_S3_SSE_KMS_KEY_ID"
+		}
+		return key + " does not exist, is disabled, or is not in the bucket's region"
+	case "RequestTimeout", "BadDigest", "IncompleteBody", "XAmzContentSHA256Mismatch":
+		return "the request was corrupted or stalled in transit; retrying"
+	case "OperationAborted", "ConditionalRequestConflict":
+		return "conflict with a concurrent request for the same key; retrying"
 	case "NoSuchUpload":
 		return "the multipart upload was aborted externally, for example by a lifecycle rule; restarting it"
 	case "SlowDown", "QpsLimitExceeded":
@@ -43,66 +66,115 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	return c.statusHint(e, resp)
 }
 
+// mentions reports whether the store's message contains a lower-case text, in any case.
+func mentions(e *Error, text string) bool { return strings.Contains(strings.ToLower(e.Message), text) }
+
+func accessDeniedHint(e *Error) string {
+	switch {
+	case mentions(e, "explicit deny"), mentions(e, "object lock"), mentions(e, "not signed"):
+		return "" // granting a permission would not help
+	case mentions(e, "kms:"):
+		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
+	}
+	return "the access key needs " + requiredPermission(e.Op) + " on this bucket and prefix"
+}
+
+const proxyLoginHint = "the proxy requires a valid login: put user:password@ in HTTPS_PROXY or HTTP_PROXY"
+
 // statusHint returns the hint for a response without a specific error code.
 func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 	switch {
-	case strings.HasPrefix(e.Code, "KMS"):
-		return "the key in QUEEN_S3_SSE_KMS_KEY_ID does not exist, is disabled, or is not in the bucket's region"
 	case e.Status < 300:
-		return "the response may not be from the store: check any proxy in front of " + c.opts.Endpoint
-	case e.Status == http.StatusMovedPermanently, e.Status == http.StatusTemporaryRedirect:
+		if _, unparsable := errors.AsType[*xml.SyntaxError](e.Err); unparsable || errors.Is(e.Err, errNoETag) {
+			return "the response may not be from the store: check any proxy in front of " + c.opts.Endpoint
+		}
+	case e.Status < 400 && bucketRegion(resp) != "":
 		return c.regionHint(resp)
-	case e.Status == http.StatusForbidden && strings.Contains(strings.ToLower(e.Message), "kms"):
-		return "the key must allow kms:GenerateDataKey and, for multipart uploads, kms:Decrypt"
-	case e.Status == http.StatusForbidden && e.Code == "" && e.Op != OpHead:
-		return "no reason given: the access key may lack " + requiredPermission(e.Op) +
-			", or a proxy in front of " + c.opts.Endpoint + " rejected the request"
-	case e.Status == http.StatusForbidden:
-		return "the access key needs " + requiredPermission(e.Op) +
-			" on this bucket and prefix; also check the secret key and the clock"
-	case e.Status == http.StatusNotFound:
-		return fmt.Sprintf("check that bucket %q exists at %s and that QUEEN_S3_PATH_STYLE is correct",
-			c.opts.Bucket, c.opts.Endpoint)
+	case e.Status < 400:
+		return "redirects are not followed: set QUEEN_S3_ENDPOINT to the address of the S3 API"
+	case mentions(e, "must be made to api port"):
+		return "this is the port of MinIO's console: set QUEEN_S3_ENDPOINT to its API port"
+	case e.Status == http.StatusProxyAuthRequired:
+		return proxyLoginHint
+	case e.Status == http.StatusRequestEntityTooLarge, e.Code == "EntityTooLarge":
+		return "the store or a proxy limits the size of request bodies: raise that limit to 64 MiB"
 	case e.Status == http.StatusPreconditionFailed && e.Op == OpGet:
 		return "the object was overwritten while being read: run the command again"
 	case e.Status == http.StatusNotImplemented:
-		return "not supported by the store: unset QUEEN_S3_SSE if it is set, or use another store"
+		if c.opts.SSE != "" && (e.Op == OpPut || e.Op == OpMultipartCreate) {
+			return "enable server-side encryption in the store, or unset QUEEN_S3_SSE"
+		}
 	case e.Status >= 500, e.Status == http.StatusTooManyRequests:
 		return "the store or a proxy is overloaded or failing; retrying"
-	case e.Status == http.StatusConflict && e.Retryable:
-		return "conflict with a concurrent request for the same key; retrying"
-	case e.Retryable:
-		return "the request was corrupted or stalled in transit; retrying"
-	case e.Code == "" && e.Op != OpHead:
-		return "not an S3 response: check the scheme and the port of " + c.opts.Endpoint
+	case e.Code == "" && e.Op != OpHead: // a HEAD response never has an error document
+		return c.nonS3Hint(e)
 	}
-	return "the store rejected the request: check its supported features and the bucket's settings"
+	return ""
 }
 
+// nonS3Hint returns the hint for a 4xx response without an S3 error document.
+func (c *Client) nonS3Hint(e *Error) string {
+	if e.Status == http.StatusBadRequest && strings.HasPrefix(c.opts.Endpoint, "http://") {
+		return "not an S3 response: if " + c.opts.Endpoint + " expects TLS, use https://"
+	}
+	return "not an S3 response: a proxy or another service responded for " + c.opts.Endpoint
+}
+
+// transportHint returns the hint for a request without a response.
 func (c *Client) transportHint(e *Error) string {
-	var dns *net.DNSError
 	text := e.Err.Error()
+	op, _ := errors.AsType[*net.OpError](e.Err)
+	dns, _ := errors.AsType[*net.DNSError](e.Err)
+	tunnel, _ := errors.AsType[*tunnelError](e.Err)
+	hostname, wrongHost := errors.AsType[x509.HostnameError](e.Err)
 	switch {
+	case tunnel != nil && tunnel.status == http.StatusProxyAuthRequired:
+		return proxyLoginHint
+	case tunnel != nil && tunnel.status == http.StatusForbidden:
+		return "allow this host in the proxy, or add it to NO_PROXY"
+	case errors.As(e.Err, new(x509.UnknownAuthorityError)):
+		return "set AWS_CA_BUNDLE to a PEM file that includes the certificate's CA"
+	case op != nil && op.Op == "proxyconnect":
+		return "cannot connect to the proxy: correct HTTPS_PROXY or HTTP_PROXY, or bypass it with NO_PROXY"
 	case errors.As(e.Err, new(*credentialsError)):
-		return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
-			"see docs/operate.md"
+		if strings.Contains(text, "no EC2 IMDS role found") { // the last source, so no other is configured
+			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
+				"see docs/operate.md"
+		}
 	case errors.Is(e.Err, errThrottled):
 		return "retrying; no data is lost"
-	case errors.As(e.Err, &dns):
-		return fmt.Sprintf("cannot resolve the endpoint %s: check the endpoint, path style and DNS",
-			c.opts.Endpoint)
-	case strings.Contains(text, "HTTP response to HTTPS client"):
+	case dns != nil:
+		return "cannot resolve the endpoint " + c.opts.Endpoint + ": check its name and DNS" + c.pathStyleHint(dns.Name)
+	case wrongHost:
+		return "use a host name that the certificate is valid for" + c.pathStyleHint(hostname.Host)
+	case errors.Is(e.Err, http.ErrSchemeMismatch):
 		return fmt.Sprintf("the server at %s uses plain HTTP: use http:// or correct the port", c.opts.Endpoint)
 	case errors.Is(e.Err, errAttemptTimeout):
 		return "the store or the network to " + c.opts.Endpoint + " is too slow; retrying; no data is lost"
-	case strings.Contains(text, "tls:") && !strings.Contains(text, "certificate"):
+	case strings.Contains(text, "tls:") && strings.Contains(text, "protocol version"):
 		return "TLS handshake failed: check that " + c.opts.Endpoint + " supports TLS 1.2 or newer"
-	case strings.Contains(text, "x509:"), strings.Contains(text, "tls:"):
-		return "certificate verification failed: check the endpoint, or set SSL_CERT_FILE to a CA bundle"
-	case !e.Retryable:
-		return "invalid request settings: check the endpoint, region and bucket name"
+	case op != nil && op.Op == "dial" && !errors.Is(op, syscall.EMFILE):
+		return "check that " + c.opts.Endpoint + " can be reached from here"
+	case e.Retryable:
+		return "endpoint " + c.opts.Endpoint // no advice, but the error itself may not name it
 	}
-	return "check that " + c.opts.Endpoint + " can be reached from here"
+	return ""
+}
+
+// pathStyleHint returns a clause to append to a hint if the request had the bucket in its host
+// name, which AWS supports and many other stores do not.
+func (c *Client) pathStyleHint(host string) string {
+	if c.opts.PathStyle || !strings.HasPrefix(host, c.opts.Bucket+".") || strings.Contains(host, ".amazonaws.com") {
+		return ""
+	}
+	return "; if the store does not support buckets in host names, set QUEEN_S3_PATH_STYLE=true"
+}
+
+func requestHost(resp *smithyhttp.ResponseError) string {
+	if resp == nil || resp.Response == nil || resp.Response.Request == nil {
+		return ""
+	}
+	return resp.Response.Request.URL.Host
 }
 
 // clockHint describes the clock skew.
@@ -131,12 +203,21 @@ func clockSkew(resp *smithyhttp.Response) time.Duration {
 	return ours.Sub(theirs).Round(time.Second)
 }
 
+// bucketRegion returns the region that the response names for the bucket, if any.
+func bucketRegion(resp *smithyhttp.ResponseError) string {
+	if resp == nil || resp.Response == nil {
+		return ""
+	}
+	return sanitize(resp.Response.Header.Get("x-amz-bucket-region"), maxField)
+}
+
 func (c *Client) regionHint(resp *smithyhttp.ResponseError) string {
-	if resp != nil && resp.Response != nil {
-		if r := sanitize(resp.Response.Header.Get("x-amz-bucket-region"), maxField); r != "" {
-			return fmt.Sprintf("the bucket is in region %s, requests are signed for %s: "+
-				"set the region and its endpoint", r, c.opts.Region)
-		}
+	switch region := bucketRegion(resp); {
+	case region == c.opts.Region:
+		return "set QUEEN_S3_ENDPOINT to the endpoint of region " + region
+	case region != "":
+		return fmt.Sprintf("the bucket is in region %s, requests are signed for %s: set the region and its endpoint",
+			region, c.opts.Region)
 	}
 	return fmt.Sprintf("the bucket is not in region %s or has a different endpoint: set the region and endpoint",
 		c.opts.Region)

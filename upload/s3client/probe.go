@@ -58,7 +58,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	switch {
 	case ctx.Err() != nil:
 		return c.WrapError(OpGet, key, context.Cause(ctx))
-	case e != nil && (head.Status == http.StatusNotFound || e.Code != ""):
+	case e != nil && (head.Status == http.StatusNotFound || e.Code != "" || e.Status == head.Status):
 		return e
 	case head.Status != http.StatusNotFound:
 		return head

@@ -46,7 +46,7 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Status: 403})
 		err := b.Probe(t.Context(), "queen")
 		var e *Error
-		if !errors.As(err, &e) || e.Status != 403 || !strings.Contains(err.Error(), "s3:GetObject") {
+		if !errors.As(err, &e) || e.Status != 403 || !strings.Contains(err.Error(), "not an S3 response") {
 			t.Fatalf("403: %v", err)
 		}
 	})

@@ -1,0 +1,96 @@
+package s3client
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"time"
+)
+
+// CheckCABundle returns the error that New would return for an unusable AWS_CA_BUNDLE.
+func CheckCABundle() error {
+	_, err := loadCABundle()
+	return err
+}
+
+// loadCABundle returns the certificates in AWS_CA_BUNDLE, or nil if it is not set. As in other AWS
+// tools, they replace the system's certificates.
+func loadCABundle() (*x509.CertPool, error) {
+	path := os.Getenv("AWS_CA_BUNDLE")
+	if path == "" {
+		return nil, nil
+	}
+	const advice = "set it to a PEM file of CA certificates, or unset it"
+	pem, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w: %s", err, advice)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %s contains no certificate: %s", path, advice)
+	}
+	return pool, nil
+}
+
+// newTransport returns the transport for requests to the store.
+func (o *Options) newTransport() (*http.Transport, error) {
+	t := &http.Transport{
+		DialContext:           o.Dial,
+		TLSHandshakeTimeout:   tlsTimeout,
+		ResponseHeaderTimeout: o.ResponseTimeout,
+		IdleConnTimeout:       idleTimeout,
+		MaxIdleConnsPerHost:   16,
+		DisableCompression:    true, // objects must be read exactly as stored
+	}
+	if o.Dial != nil {
+		return t, nil
+	}
+	roots, err := loadCABundle()
+	if err != nil {
+		return nil, err
+	}
+	t.DialContext = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}).DialContext
+	t.TLSClientConfig = &tls.Config{RootCAs: roots}
+	t.Proxy = http.ProxyFromEnvironment
+	t.OnProxyConnectResponse = checkTunnel
+	return t, nil
+}
+
+// tunnelError is a proxy's rejection of a CONNECT request.
+type tunnelError struct {
+	proxy  string // host and port only: the URL may contain a password
+	status int
+}
+
+func (e *tunnelError) Error() string {
+	return fmt.Sprintf("proxy %s responded to CONNECT with %d %s", e.proxy, e.status, http.StatusText(e.status))
+}
+
+// checkTunnel replaces the error of net/http, which is only the status text.
+func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.Response) error {
+	if resp.StatusCode != http.StatusOK {
+		return &tunnelError{proxy: proxy.Host, status: resp.StatusCode}
+	}
+	return nil
+}
+
+// credentialsProxy selects the proxy for a request for credentials. Metadata services are always
+// contacted directly: a proxy would return the credentials of its own machine, if any.
+func credentialsProxy(r *http.Request) (*url.URL, error) {
+	if isMetadataHost(r.URL.Hostname()) {
+		return nil, nil
+	}
+	return http.ProxyFromEnvironment(r)
+}
+
+// isMetadataHost matches the addresses of the credential endpoints of EC2, ECS and EKS.
+func isMetadataHost(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return err == nil && (ip.IsLinkLocalUnicast() || netip.MustParsePrefix("fd00:ec2::/32").Contains(ip))
+}
