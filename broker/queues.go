@@ -75,3 +75,12 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	}
 	return list
 }
+
+// UnreportedLosses implements sinkapi.Queues. It returns 0 if the state has failed.
+func (q *tenantQueues) UnreportedLosses(name string) (records int64) {
+	_ = q.state.Read(func(r *state.Reader) (err error) {
+		records, err = r.LostRecords(q.tenant, q.sink, name)
+		return err
+	})
+	return records
+}

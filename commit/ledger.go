@@ -49,8 +49,6 @@ type Position struct {
 	K    uint64          // last committed window, or 0
 	At   record.Micros   // end of that window, or the queue's start
 	Redo *sinkapi.Intent // the intent of window K+1 when it is open already
-
-	Manifest string // key of the last committed window's manifest, "" before the first
 }
 
 // pendingCommit is a commit with an unknown outcome. The next Recover resolves it.
@@ -202,7 +200,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 				"restore the entry, or delete it to reset the queue's start position", l.key(startEntry),
 				l.start.ISO(), safe.ISO())
 	}
-	p := Position{K: l.k, At: l.nextStart(), Manifest: pointer.Manifest}
+	p := Position{K: l.k, At: l.nextStart()}
 	if r.targets[intentEntry].Version == 0 {
 		return p, nil
 	}

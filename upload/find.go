@@ -41,22 +41,6 @@ func FindUploaded(
 	return up, true, nil
 }
 
-// FindConflictingManifest reports whether window k has a manifest that this incarnation of the
-// queue cannot have written. Overwriting it would remove data from the lake. own is this
-// incarnation's intent for the window. If it is nil, every manifest conflicts; otherwise only one
-// that is unparsable or has different bounds or a different identity. As in FindUploaded, 403
-// AccessDenied counts as not found.
-func FindConflictingManifest(
-	ctx context.Context, c *s3client.Client, id Identity, prefix string, k uint64, own *sinkapi.Intent,
-) (key string, conflict bool, err error) {
-	key = ManifestKey(prefix, id.Tenant, id.Queue, k)
-	m, found, err := fetchManifest(ctx, c, key)
-	if err != nil || !found || own == nil {
-		return key, found, ignoreAccessDenied(err)
-	}
-	return key, m == nil || !m.describesWindow(id, *own), nil
-}
-
 // fetchManifest reads a manifest without keeping its objects, since there may be very many. m is
 // nil if the object is not a manifest.
 func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *Manifest, found bool, err error) {

@@ -7,7 +7,9 @@ import (
 	"encoding/base64"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"hash"
+	"io"
 
 	"queen/stages"
 	"queen/upload/s3client"
@@ -25,6 +27,8 @@ import (
 //     that carries them is over and nothing can read them any more, or when the object is aborted.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
 //     and no chunk is held then.
+//   - If the store rejects the write (a bucket may forbid overwrites), an existing object counts
+//     as written only after it was read back with the same size and SHA-256.
 //   - A failed object aborts the upload it created, and no other.
 //
 // Outline:
@@ -47,6 +51,9 @@ type objectWriter struct {
 	size    int64
 	pending []*partBuffer    // parts not sent yet; all but the last are full
 	upload  *multipartUpload // nil until size exceeds putLimit
+	// rejection is set if the store rejected a multipart upload to a key that exists. The remaining
+	// chunks are only hashed.
+	rejection error
 }
 
 // maxSinglePut returns the size limit of a single PUT, which must not need more memory than a
@@ -95,9 +102,29 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if w.md5 != nil && w.size <= w.putLimit {
 		w.md5.Write(chunk.Data)
 	}
+	if w.rejection != nil {
+		chunk.Release()
+		return nil
+	}
 	w.buffer(chunk)
+	err := w.sendFullParts(ctx)
+	if !s3client.IsRejected(err) {
+		return err
+	}
+	if _, exists, _ := w.client.Head(ctx, w.key); !exists {
+		return err
+	}
+	w.abort(ctx)
+	w.rejection = err
+	return nil
+}
+
+// multipart reports whether the object is too large for a single PUT.
+func (w *objectWriter) multipart() bool { return w.size > w.putLimit }
+
+func (w *objectWriter) sendFullParts(ctx context.Context) error {
 	if w.upload == nil {
-		if w.size <= w.putLimit {
+		if !w.multipart() {
 			return nil
 		}
 		if err := w.startMultipart(ctx); err != nil {
@@ -172,6 +199,37 @@ func (w *objectWriter) pendingChunks() (n int64) {
 // finish sends what is left. When it returns nil, the store has the object. parts is how many
 // requests carried it.
 func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
+	if err = w.rejection; err == nil {
+		parts, err = w.sendRest(ctx)
+	}
+	if s3client.IsRejected(err) {
+		w.abort(ctx)
+		err = w.acceptExisting(ctx, err)
+	}
+	return parts, err
+}
+
+// acceptExisting returns nil if the store already has exactly this object, and otherwise the
+// rejection of the write.
+func (w *objectWriter) acceptExisting(ctx context.Context, rejection error) error {
+	body, err := w.client.Open(ctx, w.key)
+	if err != nil {
+		return rejection
+	}
+	defer body.Close()
+	sha := sha256.New()
+	size, err := io.Copy(sha, io.LimitReader(body, w.size+1))
+	if err != nil {
+		return fmt.Errorf("compare with the existing object %s: %w", w.key, err)
+	}
+	if size != w.size || hex.EncodeToString(sha.Sum(nil)) != w.sum() {
+		return fmt.Errorf("the object exists with other content and cannot be replaced: "+
+			"remove it or allow the overwrite: %w", rejection)
+	}
+	return nil
+}
+
+func (w *objectWriter) sendRest(ctx context.Context) (parts int, err error) {
 	sum := w.sum()
 	if w.upload == nil {
 		return 1, w.putSingle(ctx, sum)

@@ -133,7 +133,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 			"multipart_complete multipart_complete head put"},
 		{"gone at once", []fakes3.Rule{{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}},
 			"404 NoSuchUpload",
-			"multipart_complete multipart_abort"},
+			"multipart_complete multipart_abort get"},
 		{"gone, and no object", []fakes3.Rule{{Op: "multipart_complete", Times: 1, Status: 500},
 			{Op: "multipart_complete", Status: 404, Code: "NoSuchUpload"}}, "the object is incomplete",
 			"multipart_complete multipart_complete head multipart_abort"},
@@ -382,7 +382,8 @@ func TestConflictingManifestIsDetected(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		in := testIntent()
 		find := func(id Identity, own *sinkapi.Intent) (bool, error) {
-			_, other, err := FindConflictingManifest(t.Context(), b.Client, id, in.Prefix, in.K, own)
+			conflict, err := History{Client: b.Client, Identity: id, Prefix: in.Prefix}.Conflict(t.Context(), in.K, own)
+			other := conflict != ""
 			return other, err
 		}
 		if other, err := find(id, nil); other || err != nil {

@@ -177,7 +177,7 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 			fmt.Errorf("internal error: encoder produced an empty object for %d records",
 				w.job.Listing.Records))
 	}
-	if w.multiObject && obj.upload == nil {
+	if w.multiObject && !obj.multipart() {
 		if err := w.beforeSend(ctx); err != nil {
 			return err
 		}
@@ -195,7 +195,7 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 			w.stage.opts.Hook(PointMidUpload)
 		}
 	}
-	w.stage.lastWasMultipart = s.bytes > obj.putLimit
+	w.stage.lastWasMultipart = obj.multipart()
 	w.addToTotals(s, st)
 	return w.manifestWriter.addObject(ctx, Object{
 		Key:     obj.key,

@@ -61,6 +61,9 @@ type Options struct {
 	Status func() any
 	// Configured, if not nil, is called after a request to this node has configured a queue.
 	Configured func(*state.QueueConfig)
+	// Resume continues mirroring after the lake's last window. An error means that the request is
+	// invalid. It is nil if the node runs no sink.
+	Resume func(context.Context, sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
 	// Ready is closed when the node has replayed its log after startup; until then /api returns

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"queen/internal/sinkapi"
 )
 
 // Route is one entry of the route table. In a pattern, `:name` matches one non-empty segment, and a
@@ -39,6 +41,7 @@ func Routes() []Route {
 		{"POST", "/api/v1/system/raft/membership/promote", formatStandard, (*server).handlePromote},
 		{"PUT", "/api/v1/system/raft/membership/voters", formatStandard, (*server).handleSetVoters},
 		{"DELETE", "/api/v1/system/raft/membership/members/:id", formatStandard, (*server).handleRemoveMember},
+		{"POST", sinkapi.ResumePath, formatStandard, (*server).handleResume},
 		{"GET", "/health", formatStandard, (*server).handleHealth},
 		{"GET", "/livez", formatStandard, (*server).handleLiveness},
 		{"GET", "/status", formatStandard, (*server).handleStatus},

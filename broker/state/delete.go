@@ -5,6 +5,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/retention"
+	"queen/internal/record"
 )
 
 // DeleteResult is the result of a delete command.
@@ -37,6 +38,9 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
 	if err != nil {
 		return nil, err
+	}
+	for _, sink := range sinks {
+		tx.s.lostTotals.Delete(string(lostPrefix(d.Tenant, sink.Name, record.EscapeName(d.Queue))))
 	}
 	budget := Unbounded
 	r := tx.newRemover(q, removalPlan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &budget)

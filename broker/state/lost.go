@@ -110,6 +110,9 @@ func (tx *transaction) deleteLostRanges(prefix []byte, below record.Micros) erro
 		}
 		return nil
 	})
+	if len(keys) > 0 {
+		tx.s.lostTotals.Delete(string(prefix))
+	}
 	for _, key := range keys {
 		err = cmp.Or(err, docs.Delete(key))
 	}
@@ -194,6 +197,9 @@ func (l *lossRecorder) put(lost *lostRange) error {
 
 // store writes the entries that have changed or may have changed.
 func (l *lossRecorder) store() error {
+	if total, ok := l.tx.s.lostTotals.Load(string(l.prefix)); ok {
+		l.tx.s.lostTotals.Store(string(l.prefix), total.(int64)+l.count)
+	}
 	// There may be thousands, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {
 		if lost := l.ranges[id]; lost != nil {

@@ -235,6 +235,24 @@ func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before re
 	return lost, err
 }
 
+// LostRecords returns the number of records in all lost ranges of a sink and a queue.
+func (r *Reader) LostRecords(tenant [16]byte, sink, queue string) (int64, error) {
+	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
+	if total, ok := r.s.lostTotals.Load(string(prefix)); ok {
+		return total.(int64), nil
+	}
+	var total int64
+	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
+		total += l.to - l.from + 1
+		return nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	r.s.lostTotals.Store(string(prefix), total)
+	return total, nil
+}
+
 // Removed returns what was removed from a queue. Such records must not be served, even if the
 // segments still contain them.
 func (r *Reader) Removed(id record.QueueID) retention.Removed {

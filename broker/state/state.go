@@ -80,10 +80,15 @@ type State struct {
 	maxRecentBytes int64
 	maxStartupIDs  int
 
-	applied   atomic.Uint64 // meta.applied, published
-	now       atomic.Int64  // meta.now, published
-	pushes    atomic.Uint64 // applied by this process
-	unflushed atomic.Int64  // bytes of raft entries applied since the last flush began
+	applied atomic.Uint64 // meta.applied, published
+	now     atomic.Int64  // meta.now, published
+	pushes  atomic.Uint64 // applied by this process
+
+	// lostTotals caches Reader.LostRecords, because there can be a million ranges: lostPrefix as a
+	// string to int64. Readers fill it, and Apply keeps it current.
+	lostTotals sync.Map
+
+	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
 
 	clusterVersion atomic.Int64 // meta.clusterVersion, published
 

@@ -25,7 +25,6 @@ import (
 type lakeArgs struct {
 	verb, target                 string
 	prefix, queue, align, broker string
-	moved                        bool
 	engine                       string // ddl only
 }
 
@@ -36,20 +35,14 @@ QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
 func newLakeCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "lake",
-		Short: "Inspect and verify a lake",
-		Long:  "Inspect and verify a lake.\n\n" + targetHelp,
+		Short: "Inspect, verify and resume a lake",
+		Long:  "Inspect, verify and resume a lake.\n\n" + targetHelp,
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return errors.New("lake requires a command: ls, cat, stats, ddl or verify")
+			return errors.New("lake requires a command: ls, cat, stats, ddl, verify or resume")
 		},
 	}
 	var a lakeArgs
-	flags := parent.PersistentFlags()
-	flags.StringVar(&a.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
-	flags.StringVar(&a.queue, "queue", "", "read only this queue")
-	flags.BoolVar(&a.moved, "moved", false,
-		"the lake continues from another prefix or bucket, so its first window may have any number")
-
 	add := func(verb, summary string) *cobra.Command {
 		cmd := &cobra.Command{
 			Use:   verb + " TARGET",
@@ -67,6 +60,11 @@ func newLakeCommand(environ []string) *cobra.Command {
 				return exitWith(a.run(environ, cmd.OutOrStdout(), cmd.ErrOrStderr()))
 			},
 		}
+		flags := cmd.Flags()
+		flags.StringVar(&a.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
+		flags.StringVar(&a.queue, "queue", "", "read only this queue")
+		flags.Bool("moved", false, "") // accepted for older scripts: a lake may now start at any window
+		flags.Lookup("moved").Hidden = true
 		parent.AddCommand(cmd)
 		return cmd
 	}
@@ -82,6 +80,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify.Flags().StringVar(&a.broker, "broker", "", "compare every record with the log of the broker at this `URL`")
 	verify.Flags().StringVar(&a.align, "align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
+	parent.AddCommand(newResumeCommand())
 	return parent
 }
 
@@ -166,7 +165,7 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 // open returns the store for the target. A directory needs no settings; a bucket's settings come
 // from the environment.
 func (a *lakeArgs) open(environ []string, stderr io.Writer) (lake.Store, lake.Options, lake.Location, error) {
-	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align), Moved: a.moved}
+	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align)}
 	if a.broker != "" {
 		opts.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
 	}

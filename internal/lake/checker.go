@@ -103,6 +103,9 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	if c := r.history.compare; c != nil {
 		return c.compareRow(ctx, r, n, row)
 	}
+	if r.audit.options.Log != nil {
+		r.audit.summary.BeforeResume++
+	}
 	return nil
 }
 

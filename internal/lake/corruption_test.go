@@ -26,8 +26,7 @@ func TestEachCorruptionIsReported(t *testing.T) {
 		do   func(m memStore)
 		want string // the only problem, or the first of several
 	}{
-		"manifest missing":       {func(m memStore) { delete(m, metaKey("2")) }, "windows 2 to 2 have no manifest"},
-		"first manifest missing": {func(m memStore) { delete(m, metaKey("1")) }, "windows 1 to 1 have no manifest"},
+		"manifest missing": {func(m memStore) { delete(m, metaKey("2")) }, "windows 2 to 2 have no manifest"},
 		"object missing": {func(m memStore) { delete(m, key2) },
 			key2 + ": is named by the manifest of window 2 but does not exist"},
 		"orphan object": {func(m memStore) {

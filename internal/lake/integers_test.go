@@ -52,6 +52,7 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		}
 	}
 	large := memStore{
+		key1: nil,
 		metaKey: []byte(strings.NewReplacer(`"records":1,`, fmt.Sprintf(`"records":%d,`, aboveFloat53),
 			fmt.Sprintf(`"bytes":%d,`, len(m[key1])), fmt.Sprintf(`"bytes":%d,`, aboveFloat53+2)).
 			Replace(string(m[metaKey]))),

@@ -20,6 +20,7 @@ const (
 	dataKey
 	manifestKey
 	checkpointKey
+	resumeKey
 )
 
 // parsedKey is a key split into its parts.
@@ -41,10 +42,14 @@ var (
 		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})` +
 		`(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?` +
 		`\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
-	manifestPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
-		`/windows/(\d{10,20})\.json$`)
-	checkpointPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
-		`/checkpoint/(\d{10,20})\.json\.zst$`)
+	metadataPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
+		`/([a-z]+)/(\d{10,20})(\..*)$`)
+	// metadataKinds is keyed by directory and extension.
+	metadataKinds = map[[2]string]keyKind{
+		{"windows", ".json"}:        manifestKey,
+		{"checkpoint", ".json.zst"}: checkpointKey,
+		{"resume", ".json"}:         resumeKey,
+	}
 )
 
 // parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is
@@ -72,19 +77,11 @@ func splitKey(rest string) parsedKey {
 		p.k, p.start, p.end = k, micros(m[6]), micros(m[7])
 		return p
 	}
-	if m := manifestPattern.FindStringSubmatch(rest); m != nil {
-		k, err := strconv.ParseUint(m[3], 10, 64)
-		if err != nil {
-			return parsedKey{}
+	if m := metadataPattern.FindStringSubmatch(rest); m != nil {
+		kind, known := metadataKinds[[2]string{m[3], m[5]}]
+		if k, err := strconv.ParseUint(m[4], 10, 64); known && err == nil {
+			return parsedKey{kind: kind, tenant: m[1], queue: m[2], k: k}
 		}
-		return parsedKey{kind: manifestKey, tenant: m[1], queue: m[2], k: k}
-	}
-	if m := checkpointPattern.FindStringSubmatch(rest); m != nil {
-		k, err := strconv.ParseUint(m[3], 10, 64)
-		if err != nil {
-			return parsedKey{}
-		}
-		return parsedKey{kind: checkpointKey, tenant: m[1], queue: m[2], k: k}
 	}
 	return parsedKey{}
 }

@@ -39,10 +39,12 @@ func (f Problem) String() string { return f.Where + ": " + f.What }
 // Summary counts what an audit or a listing saw.
 type Summary struct {
 	Queues, Windows, Objects int
-	Checkpoints              int
+	Checkpoints, Resumes     int
+	Expired                  int64 // windows before the first complete one: expired, or under another prefix
 	Records, Bytes, Lost     int64 // Bytes: stored, after compression
 	Compared                 int64 // records that were compared with the log
 	FromDeleted              int64 // and those that were not: of a queue that was deleted and created again since
+	BeforeResume             int64 // or written before the last resume
 	Problems                 int
 }
 
@@ -52,11 +54,20 @@ func (s Summary) String() string {
 	if s.Checkpoints > 0 {
 		text += ", " + count(s.Checkpoints, "checkpoint")
 	}
+	if s.Expired > 0 {
+		text += ", " + count64(s.Expired, "earlier window") + " expired or stored elsewhere"
+	}
+	if s.Resumes > 0 {
+		text += ", " + count(s.Resumes, "resume")
+	}
 	if s.Compared > 0 {
 		text += fmt.Sprintf(", %d compared with the log", s.Compared)
 	}
 	if s.FromDeleted > 0 {
 		text += fmt.Sprintf(", %d of a deleted queue, not compared", s.FromDeleted)
+	}
+	if s.BeforeResume > 0 {
+		text += fmt.Sprintf(", %d from before a resume, not compared", s.BeforeResume)
 	}
 	return text
 }

@@ -254,29 +254,60 @@ func TestGapIsReported(t *testing.T) {
 	}
 }
 
-// After a change of prefix or bucket, the new place starts with a later window, which is no
-// problem. A gap after that one is.
-func TestMovedLakeMayStartAtAnyWindow(t *testing.T) {
-	m := validLake(t)
-	for _, key := range []string{key1, checkpointKey1, manifestDir + "0000000001.json"} {
-		delete(m, key)
+// The oldest windows may have expired, or be under another prefix. Anything that is missing later
+// is a hole.
+func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
+	manifest1, manifest2 := manifestDir+"0000000001.json", manifestDir+"0000000002.json"
+	ctx, opts := t.Context(), Options{Prefix: "queen"}
+	commands := map[string]func(Store) (Summary, error){
+		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
+		"ls":     func(s Store) (Summary, error) { return List(ctx, s, opts, io.Discard) },
+		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, io.Discard) },
+		"stats":  func(s Store) (Summary, error) { return Stats(ctx, s, opts, time.Time{}, io.Discard) },
+		"ddl": func(s Store) (Summary, error) {
+			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
+		},
 	}
-	if _, problems := verify(t, m, Options{}); len(problems) != 1 || !strings.Contains(problems[0],
-		"windows 1 to 1 have no manifest: they were deleted, or they are under another prefix") {
-		t.Errorf("%q", problems)
+	const hole = -1
+	for _, c := range []struct {
+		deleted []string
+		records int64
+	}{
+		{[]string{key1, manifest1, checkpointKey1}, 4},
+		{[]string{key1}, 4},
+		{[]string{manifest1}, 4},
+		{[]string{key1, manifest1, key2}, 1},
+		{[]string{key1, key2, key3}, 0},
+		{[]string{key2, manifest2}, hole},
+		{[]string{key2}, hole},
+		{[]string{manifest2}, hole},
+		{[]string{key1, key3}, hole},
+	} {
+		m := validLake(t)
+		for _, key := range c.deleted {
+			delete(m, key)
+		}
+		for name, command := range commands {
+			s, err := command(m)
+			if err != nil || s.Problems > 0 {
+				s.Records = hole
+			}
+			if s.Records != c.records {
+				t.Errorf("%s without %q: %d records, want %d (%v)", name, c.deleted, s.Records, c.records, err)
+			}
+		}
 	}
-	if _, problems := verify(t, m, Options{Moved: true}); len(problems) > 0 {
-		t.Errorf("%q", problems)
-	}
-	if s, err := Stats(t.Context(), m, Options{Prefix: "queen", Moved: true}, time.Now(), io.Discard); err != nil ||
-		s.Problems > 0 {
-		t.Errorf("%v %+v", err, s)
-	}
-	m = validLake(t)
-	delete(m, manifestDir+"0000000002.json")
-	if _, problems := verify(t, m, Options{Moved: true}); len(problems) == 0 ||
-		!strings.Contains(problems[0], "windows 2 to 2 have no manifest") {
-		t.Errorf("%q", problems)
+}
+
+func TestOffsetsMayRepeatOnlyAfterAResume(t *testing.T) {
+	for resumedAfter, wantProblems := range map[int]int{1: 1, 2: 0, 3: 1} {
+		m := validLake(t)
+		m.put(t, 3, strings.Replace(lines3, `"partition":"","offset":7`, `"partition":"cust-1","offset":1`, 1))
+		m[fmt.Sprintf("%s%010d.json",
+			strings.Replace(manifestDir, "windows", "resume", 1), resumedAfter)] = []byte("{}")
+		if s, problems := verify(t, m, Options{}); len(problems) != wantProblems || s.Resumes != 1 {
+			t.Errorf("resumed after window %d: %v: %q", resumedAfter, s, problems)
+		}
 	}
 }
 

@@ -26,19 +26,24 @@ func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, e
 				a.summary.Problems += int(k - ks[i-1] - 1)
 				fmt.Fprintf(to, "  %10d  to %d have no manifest\n", ks[i-1]+1, k-1)
 			}
-			if err := a.printWindow(ctx, q.manifests[k], k, to); err != nil {
+			if err := a.printWindow(ctx, q, k, to); err != nil {
 				return a.summary, err
 			}
 			if point, ok := q.checkpoints[k]; ok {
 				a.summary.Checkpoints++
 				fmt.Fprintf(to, "  %10d  checkpoint  %d bytes  %s\n", k, point.Size, point.Key)
 			}
+			if slices.Contains(q.resumes, k) {
+				a.summary.Resumes++
+				fmt.Fprintf(to, "  %10d  resumed after this window; offsets may repeat\n", k)
+			}
 		}
 	}
 	return a.summary, nil
 }
 
-func (a *audit) printWindow(ctx context.Context, key string, k uint64, to io.Writer) error {
+func (a *audit) printWindow(ctx context.Context, q *queueKeys, k uint64, to io.Writer) error {
+	key := q.manifests[k]
 	text, err := a.read(ctx, key)
 	if err != nil {
 		return err
@@ -61,6 +66,10 @@ func (a *audit) printWindow(ctx context.Context, key string, k uint64, to io.Wri
 	}
 	for _, o := range m.Objects {
 		a.summary.Objects++
+		if _, ok := q.data[o.Key]; !ok {
+			a.summary.Problems++
+			o.Key += " (missing)"
+		}
 		if _, err := fmt.Fprintf(to, "  %10d  %s  %s  %9d records  %12d bytes  %s\n",
 			m.K, iso(m.Start), iso(m.End), o.Records, o.Bytes, o.Key); err != nil {
 			return err

@@ -14,7 +14,7 @@ import (
 
 // queueStats is what the manifests of a queue add up to.
 type queueStats struct {
-	windows, gaps, objects int   // gaps: windows without a valid manifest
+	windows, gaps, objects int   // gaps: windows that lack a valid manifest or an object
 	records, bytes, lost   int64 // bytes: stored, after compression
 	first, last            record.Micros
 	shapes                 map[shape][]string // the extensions of each, sorted
@@ -59,7 +59,7 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Wri
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
 	s := queueStats{shapes: map[shape][]string{}}
-	next := a.firstWindow(q)
+	next := q.expired + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		s.gaps += int(k - next)
 		next = k + 1
@@ -72,6 +72,9 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 		if err != nil || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
 			s.gaps++
 			continue
+		}
+		if q.missingObjects(&m) > 0 {
+			s.gaps++
 		}
 		s.add(&m, a.options.Prefix)
 	}

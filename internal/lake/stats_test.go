@@ -26,7 +26,7 @@ func TestStats(t *testing.T) {
 		{func() {}, fmt.Sprintf("3 0 7 %d 3 2026-10-03T07:00:01.000000Z 1m30s tenant=%s/queue=orders",
 			size, tenant), true},
 		{func() { m[manifestDir+"0000000003.json"] = []byte("{}") }, "2 1 6 ", false},
-		{func() { delete(m, manifestDir+"0000000001.json") }, "1 2 3 ", false},
+		{func() { delete(m, manifestDir+"0000000001.json") }, "1 1 3 ", false},
 		{func() { delete(m, manifestDir+"0000000002.json"); delete(m, manifestDir+"0000000003.json") },
 			"0 0 0 0 0 - - tenant=", true},
 	} {

@@ -27,10 +27,7 @@ type Options struct {
 	Prefix string // root of the keys, without outer slashes
 	Queue  string // only this queue; empty = all
 	Align  Align
-	// the first windows of its queues are under another prefix or in another bucket, because the
-	// settings were changed
-	Moved bool
-	Log   Log // nil: the records are not compared with the log
+	Log    Log // nil: the records are not compared with the log
 }
 
 // maxManifest bounds what is read of a manifest: one that is larger is a problem, not an
@@ -41,13 +38,14 @@ const maxManifest = 512 << 20
 // the store itself; problems are not errors.
 //
 // In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows
-// count from 1 without a gap and tile; each manifest parses strictly, fits its key and its sums;
-// its objects are those of its layout, are there, have the sizes and the hashes that it names;
-// every line has the one envelope; lines are in order, inside the window and the path; offsets
-// continue where the window before ended, except over `lost`; there is no object that no manifest
-// names; checkpoints can be read and belong to their windows. With a log, every record equals the
-// log's, and what the log has below the last end is in the lake. Records of a queue that was
-// deleted and created again since are only in the lake, and are counted.
+// have no gap and tile, from the first that has not expired; each manifest parses strictly, fits
+// its key and its sums; its objects are those of its layout, are there, have the sizes and the
+// hashes that it names; every line has the one envelope; lines are in order, inside the window and
+// the path; offsets continue where the window before ended, except over `lost` and after a resume;
+// there is no object that no manifest names; checkpoints can be read and belong to their windows.
+// With a log, every record equals the log's, and what the log has below the last end is in the
+// lake. Records of a queue that was deleted and created again since, or from before a resume, may
+// be only in the lake, and are counted.
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	a := &audit{store: store, options: o, report: report}
 	queues, err := a.list(ctx)
@@ -74,7 +72,9 @@ type queueKeys struct {
 	tenant, queue string // percent-encoded
 	manifests     map[uint64]string
 	data          map[string]Object
-	checkpoints   map[uint64]Object // checkpoints
+	checkpoints   map[uint64]Object
+	resumes       []uint64 // windows after which the lake was resumed
+	expired       uint64   // the last window that has expired, or 0; the maps have only later ones
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -126,14 +126,64 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 				a.reportf(object.Key, "is not the canonical key of checkpoint %d", p.k)
 			}
 			q.checkpoints[p.k] = object
+		case resumeKey:
+			q.resumes = append(q.resumes, p.k)
 		}
 	}
 	names := slices.Sorted(maps.Keys(found))
 	out := make([]*queueKeys, len(names))
 	for i, name := range names {
 		out[i] = found[name]
+		if err := a.dropExpired(ctx, out[i]); err != nil {
+			return nil, err
+		}
 	}
 	return out, nil
+}
+
+// dropExpired removes the keys of the oldest windows if they are incomplete. A lifecycle rule
+// deletes objects by age, and may cover data, manifests or both. The window after an expired one
+// may be partly deleted. Whatever is missing later is a hole.
+func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
+	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
+		if i == 0 {
+			q.expired = max(k, 1) - 1
+		}
+		text, err := a.read(ctx, q.manifests[k])
+		if err != nil {
+			return err
+		}
+		m, err := parseManifest(text)
+		if err != nil {
+			break // the caller reports it
+		}
+		missing := q.missingObjects(&m)
+		if missing > 0 && (missing == len(m.Objects) || q.expired > 0) {
+			q.expired = k
+		}
+		if missing < len(m.Objects) {
+			break
+		}
+	}
+	if q.expired > 0 {
+		a.summary.Expired += int64(q.expired)
+		maps.DeleteFunc(q.manifests, func(k uint64, _ string) bool { return k <= q.expired })
+		maps.DeleteFunc(q.checkpoints, func(k uint64, _ Object) bool { return k <= q.expired })
+		maps.DeleteFunc(q.data, func(key string, _ Object) bool {
+			return parseKey(a.options.Prefix+"/", key).k <= q.expired
+		})
+	}
+	return nil
+}
+
+// missingObjects returns how many of the objects that a manifest names do not exist.
+func (q *queueKeys) missingObjects(m *Manifest) (n int) {
+	for _, o := range m.Objects {
+		if _, ok := q.data[o.Key]; !ok {
+			n++
+		}
+	}
+	return n
 }
 
 // partitionProgress is how far a partition has been read.
@@ -157,18 +207,14 @@ type history struct {
 func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
 	h := &history{end: record.Beginning, partitions: map[string]*partitionProgress{}, lost: map[string][]LostRange{}}
-	if a.options.Log != nil {
-		h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
-	}
+	lastResume := slices.Max(append([]uint64{0}, q.resumes...))
 	named := map[string]bool{}
-	next := a.firstWindow(q)
+	next := q.expired + 1
 	for _, k := range slices.Sorted(maps.Keys(q.manifests)) {
-		switch {
-		case k != next && next == 1:
-			a.reportf(q.String(),
-				"windows 1 to %d have no manifest: they were deleted, "+
-					"or they are under another prefix or in another bucket (then use --moved)", k-1)
-		case k != next:
+		if a.options.Log != nil && h.compare == nil && k > lastResume {
+			h.compare = &comparison{log: a.options.Log, queue: unescapeName(q.queue), safeTime: record.Beginning}
+		}
+		if k != next {
 			a.reportf(q.String(),
 				"windows %d to %d have no manifest: they were deleted, and their records are not part of the lake",
 				next, k-1)
@@ -176,6 +222,12 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		next = k + 1
 		if err := a.checkWindow(ctx, q, k, h, named); err != nil {
 			return err
+		}
+		if slices.Contains(q.resumes, k) { // later windows come from another log, with its own offsets
+			a.summary.Resumes++
+			h.begin = h.end
+			clear(h.partitions)
+			clear(h.lost)
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
@@ -191,14 +243,6 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		}
 	}
 	return a.checkRemainingLog(ctx, q, h)
-}
-
-// firstWindow returns the first window in the lake of a queue.
-func (a *audit) firstWindow(q *queueKeys) uint64 {
-	if a.options.Moved && len(q.manifests) > 0 {
-		return slices.Min(slices.Collect(maps.Keys(q.manifests)))
-	}
-	return 1
 }
 
 // checkWindow reads one manifest and its objects.

@@ -188,6 +188,18 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
+func (m *fakeBroker) UnreportedLosses(name string) (records int64) {
+	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, l := range cmp.Or(m.queue(name), &memQueue{}).lost {
+		if l.first >= pointer.End {
+			records += l.r.To - l.r.From + 1
+		}
+	}
+	return records
+}
+
 func (m *fakeBroker) ChangedQueues(
 	_ context.Context, since record.Micros,
 ) (moved []record.QueueID, safe record.Micros, err error) {

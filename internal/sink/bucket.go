@@ -29,10 +29,12 @@ type bucketMonitor struct {
 	responded chan struct{}
 }
 
-// waitForBucket probes until the bucket is reachable. It returns false if the sink stops first.
-func (m *bucketMonitor) waitForBucket(ctx context.Context) bool {
+// waitForBucket probes until the bucket is reachable, and calls onFailure after each failed probe.
+// It returns false if the sink stops first.
+func (m *bucketMonitor) waitForBucket(ctx context.Context, onFailure func()) bool {
 	stopping := m.lifecycle.isStopping
 	for n := 0; !m.probe(ctx); n++ {
+		onFailure()
 		if stopping() || m.backoff.Wait(ctx, m.backoff.Delay(n)) != nil || stopping() {
 			return false
 		}

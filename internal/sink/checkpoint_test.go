@@ -131,7 +131,7 @@ func TestCheckpointNotWritten(t *testing.T) {
 		w.windows(l, 3)
 		puts := 0
 		for _, r := range w.s3.Requests() {
-			if strings.Contains(r.Key, "/checkpoint/") {
+			if r.Op == "put" && strings.Contains(r.Key, "/checkpoint/") {
 				puts++
 			}
 		}

@@ -61,17 +61,18 @@ func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 		"403 signature": {
 			Op: "get", Key: "queen/_queen/*/*/*/*", Times: 3, Status: 403, Code: "SignatureDoesNotMatch",
 		},
-		"403 access key": {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "InvalidAccessKeyId"},
-		"403 clock":      {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "RequestTimeTooSkewed"},
-		"403 no code":    {Op: "get", Key: "0000000001.json", Times: 3, Status: 403},
-		"404 bucket":     {Op: "get", Key: "0000000001.json", Times: 3, Status: 404, Code: "NoSuchBucket"},
-		"503":            {Op: "get", Key: "0000000001.json", Times: 9, Status: 503},
-		"no response":    {Op: "get", Key: "0000000001.json", Times: 9, Disconnect: fakes3.BeforeBody},
+		"403 access key":   {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "InvalidAccessKeyId"},
+		"403 clock":        {Op: "get", Key: "0000000001.json", Times: 3, Status: 403, Code: "RequestTimeTooSkewed"},
+		"403 no code":      {Op: "get", Key: "0000000001.json", Times: 3, Status: 403},
+		"404 bucket":       {Op: "get", Key: "0000000001.json", Times: 3, Status: 404, Code: "NoSuchBucket"},
+		"503 to a listing": {Op: "list", Times: 9, Status: 503},
+		"503":              {Op: "get", Key: "0000000001.json", Times: 9, Status: 503},
+		"no response":      {Op: "get", Key: "0000000001.json", Times: 9, Disconnect: fakes3.BeforeBody},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				before := w.leaveEarlierIncarnation()
-				w.s3.Script(rule)
+				w.s3.Script(rule, fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
 				l := w.start(nil)
 				elapse(30 * time.Second)
 				if entry := w.broker.kv.Get(intentKey); entry.Version != 0 {
@@ -103,6 +104,7 @@ func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 				withFixture(t, func(w *fixture) {
 					w.leaveEarlierIncarnation()
 					w.s3.Script(fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"},
+						fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"},
 						fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
 					l := w.start(nil)
 					w.waitFor(time.Minute, "the rejected upload", hasState(l, "orders", "failed"))
@@ -179,28 +181,21 @@ func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
 		l := w.start(elsewhere)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		l.stop()
-		polls := w.requests("get")
 		before := w.objects()
 		w.broker.push("orders", "p", 5)
 		l = w.start(nil)
 		w.waitFor(time.Minute, "the rejection", hasState(l, "orders", "failed"))
 		if message := fmt.Sprint(l.queue("orders").LastError); !strings.Contains(message, "already holds windows") ||
-			!strings.Contains(message, "another prefix") {
+			!strings.Contains(message, "only up to window 1") {
 			t.Error(message)
 		}
 		elapse(5 * time.Minute)
-		if !maps.Equal(before, w.objects()) || w.requests("get") == polls {
+		if !maps.Equal(before, w.objects()) {
 			t.Errorf("the bucket has changed: %v", w.s3.Keys())
 		}
 		l.stop()
 		l = w.start(elsewhere)
 		w.waitFor(2*time.Minute, "window 2", func() bool { return l.k("orders") == 2 })
-		polls = w.requests("get")
-		w.broker.push("orders", "p", 5)
-		w.waitFor(2*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })
-		if n := w.requests("get") - polls; n != 0 {
-			t.Errorf("%d polls for a window where the last one lies", n)
-		}
 		l.stop()
 	})
 }

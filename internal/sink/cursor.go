@@ -10,7 +10,6 @@ import (
 	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
-	"queen/upload"
 	"queen/window"
 )
 
@@ -29,9 +28,8 @@ type cursor struct {
 	// goroutine that fills the cutter uses it.
 	awaitingFirst bool
 
-	mu        sync.Mutex
-	position  commit.Position // without its Manifest, to save memory
-	newPrefix bool
+	mu       sync.Mutex
+	position commit.Position
 }
 
 var _ source.OpenWindow = (*cursor)(nil)
@@ -73,21 +71,16 @@ func (c *cursor) observeBatch(b stages.Batch) {
 
 // advance records the end of the last committed window.
 func (c *cursor) advance(position commit.Position) {
-	cfg := c.out.cfg
-	manifest := upload.ManifestKey(cfg.Prefix, cfg.Tenant, c.out.name, position.K)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.newPrefix = position.K == 0 || position.Manifest != manifest
-	position.Manifest = ""
 	c.position = position
 }
 
-// committed returns the end of the last committed window. If newPrefix is true, that window is not
-// under the configured prefix, so the prefix may hold windows that this queue did not write.
-func (c *cursor) committed() (position commit.Position, newPrefix bool) {
+// committed returns the end of the last committed window.
+func (c *cursor) committed() commit.Position {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.position, c.newPrefix
+	return c.position
 }
 
 func (c *cursor) valid() bool { return c != nil && !c.stale.Load() }
@@ -111,7 +104,7 @@ func (c *cursor) progress() status.Progress {
 	if !c.valid() {
 		return progress
 	}
-	position, _ := c.committed()
+	position := c.committed()
 	// Discovery fills the window concurrently. Read the feed first, so that whatever it has passed
 	// on is visible in the cutter.
 	through, quiet := c.feed.CompleteThrough()

@@ -134,7 +134,7 @@ func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
 		if appends, err = r.countAppends(ctx, w); err != nil {
 			return err
 		}
-		if position, _ := r.cursor.committed(); position.Redo != nil {
+		if position := r.cursor.committed(); position.Redo != nil {
 			layout = position.Redo.Layout
 		}
 	}

@@ -26,7 +26,7 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 	window := func(format string, records, bytes int64, lost ...record.Range) {
 		st.WindowCommitted(commit.CommittedWindow{
 			Intent:  sinkapi.Intent{Format: format},
-			Pointer: sinkapi.Pointer{Records: records, Bytes: bytes},
+			Pointer: sinkapi.Pointer{End: s.log.SafeTime().Add(time.Hour), Records: records, Bytes: bytes},
 			Lost:    lost,
 		})
 	}
@@ -85,6 +85,7 @@ func TestMetricsOfATenant(t *testing.T) {
 			"queen_s3_discovery_partitions gauge", "queen_s3_s3_requests_total counter",
 			"queen_s3_commit_precondition_lost_total counter",
 			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter",
+			"queen_s3_healthy gauge", "queen_s3_queue_healthy gauge",
 		}
 		if d := cmp.Diff(want, names); d != "" {
 			t.Errorf("-want +got:\n%s", d)

@@ -142,6 +142,10 @@ func (o *output) canDecrypt(key string) error {
 	return fmt.Errorf("its payloads are encrypted with key %s and this node has %s", key, cmp.Or(o.key, "none"))
 }
 
+func (o *output) identity(queue string) upload.Identity {
+	return upload.Identity{Sink: o.cfg.Name, Tenant: o.cfg.Tenant, Queue: queue}
+}
+
 func (o *output) crashPoint(point string) {
 	if point == o.cfg.CrashAt && o.abort != nil {
 		o.abort()
@@ -159,10 +163,6 @@ type queueOutput struct {
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.
 func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
-
-func (o *queueOutput) identity() upload.Identity {
-	return upload.Identity{Sink: o.cfg.Name, Tenant: o.cfg.Tenant, Queue: o.name}
-}
 
 func (o *queueOutput) newEncoder() stages.Stage[*stages.Job, stages.Chunk] {
 	readers := o.shared.cpu.Readers(o.plan.readers)
@@ -223,7 +223,7 @@ func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.
 		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has validated it
 		o.status.BucketChanged(in.K, in.Endpoint+"/"+in.Bucket, keys)
 	}
-	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(), in)
+	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(o.name), in)
 	if ok {
 		o.status.UploadFound(in.K)
 	}
@@ -264,29 +264,5 @@ func (o *queueOutput) checkBeforeIntent(ctx context.Context, cur *cursor, w stag
 	if err := o.checkEncryptionKey(info); err != nil {
 		return info, err
 	}
-	if position, newPrefix := cur.committed(); newPrefix && w.K == position.K+1 {
-		return info, o.checkNoConflict(ctx, position.K, nil)
-	}
-	return info, nil
-}
-
-// checkNoConflict rejects a queue if an earlier incarnation of it wrote a manifest for window k+1.
-// Overwriting that would leave its records in the lake twice, or in no manifest. redo is the open
-// intent of that window, or nil.
-func (o *queueOutput) checkNoConflict(ctx context.Context, k uint64, redo *sinkapi.Intent) error {
-	prefix := o.cfg.Prefix
-	if redo != nil {
-		prefix = redo.Prefix
-	}
-	key, found, err := upload.FindConflictingManifest(ctx, o.leasedClient(), o.identity(), prefix, k+1, redo)
-	if err != nil || !found {
-		return err
-	}
-	reason := "this broker has no commit pointer for it"
-	if k > 0 {
-		reason = fmt.Sprintf("this broker wrote its last window, %d, to another prefix", k)
-	}
-	err = fmt.Errorf("the bucket already holds windows of queue %q (%s), but %s: "+
-		"use another QUEEN_S3_PREFIX, or move the old objects away", o.name, key, reason)
-	return &blockedError{err: err}
+	return info, o.checkUnwritten(ctx, w.K)
 }

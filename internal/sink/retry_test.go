@@ -224,7 +224,7 @@ func TestCrashedQueue(t *testing.T) {
 		if st := l.queue("orders"); st.LagSeconds == nil || !st.OwnedHere {
 			t.Errorf("status %+v", st)
 		}
-		if text := metricsText(t, l.s); strings.Contains(text, "queen_s3_lag_seconds{") ||
+		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_lag_seconds{") ||
 			strings.Contains(text, "queen_s3_discovery_partitions{") {
 			t.Error(text)
 		}

@@ -32,7 +32,9 @@ type queueRunner struct {
 	discovery *source.Discovery
 	names     *caseIndex
 
-	claimedBefore bool // a claim has had a response; used only by Run
+	// Used only by Run.
+	claimedBefore  bool // a claim has had a response
+	historyChecked bool // since the last claim, and since the last error that was not transient
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -75,7 +77,11 @@ func (q *queueRunner) Run(ctx context.Context) {
 		if err == nil {
 			continue
 		}
-		decision := q.capHandoffDelay(q.handleError(ctx, err))
+		decision := q.handleError(ctx, err)
+		if decision.startOver {
+			q.historyChecked = false // a bucket that denied access may have hidden its objects too
+		}
+		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
 			return
 		}
@@ -111,15 +117,23 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if q.lifecycle.isStopping() || q.state().inHandoff() {
 			due = cur.cutter.EmitsOnDrain() // only a redo, or a window that was forced to close
-			return nil
+			if !due {
+				return nil
+			}
+		} else if due, err = cur.feed.Fill(ctx); err != nil {
+			return err
 		}
-		due, err = cur.feed.Fill(ctx)
+		if !q.historyChecked {
+			err = q.out.checkHistory(ctx, cur.committed())
+			q.historyChecked = err == nil
+		}
 		return err
 	})
 	switch {
 	case err != nil:
 		return false, err
 	case !due:
+		q.status.CaughtUp()
 		return q.markIdle(cur), nil
 	case recovered && q.yieldWorker():
 		// Waiting queues may only need to be claimed, which is much faster than writing a window.
@@ -188,6 +202,7 @@ func (q *queueRunner) claim(ctx context.Context) error {
 		return fmt.Errorf("claim queue %q: %w", q.name, err)
 	}
 	q.claimedBefore = true
+	q.historyChecked = false
 	if result.Held {
 		q.transition(leaseAcquired)
 		q.placer.withdrawClaim(q.name)
@@ -252,13 +267,6 @@ func (q *queueRunner) skipsBacklog(info sinkapi.QueueInfo) bool {
 
 // runPipeline runs the pipeline once, where the event handlers below can stop it.
 func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
-	// Check early to report a conflict early. A redo is checked too, because its intent may have
-	// been written while the bucket denied access.
-	if position, newPrefix := cur.committed(); newPrefix {
-		if err := q.out.checkNoConflict(ctx, position.K, position.Redo); err != nil {
-			return err
-		}
-	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pipeline{queueOutput: q.out, cursor: cur, cancel: cancel}
 	p.readingDone, p.stopReading = newLatch()
@@ -404,7 +412,7 @@ func (q *queueRunner) wake() {
 // onCommitted resets the retry counts, because the pipeline of a busy queue may never end.
 func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.mu.Lock()
-	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End, Manifest: c.Pointer.Manifest})
+	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End})
 	q.retries = retryCounts{}
 	if q.pipeline != nil && q.task.ShouldYield() {
 		q.pipeline.stopReading() // the rest of the backlog waits for this queue's next turn
@@ -474,6 +482,16 @@ func (q *queueRunner) onLeaseLost(cause error) {
 	q.task.Start()
 }
 
+// onPointerMoved ends the retry delay of a queue that an operator has resumed.
+func (q *queueRunner) onPointerMoved() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.ownership.isOwner() {
+		q.invalidateLocked()
+		q.task.Start()
+	}
+}
+
 // onQueueInfo updates the partition count. If the queue was deleted or recreated, the runner starts
 // over.
 func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
@@ -529,7 +547,7 @@ func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
 	defer q.mu.Unlock()
 	undrained = q.ownership.isOwner() && q.status.State() != status.Drained
 	if undrained && q.cursor.hasOpenIntent() {
-		position, _ := q.cursor.committed()
+		position := q.cursor.committed()
 		openWindow = position.K + 1
 	}
 	return undrained, openWindow
@@ -546,6 +564,9 @@ func (q *queueRunner) Progress() status.Progress {
 	progress.Partitions = int(q.out.partitions.Load())
 	return progress
 }
+
+// UnreportedLosses implements status.Source.
+func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name) }
 
 // ledgerListener implements commit.Listener.
 type ledgerListener struct{ q *queueRunner }

@@ -111,7 +111,9 @@ func checkReport(t *testing.T, status any) {
 		if health["ok"] == true {
 			checkShape(t, "health", shape{"ok": "bool", "queues": "int"}, health)
 		} else {
-			checkShape(t, "health", shape{"ok": "bool", "queue": "text", "staleMs": "int", "limitMs": "int"}, health)
+			checkShape(t, "health", shape{
+				"ok": "bool", "queue": "text", "reason": "text", "staleMs": "int", "limitMs": "int",
+			}, health)
 		}
 		reachable := s["bucket"].(map[string]any)["reachable"]
 		if want := health["ok"] == true && reachable != false; s["ok"] != want {

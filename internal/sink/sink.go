@@ -196,7 +196,10 @@ func (s *Sink) Run(ctx context.Context) error {
 	serving, stop := s.untilDrain(ctx)
 	defer stop()
 	var reachable bool
-	s.lifecycle.abortOnPanic("probe", func() { reachable = s.output.bucket.waitForBucket(serving) })
+	s.lifecycle.abortOnPanic("probe", func() {
+		// Meanwhile, the status and the metrics show the queues that are waiting.
+		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues() })
+	})
 	var result status.DrainResult
 	if reachable {
 		s.reporter.SetPhase(status.PhaseRunning)
@@ -289,21 +292,9 @@ func (s *Sink) listLoop(ctx context.Context) {
 // syncQueues tells each runner the current state of its queue. With QUEEN_S3_QUEUES=*, it also adds
 // runners for new queues and removes those of deleted ones.
 func (s *Sink) syncQueues() {
-	if s.cfg.All {
-		// Allocate all runners before any starts, so that they are not scattered among garbage.
-		var added []*queueRunner
-		for _, info := range s.catalog.List() {
-			q, err := s.addQueue(info.Name)
-			if err != nil {
-				s.reporter.Retrying("list", err)
-			}
-			if q != nil {
-				added = append(added, q)
-			}
-		}
-		for _, q := range added {
-			q.wake()
-		}
+	// Allocate all runners before any starts, so that they are not scattered among garbage.
+	for _, q := range s.addNewQueues() {
+		q.wake()
 	}
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)
@@ -312,6 +303,23 @@ func (s *Sink) syncQueues() {
 			s.queues.remove(q.name)
 		}
 	}
+}
+
+// addNewQueues creates the missing runners if QUEEN_S3_QUEUES is *. It does not start them.
+func (s *Sink) addNewQueues() (added []*queueRunner) {
+	if !s.cfg.All {
+		return nil
+	}
+	for _, info := range s.catalog.List() {
+		q, err := s.addQueue(info.Name)
+		if err != nil {
+			s.reporter.Retrying("list", err)
+		}
+		if q != nil {
+			added = append(added, q)
+		}
+	}
+	return added
 }
 
 // Status returns the `s3` object of GET /status (contract S12).

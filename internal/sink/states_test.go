@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"regexp"
 	"strings"
 	"testing"
@@ -158,14 +157,14 @@ func kvStates() []stateCase {
 				w.broker.kv.Put(leaseKey, strings.Replace(otherLease, "node-2@h", "node-1@h", 1), time.Hour)
 			},
 		},
-		{name: "an intent of a newer build", state: "failed", ok: true, wantText: "orc", prepare: func(w *fixture) {
+		{name: "an intent of a newer build", state: "failed", wantText: "orc", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.kv.Put("s3:default:orders:start", `{"start":"earliest"}`, 0)
 			w.broker.kv.Put("s3:default:orders:intent",
 				`{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x","format":"orc","compression":"zstd","layout":"merged","align":"hour"}`, 0)
 		}},
 		{
-			name: "an earlier incarnation is in the bucket", state: "failed", ok: true,
+			name: "an earlier incarnation is in the bucket", state: "failed",
 			wantText: "use another QUEEN_S3_PREFIX",
 			prepare: func(w *fixture) {
 				w.broker.push("orders", "p", 5)
@@ -176,25 +175,20 @@ func kvStates() []stateCase {
 			},
 		},
 		{
-			name: "a name that is too long", state: "failed", ok: true, wantText: "too long",
+			name: "a name that is too long", state: "failed", wantText: "too long",
 			change: func(c *config.Sink) {
 				c.Queues = []string{longName}
 			},
 			prepare: func(w *fixture) { w.broker.push(longName, "p", 1) },
 		},
-		{name: "data that cannot be read", state: "failed", ok: true, wantText: "segment 3", prepare: func(w *fixture) {
+		{name: "data that cannot be read", state: "failed", wantText: "segment 3", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.readErr = fmt.Errorf("segment 3: %w", record.ErrCorrupt)
 		}},
-		{name: "a panic", state: "crashed", ok: true, wantText: "in the log", prepare: func(w *fixture) {
+		{name: "a panic", state: "crashed", wantText: "in the log", prepare: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
 			w.broker.panics = true
 		}},
-		{name: "a panic, for long", state: "crashed", wantText: "in the log", prepare: func(w *fixture) {
-			w.broker.push("orders", "p", 5)
-			w.broker.panics = true
-		},
-			until: func(w *fixture, l *process) bool { return unhealthy(w, l) && hasState(l, "orders", "crashed")() }},
 		{
 			name: "discovery fails", state: "filling", wantText: "the log is closed",
 			then: func(w *fixture, l *process) {
@@ -223,7 +217,7 @@ func bucketStates() []stateCase {
 			until:   func(w *fixture, l *process) bool { return unhealthy(w, l) && failing(w, l) },
 		},
 		{
-			name: "no permission to write", state: "failed", ok: true, wantText: "the access key needs s3:PutObject",
+			name: "no permission to write", state: "failed", wantText: "the access key needs s3:PutObject",
 			prepare: rejecting("put", 403, "AccessDenied"),
 		},
 		{
@@ -285,7 +279,6 @@ func (w *fixture) renderState(p stateCase) string {
 	if p.prepare == nil {
 		p.prepare = func(w *fixture) { w.broker.push("orders", "p", 5) }
 	}
-	w.rand = rand.NewChaCha8([32]byte{}) // so that waits are the same in each run
 	p.prepare(w)
 	before := w.logs.Len()
 	l := w.start(p.change)

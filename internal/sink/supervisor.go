@@ -11,6 +11,7 @@ import (
 
 	"queen/internal/retry"
 	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
 )
 
 const (
@@ -136,6 +137,11 @@ func (v *Supervisor) current() *Sink {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.sink
+}
+
+// Resume calls Sink.Resume of the current sink.
+func (v *Supervisor) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
+	return v.current().Resume(ctx, req)
 }
 
 // Status returns the `s3` object of GET /status.

@@ -99,6 +99,9 @@ type Queues interface {
 	Find(name string) (QueueInfo, bool)
 	// List returns all queues of the tenant in creation order.
 	List() []QueueInfo
+	// UnreportedLosses returns how many records of a queue were removed before the sink read them
+	// and are not listed by a committed window yet.
+	UnreportedLosses(name string) int64
 }
 
 // OpKind is the kind of one KV operation.

@@ -89,12 +89,15 @@ func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
 
 // A backup of a follower is restored to a single node, and as the first node of a new cluster.
 func TestRunbookRestoreBackup(t *testing.T) {
-	c := harness.StartCluster(t, nil)
+	lake := newLakeFixture(t)
+	c := harness.StartCluster(t, lake.env)
 	pushIDs(t, c.Nodes[1], "a", "b")
 	follower := c.Nodes[1].Membership(t).Leader%3 + 1
 	backup := filepath.Join(t.TempDir(), "queen.backup")
 	mustRunCommand(t, "backup", backup, "--broker", c.Nodes[follower].URL)
 	pushIDs(t, c.Nodes[1], "after the backup")
+	lake.waitFor("after the backup")
+	before := harness.Keys(t, lake.dir)
 
 	for id, b := range c.Nodes {
 		b.Kill()
@@ -103,11 +106,14 @@ func TestRunbookRestoreBackup(t *testing.T) {
 	mustRunCommand(t, "restore", backup, "--dir", c.Dir(1))
 	requireRefusal(t, c.Launch(1), "list only this node in QUEEN_RAFT_PEERS")
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1)).WaitHealthy(t)
+	lake.resume(c.Nodes[1], before, "would skip")
 	growToThree(t, c)
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
 	for _, b := range c.Nodes {
 		waitForIDs(t, b, "a", "b", "c")
 	}
+	lake.waitFor("a", "b", "after the backup", "c")
+	lake.audit(c.Nodes[1], before, 0)
 
 	dir := t.TempDir()
 	mustRunCommand(t, "restore", backup, "--dir", dir)
@@ -159,19 +165,23 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 // The survivor is behind the nodes that are lost. The variable stays set, on all nodes.
 func TestRunbookLostQuorum(t *testing.T) {
 	force := []string{"QUEEN_RAFT_FORCE_RECOVER", "1"}
-	c := harness.StartCluster(t, nil)
+	lake := newLakeFixture(t)
+	c := harness.StartCluster(t, lake.env)
 	for _, b := range c.Nodes {
 		pushIDs(t, b, "a", "b")
 	}
 	c.Stop(1)
 	requireRefusal(t, c.Launch(1, force...), "the quorum is not lost")
 	pushIDs(t, c.Nodes[2], "only on the lost nodes")
+	lake.waitFor("only on the lost nodes")
+	before := harness.Keys(t, lake.dir)
 	c.Nodes[2].Kill()
 	c.Nodes[3].Kill()
 
 	c.Launch(1, force...).WaitHealthy(t)
 	requireVoters(t, c.Nodes[1], 1)
 	pushIDs(t, c.Nodes[1], "c")
+	lake.resume(c.Nodes[1], before, "would skip")
 
 	// An old member comes back with its data.
 	c.Launch(3, force...)
@@ -195,4 +205,6 @@ func TestRunbookLostQuorum(t *testing.T) {
 		b.WaitHealthy(t)
 		waitForIDs(t, b, "a", "b", "c", "d")
 	}
+	lake.waitFor("a", "b", "only on the lost nodes", "c", "d")
+	lake.audit(c.Nodes[1], before, 0)
 }

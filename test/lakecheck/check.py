@@ -240,6 +240,7 @@ class Queue:
         self.windows = 0
         self.end = None
         self.lost = []
+        self.log_from = 0      # earlier records have expired, or come from the log before a resume
 
     def path(self, key):
         return os.path.join(self.root, *key.split("/"))
@@ -250,7 +251,8 @@ class Queue:
     def audit(self):
         directory = self.path("%s/_queen/tenant=%s/queue=%s/windows" % (self.prefix, self.tenant, self.queue))
         names = sorted(os.listdir(directory)) if os.path.isdir(directory) else []
-        for want, name in enumerate(names, 1):
+        first = int(names[0][:10]) if names and names[0][:10].isdigit() else 1  # earlier windows may have expired
+        for want, name in enumerate(names, first):
             where = "%s/_queen/tenant=%s/queue=%s/windows/%s" % (self.prefix, self.tenant, self.queue, name)
             try:
                 if name != "%010d.json" % want:
@@ -259,12 +261,16 @@ class Queue:
                     self.window(parse_manifest(f.read()), want)
             except (Violation, ValueError, KeyError, TypeError, OSError) as e:
                 self.violation(where, e)
+            if os.path.exists(os.path.join(directory, "..", "resume", name)):  # formats 7.6
+                self.next, self.lost, self.log_from = {}, [], self.end or 0
         for key in data_keys(self.root, self.prefix, self.tenant, self.queue):
             if key not in self.seen:
                 self.violation(key, "orphan: no manifest names this object")
 
     def window(self, m, k):
         self.header(m, k)
+        if self.end is None and k > 1:
+            self.log_from = m["tStart"]
         records, size = 0, 0
         partitions, timestamps = set(), []
         last = None
@@ -485,13 +491,15 @@ def against_log(q, broker, name):
     """Every record of the log below the last window's end is in the lake once, with the same bytes, and nothing else is."""
     lake, starts, latest = {}, {}, {}
     for rec in q.records:
+        if rec[3] < q.log_from:
+            continue
         if rec[1] == 0:
             latest[rec[0]] = rec[3]  # the partition's last incarnation begins here: what is written before is of a queue that was deleted
         lake.setdefault((rec[0], rec[1], rec[3]), []).append(rec)
     compared = 0
     for partition in sorted(set(partition_names(broker, name))):
         for rec in log_records(broker, name, partition, starts):
-            if q.end is None or rec[3] >= q.end:
+            if q.end is None or not q.log_from <= rec[3] < q.end:
                 continue
             there = lake.pop((rec[0], rec[1], rec[3]), [])
             compared += 1

@@ -17,6 +17,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -35,6 +36,8 @@ type Client struct {
 	creds     *credentialSource
 	limiter   *adaptiveLimiter
 	permit    func() error // see WithPermit; may be nil
+
+	partsNeedMD5 *atomic.Bool // see UploadPart
 }
 
 // Options configures a Client. Endpoint, Region, Bucket and credentials are required.
@@ -133,6 +136,7 @@ func New(o Options) (*Client, error) {
 		return nil, err
 	}
 	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: transport}
+	c.partsNeedMD5 = new(atomic.Bool)
 	c.api = s3.New(s3.Options{
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
 		Region:                     o.Region,

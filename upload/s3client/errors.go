@@ -79,6 +79,13 @@ func IsAccessDenied(err error) bool {
 	return ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied"
 }
 
+// IsRejected reports whether the store does not permit or support the request, so that repeating it
+// would not help.
+func IsRejected(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && (e.Status >= 400 && !e.Retryable || e.Status == http.StatusNotImplemented)
+}
+
 // WrapError prefixes err with the operation and the object's URL.
 func (c *Client) WrapError(op Op, key string, err error) error {
 	return fmt.Errorf("%s s3://%s/%s: %w", op, c.opts.Bucket, key, err)

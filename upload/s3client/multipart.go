@@ -2,6 +2,8 @@ package s3client
 
 import (
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -45,8 +47,28 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 
 // UploadPart sends part n, counted from 1, and returns its opaque ETag. The chunks are not read
 // after it returns.
+//
+// The signature already covers the SHA-256, so Content-MD5 is sent only after the store has asked
+// for it, as AWS does in a bucket with object lock.
 func (c *Client) UploadPart(
 	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string,
+) (etag string, err error) {
+	if !c.partsNeedMD5.Load() {
+		etag, err = c.uploadPart(ctx, key, id, n, chunks, sha256Hex, nil)
+		if e, ok := errors.AsType[*Error](err); !ok || !strings.Contains(strings.ToLower(e.Message), "content-md5") {
+			return etag, err
+		}
+		c.partsNeedMD5.Store(true)
+	}
+	sum := md5.New()
+	for _, chunk := range chunks {
+		sum.Write(chunk)
+	}
+	return c.uploadPart(ctx, key, id, n, chunks, sha256Hex, new(base64.StdEncoding.EncodeToString(sum.Sum(nil))))
+}
+
+func (c *Client) uploadPart(
+	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string, md5Base64 *string,
 ) (etag string, err error) {
 	err = c.retry(ctx, OpMultipartPart, key, func(ctx context.Context) error {
 		b := newChunkReader(chunks)
@@ -57,6 +79,7 @@ func (c *Client) UploadPart(
 			UploadId:      aws.String(id),
 			PartNumber:    aws.Int32(n),
 			ContentLength: aws.Int64(b.size),
+			ContentMD5:    md5Base64,
 			Body:          b,
 		}, withPayloadHash(sha256Hex))
 		if err != nil {

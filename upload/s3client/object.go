@@ -144,8 +144,8 @@ type ObjectInfo struct {
 	Size int64
 }
 
-// List yields the objects under a prefix in key order, starting after the key `after`. For tools
-// and the audit: nothing that the sink commits depends on a listing (contract S2).
+// List yields the objects under a prefix in key order, starting after the key `after`. Exactly-once
+// delivery must not depend on a listing (contract S2).
 func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
 	return func(yield func(ObjectInfo, error) bool) {
 		for {

@@ -20,7 +20,8 @@ type family struct {
 // tenant has no such label.
 const tenantLabel = "tenant"
 
-// families are the 15 metrics of contract S12, in the order in which a scrape has them.
+// families are the 15 metrics of contract S12 and the health verdict, in the order in which a
+// scrape has them.
 func families() []family {
 	const (
 		counter, gauge, histogram = dto.MetricType_COUNTER, dto.MetricType_GAUGE, dto.MetricType_HISTOGRAM
@@ -47,6 +48,8 @@ func families() []family {
 		{"queen_s3_commit_precondition_lost_total", counter, nil, nil, "KV batches rolled back"},
 		{"queen_s3_checkpoint_age_windows", gauge, queue, nil, "windows since the last checkpoint"},
 		{"queen_s3_queues_given_back_total", counter, nil, nil, "queues handed to others"},
+		{"queen_s3_healthy", gauge, nil, nil, "1 if the health verdict of the sink is ok"},
+		{"queen_s3_queue_healthy", gauge, queue, nil, "0 if the queue is not being mirrored or lags too far"},
 	}
 }
 

@@ -1,8 +1,6 @@
 package status
 
 import (
-	"iter"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/internal/record"
@@ -35,7 +33,7 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 	}
 	c := r.counters
 	labelled.MustRegister(c.windowRecords, c.windowBytes, c.requests, c.precondition, c.givenBack)
-	labelled.MustRegister(newQueueMetrics(r.opts.Queues))
+	labelled.MustRegister(newQueueMetrics(r))
 	registry.MustRegister(&nodeGauges{
 		opts:   r.opts,
 		safe:   desc("queen_s3_safe_lag_seconds"),
@@ -44,34 +42,37 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 	return registry
 }
 
-// queueMetrics are the families with a queue label. They are computed at each scrape, so a series
-// takes no memory and does not outlive its queue.
+// queueMetrics are the families with a queue label, and the health verdict. They are computed at
+// each scrape, so a series takes no memory and does not outlive its queue.
 type queueMetrics struct {
-	queues                                 iter.Seq[*Queue]
+	reporter                               *Reporter
+	healthy, queueHealthy                  *prometheus.Desc
 	windows, records, bytes, lost, fetches *prometheus.Desc
 	lag, partitions, checkpoint            *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
 
-func newQueueMetrics(queues iter.Seq[*Queue]) *queueMetrics {
+func newQueueMetrics(r *Reporter) *queueMetrics {
 	return &queueMetrics{
-		queues:     queues,
-		windows:    desc("queen_s3_windows_committed_total"),
-		records:    desc("queen_s3_records_written_total"),
-		bytes:      desc("queen_s3_bytes_written_total"),
-		lost:       desc("queen_s3_records_lost_total"),
-		fetches:    desc("queen_s3_fetch_calls_total"),
-		lag:        desc("queen_s3_lag_seconds"),
-		partitions: desc("queen_s3_discovery_partitions"),
-		checkpoint: desc("queen_s3_checkpoint_age_windows"),
+		reporter:     r,
+		healthy:      desc("queen_s3_healthy"),
+		queueHealthy: desc("queen_s3_queue_healthy"),
+		windows:      desc("queen_s3_windows_committed_total"),
+		records:      desc("queen_s3_records_written_total"),
+		bytes:        desc("queen_s3_bytes_written_total"),
+		lost:         desc("queen_s3_records_lost_total"),
+		fetches:      desc("queen_s3_fetch_calls_total"),
+		lag:          desc("queen_s3_lag_seconds"),
+		partitions:   desc("queen_s3_discovery_partitions"),
+		checkpoint:   desc("queen_s3_checkpoint_age_windows"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
+		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint, g.healthy, g.queueHealthy,
 	} {
 		ch <- d
 	}
@@ -79,21 +80,38 @@ func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
-	for queue := range g.queues {
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	health := g.reporter.newHealthCheck()
+	for queue := range g.reporter.opts.Queues {
 		q := queue.snapshot()
 		g.collectCounters(ch, q.Name, q.stats)
+		healthy := health.add(q)
+		if q.owned || !healthy {
+			gauge(g.queueHealthy, oneIf(healthy), q.Name)
+		}
+		if q.owned && q.LagSeconds != nil {
+			gauge(g.lag, *q.LagSeconds, q.Name)
+		} else if !healthy && !q.State.exempt() { // an estimate, so that an alert on the lag still fires
+			gauge(g.lag, seconds(health.staleness(q)), q.Name)
+		}
 		if !q.hasGauges() {
 			continue
 		}
-		ch <- prometheus.MustNewConstMetric(g.partitions, prometheus.GaugeValue, float64(q.Partitions), q.Name)
+		gauge(g.partitions, float64(q.Partitions), q.Name)
 		if q.K > 0 || q.checkpointK > 0 {
-			age := q.K - min(q.K, q.checkpointK)
-			ch <- prometheus.MustNewConstMetric(g.checkpoint, prometheus.GaugeValue, float64(age), q.Name)
-		}
-		if q.LagSeconds != nil {
-			ch <- prometheus.MustNewConstMetric(g.lag, prometheus.GaugeValue, *q.LagSeconds, q.Name)
+			gauge(g.checkpoint, float64(q.K-min(q.K, q.checkpointK)), q.Name)
 		}
 	}
+	gauge(g.healthy, oneIf(health.verdict.OK))
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 func (q queueSnapshot) hasGauges() bool { return q.owned && q.State != Crashed }

@@ -35,6 +35,9 @@ const (
 
 func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
 
+// exempt reports whether this node is not expected to mirror a queue in this state.
+func (s State) exempt() bool { return s == Held || s == Fenced || s == Missing || s == Drained }
+
 // maxLoggedRanges limits the lost ranges logged per window, of which there can be a million.
 const maxLoggedRanges = 10
 
@@ -42,6 +45,8 @@ const maxLoggedRanges = 10
 // held.
 type Source interface {
 	Progress() Progress
+	// UnreportedLosses returns the number of lost records that no committed window lists yet.
+	UnreportedLosses() int64
 }
 
 // Progress is the result of polling a Source.
@@ -65,7 +70,8 @@ type Queue struct {
 	heldBy     string
 	owned      bool // counts for health, also while failed or crashed
 	redo       bool
-	ownedSince time.Time
+	stopped    bool          // from Failed or Crashed until an attempt succeeds or another node takes over
+	since      time.Time     // when it was claimed, or began to wait for an owner
 	k          uint64        // last committed window
 	end        record.Micros // its end, or record.Beginning
 	through    record.Micros // only grows while owned; record.Beginning if unknown
@@ -91,6 +97,7 @@ func (r *Reporter) NewQueue(name string, source Source) *Queue {
 		name:      name,
 		source:    source,
 		state:     Claiming,
+		since:     r.opts.Now(),
 		end:       record.Beginning,
 		through:   record.Beginning,
 		stats:     r.opts.History.stats[name],
@@ -113,14 +120,17 @@ func (q *Queue) Lag(progress Progress) (lag time.Duration, known bool) {
 }
 
 // Enter changes the state and nothing else.
-func (q *Queue) Enter(state State) { q.update(func() { q.state = state }) }
+func (q *Queue) Enter(state State) { q.update(func() { q.enterLocked(state) }) }
+
+// CaughtUp reports an attempt that succeeded and had no window to write.
+func (q *Queue) CaughtUp() { q.update(func() { q.stopped = false }) }
 
 // Claimed reports that this node acquired the lease.
 func (q *Queue) Claimed() {
 	q.update(func() {
 		q.heldBy = ""
 		q.owned = true
-		q.ownedSince = q.reporter.opts.Now()
+		q.since = q.reporter.opts.Now()
 	})
 	q.logInfo().Msg("this node owns the queue")
 }
@@ -131,7 +141,7 @@ func (q *Queue) Restored(position commit.Position) {
 	q.update(func() {
 		if !q.owned {
 			q.owned = true
-			q.ownedSince = q.reporter.opts.Now()
+			q.since = q.reporter.opts.Now()
 		}
 		q.state = Filling
 		q.k = position.K
@@ -223,6 +233,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	q.update(func() {
 		q.state = Filling
 		q.redo = false
+		q.stopped = false
 		q.k = p.K
 		q.end = p.End
 		q.through = max(q.through, p.End)
@@ -363,7 +374,8 @@ func (q *Queue) update(fn func()) {
 // stop records an error and returns the start of its log line.
 func (q *Queue) stop(state State, err error) *zerolog.Event {
 	q.update(func() {
-		q.state = state
+		q.enterLocked(state)
+		q.stopped = true
 		q.setErrorLocked(err)
 	})
 	return q.reporter.log.Error().Str("queue", q.name).AnErr("why", err)
@@ -373,8 +385,17 @@ func (q *Queue) setErrorLocked(err error) {
 	q.lastError = &LastError{At: record.MicrosOf(q.reporter.opts.Now()).ISO(), Message: err.Error()}
 }
 
+func (q *Queue) enterLocked(state State) {
+	if q.state.exempt() {
+		q.since = q.reporter.opts.Now()
+	}
+	q.state = state
+}
+
 func (q *Queue) disownLocked(state State, holder string) {
 	q.state = state
+	q.since = q.reporter.opts.Now()
+	q.stopped = false
 	q.heldBy = holder
 	q.owned = false
 	q.redo = false
@@ -403,13 +424,15 @@ func (q *Queue) statsLocked() *queueStats {
 type queueSnapshot struct {
 	QueueReport
 	owned       bool
-	ownedSince  time.Time
+	stopped     bool
+	since       time.Time
 	lag         time.Duration // valid if LagSeconds is set
 	stats       queueStats
 	checkpointK uint64
 }
 
 func (q *Queue) snapshot() queueSnapshot {
+	q.countLosses()
 	progress := q.source.Progress()
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -447,11 +470,29 @@ func (q *Queue) snapshot() queueSnapshot {
 	return queueSnapshot{
 		QueueReport: report,
 		owned:       q.owned,
-		ownedSince:  q.ownedSince,
+		stopped:     q.stopped,
+		since:       q.since,
 		lag:         lag,
 		stats:       stats,
 		checkpointK: q.checkpoint.k,
 	}
+}
+
+// countLosses counts the lost records of an owned queue without waiting for the window that lists
+// them, which a quiet queue may never get.
+func (q *Queue) countLosses() {
+	var k uint64
+	var owned bool
+	q.update(func() { k, owned = q.k, q.owned && q.state != Claiming && q.state != Restoring })
+	if !owned {
+		return
+	}
+	unreported := q.source.UnreportedLosses()
+	q.update(func() {
+		if unreported > 0 && q.k == k { // otherwise a commit may have counted them meanwhile
+			q.statsLocked().addUnreported(k, unreported)
+		}
+	})
 }
 
 // queueStats counts what this process has done for a queue.
@@ -459,6 +500,9 @@ type queueStats struct {
 	windows, records, lost int64
 	fetches, fetchErrors   int64
 	bytes                  []formatBytes // almost always one element
+	// unreported is the part of lost that no window up to unreportedK lists.
+	unreported  int64
+	unreportedK uint64
 }
 
 // formatBytes is the total size of the objects of one format.
@@ -467,10 +511,23 @@ type formatBytes struct {
 	n      int64
 }
 
+// addUnreported counts those of the n records that were lost after window k and are not counted
+// yet.
+func (s *queueStats) addUnreported(k uint64, n int64) {
+	if k != s.unreportedK { // another node has committed since
+		s.unreportedK = k
+		s.unreported = 0
+	}
+	s.lost += max(0, n-s.unreported)
+	s.unreported = max(s.unreported, n)
+}
+
 func (s *queueStats) addWindow(c commit.CommittedWindow, lost int64) {
 	s.windows++
 	s.records += c.Pointer.Records
-	s.lost += lost
+	s.addUnreported(c.Pointer.K-1, lost)
+	s.unreported -= lost
+	s.unreportedK = c.Pointer.K
 	i := slices.IndexFunc(s.bytes, func(b formatBytes) bool { return b.format == c.Intent.Format })
 	if i < 0 {
 		i = len(s.bytes)

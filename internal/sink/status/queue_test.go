@@ -22,7 +22,7 @@ func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 	var q *Queue
 	safeTime := func() record.Micros {
 		result := queue.safeTime
-		if q.mu.TryLock() { // the caller does not hold the lock, so a scrape can overtake it
+		if q != nil && q.mu.TryLock() { // the caller does not hold the lock, so a scrape can overtake it
 			q.mu.Unlock()
 			queue.safeTime = result.Add(time.Minute)
 			q.Lag(queue.Progress())
@@ -35,3 +35,5 @@ func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 		t.Errorf("complete through %q at a safeTime of %q", got.CompleteThrough, got.SafeTime)
 	}
 }
+
+func (*caughtUp) UnreportedLosses() int64 { return 0 }

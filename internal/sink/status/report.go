@@ -61,15 +61,6 @@ type Bucket struct {
 	Region    string     `json:"region"`
 }
 
-// Health has either the number of owned queues, if all are healthy, or the first one that is not.
-type Health struct {
-	LimitMs int64  `json:"limitMs,omitempty"`
-	OK      bool   `json:"ok"`
-	Queue   string `json:"queue,omitempty"`
-	Queues  *int   `json:"queues,omitempty"`
-	StaleMs int64  `json:"staleMs,omitempty"`
-}
-
 // Memory describes the budget that all sinks of the process share.
 type Memory struct {
 	BufferedBytes int64 `json:"bufferedBytes"`
@@ -127,9 +118,6 @@ func (s NullString) MarshalJSON() ([]byte, error) {
 	return buf.Bytes(), err
 }
 
-// minLagLimit is the lag up to which a queue is healthy, however short its windows are.
-const minLagLimit = 30 * time.Second
-
 // Report returns the current status. It fills in placement.Held.
 func (r *Reporter) Report(placement Placement) Report {
 	cfg := r.opts.Config
@@ -166,21 +154,16 @@ func (r *Reporter) Report(placement Placement) Report {
 	r.mu.Unlock()
 
 	sink.Memory = Memory{BufferedBytes: r.opts.Budget.Used(), LimitBytes: cfg.MemoryBytes}
-	sink.Health = Health{OK: true, Queues: new(0)}
-	limit := max(3*cfg.MaxWindow, minLagLimit)
+	health := r.newHealthCheck()
 	for queue := range r.opts.Queues {
 		q := queue.snapshot()
 		sink.Queues = append(sink.Queues, q.QueueReport)
 		if q.OwnedHere {
 			sink.Placement.Held++
 		}
-		if q.owned && sink.Health.OK {
-			*sink.Health.Queues++
-			if stale := r.staleness(q); stale > limit {
-				sink.Health = Health{LimitMs: limit.Milliseconds(), Queue: q.Name, StaleMs: stale.Milliseconds()}
-			}
-		}
+		health.add(q)
 	}
+	sink.Health = health.verdict
 	sink.OK = sink.Health.OK && sink.Bucket.Error == ""
 
 	report := Report{Mode: "in-process", Phase: sink.Phase, Sinks: []SinkReport{sink}, Threads: cfg.Threads}
@@ -188,19 +171,6 @@ func (r *Reporter) Report(placement Placement) Report {
 		report.Phase = PhaseRunning
 	}
 	return report
-}
-
-// staleness returns the lag of an owned queue, plus the time for which discovery has been failing.
-// While the lag is unknown, it is the time since the claim.
-func (r *Reporter) staleness(q queueSnapshot) time.Duration {
-	now := r.opts.Now()
-	if q.LagSeconds == nil {
-		return now.Sub(q.ownedSince)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	sincePoll := min(now.Sub(r.polledAt), now.Sub(q.ownedSince))
-	return q.lag + max(0, sincePoll-2*r.opts.Config.DiscoveryInterval)
 }
 
 func timestamp(m record.Micros) NullString {

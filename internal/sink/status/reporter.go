@@ -19,6 +19,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/record"
+	"queen/internal/sinkapi"
 	"queen/stages"
 )
 
@@ -69,18 +70,22 @@ type Reporter struct {
 	restartDelay time.Duration
 	probedAt     time.Time
 	probeErr     error
-	polledAt     time.Time // last successful poll of discovery
+	polledAt     time.Time     // last successful poll of discovery
+	safeTime     record.Micros // as last observed
+	advancedAt   time.Time     // when it was last seen to change
 }
 
 // NewReporter returns a reporter in PhaseStarting.
 func NewReporter(opts Options) *Reporter {
 	r := &Reporter{
-		opts:     opts,
-		log:      opts.Logger,
-		throttle: throttle{now: opts.Now, kinds: map[string]*throttledKind{}},
-		counters: cmp.Or(opts.History.counters, newCounters()),
-		phase:    PhaseStarting,
-		lastExit: opts.History.lastExit,
+		opts:       opts,
+		log:        opts.Logger,
+		throttle:   throttle{now: opts.Now, kinds: map[string]*throttledKind{}},
+		counters:   cmp.Or(opts.History.counters, newCounters()),
+		phase:      PhaseStarting,
+		lastExit:   opts.History.lastExit,
+		safeTime:   opts.SafeTime(),
+		advancedAt: opts.Now(),
 	}
 	if tenant := opts.Config.Tenant; tenant != record.DefaultTenant {
 		r.log = r.log.With().Str("tenant", tenant).Logger()
@@ -208,6 +213,7 @@ func (r *Reporter) Polled(err error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.polledAt = r.opts.Now()
+		r.observeSafeTimeLocked()
 		return
 	}
 	r.Retrying("discovery", err)
@@ -227,6 +233,12 @@ func (r *Reporter) logRetry(warn func() *zerolog.Event, step string, err error) 
 	if suppressed, ok := r.throttle.allow(step, shortInterval); ok {
 		warn().Str("step", step).Err(err).Int("left_out", suppressed).Msg("operation failed, retrying")
 	}
+}
+
+// Resumed logs that an operator moved a commit pointer to the end of the lake.
+func (r *Reporter) Resumed(q sinkapi.ResumedQueue) {
+	r.log.Warn().Str("queue", q.Queue).Uint64("from_k", q.BrokerK).Uint64("k", q.LakeK).Str("t_end", q.TEnd).
+		Int64("skipped", q.SkippedRecords).Msg("queue resumed after the lake's last window")
 }
 
 // ReleaseFailed logs that some leases could not be released.

@@ -1,0 +1,29 @@
+package api
+
+import (
+	"encoding/json"
+	"net/http"
+
+	"queen/internal/sinkapi"
+)
+
+// handleResume serves POST /api/v1/system/s3/resume.
+func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if s.opts.Resume == nil {
+		return newError(codeBadRequest, "this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
+	}
+	var req sinkapi.ResumeRequest
+	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChangeBody))
+	decoder.DisallowUnknownFields() // a misspelled dryRun must not become a real run
+	if err := decoder.Decode(&req); err != nil {
+		return badBody(err)
+	}
+	if r.URL.RawQuery != "" {
+		return newError(codeBadRequest, "this route takes no query parameters: put queue and dryRun in the body")
+	}
+	resp, err := s.opts.Resume(r.Context(), req)
+	if err != nil {
+		return newError(codeBadRequest, err.Error())
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}

@@ -1,0 +1,110 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/sinkapi"
+)
+
+const resumeHelp = `Continue mirroring after the last window of the lake.
+
+After a restore or a loss of data, the bucket may hold windows that the broker does not know.
+The queue then stops, so that it overwrites nothing. This command moves its commit pointer to
+the lake's last window. Records in the broker that are older than the end of that window are
+skipped: the broker that wrote the lake has already mirrored them.
+
+Make sure that no other broker writes to the same prefix. Queues that are not behind their
+lake are left alone, and the command can be repeated. See docs/recovery.md.`
+
+func newResumeCommand() *cobra.Command {
+	var broker string
+	var req sinkapi.ResumeRequest
+	cmd := &cobra.Command{
+		Use:     "resume",
+		Short:   "Continue mirroring after the last window of the lake",
+		Long:    resumeHelp,
+		Example: "  queen lake resume --dry-run\n  queen lake resume --broker http://10.0.0.1:6632 --queue orders",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			resp, err := requestResume(cmd.Context(), broker, req)
+			if err == nil {
+				err = printResume(cmd.OutOrStdout(), resp)
+			}
+			if err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "queen: %v\n", err)
+				return exitWith(exitFailed)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().StringVar(&broker, "broker", "http://localhost:6632", "`URL` of any node that runs the sink")
+	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
+	return cmd
+}
+
+func requestResume(
+	ctx context.Context, broker string, req sinkapi.ResumeRequest,
+) (out sinkapi.ResumeResponse, err error) {
+	body, err := json.Marshal(req)
+	if err != nil {
+		return out, err
+	}
+	post, err := http.NewRequestWithContext(ctx, http.MethodPost,
+		strings.TrimSuffix(broker, "/")+sinkapi.ResumePath, bytes.NewReader(body))
+	if err != nil {
+		return out, err
+	}
+	post.Header.Set("Content-Type", "application/json")
+	resp, err := http.DefaultClient.Do(post)
+	if err != nil {
+		return out, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
+		return out, fmt.Errorf("%s returned %s: %s", post.URL.Host, resp.Status, text)
+	}
+	err = json.NewDecoder(resp.Body).Decode(&out)
+	return out, err
+}
+
+// printResume prints the result for each queue. It returns an error if any of them failed.
+func printResume(w io.Writer, resp sinkapi.ResumeResponse) (err error) {
+	resumed, skipped := "resumed", "skipped"
+	if resp.DryRun {
+		resumed, skipped = "would resume", "would skip"
+	}
+	for _, q := range resp.Queues {
+		if q.Error != "" {
+			fmt.Fprintf(w, "queue %q: cannot resume: %s\n", q.Queue, q.Error)
+			err = errors.New("some queues cannot be resumed")
+			continue
+		}
+		fmt.Fprintf(w, "queue %q: the broker's last window is %d; %s after the lake's window %d, at %s\n",
+			q.Queue, q.BrokerK, resumed, q.LakeK, q.TEnd)
+		fmt.Fprintf(w, "  %s %d record(s) from before that time\n", skipped, q.SkippedRecords)
+		for _, r := range q.Skipped {
+			fmt.Fprintf(w, "    partition %q: offsets %d to %d\n", r.Partition, r.From, r.To)
+		}
+		if more := q.SkippedPartitions - len(q.Skipped); more > 0 {
+			fmt.Fprintf(w, "    and %d more partition(s)\n", more)
+		}
+	}
+	switch {
+	case len(resp.Queues) == 0:
+		fmt.Fprintf(w, "nothing to resume: checked %d queue(s), and none is behind its lake\n", resp.Checked)
+	case resp.DryRun:
+		fmt.Fprintln(w, "dry run: nothing was changed")
+	}
+	return err
+}

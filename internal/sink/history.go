@@ -1,0 +1,204 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/commit"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// This file keeps a broker from overwriting a lake that is ahead of its commit pointer, and lets an
+// operator move the pointer to the end of such a lake. See docs/recovery.md.
+
+// maxConcurrentResumes limits how many queues one call of Resume handles at the same time.
+const maxConcurrentResumes = 16
+
+func (o *output) history(client *s3client.Client, queue string) upload.History {
+	return upload.History{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
+}
+
+// findUnexplained returns the key of an object that belongs neither to a committed window nor to
+// the open intent, or "" if it finds none.
+func findUnexplained(ctx context.Context, history upload.History, p commit.Position) (key string, err error) {
+	if p.Redo == nil {
+		return history.AnyAfter(ctx, p.K, p.At)
+	}
+	pinned := history
+	pinned.Prefix = p.Redo.Prefix
+	if key, err := pinned.Conflict(ctx, p.Redo.K, p.Redo); key != "" || err != nil {
+		return key, err
+	}
+	return history.AnyAfter(ctx, p.Redo.K, p.Redo.End)
+}
+
+// checkHistory blocks the queue if the bucket holds windows that its position does not explain.
+func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error {
+	key, err := findUnexplained(ctx, o.history(o.leasedClient(), o.name), p)
+	return cmp.Or(err, o.blockOn(key, p.K))
+}
+
+// checkUnwritten blocks the queue if window k already has a manifest. It catches what checkHistory
+// cannot: another broker that writes to the prefix, or history that probing has missed.
+func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
+	key, err := o.history(o.leasedClient(), o.name).Conflict(ctx, k, nil)
+	return cmp.Or(err, o.blockOn(key, k-1))
+}
+
+// blockOn returns the error for an unexplained object, or nil if key is empty.
+func (o *queueOutput) blockOn(key string, committed uint64) error {
+	if key == "" {
+		return nil
+	}
+	if err := o.lease.Check(); err != nil {
+		return err // the next owner may have written it
+	}
+	position := "has no commit pointer for it"
+	if committed > 0 {
+		position = fmt.Sprintf("has committed only up to window %d", committed)
+	}
+	return &blockedError{err: fmt.Errorf(
+		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
+			"run `queen lake resume` to continue after the lake's last window; "+
+			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX", o.name, key, position)}
+}
+
+// Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's
+// last window. It works on any node, leaves all other queues alone, and can be repeated. The only
+// error is that req names a queue that the sink does not mirror; failures are in the response.
+func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
+	names := slices.Clone(s.cfg.Queues)
+	switch {
+	case req.Queue != "" && !s.cfg.All && !slices.Contains(names, req.Queue):
+		return sinkapi.ResumeResponse{}, fmt.Errorf("queue %q is not in QUEEN_S3_QUEUES", req.Queue)
+	case req.Queue != "":
+		names = []string{req.Queue}
+	case s.cfg.All:
+		for _, info := range s.catalog.List() {
+			names = append(names, info.Name)
+		}
+	}
+	slices.Sort(names)
+	results := make([]sinkapi.ResumedQueue, len(names))
+	var group errgroup.Group
+	group.SetLimit(maxConcurrentResumes)
+	for i, name := range names {
+		results[i] = sinkapi.ResumedQueue{Queue: name, Skipped: []sinkapi.SkippedRange{}}
+		group.Go(func() error {
+			if err := s.resumeQueue(ctx, &results[i], req.DryRun); err != nil {
+				results[i].Error = err.Error()
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // errors are in the results
+	results = slices.DeleteFunc(results, func(r sinkapi.ResumedQueue) bool { return r.LakeK == 0 && r.Error == "" })
+	return sinkapi.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
+}
+
+// resumeQueue fills in result, unless the queue's position explains its lake.
+func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dryRun bool) error {
+	name := result.Queue
+	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
+	if err != nil {
+		return err
+	}
+	history := s.output.history(s.output.client, name)
+	key, err := findUnexplained(ctx, history, position.Position)
+	if key == "" || err != nil {
+		return err
+	}
+	if current, err := position.Current(ctx); !current {
+		return err // the queue is running, and has just written that object
+	}
+	result.BrokerK = position.K
+	last, err := s.findResumePoint(ctx, history, position.K, key)
+	if err != nil {
+		return err
+	}
+	pointer := sinkapi.Pointer{
+		K:             last.K,
+		End:           max(last.End, position.At), // never mirror a record twice
+		Manifest:      upload.ManifestKey(s.cfg.Prefix, s.cfg.Tenant, name, last.K),
+		Records:       last.Records,
+		Bytes:         last.Bytes,
+		CommittedAtMs: s.now().UnixMilli(),
+	}
+	result.LakeK = pointer.K
+	result.TEnd = pointer.End.ISO()
+	if err := s.listSkipped(ctx, result, position.At, pointer.End); err != nil || dryRun {
+		return err
+	}
+	// The marker comes first, so that no resumed lake is without one.
+	if err := history.MarkResumed(ctx, last); err != nil {
+		return err
+	}
+	if err := position.MovePointer(ctx, pointer); err != nil {
+		return err
+	}
+	s.reporter.Resumed(*result)
+	if q := s.queues.get(name); q != nil {
+		q.onPointerMoved() // on another node, the owner notices when it renews its lease
+	}
+	return nil
+}
+
+// findResumePoint returns the lake's last manifest, if the queue can safely continue after it.
+// unexplained is the key of an object after window k.
+func (s *Sink) findResumePoint(
+	ctx context.Context, history upload.History, k uint64, unexplained string,
+) (*upload.Manifest, error) {
+	last, err := history.LastAfter(ctx, k)
+	if last != nil {
+		unexplained, err = history.DataAfter(ctx, last.K, last.End)
+	}
+	switch safe := s.log.SafeTime(); {
+	case err != nil:
+		return nil, err
+	case unexplained != "":
+		return nil, fmt.Errorf("%s belongs to a window that was never finished, and continuing could put its records "+
+			"in the lake twice: move the objects of that window out of the prefix, then resume again", unexplained)
+	case last.End > safe:
+		return nil, fmt.Errorf("the lake ends at %s, which is ahead of the broker's clock, %s, "+
+			"so new records would be skipped: correct the clock or wait, then resume again", last.End.ISO(), safe.ISO())
+	}
+	return last, nil
+}
+
+// listSkipped adds the records with from <= timestamp < before to result.
+func (s *Sink) listSkipped(ctx context.Context, result *sinkapi.ResumedQueue, from, before record.Micros) error {
+	info, ok := s.catalog.Find(result.Queue)
+	if !ok {
+		return nil
+	}
+	starts, err := s.log.Positions(ctx, info.ID, from)
+	if err != nil {
+		return err
+	}
+	ends, err := s.log.Positions(ctx, info.ID, before)
+	if err != nil {
+		return err
+	}
+	for _, end := range ends { // both are sorted by name, and ends has every partition of starts
+		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1}
+		if len(starts) > 0 && starts[0].Name == end.Name {
+			skipped.From = starts[0].Offset
+			starts = starts[1:]
+		}
+		if skipped.From > skipped.To {
+			continue
+		}
+		result.SkippedRecords += end.Offset - skipped.From
+		if result.SkippedPartitions++; result.SkippedPartitions <= sinkapi.MaxSkippedRanges {
+			result.Skipped = append(result.Skipped, skipped)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,139 @@
+package sink
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+	"queen/upload"
+)
+
+func (l *process) resume(dryRun bool) []sinkapi.ResumedQueue {
+	l.w.t.Helper()
+	resp, err := l.s.Resume(l.w.t.Context(), sinkapi.ResumeRequest{DryRun: dryRun})
+	if err != nil {
+		l.w.t.Fatal(err)
+	}
+	return resp.Queues
+}
+
+// backupEntries returns a function that restores the commit pointer and the intent.
+func (w *fixture) backupEntries() (restore func()) {
+	pointer, intent := w.broker.kv.Get(committedKey), w.broker.kv.Get(intentKey)
+	return func() {
+		w.broker.kv.Put(committedKey, string(pointer.Value), 0)
+		w.broker.kv.Put(intentKey, string(intent.Value), 0)
+	}
+}
+
+// crashAt pushes five records and runs a sink until it reaches a crash point.
+func (w *fixture) crashAt(point string) {
+	w.broker.push("orders", "p", 5)
+	<-w.start(func(c *config.Sink) { c.CrashAt = point }).ended
+}
+
+func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
+	for _, variant := range []string{"plain", "open intent", "listing denied", "through another node"} {
+		t.Run(variant, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				w.crashAt("after_commit")
+				restore := w.backupEntries()
+				w.crashAt("after_intent")
+				if variant == "open intent" {
+					restore = w.backupEntries()
+				}
+				w.broker.push("orders", "new", 2)
+				w.waitAndDrain(w.start(nil))
+				restore()
+				if variant == "listing denied" {
+					w.s3.Script(fakes3.Rule{Op: "list", Status: 403, Code: "AccessDenied"})
+				}
+				before := w.objects()
+				w.broker.push("orders", "p", 1)
+
+				owner := w.start(nil)
+				w.waitFor(time.Second, "failed", hasState(owner, "orders", "failed"))
+				admin := owner
+				if variant == "through another node" {
+					admin = w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
+					defer admin.stop()
+				}
+				want := []sinkapi.SkippedRange{{Partition: "new", From: 0, To: 1}, {Partition: "p", From: 5, To: 9}}
+				for _, dryRun := range []bool{true, false} {
+					if health := owner.report().Health; health.Reason != "failed" || !maps.Equal(before, w.objects()) {
+						t.Errorf("health %+v, objects %q", health, w.s3.Keys())
+					}
+					got := admin.resume(dryRun)
+					if len(got) != 1 || got[0].Error != "" || got[0].LakeK != 3 || !slices.Equal(got[0].Skipped, want) {
+						t.Errorf("dry run %v: %+v", dryRun, got)
+					}
+					elapse(2 * time.Minute)
+				}
+				if again := admin.resume(false); len(again) != 0 || !owner.report().OK || !admin.report().OK {
+					t.Errorf("resumed again: %+v; health %+v", again, owner.report().Health)
+				}
+				w.drainAndAudit(owner)
+			})
+		})
+	}
+}
+
+func TestResumeLeavesAnOpenWindowAlone(t *testing.T) {
+	for _, point := range []string{"after_intent", "mid_upload", "before_commit"} {
+		withFixture(t, func(w *fixture) {
+			w.crashAt(point)
+			l := w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
+			if got := l.resume(false); len(got) != 0 {
+				t.Errorf("%s: %+v", point, got)
+			}
+			w.drainAndAudit(l)
+		})
+	}
+}
+
+func TestResumeLeavesARunningQueueAlone(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(nil)
+		elapse(2 * time.Second)
+		w.s3.Script(fakes3.Rule{Op: "list", Times: 1, Delay: 30 * time.Second}) // window 1 is committed meanwhile
+		if got := l.resume(false); len(got) != 0 || l.k("orders") != 1 {
+			t.Errorf("%+v", got)
+		}
+		w.drainAndAudit(l)
+	})
+}
+
+func TestUnsafeResumeIsRejected(t *testing.T) {
+	key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 2)
+	for want, prepare := range map[string]func(*fixture){
+		"never finished":       func(w *fixture) { w.crashAt("mid_upload") },
+		"not a valid manifest": func(w *fixture) { w.s3.Put(key, []byte("{}")) },
+		"ahead of the broker's clock": func(w *fixture) {
+			end := w.broker.SafeTime().Add(time.Hour)
+			w.s3.Put(key, (&upload.Manifest{Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: end}).Append(nil))
+		},
+	} {
+		withFixture(t, func(w *fixture) {
+			w.crashAt("after_commit")
+			restore := w.backupEntries()
+			prepare(w)
+			restore()
+			before := w.objects()
+			l := w.start(nil)
+			defer l.stop()
+			got := l.resume(false)
+			elapse(90 * time.Second)
+			if len(got) != 1 || !strings.Contains(got[0].Error, want) || l.report().OK ||
+				!maps.Equal(before, w.objects()) {
+				t.Errorf("want %q: %+v, objects %q", want, got, w.s3.Keys())
+			}
+		})
+	}
+}

@@ -1,0 +1,115 @@
+package status
+
+import (
+	"time"
+)
+
+// minLagLimit is the lag up to which a queue is healthy, however short its windows are.
+const minLagLimit = 30 * time.Second
+
+// Health is the verdict on a sink. If it is OK, it has the number of owned queues. Otherwise it has
+// the reason and the first affected queue, if there is any queue.
+type Health struct {
+	LimitMs int64  `json:"limitMs,omitempty"`
+	OK      bool   `json:"ok"`
+	Queue   string `json:"queue,omitempty"`
+	Queues  *int   `json:"queues,omitempty"`
+	Reason  Reason `json:"reason,omitempty"`
+	StaleMs *int64 `json:"staleMs,omitempty"`
+}
+
+// Reason says why a queue is not being mirrored; docs/operate.md says what to do.
+type Reason string
+
+// The reasons. The first three affect every queue of a sink.
+const (
+	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
+	ReasonCrashed   Reason = "crashed"   // the sink is waiting to restart after a panic
+	ReasonStalled   Reason = "stalled"   // safeTime does not advance on this node
+	ReasonFailed    Reason = "failed"    // an error has stopped the queue
+	ReasonUnclaimed Reason = "unclaimed" // no node has owned the queue for longer than the limit
+	ReasonLag       Reason = "lag"       // the lag exceeds the limit
+)
+
+// healthCheck computes the verdict for one status report or one scrape.
+type healthCheck struct {
+	now        time.Time
+	limit      time.Duration
+	sinkReason Reason        // "" unless something affects every queue
+	sincePoll  time.Duration // since the last successful poll of discovery
+	pollSlack  time.Duration
+	verdict    Health // on the queues added so far
+}
+
+func (r *Reporter) newHealthCheck() *healthCheck {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := r.opts.Now()
+	c := &healthCheck{
+		now:       now,
+		limit:     max(3*r.opts.Config.MaxWindow, minLagLimit),
+		sincePoll: now.Sub(r.polledAt),
+		pollSlack: 2 * r.opts.Config.DiscoveryInterval,
+		verdict:   Health{OK: true, Queues: new(0)},
+	}
+	r.observeSafeTimeLocked()
+	switch {
+	case r.phase == PhaseBackoff:
+		c.sinkReason = ReasonCrashed
+	case r.phase == PhaseStarting && r.probeErr != nil:
+		c.sinkReason = ReasonBucket
+	case now.Sub(r.advancedAt) > minLagLimit:
+		c.sinkReason = ReasonStalled
+	}
+	if c.sinkReason != "" {
+		c.verdict = Health{Reason: c.sinkReason}
+	}
+	return c
+}
+
+func (r *Reporter) observeSafeTimeLocked() {
+	if safe := r.opts.SafeTime(); safe != r.safeTime {
+		r.safeTime = safe
+		r.advancedAt = r.opts.Now()
+	}
+}
+
+// add includes a queue in the verdict, and reports whether that queue is healthy.
+func (c *healthCheck) add(q queueSnapshot) (healthy bool) {
+	reason := c.reason(q)
+	switch {
+	case reason != "" && c.verdict.Queue == "":
+		c.verdict = Health{
+			LimitMs: c.limit.Milliseconds(),
+			Queue:   q.Name,
+			Reason:  reason,
+			StaleMs: new(c.staleness(q).Milliseconds()),
+		}
+	case c.verdict.OK && q.owned:
+		*c.verdict.Queues++
+	}
+	return reason == ""
+}
+
+func (c *healthCheck) reason(q queueSnapshot) Reason {
+	switch {
+	case c.sinkReason != "":
+		return c.sinkReason
+	case q.stopped:
+		return ReasonFailed
+	case q.State.exempt() || c.staleness(q) <= c.limit:
+		return ""
+	case q.owned:
+		return ReasonLag
+	}
+	return ReasonUnclaimed
+}
+
+// staleness returns the lag of a queue, plus the time for which discovery has been failing. While
+// the lag is unknown, it is the time since the queue was claimed or began to wait for an owner.
+func (c *healthCheck) staleness(q queueSnapshot) time.Duration {
+	if q.LagSeconds == nil {
+		return c.now.Sub(q.since)
+	}
+	return q.lag + max(0, min(c.sincePoll, c.now.Sub(q.since))-c.pollSlack)
+}

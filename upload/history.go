@@ -1,0 +1,176 @@
+package upload
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"iter"
+	"path"
+	"strings"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/upload/s3client"
+)
+
+// maxProbeDistance is how many windows ahead a History looks if it cannot list: decades of
+// five-minute windows, in under 40 requests.
+const maxProbeDistance = 1 << 22
+
+// History finds the windows that a bucket already holds of one queue. It protects a lake from a
+// broker whose commit pointer is older than the lake, such as one restored from a backup.
+// Exactly-once delivery does not depend on it.
+//
+// 403 AccessDenied for an object counts as "not found", because that is what AWS returns for a
+// missing key if the access key lacks s3:ListBucket. Any other failure is returned.
+type History struct {
+	Client   *s3client.Client
+	Identity Identity
+	Prefix   string
+}
+
+func (h History) manifestKey(k uint64) string {
+	return ManifestKey(h.Prefix, h.Identity.Tenant, h.Identity.Queue, k)
+}
+
+// Conflict returns the key of the manifest of window k if there is one that must not be
+// overwritten, and otherwise "". own is the open intent of that window. If it is nil, every
+// manifest conflicts; otherwise only one that does not describe that window.
+func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
+	m, found, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
+	if !found || own != nil && m != nil && m.describesWindow(h.Identity, *own) {
+		return "", ignoreAccessDenied(err)
+	}
+	return h.manifestKey(k), nil
+}
+
+// AnyAfter returns the key of a manifest or data object of a window after k, or "" if it finds
+// none. Window k ends at end; k is 0 for a queue without windows.
+func (h History) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
+	for later, err := range h.manifestsAfter(ctx, k) {
+		if err != nil {
+			return "", err
+		}
+		return h.manifestKey(later), nil
+	}
+	return h.DataAfter(ctx, k, end)
+}
+
+// LastAfter returns the last manifest, without its objects, if its window is after k. Otherwise it
+// returns nil. It fails if that manifest is not valid.
+func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
+	last := k
+	for later, err := range h.manifestsAfter(ctx, k) {
+		if err != nil {
+			return nil, err
+		}
+		last = max(last, later)
+	}
+	if last == k {
+		return nil, nil
+	}
+	m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(last))
+	if err != nil {
+		return nil, err
+	}
+	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant || m.Queue != h.Identity.Queue {
+		return nil, fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
+			h.manifestKey(last))
+	}
+	return m, nil
+}
+
+// manifestsAfter yields numbers above k of windows that have a manifest, ending with the highest.
+func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
+	return func(yield func(uint64, error) bool) {
+		dir, _ := path.Split(h.manifestKey(k))
+		for object, err := range h.Client.List(ctx, dir, h.manifestKey(k)) {
+			if s3client.IsRejected(err) {
+				h.probeAfter(ctx, k, yield)
+				return
+			}
+			var n uint64
+			_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // another kind of key leaves 0
+			if (err != nil || n > k && object.Key == h.manifestKey(n)) && !yield(n, err) {
+				return
+			}
+		}
+	}
+}
+
+// probeAfter is manifestsAfter for a bucket that cannot be listed. It reads manifests at distances
+// that grow by half, and starts over from the last one that it found. So it finds the history
+// unless more than two thirds of the windows after k have expired.
+func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, error) bool) {
+	exists := func(k uint64) (bool, error) {
+		found, err := h.Client.Stream(ctx, h.manifestKey(k), func(io.Reader) {})
+		return found, ignoreAccessDenied(err)
+	}
+	for {
+		// Objects expire in order, so a gap after an existing manifest is the end of the history.
+		inHistory, err := exists(k)
+		last := k
+		for distance := uint64(1); distance <= maxProbeDistance && err == nil; distance += max(1, distance/2) {
+			var found bool
+			if found, err = exists(k + distance); found {
+				inHistory = true
+				if last = k + distance; !yield(last, nil) {
+					return
+				}
+			} else if inHistory {
+				break
+			}
+		}
+		if err != nil {
+			yield(0, err)
+		}
+		if err != nil || last == k {
+			return
+		}
+		k = last
+	}
+}
+
+// DataAfter returns the key of a data object of a window after k, which ends at end. It returns ""
+// if there is none, or if the bucket cannot be listed.
+func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
+	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+	next := fmt.Sprintf("w-%010d", k+1)
+	after := ""
+	if k > 0 { // later windows start at end or after it, and keys without hour= sort after this one
+		after = root + time.UnixMicro(int64(end)).UTC().Format("dt=2006-01-02/hour=15/") + next
+	}
+listing:
+	for {
+		for object, err := range h.Client.List(ctx, root, after) {
+			if s3client.IsRejected(err) {
+				break
+			} else if err != nil {
+				return "", err
+			}
+			dir, name := path.Split(object.Key)
+			switch {
+			case !strings.HasPrefix(name, "w-"):
+			case name > next:
+				return object.Key, nil
+			case dir+next > after: // skip the other earlier windows in this directory
+				after = dir + next
+				continue listing
+			}
+		}
+		return "", nil
+	}
+}
+
+// MarkResumed writes the marker that tells readers that offsets may repeat after window m
+// (docs/formats.md 7.6). It can be repeated.
+func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
+	key := fmt.Sprintf("%sresume/%010d.json", metadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
+	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")
+	defer marker.Abort(ctx)
+	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {
+		return err
+	}
+	return marker.Finish(ctx)
+}

@@ -1,0 +1,111 @@
+package upload
+
+import (
+	"cmp"
+	"crypto/md5"
+	"encoding/base64"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+)
+
+func testHistory(b *testBucket) History {
+	return History{Client: b.Client, Identity: Identity{Sink: "default", Tenant: "t", Queue: "q"}, Prefix: "queen"}
+}
+
+func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
+	for _, c := range []struct{ first, last, committed, want uint64 }{
+		{1, 0, 0, 0}, {1, 3, 3, 0}, {1, 3, 1, 3}, {2, 3, 0, 3}, {1, 1234, 0, 1234}, {1000, 1600, 7, 1600},
+	} {
+		for _, listStatus := range []int{0, 403, 501} {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{DenyMissingKeys: listStatus == 403}, nil)
+				b.s3.Script(fakes3.Rule{Op: "list", Status: listStatus})
+				for k := c.first; k <= c.last; k++ {
+					b.s3.Put(ManifestKey("queen", "t", "q", k), (&Manifest{Tenant: "t", Queue: "q", K: k}).Append(nil))
+				}
+				b.s3.Put(ManifestKey("queen", "t", "q", 9999)+".bak", nil)
+				b.s3.Put(ManifestKey("queen", "t", "q2", 9999), nil)
+				m, err := testHistory(b).LastAfter(t.Context(), c.committed)
+				if err != nil || cmp.Or(m, &Manifest{}).K != c.want || len(b.s3.Requests()) > 120 {
+					t.Errorf("%+v, list %d: %+v, %v, %d requests", c, listStatus, m, err, len(b.s3.Requests()))
+				}
+			})
+		}
+	}
+}
+
+func TestDataOfALaterWindowIsFoundInEveryAlignment(t *testing.T) {
+	start := func(k uint64) record.Micros { return record.Micros(0).Add(time.Duration(k) * 12 * time.Hour) }
+	for _, aligns := range [][2]string{{"hour", "hour"}, {"day", "day"}, {"hour", "day"}, {"day", "hour"}} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			for k := uint64(1); k <= 5; k++ {
+				in := sinkapi.Intent{
+					K: k, Start: start(k), End: start(k + 1), Prefix: "queen", Layout: "merged", Align: aligns[k%2],
+				}
+				key, _ := DataKey(in, KeyParams{Tenant: "t", Queue: "q", Ext: "jsonl"})
+				for _, want := range []string{"", key} {
+					if got, err := testHistory(b).AnyAfter(t.Context(), k-1, in.Start); got != want || err != nil {
+						t.Errorf("%v, after window %d: got %q, %v; want %q", aligns, k-1, got, err, want)
+					}
+					b.s3.Put(key, nil)
+				}
+			}
+		})
+	}
+}
+
+func TestExistingObjectIsAcceptedOnlyIfIdentical(t *testing.T) {
+	large := fakes3.Pattern(MinPart + 2<<20)
+	for op, data := range map[string][]byte{
+		"put": large[:100], "multipart_create": large, "multipart_part": large, "multipart_complete": large,
+	} {
+		for name, existing := range map[string][]byte{
+			"identical": data,
+			"changed":   slices.Concat(data[:len(data)-1], []byte{^data[len(data)-1]}),
+			"longer":    slices.Concat(data, []byte{0}),
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{}, nil)
+				b.s3.Put(testDataKey, existing)
+				b.s3.Script(fakes3.Rule{Op: op, Key: "w-*", Status: 403, Code: "AccessDenied"})
+				s := newTestStage(b, MinPart, nil)
+				_, err := uploadWindow(t.Context(), s, testJob(), data)
+				s.Close(t.Context())
+				manifest, written := b.s3.Object(testManifestKey)
+				ok := err == nil && strings.Contains(string(manifest), fakes3.SHA256(data))
+				if name != "identical" {
+					ok = !written && strings.Contains(fmt.Sprint(err), "exists with other content")
+				}
+				if !ok || b.s3.OpenUploads() != 0 {
+					t.Errorf("%s, %s: %v, %d open uploads, manifest %s", op, name, err, b.s3.OpenUploads(), manifest)
+				}
+			})
+		}
+	}
+}
+
+func TestPartsGetContentMD5OnceTheStoreAsksForIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 400,
+			Body: "<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>"})
+		s := newTestStage(b, MinPart, nil)
+		defer s.Close(t.Context())
+		data := fakes3.Pattern(MinPart + 1)
+		_, err := uploadWindow(t.Context(), s, testJob(), data)
+		sum := md5.Sum(data)
+		if sent := fakes3.Transcript(b.s3.Requests(), "Content-Md5"); err != nil ||
+			!strings.Contains(sent, base64.StdEncoding.EncodeToString(sum[:])) {
+			t.Errorf("%v\n%s", err, sent)
+		}
+	})
+}
