@@ -111,6 +111,9 @@ func (s *Setting) purposeText() string {
 	if len(clauses) > 0 {
 		text += ": " + strings.Join(clauses, ", ")
 	}
+	if field := s.Field(); field != "" {
+		text += ". For a tenant: `" + field + "`"
+	}
 	return strings.ReplaceAll(text, "|", "\\|")
 }
 

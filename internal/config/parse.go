@@ -110,20 +110,22 @@ func (c *Config) loadSink(env environment) error {
 		return err
 	}
 	c.Sink.Tenant = record.DefaultTenant
-	if err := c.load(env, Process, PerSink, Node); err != nil {
+	if err := cmp.Or(c.load(env, Process), c.loadPerSink(env), c.load(env, Node), checkProxies(env)); err != nil {
+		return err
+	}
+	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))
+	return nil
+}
+
+// loadPerSink reads the settings that a tenant's document can hold too.
+func (c *Config) loadPerSink(env environment) error {
+	if err := c.load(env, PerSink); err != nil {
 		return err
 	}
 	if c.Sink.SSEKMSKeyID != "" && c.Sink.SSE != "aws:kms" {
 		return fmt.Errorf("QUEEN_S3_SSE_KMS_KEY_ID is set but QUEEN_S3_SSE is not aws:kms: the key id would be ignored")
 	}
-	if err := c.Sink.resolveCredentials(env); err != nil {
-		return err
-	}
-	if err := checkProxies(env); err != nil {
-		return err
-	}
-	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))
-	return nil
+	return c.Sink.resolveCredentials(env)
 }
 
 // requireQueues returns an error that names the first per-sink variable set without

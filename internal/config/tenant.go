@@ -1,0 +1,184 @@
+package config
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"queen/internal/secret"
+)
+
+const sinkVarPrefix = "QUEEN_S3_"
+
+var sinkVar = regexp.MustCompile(sinkVarPrefix + `[A-Z_]+`)
+
+// fieldName returns the name of a sink's variable in a tenant's document: QUEEN_S3_TARGET_MB is
+// targetMb.
+func fieldName(env string) string {
+	words := strings.Split(strings.ToLower(strings.TrimPrefix(env, sinkVarPrefix)), "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
+}
+
+// Field returns the setting's name in a tenant's document, or "" if it cannot be set there. Secrets
+// cannot, because a document is stored and shown as it is.
+func (s *Setting) Field() string {
+	if s.Scope != PerSink {
+		return ""
+	}
+	if s.field != nil {
+		if _, isSecret := s.field(&Config{Sink: &Sink{}}).(*secret.String); isSecret {
+			return ""
+		}
+	}
+	return fieldName(s.Env)
+}
+
+// ForTenant returns the settings of a tenant's sink (the guide, "A bucket per tenant"). document is
+// a JSON object of per-sink settings by their field names. The result has the node-wide settings of
+// s, and nothing else of it. It never uses the AWS credentials of the process.
+//
+// The error is one sentence that names the field. It never contains secretKey.
+func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String) (*Sink, error) {
+	key := strings.TrimSpace(secretKey.Reveal())
+	switch {
+	case tenant == "":
+		return nil, errors.New("the tenant is not set")
+	case key == "":
+		return nil, errors.New("the secret key is not set")
+	}
+	c := Config{Sink: s.nodeWide()}
+	c.Sink.Tenant = tenant
+	env, err := parseDocument(document)
+	if err == nil {
+		env["QUEEN_S3_SECRET_KEY"] = key
+		if err = c.loadPerSink(env); err == nil {
+			return c.Sink, nil
+		}
+		err = errors.New(sinkVar.ReplaceAllStringFunc(err.Error(), fieldName))
+	}
+	if bytes.Contains(document, []byte(key)) { // it was pasted into another field too
+		err = errors.New(strings.ReplaceAll(err.Error(), key, secret.Mask))
+	}
+	return nil, err
+}
+
+// nodeWide returns a Sink with only the settings that all sinks of a node share.
+func (s Sink) nodeWide() *Sink {
+	return &Sink{
+		MemoryBytes:        s.MemoryBytes,
+		FetchConcurrency:   s.FetchConcurrency,
+		DiscoveryInterval:  s.DiscoveryInterval,
+		SafeGuard:          s.SafeGuard,
+		LeaseTTL:           s.LeaseTTL,
+		MultipartThreshold: s.MultipartThreshold,
+		CheckpointEvery:    s.CheckpointEvery,
+		Instance:           s.Instance,
+		CrashAt:            s.CrashAt,
+		Threads:            s.Threads,
+		ShutdownGrace:      s.ShutdownGrace,
+	}
+}
+
+// parseDocument converts a document to the variables that mean the same.
+func parseDocument(document []byte) (environment, error) {
+	var fields map[string]any
+	decoder := json.NewDecoder(bytes.NewReader(document))
+	decoder.UseNumber()
+	if decoder.Decode(&fields) != nil || fields == nil {
+		return nil, errors.New("the settings are not a JSON object")
+	}
+	env := environment{}
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		setting, err := settingOfField(name)
+		if err != nil {
+			return nil, err
+		}
+		text, err := setting.fieldText(fields[name])
+		if err != nil {
+			return nil, fmt.Errorf("%s %w. It is %s",
+				name, err, sinkVar.ReplaceAllStringFunc(setting.Purpose, fieldName))
+		}
+		if text = strings.TrimSpace(text); text != "" {
+			env[setting.Env] = text
+		}
+	}
+	return env, nil
+}
+
+var secretName = regexp.MustCompile(`(?i)secret|passw|token|credential`)
+
+func settingOfField(name string) (*Setting, error) {
+	var known []string
+	for _, s := range Settings() {
+		switch field := s.Field(); {
+		case field != "" && field == name:
+			return &s, nil
+		case field != "":
+			known = append(known, field)
+		case (s.Scope == Node || s.Scope == Process) && fieldName(s.Env) == name:
+			return nil, fmt.Errorf("%s is shared by all sinks of a node: set %s in its environment", name, s.Env)
+		}
+	}
+	if secretName.MatchString(name) {
+		return nil, fmt.Errorf("%.64q looks like a secret, and would be stored unencrypted: "+
+			"only secretKey is accepted, next to the settings", name)
+	}
+	return nil, fmt.Errorf("%.64q is not a setting: the fields are %s", name, strings.Join(known, ", "))
+}
+
+// fieldText returns a JSON value as it would be written in the environment. null counts as unset.
+func (s *Setting) fieldText(value any) (string, error) {
+	isQueues := s.Env == "QUEEN_S3_QUEUES"
+	switch v := value.(type) {
+	case nil:
+		return "", nil
+	case string:
+		return v, nil
+	case json.Number:
+		if s.Kind == Number {
+			return v.String(), nil
+		}
+	case bool:
+		if s.Kind == Boolean {
+			return fmt.Sprint(v), nil
+		}
+	case []any:
+		if isQueues {
+			return joinQueues(v)
+		}
+	}
+	switch {
+	case isQueues:
+		return "", errors.New("is not a list of queues")
+	case s.Kind == Number:
+		return "", errors.New("is not a whole number")
+	case s.Kind == Boolean:
+		return "", errors.New("is not a boolean")
+	}
+	return "", errors.New("is not a string")
+}
+
+func joinQueues(list []any) (string, error) {
+	var names []string
+	for i, item := range list {
+		name, ok := item.(string)
+		if !ok || strings.Contains(name, ",") {
+			return "", fmt.Errorf("item %d is not a queue name without a comma", i)
+		}
+		names = append(names, name)
+	}
+	if len(names) == 0 {
+		return "", errors.New("names no queue")
+	}
+	return strings.Join(names, ","), nil
+}

@@ -1,0 +1,59 @@
+package config
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+)
+
+const tenantFields = `"endpoint":"http://s3:9000","region":"r","bucket":"b","accessKey":"id","queues":["a","b"]`
+
+func TestTenantDocumentEqualsTheSameVariables(t *testing.T) {
+	common := []string{
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_MEMORY_MB=99", "QUEEN_S3_ENDPOINT=http://s3:9000", "QUEEN_S3_REGION=r",
+		"QUEEN_S3_BUCKET=b",
+	}
+	node, err := FromEnv(append([]string{"QUEEN_S3_QUEUES=*", "QUEEN_S3_SSE=kms", "QUEEN_S3_PREFIX=node"}, common...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want, err := FromEnv(append(common, "QUEEN_S3_QUEUES=a,b", "QUEEN_S3_ACCESS_KEY=id", "QUEEN_S3_SECRET_KEY=hidden",
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_TARGET_MB=7", "QUEEN_S3_FORMAT=parquet"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	want.Sink.Tenant = "t"
+	document := `{` + tenantFields + `,"pathStyle":true,"targetMb":7,"format":" Parquet\n","sse":null,"prefix":""}`
+	if got, err := node.Sink.ForTenant("t", []byte(document), "hidden\n"); !reflect.DeepEqual(got, want.Sink) {
+		t.Errorf("got %+v, %v\nwant %+v", got, err, want.Sink)
+	}
+}
+
+func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
+	for field, want := range map[string]string{
+		`"accessKey":" "`:     "accessKey is not set",
+		`"maxWindowMs":50`:    "maxWindowMs=50 is outside 100..=86400000",
+		`"targetMb":1.5`:      "targetMb=1.5 is not a whole number",
+		`"targetMb":true`:     "targetMb is not a whole number",
+		`"pathStyle":1`:       "pathStyle is not a boolean",
+		`"bucket":{}`:         "bucket is not a string",
+		`"bucket":"a/b"`:      "goes into prefix",
+		`"sseKmsKeyId":"k"`:   "sseKmsKeyId is set but sse is not aws:kms",
+		`"queues":[]`:         "queues names no queue",
+		`"queues":["a",1]`:    "queues item 1",
+		`"queues":["a","*"]`:  "has `*` inside a list",
+		`"queues":7`:          "queues is not a list of queues",
+		`"memoryMb":1`:        "set QUEEN_S3_MEMORY_MB",
+		`"sessionToken":"x"`:  "looks like a secret",
+		`"secretKeyFile":"x"`: "looks like a secret",
+		`"Bucket":"b"`:        "the fields are queues, endpoint,",
+		`"":"b"`:              "is not a setting",
+		`"format":"hidden"`:   "format=***",
+	} {
+		_, err := Sink{}.ForTenant("t", []byte(`{`+tenantFields+`,`+field+`}`), "hidden")
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", field, err, want)
+		}
+	}
+}
