@@ -57,13 +57,14 @@ type Options struct {
 	Log zerolog.Logger
 	// Version is the program version that /health reports.
 	Version string
-	// Status returns the `s3` field of /status. If it is nil or returns nil, the field is omitted.
-	Status func() any
+	// Status returns the `s3` field of /status for one tenant, or for all if tenant is empty. If it
+	// is nil or returns nil, the field is omitted.
+	Status func(tenant string) any
 	// Configured, if not nil, is called after a request to this node has configured a queue.
 	Configured func(*state.QueueConfig)
-	// Resume continues mirroring after the lake's last window. An error means that the request is
-	// invalid. It is nil if the node runs no sink.
-	Resume func(context.Context, sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
+	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
+	// request is invalid. It is nil if the node runs no sink.
+	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
 	// Ready is closed when the node has replayed its log after startup; until then /api returns

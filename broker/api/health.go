@@ -73,7 +73,7 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 func (s *server) handleStatus(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
 	if s.opts.Status != nil {
-		if block := s.opts.Status(); block != nil {
+		if block := s.opts.Status(""); block != nil {
 			text, err := json.Marshal(block)
 			if err != nil {
 				return fmt.Errorf("status of the sink: %w", err)

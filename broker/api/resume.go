@@ -1,9 +1,14 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"net/http"
 
+	"github.com/google/uuid"
+
+	"queen/internal/record"
 	"queen/internal/sinkapi"
 )
 
@@ -21,7 +26,11 @@ func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string
 	if r.URL.RawQuery != "" {
 		return newError(codeBadRequest, "this route takes no query parameters: put queue and dryRun in the body")
 	}
-	resp, err := s.opts.Resume(r.Context(), req)
+	tenant, ok := parseUUID([]byte(cmp.Or(req.Tenant, record.DefaultTenant)))
+	if !ok {
+		return newError(codeBadRequest, fmt.Sprintf("tenant %q is not a UUID", req.Tenant))
+	}
+	resp, err := s.opts.Resume(r.Context(), uuid.UUID(tenant).String(), req)
 	if err != nil {
 		return newError(codeBadRequest, err.Error())
 	}

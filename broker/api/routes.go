@@ -15,6 +15,8 @@ import (
 type Route struct {
 	Method  string
 	Pattern string
+	Access  Access
+	Scope   Scope
 
 	errorFormat errorFormat
 	handle      func(*server, http.ResponseWriter, *http.Request, []string) error
@@ -23,36 +25,39 @@ type Route struct {
 // Routes is the complete list of routes. HEAD is served wherever GET is.
 func Routes() []Route {
 	return []Route{
-		{"POST", "/api/v1/push", formatStandard, (*server).handlePush},
-		{"POST", "/api/v1/fetch", formatPlain, (*server).handleFetch},
-		{"POST", "/api/v1/fetch/offsets", formatPlain, (*server).handleOffsets},
-		{"POST", "/api/v1/partitions/changed", formatPlain, (*server).handleChanged},
-		{"POST", "/api/v1/kv", formatKV, (*server).handleKVBatch},
-		{"GET", "/api/v1/kv/:ns/*key", formatKV, (*server).handleKVGet},
-		{"PUT", "/api/v1/kv/:ns/*key", formatKV, (*server).handleKVPut},
-		{"DELETE", "/api/v1/kv/:ns/*key", formatKV, (*server).handleKVDelete},
-		{"POST", "/api/v1/configure", formatStandard, (*server).handleConfigure},
-		{"GET", "/api/v1/resources/queues", formatStandard, (*server).handleListQueues},
-		{"GET", "/api/v1/resources/queues/:queue", formatPlain, (*server).handleQueueDetail},
-		{"DELETE", "/api/v1/resources/queues/:queue", formatPlain, (*server).handleDeleteQueue},
-		{"GET", BackupPath, formatStandard, (*server).handleBackup},
-		{"GET", "/api/v1/system/raft/membership", formatStandard, (*server).handleMembership},
-		{"POST", "/api/v1/system/raft/membership/learners", formatStandard, (*server).handleAddLearner},
-		{"POST", "/api/v1/system/raft/membership/promote", formatStandard, (*server).handlePromote},
-		{"PUT", "/api/v1/system/raft/membership/voters", formatStandard, (*server).handleSetVoters},
-		{"DELETE", "/api/v1/system/raft/membership/members/:id", formatStandard, (*server).handleRemoveMember},
-		{"POST", sinkapi.ResumePath, formatStandard, (*server).handleResume},
-		{"GET", "/health", formatStandard, (*server).handleHealth},
-		{"GET", "/livez", formatStandard, (*server).handleLiveness},
-		{"GET", "/status", formatStandard, (*server).handleStatus},
-		{"GET", "/metrics", formatStandard, (*server).handleMetrics},
-		{"GET", "/metrics/prometheus", formatStandard, (*server).handlePrometheus},
-		{"GET", "/", formatStandard, (*server).handleRoot},
+		{"POST", "/api/v1/push", AccessWriteOnly, ScopeTenant, formatStandard, (*server).handlePush},
+		{"POST", "/api/v1/fetch", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleFetch},
+		{"POST", "/api/v1/fetch/offsets", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleOffsets},
+		{"POST", "/api/v1/partitions/changed", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleChanged},
+		{"POST", "/api/v1/kv", AccessReadWrite, ScopeTenant, formatKV, (*server).handleKVBatch},
+		{"GET", "/api/v1/kv/:ns/*key", AccessReadOnly, ScopeTenant, formatKV, (*server).handleKVGet},
+		{"PUT", "/api/v1/kv/:ns/*key", AccessReadWrite, ScopeTenant, formatKV, (*server).handleKVPut},
+		{"DELETE", "/api/v1/kv/:ns/*key", AccessReadWrite, ScopeTenant, formatKV, (*server).handleKVDelete},
+		{"POST", "/api/v1/configure", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleConfigure},
+		{"GET", "/api/v1/resources/queues", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListQueues},
+		{"GET", "/api/v1/resources/queues/:queue", AccessReadOnly, ScopeTenant, formatPlain,
+			(*server).handleQueueDetail},
+		{"DELETE", "/api/v1/resources/queues/:queue", AccessAdmin, ScopeTenant, formatPlain,
+			(*server).handleDeleteQueue},
+		{"GET", BackupPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleBackup},
+		{"GET", membershipPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMembership},
+		{"POST", membershipPath + "/learners", AccessAdmin, ScopeNode, formatStandard, (*server).handleAddLearner},
+		{"POST", membershipPath + "/promote", AccessAdmin, ScopeNode, formatStandard, (*server).handlePromote},
+		{"PUT", membershipPath + "/voters", AccessAdmin, ScopeNode, formatStandard, (*server).handleSetVoters},
+		{"DELETE", membershipPath + "/members/:id", AccessAdmin, ScopeNode, formatStandard,
+			(*server).handleRemoveMember},
+		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
+		{"GET", "/health", AccessPublic, ScopeTenant, formatStandard, (*server).handleHealth},
+		{"GET", "/livez", AccessPublic, ScopeTenant, formatStandard, (*server).handleLiveness},
+		{"GET", "/status", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleStatus},
+		{"GET", "/metrics", AccessReadOnly, ScopeNode, formatStandard, (*server).handleMetrics},
+		{"GET", "/metrics/prometheus", AccessReadOnly, ScopeNode, formatStandard, (*server).handlePrometheus},
+		{"GET", "/", AccessPublic, ScopeTenant, formatStandard, (*server).handleRoot},
 	}
 }
 
 // membershipPath is the prefix of the routes that manage nodes, not data.
-const membershipPath = "/api/v1/system/raft/"
+const membershipPath = "/api/v1/system/raft/membership"
 
 // needsState reports whether a route reads or changes the replicated state. Such routes return 503
 // until the node has replayed its log after startup. The membership routes work before that, or no

@@ -125,7 +125,7 @@ func TestFollowerMetrics(t *testing.T) {
 
 func TestStatusBlock(t *testing.T) {
 	var block any
-	f := newFixture(t, func(o *Options) { o.Status = func() any { return block } })
+	f := newFixture(t, func(o *Options) { o.Status = func(string) any { return block } })
 	for _, c := range []struct {
 		block any
 		want  string

@@ -196,7 +196,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 	}
 	if n.sink != nil {
 		o.Status = n.sink.status
-		o.Resume = n.sink.sink.Resume
+		o.Resume = n.sink.resume
 		o.Gatherers = []prometheus.Gatherer{n.sink.metrics()}
 	}
 	o.Gatherers = append(o.Gatherers, n.logMetrics())

@@ -12,6 +12,7 @@ import (
 	"queen/internal/logline"
 	"queen/internal/processors"
 	"queen/internal/sink"
+	"queen/internal/sinkapi"
 )
 
 // sinkRunner starts the sink and drains it within its grace period. On a nil receiver, start and
@@ -62,7 +63,11 @@ func newSinkRunner(opts Options, b *broker.Broker, key string) (*sinkRunner, err
 	return &sinkRunner{opts: opts, sink: s}, nil
 }
 
-func (r *sinkRunner) status() any { return r.sink.Status() }
+func (r *sinkRunner) status(string) any { return r.sink.Status() }
+
+func (r *sinkRunner) resume(ctx context.Context, _ string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
+	return r.sink.Resume(ctx, req)
+}
 
 func (r *sinkRunner) metrics() prometheus.Gatherer { return r.sink.Registry() }
 

@@ -20,6 +20,15 @@ const Beginning = Micros(math.MinInt64)
 // DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
+// Reserved tenants, which no client can act as.
+const (
+	// ProxyTenant owns the KV entries of the control plane.
+	ProxyTenant = "00000000-0000-0000-0000-00000000fffe"
+	// InternalTenant is reserved for the broker. It is also the value of a tenant ID that was never
+	// set.
+	InternalTenant = "00000000-0000-0000-0000-000000000000"
+)
+
 // QueueID identifies a queue. It comes from a counter in the replicated state and is never reused.
 type QueueID uint64
 

@@ -5,7 +5,8 @@ const ResumePath = "/api/v1/system/s3/resume"
 
 // ResumeRequest asks the sink to continue after the last window in its lake (docs/recovery.md).
 type ResumeRequest struct {
-	Queue  string `json:"queue,omitempty"` // empty means every mirrored queue
+	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
+	Queue  string `json:"queue,omitempty"`  // empty means every mirrored queue
 	DryRun bool   `json:"dryRun"`
 }
 

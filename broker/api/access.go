@@ -1,0 +1,65 @@
+package api
+
+import (
+	"context"
+	"slices"
+)
+
+// Access is the access level of a route. The zero value is no level: nobody may use such a route.
+type Access string
+
+// Access levels.
+const (
+	AccessPublic    Access = "public" // needs no credentials
+	AccessReadOnly  Access = "read-only"
+	AccessWriteOnly Access = "write-only"
+	AccessReadWrite Access = "read-write" // includes read-only and write-only
+	AccessAdmin     Access = "admin"      // includes all levels
+)
+
+// Scope says what a route is about.
+type Scope uint8
+
+// Scopes.
+const (
+	// ScopeNode routes expose or change the node or the cluster. No tenant may use them, whatever
+	// its access level.
+	ScopeNode Scope = iota
+	// ScopeTenant routes expose or change nothing of any tenant but the caller's.
+	ScopeTenant
+)
+
+// Principal is the authenticated caller of a request. The zero value may only use public routes.
+type Principal struct {
+	// Tenant is the UUID of the tenant whose queues and KV entries the request sees.
+	Tenant string
+	// Subject identifies the caller in logs, and is stored with pushed records as producerSub. It
+	// may be empty.
+	Subject string
+	// Levels are the access levels that the caller was granted.
+	Levels []Access
+}
+
+// Allows reports whether p has an access level, or one that includes it.
+func (p Principal) Allows(level Access) bool {
+	switch level {
+	case AccessPublic:
+		return true
+	case AccessReadOnly, AccessWriteOnly:
+		return slices.Contains(p.Levels, level) || p.Allows(AccessReadWrite)
+	case AccessReadWrite:
+		return slices.Contains(p.Levels, level) || p.Allows(AccessAdmin)
+	case AccessAdmin:
+		return slices.Contains(p.Levels, level)
+	}
+	return false
+}
+
+type principalKey struct{}
+
+// WithPrincipal returns the context for a request that was already authenticated in this process.
+// The handler then ignores the Authorization, Host and tenancy headers. It still enforces the
+// route's access level, and denies reserved tenants and all routes with ScopeNode.
+func WithPrincipal(ctx context.Context, p Principal) context.Context {
+	return context.WithValue(ctx, principalKey{}, p)
+}
