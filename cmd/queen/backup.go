@@ -47,8 +47,8 @@ func newBackupCommand() *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			u, err := url.Parse(brokerURL)
-			if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-				return errors.New("--broker must be a URL such as http://localhost:6632")
+			if err != nil {
+				return err
 			}
 			u = u.JoinPath(api.BackupPath)
 			if stale {

@@ -69,6 +69,8 @@ func TestArguments(t *testing.T) {
 		{"lake rm a", exitUsage, "", `unknown command "rm"`},
 		{"lake ls", exitUsage, "", "needs a TARGET"},
 		{"lake ls a b", exitUsage, "", "accepts at most 1 arg(s), received 2"},
+		{"lake verify --broker localhost:6632 a", exitUsage, "", "--broker must be a URL"},
+		{"lake ls s3://", exitUsage, "", "needs a TARGET"},
 		{"lake ls --broker x a", exitUsage, "", "unknown flag: --broker"},
 		{"lake ddl a", exitUsage, "", "--for must be one of athena, clickhouse, duckdb, spark, trino"},
 		{"lake ddl --for oracle a", exitUsage, "", "--for must be one of athena"},

@@ -67,7 +67,7 @@ func expectAccess(t *testing.T, env harness.Env) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command(bins.Queen, "lake", "verify", "s3://lake\r\n", "--broker", b.URL)
+	cmd := exec.Command(bins.Queen, "lake", "verify", "s3://lake\r\n", "--broker", b.URL+"/\r\n")
 	cmd.Env = env.List()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("queen lake verify: %v\n%s", err, out)
