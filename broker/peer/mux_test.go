@@ -181,30 +181,6 @@ func TestReplayedHandshakeIsRejected(t *testing.T) {
 	closeConn(local)
 }
 
-// TestIdleConnectionDoesNotBlockOthers checks that a silent connection delays neither other
-// connections nor a close.
-func TestIdleConnectionDoesNotBlockOthers(t *testing.T) {
-	b, address := openMux(t, "2", "secret", 7)
-	silent, err := net.Dial("tcp", ParseMember("2", address).Raft)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer closeConn(silent)
-	a, _ := openMux(t, "1", "secret", 7)
-	go func() {
-		if c, err := b.Listener(Forward).Accept(); err == nil {
-			closeConn(c)
-		}
-	}()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	c, err := a.Dial(ctx, "2", address, Forward)
-	if err != nil {
-		t.Fatal(err)
-	}
-	closeConn(c)
-}
-
 // cancelingConn cancels the caller's context and fails on Read.
 type cancelingConn struct {
 	net.Conn

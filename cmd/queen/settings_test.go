@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
@@ -81,14 +81,13 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		}
 		return fmt.Sprint(err == nil)
 	}
-	encryptedDir := t.TempDir()
 	// This returns the status of a push to an encrypted queue, and whether the plaintext is on
 	// disk.
 	pushEncrypted := func(t *testing.T, r *process) string {
 		request(t, r, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
 		text := request(t, r, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","partition":"p","payload":"plain-to-be-seen"}]}`)
-		return fmt.Sprint(between(" "+text, " ", " "), " ", searchAndRemoveFiles(t, encryptedDir, "plain-to-be-seen"))
+		return fmt.Sprint(between(" "+text, " ", " "), " ", filesContain(t, dataDir(r), "plain-to-be-seen"))
 	}
 	debugLines := func(t *testing.T, r *process) string {
 		return fmt.Sprint(strings.Contains(strings.Join(r.lines, ""), " DEBUG "))
@@ -103,10 +102,8 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 	return map[string][]settingCase{
 		"QUEEN_LOG_LEVEL":  {{nil, "false", debugLines}, {[]string{"QUEEN_LOG_LEVEL=debug"}, "true", debugLines}},
 		"QUEEN_PPROF_ADDR": {{nil, "404", profiles}, {[]string{"QUEEN_PPROF_ADDR=127.0.0.1:0"}, "200", profiles}},
-		"QUEEN_ENCRYPTION_KEY": {{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(encryptedDir, "a")}, "201 true",
-			pushEncrypted},
-			{[]string{"QUEEN_RAFT_DIR=" + filepath.Join(encryptedDir, "b"),
-				"QUEEN_ENCRYPTION_KEY=" + strings.Repeat("0f", 32)}, "201 false", pushEncrypted}},
+		"QUEEN_ENCRYPTION_KEY": {{nil, "201 true", pushEncrypted},
+			{[]string{"QUEEN_ENCRYPTION_KEY=" + strings.Repeat("0f", 32)}, "201 false", pushEncrypted}},
 		"QUEEN_RAFT_PEERS": {{nil, "single-node", clustered}, {cluster, "cluster", clustered}},
 		"QUEEN_RAFT_JOIN": {{cluster, "cluster", clustered},
 			{append(cluster[:len(cluster):len(cluster)], "QUEEN_RAFT_JOIN=true"), "joining", clustered}},
@@ -144,9 +141,18 @@ func hostOf(t *testing.T, r *process) string {
 	return host
 }
 
-// searchAndRemoveFiles reports whether a text is in any file below a directory, and removes the
-// files, because the next process has its own.
-func searchAndRemoveFiles(t *testing.T, dir, text string) (found bool) {
+// dataDir returns the last QUEEN_RAFT_DIR of a process, which is the one in effect.
+func dataDir(r *process) (dir string) {
+	for _, entry := range r.Env {
+		if value, ok := strings.CutPrefix(entry, "QUEEN_RAFT_DIR="); ok {
+			dir = value
+		}
+	}
+	return dir
+}
+
+// filesContain reports whether a text is in any file below a directory.
+func filesContain(t *testing.T, dir, text string) (found bool) {
 	t.Helper()
 	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {
@@ -154,7 +160,10 @@ func searchAndRemoveFiles(t *testing.T, dir, text string) (found bool) {
 		}
 		data, err := os.ReadFile(path)
 		found = found || strings.Contains(string(data), text)
-		return errors.Join(err, os.Remove(path))
+		if errors.Is(err, fs.ErrNotExist) { // the process is running
+			return nil
+		}
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -169,12 +178,14 @@ func between(text, before, after string) string {
 	return found
 }
 
+var portsTried atomic.Int64
+
 // freePort returns a free port below the range from which the kernel assigns ports, so that nobody
-// takes it meanwhile. The choice is random so that concurrent test runs do not collide.
+// takes it meanwhile. It never returns a port twice. Concurrent test runs start at different ports.
 func freePort(t *testing.T) string {
 	t.Helper()
 	for range 100 {
-		port := fmt.Sprint(12_000 + rand.IntN(20_000))
+		port := fmt.Sprint(12_000 + (os.Getpid()*101+int(portsTried.Add(1)))%20_000)
 		if l, err := net.Listen("tcp", "127.0.0.1:"+port); err == nil {
 			l.Close()
 			return port

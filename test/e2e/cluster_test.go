@@ -187,11 +187,14 @@ func TestCluster(t *testing.T) {
 	c.waitShares(60*time.Second, 2, 2, 2)
 
 	leaving := c.detach(2)
+	stopped := time.Now()
 	leaving.Signal(syscall.SIGTERM)
-	t.Logf("a stopped node's queues are run by others after %s", c.waitSharesWithin(clusterTTL*6/10, 0, 3, 3))
 	if code, err := leaving.Wait(30 * time.Second); code != 0 || err != nil {
 		t.Errorf("a stop ended with %d, %v", code, err)
 	}
+	c.checkNoLeaseOf("node-3@")
+	c.waitSharesWithin(clusterTTL*6/10-time.Since(stopped), 0, 3, 3)
+	t.Logf("a stopped node's queues are run by others after %s", time.Since(stopped))
 	c.start(2)
 	c.broker(2).WaitHealthy(t)
 	c.waitShares(60*time.Second, 2, 2, 2)
@@ -202,6 +205,25 @@ func TestCluster(t *testing.T) {
 	c.drainAll()
 	harness.MustBeClean(t, g.Lake("lake"), c.broker(0).URL)
 	t.Logf("%d pushes were acknowledged", c.pushes.Load())
+}
+
+// checkNoLeaseOf checks that an instance has released its leases rather than left them to expire.
+func (c *testCluster) checkNoLeaseOf(instance string) {
+	c.t.Helper()
+	held := 0
+	for q := range 6 {
+		harness.Eventually(c.t, time.Minute, func() (bool, string) { // an election may be in progress
+			status, lease, err := c.broker(0).Do("GET", fmt.Sprintf("/api/v1/kv/queen-s3/s3:default:q%d:lease", q), nil)
+			if strings.Contains(string(lease), instance) {
+				c.t.Errorf("the lease of q%d was not released: %s", q, lease)
+			}
+			held += strings.Count(string(lease), `"node-`)
+			return err == nil && status < 500, fmt.Sprint(status, err)
+		})
+	}
+	if held == 0 {
+		c.t.Error("found no lease of any node")
+	}
 }
 
 // checkStable checks that each node keeps its queues for some time.
@@ -223,12 +245,12 @@ func (c *testCluster) checkStable(duration time.Duration) {
 	}
 }
 
-// waitSharesWithin is waitShares with a time limit. It allows for slow machines; package sink
-// checks the exact times in simulated time.
+// waitSharesWithin is waitShares with a time limit. The limit depends on the machine, so it does
+// not apply with -short; package sink checks the exact times in simulated time.
 func (c *testCluster) waitSharesWithin(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
-	took := c.waitShares(4*limit, want...)
-	if took > limit {
+	took := c.waitShares(2*time.Minute, want...)
+	if took > limit && !testing.Short() {
 		c.t.Errorf("%v after %s, want %s", want, took, limit)
 	}
 	return took

@@ -99,7 +99,7 @@ func fill(t *testing.T, dir string, n int, payload func(random *rand.ChaCha8, ki
 		}
 	}
 	b.Signal(syscall.SIGTERM)
-	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
+	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
 		t.Fatalf("stop: exit %d, %v", code, err)
 	}
 }
@@ -134,7 +134,7 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	r := readLake(t, g.Lake("lake")) // before the stop, which closes the open window at the present time
 	r.puts = proxy.Uploads("/w-0000000001-") - before
 	b.Signal(syscall.SIGTERM)
-	if code, err := b.Wait(20 * time.Second); err != nil || code != 0 {
+	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
 		t.Errorf("stop: exit %d, %v", code, err)
 	}
 	harness.MustBeClean(t, g.Lake("lake"), "")

@@ -29,10 +29,11 @@ func TestGuide(t *testing.T) {
 		return err == nil && queue.State == "missing", fmt.Sprintf("%+v %v", queue, err)
 	})
 	push(t, b)
-	queue := b.WaitWindows(t, "orders", 1, 30*time.Second)
-	if queue.State != "filling" || queue.K != 1 || queue.WindowsCommitted != 1 || queue.Records != 3 {
-		t.Errorf("status is %+v, want filling, k 1, 1 window, 3 records", queue)
-	}
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		queue, err := b.QueueStatus("orders")
+		return queue.State == "filling" && queue.K == 1 && queue.WindowsCommitted == 1 && queue.Records == 3,
+			fmt.Sprintf("status is %+v (%v), want filling, k 1, 1 window, 3 records", queue, err)
+	})
 	checkLake(t, g.Lake("lake"))
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
 	duckdb(t, g.Lake("lake"))

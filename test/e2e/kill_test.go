@@ -33,13 +33,14 @@ func TestKillLoop(t *testing.T) {
 	var count struct{ open, upload int }
 	dir := filepath.Join(work, "data")
 	kills := 0
+	random := rand.New(rand.NewPCG(1, 2))
 	for ; kills < rounds || load.pushes.Load() <= wantPushes && kills < 4*rounds; kills++ { // a slow machine needs more
 		round := kills
 		b := harness.StartBroker(t, dir, env)
 		stop := load.run(b, round)
 		queue := b.WaitWindows(t, "orders", 1, 30*time.Second)
 		b.WaitWindows(t, "orders", queue.K+2, 30*time.Second)
-		upload, open := killAt(t, b, proxy, points[round%len(points)])
+		upload, open := killAt(t, b, proxy, points[round%len(points)], random)
 		stop()
 		if upload {
 			count.upload++
@@ -75,7 +76,9 @@ const (
 // killAt kills the broker at random, or while the proxy holds a request of a commit. It reports
 // whether an object was being uploaded, and whether an intent was open: an in-flight data object
 // or manifest is between intent and pointer.
-func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, point killPoint) (upload, open bool) {
+func killAt(
+	t *testing.T, b *harness.Broker, proxy *harness.Proxy, point killPoint, random *rand.Rand,
+) (upload, open bool) {
 	t.Helper()
 	want := func(r harness.Request) bool {
 		return point == duringObject && r.Data || point == duringManifest && r.Manifest
@@ -96,7 +99,7 @@ func killAt(t *testing.T, b *harness.Broker, proxy *harness.Proxy, point killPoi
 			t.Fatal("no request of a commit within 30 s")
 		}
 	} else {
-		<-time.After(time.Duration(rand.IntN(400)) * time.Millisecond) // at a random moment
+		<-time.After(time.Duration(random.IntN(400)) * time.Millisecond) // at a random moment
 	}
 	for _, r := range proxy.InFlight() {
 		upload = upload || r.Data
