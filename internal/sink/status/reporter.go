@@ -203,7 +203,7 @@ func (r *Reporter) Probed(err error) {
 	}
 	if _, ok := r.throttle.allow("probe", longInterval); ok {
 		r.log.Warn().Err(err).Str("bucket", r.opts.Config.Bucket).Str("endpoint", r.opts.Config.Endpoint).
-			Msg("the bucket cannot be reached; check endpoint, region, credentials and bucket name")
+			Msg("the bucket cannot be reached")
 	}
 }
 
