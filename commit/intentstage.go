@@ -30,6 +30,11 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 	if err := s.opts.WindowLock.lock(ctx); err != nil {
 		return err
 	}
+	if s.opts.BeforeWindow != nil {
+		if err := s.opts.BeforeWindow(ctx, w); err != nil {
+			return err
+		}
+	}
 	if err := s.opts.Memory.Acquire(ctx, w); err != nil {
 		return err
 	}

@@ -63,6 +63,9 @@ type Options struct {
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
 	// Crash is called at each crash point.
 	Crash func(point string)
+	// BeforeWindow, if set, is called before a window acquires its memory. An error ends the
+	// pipeline run without a write.
+	BeforeWindow func(ctx context.Context, w stages.Window) error
 	// BeforeIntent, if set, is called right before a new intent is written and returns the queue's
 	// current metadata. An error ends the pipeline run without a write.
 	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)

@@ -1,7 +1,6 @@
 package stages
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,16 +21,21 @@ import (
 //     so every request gets its turn.
 //  3. No request overtakes the one that is next, even if that must wait for capacity, so large
 //     requests do not starve.
+//  4. While several owners are registered, half of Limit is kept for those that hold nothing: any
+//     other owner is passed over if its request would take Used above that half. So owners whose
+//     buckets hang cannot fill the budget between them, except with one request each.
 type Budget struct {
 	limit    int64
 	onChange func(bytes int64)
 
-	mu        sync.Mutex
-	used      int64
-	owners    []any // owners with waiting requests, in arrival order
-	waiting   map[any][]*request
-	lastGrant map[any]uint64 // sequence number of each owner's last grant
-	grants    uint64
+	mu         sync.Mutex
+	used       int64
+	held       map[any]int64 // bytes by owner; no zero values
+	registered int
+	owners     []any // owners with waiting requests, in arrival order
+	waiting    map[any][]*request
+	lastGrant  map[any]uint64 // sequence number of each owner's last grant
+	grants     uint64
 }
 
 type request struct {
@@ -45,7 +49,25 @@ func NewBudget(limit int64, onChange func(bytes int64)) *Budget {
 	if onChange == nil {
 		onChange = func(int64) {}
 	}
-	return &Budget{limit: max(1, limit), onChange: onChange, waiting: map[any][]*request{}, lastGrant: map[any]uint64{}}
+	return &Budget{
+		limit:     max(1, limit),
+		onChange:  onChange,
+		held:      map[any]int64{},
+		waiting:   map[any][]*request{},
+		lastGrant: map[any]uint64{},
+	}
+}
+
+// Register announces an owner, until it calls the returned function.
+func (b *Budget) Register() (unregister func()) {
+	add := func(n int) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.registered += n
+		b.grant()
+	}
+	add(1)
+	return func() { add(-1) }
 }
 
 // Limit is the number of bytes that may be held.
@@ -88,7 +110,7 @@ func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged i
 	defer b.mu.Unlock()
 	select {
 	case <-r.granted:
-		b.charge(-r.bytes)
+		b.charge(owner, -r.bytes)
 	default:
 		b.dequeue(owner, r)
 	}
@@ -96,16 +118,19 @@ func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged i
 	return 0, context.Cause(ctx)
 }
 
-// Release returns the bytes that Acquire charged.
-func (b *Budget) Release(charged int64) {
+// Release returns some or all of the bytes that Acquire charged to an owner.
+func (b *Budget) Release(owner any, charged int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.charge(-charged)
+	b.charge(owner, -charged)
 	b.grant()
 }
 
 // charge changes the sum of what is held. The caller holds the lock.
-func (b *Budget) charge(bytes int64) {
+func (b *Budget) charge(owner any, bytes int64) {
+	if b.held[owner] += bytes; b.held[owner] == 0 {
+		delete(b.held, owner)
+	}
 	if b.used += bytes; b.used < 0 {
 		panic(fmt.Sprintf("budget: released %d bytes more than acquired", -b.used))
 	}
@@ -114,13 +139,12 @@ func (b *Budget) charge(bytes int64) {
 
 // grant serves waiting requests while there is capacity. The caller holds the lock.
 func (b *Budget) grant() {
-	for len(b.owners) > 0 {
-		owner := b.nextOwner()
+	for owner, ok := b.nextOwner(); ok; owner, ok = b.nextOwner() {
 		r := b.waiting[owner][0]
 		if b.used+r.bytes > b.limit {
 			return
 		}
-		b.charge(r.bytes)
+		b.charge(owner, r.bytes)
 		b.grants++
 		b.lastGrant[owner] = b.grants
 		close(r.granted)
@@ -131,9 +155,18 @@ func (b *Budget) grant() {
 	}
 }
 
-// nextOwner returns the waiting owner whose last grant is the oldest. The caller holds the lock.
-func (b *Budget) nextOwner() any {
-	return slices.MinFunc(b.owners, func(x, y any) int { return cmp.Compare(b.lastGrant[x], b.lastGrant[y]) })
+// nextOwner returns the waiting owner whose last grant is the oldest, among those that invariant 4
+// admits. The caller holds the lock.
+func (b *Budget) nextOwner() (next any, ok bool) {
+	for _, owner := range b.owners {
+		if b.registered > 1 && b.held[owner] > 0 && b.used+b.waiting[owner][0].bytes > b.limit/2 {
+			continue
+		}
+		if !ok || b.lastGrant[owner] < b.lastGrant[next] {
+			next, ok = owner, true
+		}
+	}
+	return next, ok
 }
 
 // dequeue removes a request from its owner's queue, and the owner if that was its last request. The

@@ -51,10 +51,10 @@ func TestBudgetIsFairBetweenOwners(t *testing.T) {
 		if !held.done || !b.Waiting() || b.Used() != 100 {
 			t.Fatalf("held %v, waiting %v, used %d", held.done, b.Waiting(), b.Used())
 		}
-		b.Release(held.charged)
+		b.Release("dead", held.charged)
 		for range 4 {
 			synctest.Wait()
-			b.Release(60)
+			b.Release(strings.TrimRight(order[len(order)-1], "0123456789"), 60)
 		}
 		if got := strings.Join(order, " "); got != "healthy dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
 			t.Errorf("order %s, used %d", got, b.Used())
@@ -75,13 +75,13 @@ func TestBudgetDoesNotStarveLargeRequests(t *testing.T) {
 		if large.done || same.done || !other.done || again.done {
 			t.Fatalf("large %v, same owner %v, other owner %v and %v", large.done, same.done, other.done, again.done)
 		}
-		b.Release(small.charged)
-		b.Release(other.charged)
+		b.Release("a", small.charged)
+		b.Release("b", other.charged)
 		synctest.Wait()
 		if !large.done || large.charged != 100 || same.done || again.done {
 			t.Errorf("large %v with %d, later ones %v %v", large.done, large.charged, same.done, again.done)
 		}
-		b.Release(large.charged)
+		b.Release("a", large.charged)
 		synctest.Wait()
 		if !same.done || !again.done || b.Used() != 20 {
 			t.Errorf("later ones %v %v, used %d", same.done, again.done, b.Used())
@@ -102,8 +102,8 @@ func TestBudgetCancel(t *testing.T) {
 		if !errors.Is(large.err, gone) || large.charged != 0 || !small.done || b.Used() != 100 {
 			t.Errorf("large %v %d, small %v, used %d", large.err, large.charged, small.done, b.Used())
 		}
-		b.Release(first.charged)
-		b.Release(small.charged)
+		b.Release("a", first.charged)
+		b.Release("b", small.charged)
 		if b.Used() != 0 || b.Waiting() || !slices.Equal(held, []int64{90, 100, 10, 0}) {
 			t.Errorf("used %d, onChange got %v", b.Used(), held)
 		}
@@ -138,7 +138,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 					}
 					served.Add(1)
 					<-time.After(holds)
-					b.Release(charged)
+					b.Release(owner, charged)
 				}()
 				if i%7 == 0 {
 					all[rng.IntN(len(all))](errors.New("gone"))
@@ -154,4 +154,22 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestHalfOfTheBudgetIsKeptForOwnersThatHoldNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := stages.NewBudget(100, nil)
+		b.Register()
+		unregister := b.Register()
+		for range 4 {
+			startAcquire(t, b, "dead", 20, nil)
+		}
+		if startAcquire(t, b, "healthy", 55, nil); b.Used() != 2*20+55 {
+			t.Errorf("%d bytes are used", b.Used())
+		}
+		b.Release("healthy", 55)
+		if unregister(); b.Used() != 4*20 {
+			t.Errorf("the only owner got %d bytes", b.Used())
+		}
+	})
 }

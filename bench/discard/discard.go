@@ -82,6 +82,10 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			XMLName xml.Name `xml:"CompleteMultipartUploadResult"`
 			ETag    string   `xml:"ETag"`
 		}{ETag: `"` + query.Get("uploadId") + `-1"`})
+	case query.Has("list-type"):
+		respond(w, struct {
+			XMLName xml.Name `xml:"ListBucketResult"`
+		}{})
 	case r.Method == http.MethodDelete:
 		w.WriteHeader(http.StatusNoContent)
 	default: // nothing that was put is kept

@@ -87,6 +87,9 @@ type Sink struct {
 	ShutdownGrace      time.Duration
 }
 
+// HasQueues reports whether s describes a sink. Otherwise it has only the node-wide settings.
+func (s Sink) HasQueues() bool { return s.All || len(s.Queues) > 0 }
+
 // Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet,
 // else QUEEN_S3_COMPRESSION.
 func (s Sink) Codec() string {

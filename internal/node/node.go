@@ -99,6 +99,9 @@ func New(o Options) (*Node, error) {
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}
+	if o.Tune == nil {
+		o.Tune = func(Tuning) {}
+	}
 	if o.DroppedLogLines == nil {
 		o.DroppedLogLines = func() int64 { return 0 }
 	}
@@ -149,7 +152,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err // the error names the directory, or the raft port
 	}
 	if n.opts.Config.Sink != nil {
-		if n.sink, err = newSinkRunner(n.opts, n.broker, n.key.Fingerprint().String()); err != nil {
+		if n.sink, err = n.newSinkRunner(); err != nil {
 			return err
 		}
 	}
@@ -195,9 +198,9 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Ready:   n.broker.Ready(),
 	}
 	if n.sink != nil {
-		o.Status = n.sink.status
-		o.Resume = n.sink.resume
-		o.Gatherers = []prometheus.Gatherer{n.sink.metrics()}
+		o.Status = func(tenant string) any { return n.sink.Status(tenant) }
+		o.Resume = n.sink.Resume
+		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
 	o.Gatherers = append(o.Gatherers, n.logMetrics())
 	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
@@ -234,6 +237,10 @@ func (n *Node) logStartup() {
 	s := n.opts.Config.Sink
 	if s == nil {
 		log.Info().Msg("the S3 sink is off (QUEEN_S3_EMBEDDED=true starts it)")
+		return
+	}
+	if !s.HasQueues() {
+		log.Info().Msg("the S3 sink is on for tenants only (QUEEN_S3_QUEUES is not set)")
 		return
 	}
 	event := log.Info()
@@ -274,8 +281,9 @@ const (
 func (n *Node) Close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		close(n.stopping)
-		drained := n.sink.drain(ctx)
-		n.closeErr = errors.Join(n.stopServing(ctx), <-drained)
+		waitForSinks := n.sink.drain(ctx)
+		n.closeErr = n.stopServing(ctx)
+		waitForSinks()
 		if n.broker != nil {
 			n.closeErr = errors.Join(n.closeErr, n.broker.Close())
 		}

@@ -2,128 +2,91 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
-	"github.com/prometheus/client_golang/prometheus"
-
-	"queen/broker"
+	"queen/internal/config"
 	"queen/internal/logline"
 	"queen/internal/processors"
 	"queen/internal/sink"
-	"queen/internal/sinkapi"
 )
 
-// sinkRunner starts the sink and drains it within its grace period. On a nil receiver, start and
-// drain do nothing.
+// sinkRunner runs the sinks of a node. On a nil receiver, start and drain do nothing.
 type sinkRunner struct {
-	opts    Options
-	sink    *sink.Supervisor
-	mu      sync.Mutex // start and drain may run concurrently
-	stopped bool       // set by drain; prevents a later start
-	cancel  context.CancelFunc
-	done    chan struct{} // closed when Run has returned
-	err     error         // result of Run; valid once done is closed
+	*sink.Manager
+	opts   Options
+	tuner  *tuner
+	pushes func() uint64
+
+	once    sync.Once // drain uses it up, which prevents a later start
+	abort   context.CancelFunc
+	running sync.WaitGroup
 }
 
-// newSinkRunner connects the sink to the broker's applied state and documents. The broker must be
-// open; key is the fingerprint of its encryption key.
-func newSinkRunner(opts Options, b *broker.Broker, key string) (*sinkRunner, error) {
-	tenant := opts.Config.Sink.Tenant
-	log := b.Log(tenant)
-	var held func(bytes int64)
-	if opts.Tune != nil {
-		t := newTuner(opts.Tune)
-		log = observedLog{Log: log, tuner: t}
-		held = t.setHeld
-	}
-	s, err := sink.NewSupervisor(sink.Options{
-		Config:  opts.Config.Sink,
-		Log:     log,
-		KV:      b.KV(tenant),
-		Applied: b.LocalKV(tenant),
-		Queues:  b.Queues(tenant, opts.Config.Sink.Name),
-		Now:     opts.Now,
-		Key:     key,
-		Logger:  logline.Named(opts.Log, "queen-s3"),
-		Rand:    opts.Rand,
-		Abort:   opts.Abort,
-		Shared: sink.NewShared(sink.SharedOptions{
-			Memory:     opts.Config.Sink.MemoryBytes,
-			Threads:    opts.Config.Sink.Threads,
-			Held:       held,
-			Pushes:     b.State().Pushes,
-			Processors: processors.Count,
-		}),
+// newSinkRunner connects the sinks to the broker, which must be open, and to the control plane.
+func (n *Node) newSinkRunner() (*sinkRunner, error) {
+	node, b := n.opts.Config.Sink, n.broker
+	r := &sinkRunner{opts: n.opts, tuner: newTuner(n.opts.Tune), pushes: b.State().Pushes, abort: func() {}}
+	log := logline.Named(n.opts.Log, "queen-s3")
+	shared := sink.NewShared(sink.SharedOptions{
+		Memory:     node.MemoryBytes,
+		Threads:    node.Threads,
+		Held:       r.tuner.setHeld,
+		Pushes:     r.pushes,
+		Processors: processors.Count,
 	})
+	connect := func(cfg *config.Sink) sink.Options {
+		return sink.Options{
+			Config:  cfg,
+			Log:     b.Log(cfg.Tenant),
+			KV:      b.KV(cfg.Tenant),
+			Applied: b.LocalKV(cfg.Tenant),
+			Queues:  b.Queues(cfg.Tenant, cfg.Name),
+			Now:     n.opts.Now,
+			Key:     n.key.Fingerprint().String(),
+			Logger:  log,
+			Rand:    n.opts.Rand,
+			Abort:   n.opts.Abort,
+			Shared:  shared,
+		}
+	}
+	var err error
+	r.Manager, err = sink.NewManager(sink.ManagerOptions{Config: node, Connect: connect, Logger: log})
 	if err != nil {
 		return nil, err
 	}
-	return &sinkRunner{opts: opts, sink: s}, nil
+	return r, nil
 }
-
-func (r *sinkRunner) status(string) any { return r.sink.Status() }
-
-func (r *sinkRunner) resume(ctx context.Context, _ string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
-	return r.sink.Resume(ctx, req)
-}
-
-func (r *sinkRunner) metrics() prometheus.Gatherer { return r.sink.Registry() }
 
 func (r *sinkRunner) start() {
 	if r == nil {
 		return
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.stopped {
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	r.cancel = cancel
-	r.done = make(chan struct{})
-	go func() {
-		defer close(r.done)
-		r.err = r.sink.Run(ctx)
-		if r.err != nil && ctx.Err() == nil {
-			r.opts.Fatal(fmt.Errorf("S3 sink stopped unexpectedly: %w", r.err))
-		}
-	}()
+	r.once.Do(func() {
+		var ctx context.Context
+		ctx, r.abort = context.WithCancel(context.Background())
+		r.running.Go(func() { r.tuner.run(ctx, r.opts.Config.Sink.DiscoveryInterval, r.pushes) })
+		r.running.Go(func() {
+			defer r.abort()
+			if err := r.Run(ctx); err != nil && ctx.Err() == nil {
+				r.opts.Fatal(fmt.Errorf("S3 sink stopped unexpectedly: %w", err))
+			}
+		})
+	})
 }
 
-// markStopped prevents a later start, and reports whether the sink was already started.
-func (r *sinkRunner) markStopped() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.stopped = true
-	return r.done != nil
-}
-
-// drain drains the sink in the background and sends the result on the returned channel. After the
-// grace period, or when ctx ends, the sink is aborted. No data is lost: the next owner redoes the
-// window from its intent (contract S13).
-func (r *sinkRunner) drain(ctx context.Context) <-chan error {
-	out := make(chan error, 1)
-	if r == nil || !r.markStopped() {
-		out <- nil
-		return out
+// drain begins to drain the sinks, and returns a function that waits for them. After the grace
+// period, or when ctx ends, they are aborted. No data is lost: the next owner redoes each window
+// from its intent (contract S13).
+func (r *sinkRunner) drain(ctx context.Context) (wait func()) {
+	if r == nil {
+		return func() {}
 	}
-	grace, cancel := context.WithTimeout(ctx, r.opts.Config.Sink.ShutdownGrace)
-	go func() {
-		defer cancel()
-		err := r.sink.Drain(grace)
-		r.cancel()
-		<-r.done
-		if grace.Err() != nil {
-			log := logline.Named(r.opts.Log, "queen")
-			log.Warn().Msg("S3 sink drain timed out; unfinished windows will be redone and leases will expire")
-			err = nil
-		}
-		if errors.Is(err, context.Canceled) {
-			err = nil
-		}
-		out <- err
-	}()
-	return out
+	r.once.Do(func() {})
+	r.Stop()
+	stop := context.AfterFunc(ctx, r.abort)
+	return func() {
+		r.running.Wait()
+		stop()
+	}
 }

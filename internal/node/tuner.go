@@ -3,9 +3,9 @@ package node
 import (
 	"context"
 	"sync"
+	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/internal/retry"
 )
 
 // tuner adjusts GOGC and GOMAXPROCS to the sinks' memory use and to push activity.
@@ -24,7 +24,7 @@ import (
 // package processors). Without pushes, that would only make a backfill 3% slower.
 //
 // Changing GOMAXPROCS stops the world and waits for a running collection. So the settings follow
-// the peak memory use, and are only relaxed at the next discovery poll, every two seconds by
+// the peak memory use, and are only relaxed at the next poll, every two seconds by
 // default.
 type tuner struct {
 	set func(Tuning)
@@ -67,12 +67,21 @@ func (t *tuner) setHeld(bytes int64) {
 	t.apply()
 }
 
-// onPoll is called after each discovery poll with the number of changed queues.
-func (t *tuner) onPoll(changed int) {
+// run polls the number of applied pushes until ctx ends.
+func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() uint64) {
+	for last := pushes(); retry.Sleep(ctx, interval) == nil; {
+		now := pushes()
+		t.onPoll(now - last)
+		last = now
+	}
+}
+
+// onPoll is called with the number of pushes since the previous poll.
+func (t *tuner) onPoll(pushes uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.peak = t.bytes
-	t.pushed = changed > 0
+	t.pushed = pushes > 0
 	t.idle = !t.pushed && t.bytes == 0
 	t.apply()
 }
@@ -97,23 +106,4 @@ func gcPercent(held int64) int {
 		percent /= 2
 	}
 	return percent
-}
-
-// observedLog is a sinkapi.Log that reports each discovery poll to a tuner.
-type observedLog struct {
-	sinkapi.Log
-	tuner *tuner
-}
-
-var _ sinkapi.Log = observedLog{}
-
-// ChangedQueues implements sinkapi.Log.
-func (o observedLog) ChangedQueues(
-	ctx context.Context, since record.Micros,
-) (queues []record.QueueID, safe record.Micros, err error) {
-	queues, safe, err = o.Log.ChangedQueues(ctx, since)
-	if err == nil {
-		o.tuner.onPoll(len(queues))
-	}
-	return queues, safe, err
 }

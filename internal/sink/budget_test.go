@@ -60,8 +60,8 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				const span = 90 * time.Second // longer than the time limit of a request
 				t := good.t                   // the t of the bubble
 				dead := &fixture{
-					t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret}),
-					shared: NewShared(SharedOptions{Memory: 64 << 20, Threads: 1}),
+					t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret}),
+					shared: NewShared(SharedOptions{Memory: 32 << 20, Threads: 1}), rand: good.rand,
 				}
 				defer dead.s3.Close()
 				good.shared = dead.shared

@@ -30,8 +30,8 @@ func checkpointDue(cfg *config.Sink, k uint64) bool {
 	return k%uint64(max(1, cfg.CheckpointEvery)) == 0
 }
 
-// afterCommit writes the checkpoint of a window if one is due. It uses the window's memory, and
-// releases that between attempts. If it fails, the window stays committed.
+// afterCommit writes the checkpoint of a window if one is due. Each attempt reserves as much memory
+// as the window did. If it fails, the window stays committed.
 func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow) {
 	if !checkpointDue(c.out.cfg, w.Pointer.K) {
 		return
@@ -41,7 +41,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
 		c.memory.Release()
 		c.out.bucket.requestProbe()
-		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil || c.memory.reacquire(ctx) != nil {
+		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil {
 			return // the runner reports why the pipeline was cancelled
 		}
 		positions, err = c.write(ctx, w)
@@ -56,6 +56,9 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 
 // write uploads the checkpoint of a window and returns the number of positions in it.
 func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int, error) {
+	if err := c.memory.reacquire(ctx); err != nil {
+		return 0, err
+	}
 	positions, err := c.out.log.Positions(ctx, c.queue, w.Pointer.End)
 	if err != nil {
 		return 0, err

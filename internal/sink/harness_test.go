@@ -35,7 +35,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const secret = "never-to-be-seen"
+const testSecret = "never-to-be-seen"
 
 // fixture is an in-memory broker and bucket, and the processes of the sinks that use them.
 type fixture struct {
@@ -54,11 +54,11 @@ type fixture struct {
 func withFixture(t *testing.T, test func(w *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &fixture{t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})}
+		w := &fixture{t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})}
 		w.rand = &seededReader{source: rand.NewChaCha8([32]byte{})}
 		defer func() { w.s3.Close() }() // a test may have put another one in its place
 		test(w)
-		if strings.Contains(w.logs.String(), secret) {
+		if strings.Contains(w.logs.String(), testSecret) {
 			t.Error("the log shows the secret")
 		}
 	})
@@ -94,7 +94,7 @@ func settings(endpoint string) *config.Sink {
 	return &config.Sink{
 		Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"}, Endpoint: endpoint,
 		Region: "us-east-1",
-		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: secret, PathStyle: true, Format: "jsonl",
+		Bucket: "lake", Prefix: "queen", AccessKey: "key", SecretKey: testSecret, PathStyle: true, Format: "jsonl",
 		Compression: "zstd",
 		Layout:      "merged", Align: "none", Start: "earliest", TargetBytes: 1 << 20, MaxWindow: 10 * time.Second,
 		MemoryBytes:      64 << 20,

@@ -11,7 +11,6 @@ import (
 	"queen/encode/codec"
 	"queen/encode/rows"
 	"queen/internal/record"
-	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/stages"
 	"queen/upload"
@@ -63,6 +62,9 @@ const (
 	// memory pressure never closes a window whose listing fits into half of the budget at this
 	// size.
 	maxBytesPerAppend = 40
+	// maxExpansion bounds the size of an object, in times its weight: JSON escapes a control
+	// character in six bytes.
+	maxExpansion = 6
 )
 
 // memoryPlan is the memory that a window needs while it is written, in bytes. While it fills, it
@@ -112,9 +114,16 @@ func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 
 	return p.fixedBytes(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
+// unusedUploadBytes returns how much of the upload's memory a window of this weight cannot fill.
+// Each of its objects may end with a chunk that is not full.
+func (p memoryPlan) unusedUploadBytes(weight, objects int64) int64 {
+	return max(0, upload.Memory(p.part, p.threshold)-weight*maxExpansion-objects*stages.ChunkBytes)
+}
+
 // reservation is a pipeline's part of the memory budget. A window acquires all that it needs at
-// once, before its intent, and holds it until it is committed or fails. It never asks for more, so
-// windows cannot deadlock.
+// once, before its intent. It never asks for more while it holds any, so windows cannot deadlock. A
+// small window keeps only its encoded bytes while it waits for the bucket; any other keeps
+// everything until it is committed or fails.
 type reservation struct {
 	out    *queueOutput
 	cursor *cursor
@@ -126,35 +135,37 @@ type reservation struct {
 // Acquire waits for the memory of a window.
 func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
 	out := r.out
-	out.status.Enter(status.Intent)
-	appends := w.Appends
 	layout := out.spec.Layout
 	if w.Reason == stages.Redo { // cut earlier, possibly with other settings
 		var err error
-		if appends, err = r.countAppends(ctx, w); err != nil {
+		if w.Appends, w.Weight, err = r.measure(ctx, w); err != nil {
 			return err
 		}
 		if position := r.cursor.committed(); position.Redo != nil {
 			layout = position.Redo.Layout
 		}
 	}
-	if err := out.bucket.waitUntilResponsive(ctx); err != nil {
-		return err
-	}
 	partitions := out.partitions.Load()
-	if appends == 0 { // the queue was deleted, and only the listing will show the window's size
-		appends = out.plan.maxAppends(partitions, layout)
+	objects := int64(1)
+	if layout != "merged" {
+		objects = w.Appends
 	}
-	needed := out.plan.windowBytes(appends, partitions, layout)
+	unused := out.plan.unusedUploadBytes(w.Weight, objects)
+	if w.Appends == 0 { // the queue was deleted, and only the listing will show the window's size
+		w.Appends = out.plan.maxAppends(partitions, layout)
+		unused = 0
+	}
+	needed := out.plan.windowBytes(w.Appends, partitions, layout) - unused
 	if checkpointDue(out.cfg, w.K) {
-		needed += partitions * sinkapi.PositionBytes
+		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory)
 	}
 	r.needed.Store(needed)
 	return r.reacquire(ctx)
 }
 
-// reacquire waits for the memory of the last window. None must be held.
+// reacquire releases what is held, and waits for all the memory of the last window.
 func (r *reservation) reacquire(ctx context.Context) error {
+	r.Release()
 	owner := r.out.output // the budget is fair between sinks, not between queues
 	granted, err := r.out.shared.budget.Acquire(ctx, owner, r.needed.Load())
 	if err != nil {
@@ -165,16 +176,32 @@ func (r *reservation) reacquire(ctx context.Context) error {
 }
 
 // Release returns the memory to the budget, if any is held.
-func (r *reservation) Release() { r.out.shared.budget.Release(r.held.Swap(0)) }
+func (r *reservation) Release() { r.out.shared.budget.Release(r.out.output, r.held.Swap(0)) }
 
-func (r *reservation) countAppends(ctx context.Context, w stages.Window) (n int64, err error) {
-	for _, err := range r.out.log.Headers(ctx, r.cursor.queue.ID, w.Start, w.End) {
-		if err != nil {
-			return 0, fmt.Errorf("count the appends of window %d: %w", w.K, err)
-		}
-		n++
+// shrink is called when a window has been encoded into the given number of chunks. If they are few,
+// it keeps only those, one for the manifest, and the listing. A large window keeps its encoder's
+// memory, because the encoder stays in a pool at its full size.
+func (r *reservation) shrink(list *record.Listing, chunks int64) {
+	if chunks*stages.ChunkBytes > upload.MinPart || len(list.Lost) > 0 { // lost ranges can make a manifest long
+		return
 	}
-	return n, nil
+	keep := (chunks+1)*stages.ChunkBytes +
+		int64(len(list.Appends))*record.AppendBytes + int64(len(list.Partitions))*record.PartitionBytes
+	surplus := max(0, r.held.Load()-keep)
+	r.held.Add(-surplus)
+	r.out.shared.budget.Release(r.out.output, surplus)
+}
+
+// measure returns the size of a window that was cut earlier.
+func (r *reservation) measure(ctx context.Context, w stages.Window) (appends, weight int64, err error) {
+	for h, err := range r.out.log.Headers(ctx, r.cursor.queue.ID, w.Start, w.End) {
+		if err != nil {
+			return 0, 0, fmt.Errorf("count the appends of window %d: %w", w.K, err)
+		}
+		appends++
+		weight += int64(h.Weight)
+	}
+	return appends, weight, nil
 }
 
 // limitedEncoder limits how many windows a process encodes at once. An encoder holds a permit while
@@ -183,6 +210,7 @@ func (r *reservation) countAppends(ctx context.Context, w stages.Window) (n int6
 type limitedEncoder struct {
 	stages.Stage[*stages.Job, stages.Chunk]
 	permits *semaphore.Weighted
+	encoded func(list *record.Listing, chunks int64) // if set, called before the last chunk is emitted
 }
 
 // Do relies on the encoder to emit from one goroutine at a time, and not after it has returned.
@@ -198,8 +226,12 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 		}
 	}
 	defer release()
+	var chunks int64
 	return e.Stage.Do(ctx, job, func(c stages.Chunk) error {
 		release()
+		if chunks++; c.EndOfJob && e.encoded != nil {
+			e.encoded(&job.Listing, chunks)
+		}
 		if err := emit(c); err != nil || c.EndOfJob {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 
 	"queen/encode"
 	"queen/internal/config"
+	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
 )
@@ -118,7 +119,7 @@ func TestHungQueueDoesNotDelayOthers(t *testing.T) {
 // and status shows that they wait.
 func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		l := w.hungQueue(64 << 20)
+		l := w.hungQueue(32 << 20)
 		start := time.Now()
 		elapse(30 * time.Second)
 		for _, n := range []string{"q1", "q2"} {
@@ -288,11 +289,11 @@ func TestMemoryOfADeletedQueue(t *testing.T) {
 		<-l.ended
 		w.broker.mu.Lock()
 		w.broker.hidden = true
-		w.broker.mu.Unlock()
 		hold := make(chan struct{})
-		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: hold})
+		w.broker.stuck, w.broker.reads = hold, map[record.QueueID]int{}
+		w.broker.mu.Unlock()
 		l = w.start(all)
-		w.waitFor(time.Minute, "the upload", func() bool { return w.requests("put") == 1 })
+		w.waitFor(time.Minute, "the encoder", hasState(l, "orders", "upload"))
 		if used, need := l.s.shared.budget.Used(), l.s.output.plan.windowBytes(appends, 1, "merged"); used < need {
 			t.Errorf("%d bytes are charged, the window takes %d", used, need)
 		}

@@ -164,10 +164,10 @@ type queueOutput struct {
 // leasedClient returns an S3 client that sends requests only while the lease is valid.
 func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
 
-func (o *queueOutput) newEncoder() stages.Stage[*stages.Job, stages.Chunk] {
+func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, stages.Chunk] {
 	readers := o.shared.cpu.Readers(o.plan.readers)
 	encoder := encode.New(o.shared.formats.Lookup, o.readBodies, readers, &o.shared.chunks, o.cfg.Tenant)
-	return limitedEncoder{Stage: encoder, permits: o.shared.encoders}
+	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: memory.shrink}
 }
 
 func (o *queueOutput) readBodies(
@@ -209,8 +209,9 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 		ResolveIntent:      o.adaptIntent,
 		Crash:              o.crashPoint,
 		Memory:             memory,
-		BeforeIntent: func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error) {
-			return o.checkBeforeIntent(ctx, cur, w)
+		BeforeWindow:       o.beforeWindow,
+		BeforeIntent: func(context.Context, stages.Window) (sinkapi.QueueInfo, error) {
+			return o.checkBeforeIntent(cur)
 		},
 		AfterCommit: checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit,
 	}
@@ -253,16 +254,22 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	return nil
 }
 
-// checkBeforeIntent repeats the checks, because the window may have waited long for records or
+// beforeWindow does what may have to wait for the bucket, while the window holds no memory.
+func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window) error {
+	o.status.Enter(status.Intent)
+	if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
+		return err
+	}
+	return o.checkUnwritten(ctx, w.K)
+}
+
+// checkBeforeIntent checks the key again, because the window may have waited long for records or
 // memory. It returns the queue's current info, which has the key if any record of the window is
 // encrypted.
-func (o *queueOutput) checkBeforeIntent(ctx context.Context, cur *cursor, w stages.Window) (sinkapi.QueueInfo, error) {
+func (o *queueOutput) checkBeforeIntent(cur *cursor) (sinkapi.QueueInfo, error) {
 	info := cur.queue
 	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID { // otherwise the listing reports it
 		info = current
 	}
-	if err := o.checkEncryptionKey(info); err != nil {
-		return info, err
-	}
-	return info, o.checkUnwritten(ctx, w.K)
+	return info, o.checkEncryptionKey(info)
 }

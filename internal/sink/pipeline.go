@@ -37,7 +37,7 @@ func (p *pipeline) run(ctx context.Context) error {
 	}
 	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
 	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
-	encoder := observe(p.newEncoder(), func(*stages.Job) { p.status.Enter(status.Upload) })
+	encoder := observe(p.newEncoder(memory), func(*stages.Job) { p.status.Enter(status.Upload) })
 	uploader := upload.NewStage(p.uploadOptions())
 	defer uploader.Close(ctx)
 	committer := func(ctx context.Context, up *stages.Uploaded) error {

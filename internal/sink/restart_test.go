@@ -149,7 +149,7 @@ func TestBucketChanged(t *testing.T) {
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "mid_upload" })
 		<-l.ended
-		other := fakes3.New(fakes3.Options{Bucket: "pond", Secret: secret})
+		other := fakes3.New(fakes3.Options{Bucket: "pond", Secret: testSecret})
 		defer other.Close()
 		old := w.s3
 		w.s3 = other
@@ -214,7 +214,7 @@ func TestStartLine(t *testing.T) {
 	}
 	s.reporter.Starting()
 	golden(t, "start.json", b.String())
-	if strings.Contains(b.String(), secret) || strings.Contains(b.String(), "arn:key") {
+	if strings.Contains(b.String(), testSecret) || strings.Contains(b.String(), "arn:key") {
 		t.Error("the start line shows what it must not")
 	}
 }

@@ -42,7 +42,8 @@ func (w *fixture) environment(more ...string) *config.Sink {
 	w.t.Helper()
 	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders",
 		"QUEEN_S3_ENDPOINT="+w.s3.Endpoint(), "QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY="+secret, "QUEEN_S3_PATH_STYLE=true",
+		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY="+testSecret,
+		"QUEEN_S3_PATH_STYLE=true",
 		"QUEEN_S3_START=earliest",
 		"QUEEN_S3_THREADS=2", "HOSTNAME=h"))
 	if err != nil {

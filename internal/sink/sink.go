@@ -53,6 +53,9 @@ type Options struct {
 	Abort func()
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
+	// Since is when the sink was configured: with start "latest", a queue that was created later is
+	// still mirrored from its first record. The default is the start of Run.
+	Since time.Time
 }
 
 // Sink mirrors the queues of one tenant into one bucket.
@@ -66,10 +69,11 @@ type Sink struct {
 	leases    *leaseKeeper
 	placer    *placer
 
-	cancelWork context.CancelCauseFunc // cancels the queues only; set before running
-	running    atomic.Bool
-	done       chan struct{} // closed when Run returns
-	stuck      chan struct{} // closed when a sink that panicked does not stop in time
+	cancelWork    context.CancelCauseFunc // cancels the queues only; set before running
+	running       atomic.Bool
+	reachedBucket atomic.Bool
+	done          chan struct{} // closed when Run returns
+	stuck         chan struct{} // closed when a sink that panicked does not stop in time
 }
 
 // New validates the options and returns a sink. It opens nothing.
@@ -98,6 +102,9 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 	}
 	lifecycle := newLifecycle()
 	lifecycle.origin = previous.origin
+	if !opts.Since.IsZero() {
+		lifecycle.origin = origin{wall: opts.Since, safeTime: record.MicrosOf(opts.Since)}
+	}
 	s := &Sink{
 		env: &env{
 			cfg:     cfg,
@@ -202,6 +209,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	})
 	var result status.DrainResult
 	if reachable {
+		s.reachedBucket.Store(true)
+		defer s.shared.budget.Register()()
 		s.reporter.SetPhase(status.PhaseRunning)
 		result = s.serve(ctx, serving, work)
 	}

@@ -155,7 +155,7 @@ func TestLatestOnANodeThatBegins(t *testing.T) {
 func TestWorksWithoutListPermission(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Close()
-		w.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret, DenyMissingKeys: true})
+		w.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret, DenyMissingKeys: true})
 		w.broker.push("orders", "p", 5)
 		l := w.start(func(c *config.Sink) { c.CrashAt = "after_upload" })
 		<-l.ended

@@ -11,7 +11,6 @@ import (
 
 	"queen/internal/retry"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 )
 
 const (
@@ -79,6 +78,27 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	}
 }
 
+// start calls Run in the background, and passes its error to fail. drain drains the sink, or aborts
+// it after the grace period, and waits for Run.
+func (v *Supervisor) start(ctx context.Context, fail context.CancelCauseFunc) (drain func()) {
+	ctx, abort := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := v.Run(ctx); err != nil && ctx.Err() == nil {
+			fail(err)
+		}
+	})
+	return func() {
+		defer abort()
+		timer := time.AfterFunc(v.opts.Config.ShutdownGrace, abort)
+		defer timer.Stop()
+		if v.Drain(ctx) != nil {
+			v.current().reporter.DrainTimedOut()
+		}
+		running.Wait()
+	}
+}
+
 // runSink runs a sink to its end. A component that panicked may still hold a lock that others wait
 // for; the error then says that the sink is stuck.
 func runSink(ctx context.Context, s *Sink) error {
@@ -137,11 +157,6 @@ func (v *Supervisor) current() *Sink {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.sink
-}
-
-// Resume calls Sink.Resume of the current sink.
-func (v *Supervisor) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
-	return v.current().Resume(ctx, req)
 }
 
 // Status returns the `s3` object of GET /status.

@@ -11,6 +11,8 @@ import (
 	"time"
 	"unicode"
 
+	"queen/internal/secret"
+
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -101,6 +103,15 @@ func (o *Options) newCredentialSource() *credentialSource {
 	return &credentialSource{load: load, renewing: semaphore.NewWeighted(1)}
 }
 
+// SetKeys replaces the keys of a client that does not use the default credentials. A request in
+// flight that is rejected for its old keys is retried with the new ones.
+func (c *Client) SetKeys(accessKey string, secretKey secret.String) {
+	c.creds.mu.Lock()
+	defer c.creds.mu.Unlock()
+	c.creds.provider = credentials.NewStaticCredentialsProvider(accessKey, secretKey.Reveal(), "")
+	c.creds.gen++
+}
+
 // trimmedIdentityToken removes the newline that a token file may end with.
 type trimmedIdentityToken struct {
 	next stscreds.IdentityTokenRetriever
@@ -189,7 +200,7 @@ func (s *credentialSource) generation() int {
 // the others wait for it.
 func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.load == nil {
-		return false
+		return s.generation() != gen
 	}
 	if s.renewing.Acquire(ctx, 1) != nil {
 		return false

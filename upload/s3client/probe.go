@@ -66,6 +66,20 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
+// ProbeWrite is Probe, and also checks that objects may be written under the prefix. It starts a
+// multipart upload and aborts it, which leaves no object.
+func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
+	if err := c.Probe(ctx, prefix); err != nil {
+		return err
+	}
+	key := prefix + "/_queen/probe"
+	id, err := c.CreateMultipart(ctx, key, "application/octet-stream")
+	if err == nil {
+		c.AbortMultipart(ctx, key, id)
+	}
+	return err
+}
+
 // probeWithMarker distinguishes a missing key from missing read permission. AWS returns 403 for
 // both if the access key lacks s3:ListBucket, which the sink does not need. It creates the key as
 // an empty directory marker and reads it back. Later probes find the marker with their first

@@ -79,31 +79,45 @@ func histogram(name string) prometheus.Histogram {
 	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.name, Help: f.help, Buckets: f.buckets})
 }
 
-// orderedGatherer gathers a registry in the order of the table: every family, and the labels of
+// Merge gathers the metrics of sinks in the order of the table: every family, and the labels of
 // each series. The library alone would sort both by name and leave out families without series.
-type orderedGatherer struct{ registry *prometheus.Registry }
-
-var _ prometheus.Gatherer = orderedGatherer{}
-
-// Gather implements prometheus.Gatherer.
-func (c orderedGatherer) Gather() ([]*dto.MetricFamily, error) {
-	gathered, err := c.registry.Gather()
-	if err != nil {
-		return nil, err
+func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
+	series := map[string][]*dto.Metric{}
+	for _, sink := range sinks {
+		gathered, err := sink.Gather()
+		if err != nil {
+			return nil, err
+		}
+		for _, g := range gathered {
+			// The two gauges of the node have one series, however many sinks report them.
+			switch name := g.GetName(); {
+			case name == "queen_s3_safe_lag_seconds" && len(series[name]) > 0:
+			case name == "queen_s3_buffer_bytes" && len(series[name]) > 0:
+				*series[name][0].Gauge.Value += g.Metric[0].Gauge.GetValue()
+			default:
+				series[name] = append(series[name], g.Metric...)
+			}
+		}
 	}
 	var all []*dto.MetricFamily
 	for _, f := range families() {
-		out := &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: &f.kind}
-		for _, g := range gathered {
-			if g.GetName() == f.name {
-				out = g
-			}
+		position := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
+		for _, m := range series[f.name] {
+			m.Label = slices.SortedFunc(slices.Values(m.Label), func(a, b *dto.LabelPair) int {
+				return position(a) - position(b)
+			})
 		}
-		point := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
-		for _, m := range out.Metric {
-			slices.SortFunc(m.Label, func(a, b *dto.LabelPair) int { return point(a) - point(b) })
-		}
-		all = append(all, out)
+		all = append(all, &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: &f.kind, Metric: series[f.name]})
 	}
 	return all, nil
+}
+
+// NotRunning returns the metrics of a tenant whose sink could not be started.
+func NotRunning(tenant string) prometheus.Gatherer {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{
+		Name:        "queen_s3_healthy",
+		ConstLabels: prometheus.Labels{tenantLabel: tenant},
+	}))
+	return registry
 }

@@ -21,8 +21,9 @@ type Health struct {
 // Reason says why a queue is not being mirrored; docs/operate.md says what to do.
 type Reason string
 
-// The reasons. The first three affect every queue of a sink.
+// The reasons. The first four affect every queue of a sink.
 const (
+	ReasonSettings  Reason = "settings"  // the sink is in PhaseError
 	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
 	ReasonCrashed   Reason = "crashed"   // the sink is waiting to restart after a panic
 	ReasonStalled   Reason = "stalled"   // safeTime does not advance on this node

@@ -18,7 +18,10 @@ type Report struct {
 	Threads      int          `json:"threads"`
 }
 
-// ControlPlane is reserved for sinks that are configured at run time.
+// Mode is the only value of Report.Mode.
+const Mode = "in-process"
+
+// ControlPlane has the error of the last attempt to read the tenants' settings.
 type ControlPlane struct {
 	Error NullString `json:"error"`
 }
@@ -166,7 +169,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	sink.Health = health.verdict
 	sink.OK = sink.Health.OK && sink.Bucket.Error == ""
 
-	report := Report{Mode: "in-process", Phase: sink.Phase, Sinks: []SinkReport{sink}, Threads: cfg.Threads}
+	report := Report{Mode: Mode, Phase: sink.Phase, Sinks: []SinkReport{sink}, Threads: cfg.Threads}
 	if report.Phase == PhaseBackoff {
 		report.Phase = PhaseRunning
 	}

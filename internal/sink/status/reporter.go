@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
@@ -32,6 +33,7 @@ const (
 	PhaseRunning  Phase = "running"
 	PhaseStopped  Phase = "stopped"
 	PhaseBackoff  Phase = "backoff" // it panicked and will be restarted
+	PhaseError    Phase = "error"   // this node cannot use the settings of the tenant
 )
 
 // Options configure a Reporter.
@@ -145,7 +147,7 @@ func (r *Reporter) Starting() {
 	if id := c.SSEKMSKeyID; id != "" {
 		sse += " ***" + id[max(0, len(id)-4):]
 	}
-	r.log.Info().
+	r.opts.Logger.Info().
 		Str("version", r.opts.Version).Str("tenant", c.Tenant).Str("sink", c.Name).Str("instance", c.Instance).
 		Strs("queues", queues).Str("partitions", "discovery").
 		Str("s3", c.Endpoint).Str("bucket", c.Bucket).Str("prefix", c.Prefix).Str("region", c.Region).
@@ -156,7 +158,8 @@ func (r *Reporter) Starting() {
 		Int64("memory_mb", c.MemoryBytes>>20).Int("fetch_concurrency", c.FetchConcurrency).
 		Int64("discovery_interval_ms", c.DiscoveryInterval.Milliseconds()).
 		Int64("safe_guard_ms", c.SafeGuard.Milliseconds()).Int64("lease_ttl_ms", c.LeaseTTL.Milliseconds()).
-		Int64("multipart_threshold_mb", c.MultipartThreshold>>20).Int("threads", c.Threads).Bool("env_sink", true).
+		Int64("multipart_threshold_mb", c.MultipartThreshold>>20).Int("threads", c.Threads).
+		Bool("env_sink", c.Tenant == record.DefaultTenant).
 		Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).Str("crash_at", c.CrashAt).
 		Msg("starting the S3 sink in-process")
 }
@@ -176,6 +179,11 @@ func (r *Reporter) Stopped(result DrainResult) {
 	}
 	r.log.Warn().Strs("queues", result.Undrained).Strs("open_windows", result.OpenWindows).AnErr("why", result.Cause).
 		Msg("the sink has stopped before these queues drained; no data lost; they resume at the next start")
+}
+
+// DrainTimedOut logs that a drain was aborted.
+func (r *Reporter) DrainTimedOut() {
+	r.log.Warn().Msg("S3 sink drain timed out; unfinished windows will be redone and leases will expire")
 }
 
 // Crashed reports a panic that stopped the sink, which restarts after delay.
@@ -252,4 +260,6 @@ func (r *Reporter) CountRequest(op string, code int) {
 }
 
 // Gatherer returns the metrics.
-func (r *Reporter) Gatherer() prometheus.Gatherer { return orderedGatherer{registry: r.registry} }
+func (r *Reporter) Gatherer() prometheus.Gatherer {
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return Merge(r.registry) })
+}

@@ -1,0 +1,206 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+)
+
+// reconcileInterval is how often a Manager reads the tenants' settings. The guide promises that a
+// change takes effect within five seconds.
+const reconcileInterval = time.Second
+
+// ManagerOptions configure a Manager.
+type ManagerOptions struct {
+	// Config has the node-wide settings. If it selects queues, it is also the default tenant's
+	// sink.
+	Config *config.Sink
+	// Connect returns the options of the sink with these settings. All must have the same Shared.
+	Connect func(*config.Sink) Options
+	// Tenants, if set, returns the other sinks that should run now, at most one per tenant.
+	Tenants func(context.Context) ([]TenantSettings, error)
+	Logger  zerolog.Logger
+}
+
+// Manager runs all sinks of a node, one per tenant (the guide, "A bucket per tenant"). Each tenant
+// has its own goroutine, so a slow probe or drain delays no other tenant.
+type Manager struct {
+	opts     ManagerOptions
+	stopping <-chan struct{}
+	stop     func()
+
+	mu      sync.Mutex
+	tenants map[string]*tenantSink
+	readErr error // of the last call of Tenants
+	phase   status.Phase
+}
+
+// NewManager validates the default tenant's sink, if there is one. It opens nothing.
+func NewManager(opts ManagerOptions) (*Manager, error) {
+	m := &Manager{opts: opts, tenants: map[string]*tenantSink{}, phase: status.PhaseStarting}
+	m.stopping, m.stop = newLatch()
+	if cfg := opts.Config; cfg.HasQueues() {
+		supervisor, err := NewSupervisor(opts.Connect(cfg))
+		if err != nil {
+			return nil, err
+		}
+		m.tenants[cfg.Tenant] = &tenantSink{settings: TenantSettings{Tenant: cfg.Tenant}, supervisor: supervisor}
+	}
+	return m, nil
+}
+
+// Run runs the sinks until Stop has drained them, and then returns nil. If ctx ends first, it
+// aborts them and returns the cause. Any other error means that the process must exit.
+func (m *Manager) Run(ctx context.Context) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var running sync.WaitGroup
+	if supervisor := m.supervisor(m.opts.Config.Tenant); supervisor != nil {
+		drain := supervisor.start(ctx, fail)
+		running.Go(func() {
+			<-m.stopping
+			drain()
+		})
+	}
+	defer context.AfterFunc(ctx, m.stop)()
+	m.setPhase(status.PhaseRunning)
+	for stopped := false; !stopped; {
+		for _, t := range m.reconcile(ctx) {
+			running.Go(func() { t.run(ctx, fail) })
+		}
+		select {
+		case <-time.After(reconcileInterval):
+		case <-m.stopping:
+			stopped = true
+		}
+	}
+	for _, t := range m.list("") {
+		t.remove()
+	}
+	running.Wait()
+	m.setPhase(status.PhaseStopped)
+	return context.Cause(ctx)
+}
+
+// Stop begins to drain all sinks (see Sink.Drain). Run returns when that is done.
+func (m *Manager) Stop() { m.stop() }
+
+// reconcile passes the current settings to each tenant, and returns the new tenants. A tenant that
+// is still draining is started again by a later call. A failed read changes nothing.
+func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
+	if m.opts.Tenants == nil {
+		return nil
+	}
+	wanted, err := m.opts.Tenants(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err != nil && m.readErr == nil && ctx.Err() == nil {
+		m.opts.Logger.Warn().Err(err).Msg("cannot read the tenants' sinks, retrying")
+	}
+	if m.readErr = err; err != nil {
+		return nil
+	}
+	maps.DeleteFunc(m.tenants, func(_ string, t *tenantSink) bool { return t.ended.Load() })
+	unwanted := maps.Clone(m.tenants)
+	for _, settings := range wanted {
+		delete(unwanted, settings.Tenant)
+		if t := m.tenants[settings.Tenant]; t != nil {
+			t.update(settings)
+			continue
+		}
+		t := &tenantSink{opts: &m.opts, settings: settings}
+		m.tenants[settings.Tenant] = t
+		added = append(added, t)
+	}
+	delete(unwanted, m.opts.Config.Tenant)
+	for _, t := range unwanted {
+		t.remove()
+	}
+	return added
+}
+
+func (m *Manager) setPhase(phase status.Phase) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.phase = phase
+}
+
+// list returns the sink of a tenant, or with "" those of all tenants, sorted by tenant.
+func (m *Manager) list(tenant string) (list []*tenantSink) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, name := range slices.Sorted(maps.Keys(m.tenants)) {
+		if tenant == "" || tenant == name {
+			list = append(list, m.tenants[name])
+		}
+	}
+	return list
+}
+
+// supervisor returns the sink of a tenant, or nil.
+func (m *Manager) supervisor(tenant string) *Supervisor {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.tenants[tenant]; t != nil {
+		return t.current()
+	}
+	return nil
+}
+
+// Settings returns the settings with which a tenant's sink runs, or nil.
+func (m *Manager) Settings(tenant string) *config.Sink {
+	if supervisor := m.supervisor(tenant); supervisor != nil {
+		return supervisor.opts.Config
+	}
+	return nil
+}
+
+// Resume calls Sink.Resume of a tenant's sink.
+func (m *Manager) Resume(
+	ctx context.Context, tenant string, req sinkapi.ResumeRequest,
+) (sinkapi.ResumeResponse, error) {
+	supervisor := m.supervisor(tenant)
+	if supervisor == nil {
+		return sinkapi.ResumeResponse{}, fmt.Errorf("this node runs no sink for tenant %s: see GET /status", tenant)
+	}
+	return supervisor.current().Resume(ctx, req)
+}
+
+// Status returns the `s3` object of GET /status for one tenant, or with "" for the operator.
+func (m *Manager) Status(tenant string) status.Report {
+	m.mu.Lock()
+	report := status.Report{
+		Mode:    status.Mode,
+		Phase:   m.phase,
+		Sinks:   []status.SinkReport{},
+		Threads: m.opts.Config.Threads,
+	}
+	if m.readErr != nil && tenant == "" {
+		report.ControlPlane.Error = status.NullString(m.readErr.Error())
+	}
+	m.mu.Unlock()
+	for _, t := range m.list(tenant) {
+		report.Sinks = append(report.Sinks, t.report())
+	}
+	return report
+}
+
+// Gather implements prometheus.Gatherer with the metrics of all sinks.
+func (m *Manager) Gather() ([]*dto.MetricFamily, error) {
+	var sinks []prometheus.Gatherer
+	for _, t := range m.list("") {
+		sinks = append(sinks, t.metrics())
+	}
+	return status.Merge(sinks...)
+}

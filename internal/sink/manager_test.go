@@ -1,0 +1,220 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/rs/zerolog"
+
+	"queen/internal/config"
+	"queen/internal/exposition"
+	"queen/internal/secret"
+	"queen/internal/sink/status"
+	"queen/internal/testutil/fakes3"
+)
+
+// managedNode is a Manager whose tenants t0, t1 and so on each have their own log and bucket.
+type managedNode struct {
+	*Manager
+	t       *testing.T
+	tenants map[string]*fixture
+
+	mu       sync.Mutex
+	settings map[string]TenantSettings
+	readErr  error
+}
+
+func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
+	withFixture(t, func(w *fixture) {
+		n := &managedNode{t: w.t, tenants: map[string]*fixture{}, settings: map[string]TenantSettings{}}
+		node := settings("")
+		node.Queues, node.MemoryBytes = nil, 512<<20
+		shared := NewShared(SharedOptions{Memory: node.MemoryBytes, Threads: 1})
+		for i := range tenants {
+			s3 := fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
+			defer s3.Close()
+			n.tenants[fmt.Sprint("t", i)] = &fixture{
+				t: w.t, broker: newFakeBroker(), s3: s3, rand: w.rand, shared: shared,
+			}
+			n.put(fmt.Sprint("t", i), testSecret, "")
+		}
+		var err error
+		n.Manager, err = NewManager(ManagerOptions{
+			Config: node,
+			Logger: zerolog.New(&w.logs),
+			Connect: func(cfg *config.Sink) Options {
+				tenant := n.tenants[cfg.Tenant]
+				return tenant.options(&process{w: tenant}, cfg)
+			},
+			Tenants: func(context.Context) ([]TenantSettings, error) {
+				n.mu.Lock()
+				defer n.mu.Unlock()
+				return slices.Collect(maps.Values(n.settings)), n.readErr
+			},
+		})
+		if err != nil {
+			w.t.Fatal(err)
+		}
+		result := make(chan error)
+		go func() { result <- n.Run(w.t.Context()) }()
+		defer func() {
+			n.Stop()
+			if err := <-result; err != nil || shared.budget.Used() != 0 {
+				w.t.Errorf("run: %v, %d bytes still reserved", err, shared.budget.Used())
+			}
+		}()
+		test(n)
+	})
+}
+
+func (n *managedNode) change(fn func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	fn()
+}
+
+// put writes the settings of a tenant. fields are added to the document.
+func (n *managedNode) put(tenant string, key secret.String, fields string) {
+	n.change(func() {
+		n.settings[tenant] = TenantSettings{
+			Tenant: tenant, SecretKey: key, UpdatedAt: time.Now().UnixMicro(),
+			Config: []byte(`{"endpoint":"http://fakes3.test","region":"us-east-1","bucket":"lake","pathStyle":true,` +
+				`"accessKey":"key","queues":"*","maxWindowMs":10000,"compression":"none"` + fields + `}`),
+		}
+	})
+}
+
+// after returns the status of a tenant after some time, or the zero value.
+func (n *managedNode) after(d time.Duration, tenant string) status.SinkReport {
+	elapse(d)
+	synctest.Wait()
+	return append(n.Status(tenant).Sinks, status.SinkReport{})[0]
+}
+
+func (n *managedNode) metrics() string {
+	var text strings.Builder
+	if err := exposition.Write(&text, []prometheus.Gatherer{n.Manager}); err != nil {
+		n.t.Fatal(err)
+	}
+	return text.String()
+}
+
+func TestSinksFollowTheControlPlane(t *testing.T) {
+	withManager(t, 2, func(n *managedNode) {
+		for _, tenant := range n.tenants {
+			tenant.broker.push("orders", "p", 5)
+		}
+		if got := n.after(30*time.Second, "t1"); !got.OK || got.Source != "cp" || got.Queues[0].Records != 5 {
+			n.t.Errorf("%+v", got)
+		}
+		if text := n.metrics(); !strings.Contains(text,
+			`queen_s3_records_written_total{tenant="t1",queue="orders"} 5`) ||
+			strings.Count(text, "\nqueen_s3_buffer_bytes ") != 1 ||
+			strings.Count(text, "\nqueen_s3_safe_lag_seconds ") != 1 {
+			n.t.Error(text)
+		}
+
+		n.change(func() { delete(n.settings, "t1"); n.readErr = errors.New("unreadable") })
+		if !n.after(5*time.Second, "t1").Running || n.Status("").ControlPlane.Error != "unreadable" {
+			n.t.Errorf("after a failed read: %+v", n.Status(""))
+		}
+		n.change(func() { n.readErr = nil })
+		if n.after(5*time.Second, "t1").Tenant != "" || strings.Contains(n.metrics(), `"t1"`) {
+			n.t.Errorf("after the removal: %+v", n.Status(""))
+		}
+
+		n.change(func() { n.settings["t1"] = TenantSettings{Tenant: "t1", Err: errors.New("wrong key")} })
+		if got := n.after(5*time.Second, "t1"); got.Phase != "error" || got.Error != "wrong key" || got.OK ||
+			!strings.Contains(n.metrics(), `queen_s3_healthy{tenant="t1"} 0`) || !n.after(0, "t0").OK {
+			n.t.Errorf("%+v", got)
+		}
+		n.put("t1", testSecret, "")
+		if got := n.after(5*time.Second, "t1"); !got.OK || got.Error != "" || got.Queues[0].K != 1 {
+			n.t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
+	withManager(t, 1, func(n *managedNode) {
+		tenant := n.tenants["t0"]
+		tenant.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 403, Code: "AccessDenied"})
+		elapse(time.Second)
+		for i, c := range []struct {
+			key          secret.String
+			fields, want string
+		}{
+			{"wrong", "", "SignatureDoesNotMatch"},
+			{testSecret, `,"format":"orc"`, "is not a format"},
+			{testSecret, `,"prefix":"new"`, "AccessDenied"},
+		} {
+			n.put("t0", c.key, c.fields)
+			tenant.broker.push("orders", "p", 1)
+			if got := n.after(30*time.Second, "t0"); !got.OK || got.Queues[0].Records != int64(i+1) ||
+				!strings.Contains(string(got.Error), c.want) {
+				n.t.Errorf("want %q: %+v", c.want, got)
+			}
+		}
+		tenant.s3.ClearRules()
+		if got := n.after(time.Minute, "t0"); got.Error != "" || got.Bucket.Prefix != "new" ||
+			tenant.s3.OpenUploads() != 0 {
+			n.t.Errorf("after access was granted: %+v", got)
+		}
+	})
+}
+
+func TestRotatedSecretReachesTheWindowInFlight(t *testing.T) {
+	withManager(t, 1, func(n *managedNode) {
+		tenant := n.tenants["t0"]
+		release := make(chan struct{})
+		tenant.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: release})
+		tenant.broker.push("orders", "p", 5)
+		tenant.waitFor(time.Minute, "the upload", func() bool { return tenant.requests("put") == 1 })
+		tenant.s3.SetCredentials(fakes3.Credentials{Access: "key", Secret: "rotated"})
+		n.put("t0", "rotated", "")
+		elapse(5 * time.Second)
+		close(release)
+		if got := n.after(5*time.Second, "t0"); !got.OK || got.Queues[0].K != 1 || tenant.logged(`"redo":true`) > 0 {
+			n.t.Errorf("%+v\n%s", got, tenant.logs.String())
+		}
+	})
+}
+
+func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
+	for _, hangs := range []string{"", "put"} { // every request, or only uploads
+		withManager(t, 11, func(n *managedNode) {
+			pushToAll := func() {
+				for _, tenant := range n.tenants {
+					for q := range 14 { // enough to fill half of the budget
+						tenant.broker.push(fmt.Sprint("q", q), "p", 1)
+					}
+				}
+			}
+			pushToAll()
+			elapse(5 * time.Second)
+			for name, tenant := range n.tenants {
+				if name != "t0" {
+					tenant.s3.Script(fakes3.Rule{Op: hangs, Hold: make(chan struct{})})
+				}
+			}
+			elapse(10 * time.Second)
+			for range 6 {
+				pushToAll()
+				for _, q := range n.after(5*time.Second, "t0").Queues {
+					if lag, known := lagOf(q); !known || lag > 22 {
+						n.t.Fatalf("hanging %q: lag %v of %+v", hangs, lag, q)
+					}
+				}
+			}
+		})
+	}
+}

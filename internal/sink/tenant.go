@@ -1,0 +1,193 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"queen/internal/retry"
+	"queen/internal/secret"
+	"queen/internal/sink/status"
+)
+
+// New settings get this long to prove usable. If they fail, they are tried again with a backoff,
+// because a new key or bucket may take a while to become valid.
+const (
+	trialTimeout    = 10 * time.Second
+	firstTrialDelay = time.Second
+	maxTrialDelay   = 30 * time.Second
+)
+
+// TenantSettings describe the sink of a tenant, as the control plane stores it.
+type TenantSettings struct {
+	Cluster, Tenant string
+	Config          []byte // see config.Sink.ForTenant
+	SecretKey       secret.String
+	UpdatedAt       int64 // microseconds since the epoch; changes with every write
+	Err             error // why this node cannot read the settings
+}
+
+// tenantSink keeps one tenant's sink in line with its settings.
+//
+// Invariants:
+//   - At most one sink of the tenant runs: the next one starts when the previous one has drained.
+//   - A running sink is replaced only by one that has access to its bucket (contract B10).
+type tenantSink struct {
+	opts  *ManagerOptions // nil for the environment's sink, which never changes and has no run
+	ended atomic.Bool     // run has returned
+
+	mu         sync.Mutex
+	settings   TenantSettings // the latest
+	removed    bool
+	supersede  context.CancelFunc // tells run that settings or removed has changed; may be nil
+	supervisor *Supervisor        // nil until some settings were valid
+	problem    string             // why the latest settings are not in use
+}
+
+func (t *tenantSink) update(settings TenantSettings) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if settings.UpdatedAt != t.settings.UpdatedAt && t.supersede != nil {
+		t.supersede()
+	}
+	t.settings = settings
+}
+
+func (t *tenantSink) remove() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.removed = true
+	if t.supersede != nil {
+		t.supersede()
+	}
+}
+
+// run applies each version of the settings until the tenant is removed or ctx ends.
+func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc) {
+	defer t.ended.Store(true)
+	drain := func() {}
+	defer func() { drain() }()
+	for {
+		t.mu.Lock()
+		if t.removed || ctx.Err() != nil {
+			t.mu.Unlock()
+			return
+		}
+		settings := t.settings
+		var latest context.Context // ends when these settings are superseded
+		latest, t.supersede = context.WithCancel(ctx)
+		t.mu.Unlock()
+
+		if next := t.prepare(latest, settings); next != nil {
+			drain()
+			t.mu.Lock()
+			t.supervisor = next
+			t.problem = ""
+			t.mu.Unlock()
+			drain = next.start(ctx, fail)
+		}
+		<-latest.Done()
+	}
+}
+
+// prepare returns a sink that may replace the current one. It returns nil if the settings are
+// invalid, or if ctx ends before they work.
+func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supervisor {
+	previous := t.current()
+	next, err := t.build(settings, previous)
+	if err != nil {
+		t.reportProblem(err)
+		return nil
+	}
+	if previous == nil || !previous.current().reachedBucket.Load() {
+		return next // nothing is lost by trying
+	}
+	out := next.current().output
+	defer out.client.Close()
+	backoff := retry.Backoff{First: firstTrialDelay, Max: maxTrialDelay}
+	for n := 0; ; n++ {
+		trial, cancel := context.WithTimeoutCause(ctx, trialTimeout, fmt.Errorf("no success within %v", trialTimeout))
+		err := out.client.ProbeWrite(trial, out.cfg.Prefix)
+		cancel()
+		if err == nil {
+			break
+		}
+		if ctx.Err() == nil {
+			t.reportProblem(err)
+		}
+		if retry.Sleep(ctx, backoff.Delay(n)) != nil {
+			return nil
+		}
+	}
+	// The old secret may be revoked already, and the drain has to finish the windows in flight.
+	if old := previous.current().output; old.cfg.Endpoint == out.cfg.Endpoint && old.cfg.Bucket == out.cfg.Bucket {
+		old.client.SetKeys(out.cfg.AccessKey, out.cfg.SecretKey)
+	}
+	return next
+}
+
+func (t *tenantSink) build(settings TenantSettings, previous *Supervisor) (*Supervisor, error) {
+	if settings.Err != nil {
+		return nil, settings.Err
+	}
+	cfg, err := t.opts.Config.ForTenant(settings.Tenant, settings.Config, settings.SecretKey)
+	if err != nil {
+		return nil, err
+	}
+	opts := t.opts.Connect(cfg)
+	opts.Since = time.UnixMicro(settings.UpdatedAt)
+	if previous != nil { // it may not have found its newest queues yet
+		opts.Since = opts.Since.Add(-2 * previous.current().listInterval())
+	}
+	return NewSupervisor(opts)
+}
+
+func (t *tenantSink) reportProblem(err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.supervisor != nil {
+		err = fmt.Errorf("the new settings are unusable, so the previous ones stay in use: %w", err)
+	}
+	t.problem = fmt.Sprintf("%.512s", err.Error())
+	t.opts.Logger.Error().Str("tenant", t.settings.Tenant).Str("cluster", t.settings.Cluster).AnErr("why", err).
+		Msg("cannot apply the settings of a tenant's sink")
+}
+
+// current returns the sink, or nil.
+func (t *tenantSink) current() *Supervisor {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.supervisor
+}
+
+func (t *tenantSink) report() status.SinkReport {
+	t.mu.Lock()
+	supervisor, settings, problem := t.supervisor, t.settings, t.problem
+	t.mu.Unlock()
+	report := status.SinkReport{Tenant: settings.Tenant, Phase: status.PhaseStarting, Queues: []status.QueueReport{}}
+	if supervisor != nil {
+		report = supervisor.Status().Sinks[0]
+	} else if problem != "" {
+		report.Phase = status.PhaseError
+		report.Health.Reason = status.ReasonSettings
+	}
+	if t.opts != nil {
+		report.Source = "cp"
+		report.Cluster = status.NullString(settings.Cluster)
+		report.Error = status.NullString(problem)
+	}
+	return report
+}
+
+func (t *tenantSink) metrics() prometheus.Gatherer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.supervisor == nil {
+		return status.NotRunning(t.settings.Tenant)
+	}
+	return t.supervisor.Registry()
+}
