@@ -13,7 +13,7 @@ import (
 )
 
 // Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about
-// one more second: clients see 503 for at most about 4 s (contract R3).
+// one more second: clients wait for at most about 4 s (contract R3).
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
@@ -143,27 +143,6 @@ func (n *Node) addressOf(id string) (string, bool) {
 		}
 	}
 	return "", false
-}
-
-// tryTransferLeadership hands leadership to another voter, so that a shutdown does not cost an
-// election timeout.
-func (n *Node) tryTransferLeadership() {
-	if n.opts.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
-		return
-	}
-	done := make(chan error, 1)
-	go func() { done <- n.raft.LeadershipTransfer().Error() }()
-	timeout := time.NewTimer(transferTimeout)
-	defer timeout.Stop()
-	select {
-	case err := <-done:
-		if err != nil {
-			n.opts.Log.Warn().Err(err).Msg("leadership transfer failed, the remaining nodes will hold an election")
-		}
-	case <-timeout.C:
-		n.opts.Log.Warn().Dur("within", transferTimeout).
-			Msg("leadership transfer timed out, the remaining nodes will hold an election")
-	}
 }
 
 // tryUpdateAddress stores this node's address in the raft configuration, where it is missing after

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -50,8 +51,8 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	}
 }
 
-// sendToLeader sends a command to the leader and waits for the response, but only while no other
-// node becomes leader.
+// sendToLeader sends a command to the leader and waits for the response, but only briefly once
+// another node is the leader.
 func (n *Node) sendToLeader(
 	ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte,
 ) error {
@@ -72,9 +73,9 @@ func (n *Node) newRequestID() (id [16]byte, err error) {
 	return id, nil
 }
 
-// pendingForwards tracks forwarded commands that await the leader's response, so that they fail as
-// soon as a new leader is elected instead of waiting proposeTimeout for a hung one. Their outcome
-// is unknown.
+// pendingForwards tracks forwarded commands that await the leader's response, so that they fail
+// soon after a new leader is elected instead of waiting proposeTimeout for a hung one. Their
+// outcome is unknown.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*pendingForward]struct{}
@@ -102,13 +103,13 @@ func (p *pendingForwards) register(leader string, cancel context.CancelCauseFunc
 	}
 }
 
-// onLeaderChange cancels the calls to every node except the new leader.
+// onLeaderChange cancels the calls to every node except the new leader, after responseGrace.
 func (p *pendingForwards) onLeaderChange(leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for c := range p.calls {
 		if c.leader != leader {
-			c.cancel(fmt.Errorf("leader changed to node %s", leader))
+			time.AfterFunc(responseGrace, func() { c.cancel(fmt.Errorf("leader changed to node %s", leader)) })
 		}
 	}
 }

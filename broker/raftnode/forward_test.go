@@ -36,7 +36,7 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 }
 
 // TestForwardToHungLeaderEndsAtElection checks a command that was forwarded to a leader that no
-// longer responds. The caller is told that the outcome is unknown as soon as there is a new leader,
+// longer responds. The caller is told that the outcome is unknown soon after the election,
 // not at its deadline. The next command succeeds.
 func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -51,16 +51,19 @@ func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 		}
 		c.partition(leader, others, true)
 		results := make(chan error, len(others))
-		start := time.Now()
 		for _, id := range others {
-			go func() { results <- c.push(id, "to a hung leader, from "+id) }()
+			go func() {
+				_, err := c.nodes[id].Propose(t.Context(), command.KindPush, []byte("to a hung leader, from "+id))
+				results <- err
+			}()
 		}
+		now := c.waitForLeader(others...)
+		start := time.Now()
 		for range others {
-			if err := <-results; !errors.Is(err, sinkapi.ErrOutcomeUnknown) || time.Since(start) > 4*time.Second {
+			if err := <-results; !errors.Is(err, sinkapi.ErrOutcomeUnknown) || time.Since(start) > responseGrace {
 				t.Errorf("returned after %s: %v", time.Since(start), err)
 			}
 		}
-		now := c.waitForLeader(others...)
 		if err := c.push(now, "after"); err != nil {
 			t.Error(err)
 		}

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen/broker/command"
@@ -54,6 +55,8 @@ type forwarder struct {
 	client *http.Client
 	server *http.Server
 	wg     sync.WaitGroup
+
+	received atomic.Uint64 // commands from other nodes
 }
 
 func newForwarder(n *Node) *forwarder {
@@ -106,6 +109,7 @@ func (f *forwarder) close() error {
 
 // handlePropose handles a forwarded command on the leader: it proposes it like one of its own.
 func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
+	f.received.Add(1)
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
 	id, err2 := hex.DecodeString(r.Header.Get(headerRequest))
 	if err != nil || err2 != nil || len(id) != requestIDLen {

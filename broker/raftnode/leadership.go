@@ -55,7 +55,7 @@ func (n *Node) beginTerm() error {
 	}
 	// The state is stale until a restart installs the received snapshot.
 	if n.fsm.replaced.Load() {
-		n.wg.Go(n.tryTransferLeadership)
+		n.wg.Go(func() { n.tryTransferLeadership() })
 		return nil
 	}
 	n.leading.Store(true)
@@ -87,7 +87,10 @@ func (n *Node) watchLeader(ctx context.Context) {
 		case event := <-events:
 			l := event.Data.(raft.LeaderObservation)
 			if l.LeaderID != "" {
+				n.leaderLostAt.Store(nil)
 				n.forwards.onLeaderChange(string(l.LeaderID))
+			} else {
+				n.leaderLostAt.Store(new(n.opts.Elapsed()))
 			}
 			switch string(l.LeaderID) {
 			case "":

@@ -177,16 +177,31 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	if err := n.promoteLearners(ctx, m, c); err != nil {
 		return err
 	}
-	for _, id := range m.Voters {
-		if slices.Contains(c.IDs, id) {
-			continue
-		}
+	for _, id := range demotionOrder(m, c.IDs) {
 		if err := n.awaitChange(ctx, n.raft.DemoteVoter(raft.ServerID(strconv.Itoa(id)), n.Membership().MembershipIndex,
 			timeLeft(ctx))); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// demotionOrder returns the voters that are not in keep. Unreachable ones come first, so that every
+// step has a live majority. The leader comes last, because it steps down when it is demoted.
+func demotionOrder(m Membership, keep []int) []int {
+	var down, up, leader []int
+	for _, member := range m.Members {
+		switch id := member.NodeID; {
+		case !member.Voter || slices.Contains(keep, id):
+		case id == m.NodeID:
+			leader = append(leader, id)
+		case member.Live != nil && *member.Live:
+			up = append(up, id)
+		default:
+			down = append(down, id)
+		}
+	}
+	return slices.Concat(down, up, leader)
 }
 
 func (n *Node) removeMember(ctx context.Context, m Membership, id int) error {

@@ -3,6 +3,7 @@ package raftnode
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,4 +46,25 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Node 1 leads and node 3 is down. In the order of the IDs, the first demotion would either end the
+// leadership or leave the cluster without a quorum.
+func TestSetVotersCompletesAllDemotions(t *testing.T) {
+	for _, keep := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.stopAll()
+			for id := c.waitForLeader(c.ids()...); id != "1"; id = c.waitForLeader(c.ids()...) {
+				c.nodes[id].raft.LeadershipTransferToServer("1", serverAddress(testMember("1")))
+				time.Sleep(transferTimeout)
+			}
+			c.stop("3")
+			time.Sleep(2 * livenessTimeout)
+			m, err := c.nodes["1"].ChangeMembership(t.Context(), Change{Op: OpVoters, IDs: []int{keep}})
+			if err != nil || !slices.Equal(m.Voters, []int{keep}) {
+				t.Errorf("keep node %d: voters %v, %v", keep, m.Voters, err)
+			}
+		})
+	}
 }

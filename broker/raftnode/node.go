@@ -132,6 +132,8 @@ type Node struct {
 	cause    error         // that error; readable once failed is closed
 	failOnce sync.Once
 
+	leaderLostAt atomic.Pointer[time.Duration] // in Options.Elapsed; nil unless a known leader was lost
+
 	running      atomic.Bool                // raft has started
 	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
 
@@ -272,11 +274,19 @@ func (n *Node) raftConfig() *raft.Config {
 }
 
 // Propose makes one command durable, applies it, and returns the state machine's result. It waits
-// for at most 30 s. ErrTooLarge, ErrNoLeader and the end of ctx mean that nothing happened.
-// ErrOutcomeUnknown means that the command may have happened, or may still happen. A full disk is
-// raftlog.ErrDiskFull; for the command that hits it first the outcome is unknown as well. The
-// caller must not change the body before Propose returns.
+// for at most 4 s for a leader and 30 s for the result. ErrTooLarge, ErrNoLeader and the end of ctx
+// mean that nothing happened. ErrOutcomeUnknown means that the command may have happened, or may
+// still happen. A full disk is raftlog.ErrDiskFull; for the command that hits it first the outcome
+// is unknown as well. The caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
+	if n.forwarder == nil {
+		return n.proposeOnce(ctx, kind, body)
+	}
+	return n.retryWithoutLeader(ctx, func() (any, error) { return n.proposeOnce(ctx, kind, body) })
+}
+
+// proposeOnce gives a command to the current leader.
+func (n *Node) proposeOnce(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.forwarder != nil && !n.IsLeader() {
 		return n.forward(ctx, kind, body)
 	}
@@ -349,15 +359,14 @@ func (n *Node) Flush() error {
 	return nil
 }
 
-// Close waits for the commands in flight, rejects those in the queue, and stops raft and its store.
-// It is safe to call twice.
+// Close waits for the commands in flight, rejects those in the queue, hands over the leadership,
+// and stops raft and its store. It is safe to call twice.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		close(n.closed)
 		if t := n.restartTimer.Load(); t != nil {
 			t.Stop()
 		}
-		n.tryTransferLeadership()
 		n.leading.Store(false)
 		n.stop()
 		drained := make(chan struct{})
@@ -368,6 +377,7 @@ func (n *Node) Close() error {
 		case <-drained: // raft is still running, so callers get definite results
 		case <-timeout.C:
 		}
+		n.handOver()
 		shutdown := n.raft.Shutdown()
 		var err error
 		if n.forwarder != nil { // raft waits for streams that it reads and writes: end them first

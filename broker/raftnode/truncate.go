@@ -54,7 +54,10 @@ func (n *Node) Truncate(index uint64) (complete bool, err error) {
 		return limit == index || index <= first, nil
 	}
 	if first == 1 {
-		if err := n.store.Set([]byte(membersKey), n.appliedMembers().encode()); err != nil {
+		n.membersMu.Lock() // or this could overwrite what storeMembers has just written
+		err := n.store.Set([]byte(membersKey), n.members.encode())
+		n.membersMu.Unlock()
+		if err != nil {
 			return false, fmt.Errorf("raft log: store cluster membership: %w", err)
 		}
 	}

@@ -1,0 +1,96 @@
+package raftnode
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Stopping a leader costs the clients of the other nodes no error:
+//
+//  1. The leader rejects new commands with ErrNoLeader, and finishes those in flight (Close). raft
+//     would fail them with an unknown outcome when it steps down.
+//  2. It transfers its leadership, and keeps rejecting commands until no more arrive (handOver). If
+//     it closed a stream instead, the sender could not know whether its command was applied.
+//  3. The other nodes send rejected commands again, until the new leader accepts them (Propose).
+const (
+	// leaderWait is how long a command waits for a leader. It also covers the election after a
+	// crash.
+	leaderWait = 4 * time.Second
+	// Bounds of the delay between two attempts of a command.
+	minRetryDelay = 5 * time.Millisecond
+	maxRetryDelay = 50 * time.Millisecond
+	// quietPeriod is the time without forwarded commands after which a former leader stops.
+	quietPeriod = 5 * maxRetryDelay
+	// responseGrace is how long a former leader has to respond once another one is known.
+	responseGrace = time.Second
+)
+
+// retryWithoutLeader repeats an attempt that no leader has accepted, for up to leaderWait. A node
+// that has been without a leader for that long fails at once, so that requests do not pile up.
+func (n *Node) retryWithoutLeader(ctx context.Context, attempt func() (any, error)) (any, error) {
+	start := n.opts.Elapsed()
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		result, err := attempt()
+		if !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) { // a timeout matches both
+			return result, err
+		}
+		if lost := n.leaderLostAt.Load(); lost != nil && !n.knowsLeader() {
+			start = min(start, *lost)
+		}
+		if n.opts.Elapsed()-start >= leaderWait {
+			return nil, err
+		}
+		select {
+		case <-time.After(delay):
+			continue
+		case <-ctx.Done():
+		case <-n.closed:
+		case <-n.failed:
+		}
+		return nil, err
+	}
+}
+
+func (n *Node) knowsLeader() bool {
+	_, leader := n.raft.LeaderWithID()
+	return leader != ""
+}
+
+// handOver transfers the leadership of a stopping node. It then waits, for up to transferTimeout,
+// until there is a new leader and the other nodes have stopped sending commands here.
+func (n *Node) handOver() {
+	if !n.tryTransferLeadership() {
+		return
+	}
+	for range transferTimeout / quietPeriod {
+		before := n.forwarder.received.Load()
+		time.Sleep(quietPeriod)
+		if n.knowsLeader() && n.forwarder.received.Load() == before {
+			return
+		}
+	}
+}
+
+// tryTransferLeadership hands leadership to another voter, so that a shutdown does not cost an
+// election timeout. It reports whether this node was the leader and has stepped down.
+func (n *Node) tryTransferLeadership() bool {
+	if n.opts.Cluster == nil || n.raft.State() != raft.Leader || len(n.Members()) < 2 {
+		return false
+	}
+	done := make(chan error, 1)
+	go func() { done <- n.raft.LeadershipTransfer().Error() }()
+	select {
+	case err := <-done:
+		if err != nil {
+			n.opts.Log.Warn().Err(err).Msg("leadership transfer failed, the remaining nodes will hold an election")
+		}
+		return err == nil
+	case <-time.After(transferTimeout):
+		n.opts.Log.Warn().Dur("within", transferTimeout).
+			Msg("leadership transfer timed out, the remaining nodes will hold an election")
+		return false
+	}
+}
