@@ -47,7 +47,7 @@ func waitForClusterVersion(t *testing.T, b *harness.Broker, version int) {
 
 // The cluster version stays while one member runs the old build. Once it is raised, that build has
 // no way back into the cluster.
-func TestClusterVersionWithOldBuild(t *testing.T) {
+func TestUpgradeFromOldBuild(t *testing.T) {
 	old := oldBinary(t)
 	c := harness.NewCluster(t, harness.Env{"QUEEN_RAFT_CLUSTER_VERSION_MS": "100"})
 	launchOld := func(id int, pairs ...string) *harness.Broker {
