@@ -143,8 +143,10 @@ linters:
           files:
             - "${base-path}/internal/**"
             - "!${base-path}/internal/config/**"
+            - "!${base-path}/internal/controlplane/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/node/**"
+            - "!${base-path}/internal/proxy/**"
             - "!${base-path}/internal/sink/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"

@@ -88,6 +88,20 @@ func compileRoutes(routes []Route) []compiledRoute {
 	return out
 }
 
+// Router finds routes by the same rules as the handler.
+type Router struct{ routes []compiledRoute }
+
+// NewRouter returns a Router for all of Routes.
+func NewRouter() Router { return Router{routes: compileRoutes(Routes())} }
+
+// Find returns the route of a request, or nil.
+func (t Router) Find(r *http.Request) *Route {
+	if route, _, _ := findRoute(t.routes, r.Method, rawPath(r.URL)); route != nil {
+		return &route.Route
+	}
+	return nil
+}
+
 // rawPath returns the path as the client sent it. If the path contains a raw non-ASCII byte,
 // EscapedPath would re-encode it from its decoded form, in which %2F is already a slash.
 func rawPath(u *url.URL) string {

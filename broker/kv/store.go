@@ -127,8 +127,30 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 func List(
 	tx scanner, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
 ) (entries []Entry, more bool, err error) {
-	r := Result{}
-	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
-	err = b.getPrefix(tx, &Op{NS: ns, Key: prefix, Limit: limit}, &r)
+	r, err := Page(tx, tenant, now, ttlNow, Op{NS: ns, Key: prefix, Limit: limit})
 	return r.Entries, r.Truncated, err
+}
+
+// Page runs a getPrefix outside of a batch.
+func Page(tx scanner, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result, error) {
+	r := Result{Kind: GetPrefix}
+	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
+	err := b.getPrefix(tx, &op, &r)
+	return r, err
+}
+
+// Name identifies a document of a tenant.
+type Name struct{ NS, Key string }
+
+// Names returns the names of up to limit documents of a tenant, from all namespaces. They include
+// expired documents that were not swept yet.
+func Names(tx scanner, tenant [16]byte, limit int) (names []Name, err error) {
+	prefix := append([]byte{tableDocument}, tenant[:]...)
+	err = tx.Scan(prefix, prefixEnd(prefix), func(key, _ []byte) bool {
+		nsLen := key[len(prefix)]
+		rest := string(key[len(prefix)+1:])
+		names = append(names, Name{NS: rest[:nsLen], Key: rest[nsLen:]})
+		return len(names) < limit
+	})
+	return names, err
 }

@@ -44,6 +44,17 @@ func (v View) NumSegments() int {
 	return n
 }
 
+// Size returns the total length of the segments in the view, in bytes.
+func (v View) Size() (size int64) {
+	for _, sealed := range v.sealed {
+		size += sealed.size
+	}
+	if len(v.entries) > 0 {
+		size += v.tail.Len
+	}
+	return size
+}
+
 // Headers yields the appends with from <= TS < before in timestamp order. An error ends the
 // sequence.
 func (v View) Headers(from, before record.Micros) iter.Seq2[record.Header, error] {

@@ -131,6 +131,13 @@ var testedElsewhere = map[string]string{
 	"QUEEN_RAFT_TLS_CERT": "broker/peer: a certificate for another host is rejected",
 	"QUEEN_RAFT_TLS_KEY":  "broker/peer: an invalid key is rejected",
 	"QUEEN_RAFT_TLS_CA":   "broker/peer: a certificate from another CA is rejected",
+
+	"QUEEN_PROXY_EMBEDDED":      "internal/node: every route through the proxy",
+	"QUEEN_PROXY_PORT":          "internal/node: a proxy port that is in use is reported",
+	"QUEEN_PROXY_BIND_ADDR":     "internal/node: a proxy port that is in use is reported",
+	"QUEEN_PROXY_CP_TOKEN":      "internal/node: the control plane needs its token",
+	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
+	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
 }
 
 func hostOf(t *testing.T, r *process) string {

@@ -30,6 +30,7 @@ type Config struct {
 	EncryptionKey secret.String
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
+	Proxy         *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
 	Warnings      []string
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none

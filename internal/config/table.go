@@ -70,6 +70,7 @@ const (
 // Settings returns the table, in the order in which it is read, validated and documented.
 func Settings() []Setting {
 	all := brokerSettings()
+	all = append(all, proxySettings()...)
 	all = append(all, processSettings()...)
 	all = append(all, targetSettings()...)
 	all = append(all, outputSettings()...)

@@ -27,6 +27,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/state"
 	"queen/internal/config"
+	"queen/internal/controlplane"
 	"queen/internal/logline"
 )
 
@@ -89,6 +90,8 @@ type Node struct {
 	serving   sync.WaitGroup
 	closeOnce sync.Once
 	closeErr  error
+
+	controlPlane *controlplane.Store // nil: the proxy is off
 }
 
 // New returns a node that is not open yet. It does no I/O.
@@ -151,6 +154,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
+	n.controlPlane = n.newControlPlane()
 	if n.opts.Config.Sink != nil {
 		if n.sink, err = n.newSinkRunner(); err != nil {
 			return err

@@ -1,0 +1,86 @@
+package broker
+
+import (
+	"context"
+	"errors"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/internal/sinkapi"
+)
+
+// purgeMaxCommands limits the commands of one call of PurgeTenant.
+const purgeMaxCommands = 32
+
+// ErrSinkActive means that a sink of the tenant has not stopped yet, or that its node has failed
+// and its leases have not expired yet.
+var ErrSinkActive = errors.New("a sink still has a lease or a presence entry")
+
+// PurgeTenant removes a bounded part of a tenant's KV entries and queues, and reports whether this
+// node's state has nothing left of them. If there is nothing to remove, it proposes nothing. Calls
+// may run concurrently on any nodes. It does not prevent new writes.
+//
+// It returns ErrSinkActive, and removes nothing, while a sink may be writing a window. That would
+// leave objects without a manifest in the lake.
+func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, err error) {
+	err = b.state.ScanDocuments(tenant, sinkNamespace, "", func(_ *state.Reader, entry kv.Entry) error {
+		if entry.Expires != kv.Never { // only leases and presence entries expire
+			return ErrSinkActive
+		}
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	for range purgeMaxCommands {
+		var kind command.Kind
+		var body []byte
+		err := b.state.Read(func(r *state.Reader) (err error) {
+			kind, body, err = nextPurgeCommand(r, tenant)
+			return err
+		})
+		if err != nil || body == nil {
+			return err == nil, err
+		}
+		if _, err := b.Propose(ctx, kind, body); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if there is
+// none. KV entries go first: without those of the sinks, deleting a queue neither keeps an open
+// window nor records lost ranges.
+func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body []byte, err error) {
+	names, err := r.DocumentNames(tenant, kv.MaxOps)
+	if err != nil {
+		return 0, nil, err
+	}
+	if len(names) > 0 {
+		ops := make([]kv.Op, len(names))
+		for i, name := range names {
+			ops[i] = kv.Op{Kind: kv.Delete, NS: name.NS, Key: name.Key}
+		}
+		return command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil), nil
+	}
+	if queues := r.Queues(tenant); len(queues) > 0 {
+		return command.KindDelete, command.Delete{Tenant: tenant, Queue: queues[0].Name}.Append(nil), nil
+	}
+	if hidden := r.HiddenQueueIDs(tenant); len(hidden) > 0 {
+		return command.KindRetain, command.Retain{MaxAppends: retentionMaxAppends, Queues: hidden[:1]}.Append(nil), nil
+	}
+	// Only a commit pointer that passes lost ranges removes them. The next command deletes it
+	// again.
+	key, err := r.PointerWithLosses(tenant)
+	if err != nil || key == "" {
+		return 0, nil, err
+	}
+	pointer, err := sinkapi.Pointer{K: 1, End: r.SafeTime() + 1}.Encode()
+	if err != nil {
+		return 0, nil, err
+	}
+	ops := []kv.Op{{Kind: kv.Put, NS: sinkNamespace, Key: key, Value: pointer, Forever: true}}
+	return command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil), kv.Validate(ops)
+}

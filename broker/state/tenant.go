@@ -1,0 +1,64 @@
+package state
+
+import (
+	"queen/broker/kv"
+	"queen/internal/record"
+)
+
+// scanPageSize is how many documents ScanDocuments reads per lock of the state.
+const scanPageSize = 128
+
+// ScanDocuments calls fn for every live document whose key has this prefix, in byte order of the
+// keys, until fn returns an error. Commands are applied between pages, so the calls may get
+// different views.
+func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reader, kv.Entry) error) error {
+	after := ""
+	for more := true; more; {
+		err := s.Read(func(r *Reader) error {
+			op := kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize}
+			page, err := kv.Page(dbReader{s: s}, tenant, s.meta.now, s.meta.ttlNow, op)
+			if err != nil {
+				return err
+			}
+			for _, entry := range page.Entries {
+				if err := fn(r, entry); err != nil {
+					return err
+				}
+			}
+			after, more = page.NextAfter()
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired.
+func (r *Reader) DocumentNames(tenant [16]byte, limit int) ([]kv.Name, error) {
+	return kv.Names(dbReader{s: r.s}, tenant, limit)
+}
+
+// HiddenQueueIDs returns the queues of a tenant that were deleted but are still kept.
+func (r *Reader) HiddenQueueIDs(tenant [16]byte) (ids []record.QueueID) {
+	if t := r.s.tenants[tenant]; t != nil {
+		for _, q := range t.hidden {
+			ids = append(ids, q.config.ID)
+		}
+	}
+	return ids
+}
+
+// PointerWithLosses returns the key of the commit pointer of some sink and queue for which a tenant
+// has lost ranges, or "" if it has none. The pointer need not exist.
+func (r *Reader) PointerWithLosses(tenant [16]byte) (pointer string, err error) {
+	prefix := append([]byte{tableLost}, tenant[:]...)
+	err = dbReader{s: r.s}.Scan(prefix, prefixEnd(prefix), func(key, _ []byte) bool {
+		sinkLen := int(key[len(prefix)])
+		names := string(key[len(prefix)+1 : len(key)-16]) // see lostPrefix and lostRange.key
+		pointer = sinkPrefix + names[:sinkLen] + ":" + names[sinkLen+2:] + ":committed"
+		return false
+	})
+	return pointer, err
+}

@@ -1,0 +1,164 @@
+package controlplane
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/internal/secret"
+	"queen/internal/sinkapi"
+)
+
+const (
+	// PathPrefix is the prefix of all routes.
+	PathPrefix = "/api/cp/"
+	// TokenHeader carries QUEEN_PROXY_CP_TOKEN.
+	TokenHeader = "X-Queen-Cp-Token"
+
+	maxBodyBytes   = 1 << 20
+	requestTimeout = 20 * time.Second
+)
+
+// Route is one entry of the route table.
+type Route struct {
+	Method string
+	// Pattern follows PathPrefix. {ref} is the ID or slug of a tenant or cluster, or a key's ID.
+	Pattern string
+
+	handle func(*handler, http.ResponseWriter, *request) error
+}
+
+// Routes is the complete list of routes.
+func Routes() []Route {
+	return []Route{
+		{"POST", "bootstrap", (*handler).handleBootstrap},
+		{"POST", "provision", (*handler).handleProvision},
+		{"GET", "tenants", (*handler).handleListTenants},
+		{"POST", "tenants", (*handler).handleCreateTenant},
+		{"GET", "tenants/{ref}", (*handler).handleGetTenant},
+		{"PUT", "tenants/{ref}/status", (*handler).handleTenantStatus},
+		{"POST", "tenants/{ref}/purge", (*handler).handlePurge},
+		{"DELETE", "tenants/{ref}", (*handler).handleDeleteTenant},
+		{"GET", "clusters", (*handler).handleListClusters},
+		{"POST", "clusters", (*handler).handleCreateCluster},
+		{"GET", "clusters/{ref}", (*handler).handleGetCluster},
+		{"PUT", "clusters/{ref}/status", (*handler).handleClusterStatus},
+		{"GET", "clusters/{ref}/queues", (*handler).handleQueues},
+		{"POST", "clusters/{ref}/configure", (*handler).handleConfigure},
+		{"GET", "clusters/{ref}/usage", (*handler).handleUsage},
+		{"GET", "clusters/{ref}/keys", (*handler).handleListKeys},
+		{"PUT", "clusters/{ref}/s3", (*handler).handlePutSink},
+		{"GET", "clusters/{ref}/s3", (*handler).handleGetSink},
+		{"DELETE", "clusters/{ref}/s3", (*handler).handleDeleteSink},
+		{"POST", "keys", (*handler).handleCreateKey},
+		{"DELETE", "keys/{ref}", (*handler).handleDeleteKey},
+	}
+}
+
+type handler struct {
+	store  *Store
+	token  secret.String
+	broker http.Handler
+	mux    *http.ServeMux
+	log    zerolog.Logger
+}
+
+// request is an authenticated request whose body has been read.
+type request struct {
+	*http.Request
+	ref  string
+	body []byte
+}
+
+// NewHandler returns the handler of all paths below PathPrefix. broker is the broker's HTTP API. If
+// token is not set, every response is 404.
+func NewHandler(store *Store, token secret.String, broker http.Handler) http.Handler {
+	h := &handler{store: store, token: token, broker: broker, mux: http.NewServeMux(), log: store.opts.Log}
+	for _, route := range Routes() {
+		h.mux.HandleFunc(route.Method+" "+PathPrefix+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
+			if err := h.serveRoute(route, w, r); err != nil {
+				WriteError(w, h.log, err)
+			}
+		})
+	}
+	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
+		WriteError(w, h.log, CodeNotFound.Errorf("no route has this method and path: see docs/tenants.md"))
+	})
+	return h
+}
+
+// ServeHTTP checks the token before anything else.
+func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	// Comparing hashes does not reveal the token's length.
+	got := sha256.Sum256([]byte(r.Header.Get(TokenHeader)))
+	want := sha256.Sum256([]byte(h.token.Reveal()))
+	switch {
+	case !h.token.Set():
+		WriteError(w, h.log, CodeNotFound.Errorf("not found"))
+	case subtle.ConstantTimeCompare(got[:], want[:]) != 1:
+		WriteError(w, h.log, CodeUnauthorized.Errorf("bad control-plane token"))
+	default:
+		h.mux.ServeHTTP(w, r)
+	}
+}
+
+// serveRoute runs a route after a barrier, so that it sees all earlier requests to any node.
+func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request) error {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
+	if errors.As(err, new(*http.MaxBytesError)) {
+		return CodeBodyTooLarge.Errorf("the body is larger than %d bytes", maxBodyBytes)
+	}
+	if err != nil {
+		return CodeInvalid.Errorf("the body is incomplete")
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	defer cancel()
+	if err := h.store.barrier(ctx); err != nil {
+		return err
+	}
+	return route.handle(h, w, &request{Request: r.WithContext(ctx), ref: r.PathValue("ref"), body: body})
+}
+
+// logChange starts the log line of a change.
+func (h *handler) logChange(r *request) *zerolog.Event {
+	return h.log.Info().Str("client", r.RemoteAddr)
+}
+
+// decode parses the body, a JSON object without unknown fields. The error quotes no value.
+func (r *request) decode(into any) error {
+	if !json.Valid(r.body) || bytes.TrimSpace(r.body)[0] != '{' {
+		return CodeInvalid.Errorf("the body is not a JSON object")
+	}
+	decoder := json.NewDecoder(bytes.NewReader(r.body))
+	decoder.DisallowUnknownFields()
+	err := decoder.Decode(into)
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return CodeInvalid.Errorf("%s cannot be a JSON %s", typeErr.Field, typeErr.Value)
+	}
+	if err != nil {
+		return CodeInvalid.Errorf("%.100s", strings.TrimPrefix(err.Error(), "json: "))
+	}
+	return nil
+}
+
+// writeJSON writes a complete response. If it returns an error, it has written nothing.
+func writeJSON(w http.ResponseWriter, status int, response any) error {
+	body, err := sinkapi.MarshalEntry(response)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(status)
+	w.Write(body)
+	return nil
+}

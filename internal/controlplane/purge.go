@@ -1,0 +1,217 @@
+package controlplane
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker"
+)
+
+const (
+	sweepInterval = 5 * time.Second
+	// keysPerDelete is how many API keys one KV batch deletes, with three operations each.
+	keysPerDelete = 64
+)
+
+// PurgeState is the progress of a tenant's purge. It is empty before the purge starts.
+type PurgeState string
+
+// The states of a purge.
+const (
+	PurgeStarted PurgeState = "started"
+	PurgeDone    PurgeState = "done"
+)
+
+// PurgeResponse is the response to POST tenants/{slug}/purge.
+type PurgeResponse struct {
+	Tenant string `json:"tenant"` // slug
+	Done   bool   `json:"done"`
+	// WaitingForSink is the slug of a cluster whose sink has not stopped yet.
+	WaitingForSink string `json:"waiting_for_sink,omitempty"`
+}
+
+// tombstone marks a broker tenant whose data must be removed. It is written before anything is
+// removed, and is permanent: a request that was admitted earlier, or a node that is behind, may
+// still write at any later time.
+type tombstone struct {
+	BrokerTenant uuid.UUID `json:"broker_tenant"`
+}
+
+func (t tombstone) keys() (string, []string) { return t.BrokerTenant.String(), nil }
+
+// deletingTenant returns a tenant and its clusters, or fails with not_deleting.
+func (tx *transaction) deletingTenant(ref string) (*Tenant, []*Cluster, error) {
+	t, err := tx.tenant(ref)
+	if err != nil {
+		return nil, nil, err
+	}
+	if t.Status != StatusDeleting {
+		return nil, nil, CodeNotDeleting.Errorf("tenant %s is %s: set its status to deleting first", t.Slug, t.Status)
+	}
+	owned, err := clusters.ownedBy(tx, t.ID, maxClusters)
+	return t, owned, err
+}
+
+// startPurge removes a tenant's sinks and writes the tombstones of its clusters. From then on, its
+// status cannot change.
+func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
+	if t.Purge != "" {
+		return nil
+	}
+	for _, c := range owned {
+		if c.BrokerTenant == defaultTenant {
+			continue
+		}
+		sinks.delete(tx, &sinkRow{ClusterID: c.ID})
+		if err := tombstones.put(tx, &tombstone{BrokerTenant: c.BrokerTenant}); err != nil {
+			return err
+		}
+	}
+	t.Purge = PurgeStarted
+	return tenants.put(tx, t)
+}
+
+// finishPurge records that a tenant has no data, unless it was deleted in the meantime.
+func (tx *transaction) finishPurge(tenantID string) error {
+	t, err := tenants.get(tx, tenantID)
+	if err != nil || t == nil || t.Purge == PurgeDone {
+		return err
+	}
+	t.Purge = PurgeDone
+	return tenants.put(tx, t)
+}
+
+func (h *handler) handlePurge(w http.ResponseWriter, r *request) error {
+	var t *Tenant
+	var owned []*Cluster
+	var first bool
+	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+		if t, owned, err = tx.deletingTenant(r.ref); err != nil {
+			return err
+		}
+		for _, c := range owned {
+			if err := h.store.checkNotSystem(c); err != nil {
+				return err
+			}
+		}
+		first = t.Purge == ""
+		return tx.startPurge(t, owned)
+	})
+	if err != nil {
+		return err
+	}
+	if first {
+		h.logChange(r).Str("tenant", t.Slug).Msg("tenant purge started")
+	}
+	for _, c := range owned {
+		switch done, err := h.store.opts.Broker.PurgeTenant(r.Context(), c.BrokerTenant); {
+		case errors.Is(err, broker.ErrSinkActive):
+			return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug, WaitingForSink: c.Slug})
+		case err != nil:
+			return err
+		case !done:
+			return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug})
+		}
+	}
+	if err := h.store.update(r.Context(), func(tx *transaction) error { return tx.finishPurge(t.ID) }); err != nil {
+		return err
+	}
+	h.logChange(r).Str("tenant", t.Slug).Msg("tenant purged")
+	return writeJSON(w, http.StatusOK, PurgeResponse{Tenant: t.Slug, Done: true})
+}
+
+func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
+	force := r.URL.Query().Get("force") == "true"
+	var t *Tenant
+	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+		var owned []*Cluster
+		if t, owned, err = tx.deletingTenant(r.ref); err != nil {
+			return err
+		}
+		if t.Purge != PurgeDone && !force {
+			return CodeNotPurged.Errorf("tenant %s is not purged: repeat POST tenants/%[1]s/purge until it is done, "+
+				"or add ?force=true to purge it in the background", t.Slug)
+		}
+		return tx.startPurge(t, owned)
+	})
+	for done := false; err == nil && !done; {
+		err = h.store.update(r.Context(), func(tx *transaction) (err error) {
+			done, err = tx.deleteTenantRows(t.ID)
+			return err
+		})
+	}
+	if err != nil {
+		return err
+	}
+	h.logChange(r).Str("tenant", t.Slug).Bool("force", force).Msg("tenant deleted")
+	return writeJSON(w, http.StatusOK, DeleteResponse{ID: t.ID, Deleted: true})
+}
+
+// deleteTenantRows deletes some rows of a tenant, and reports whether they were the last. A row is
+// deleted no earlier than those that refer to it, so an interrupted delete can be repeated.
+func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) {
+	t, err := tenants.get(tx, tenantID)
+	if err != nil || t == nil {
+		return true, err
+	}
+	owned, err := clusters.ownedBy(tx, t.ID, 1)
+	if err != nil {
+		return false, err
+	}
+	if len(owned) == 0 {
+		tenants.delete(tx, t)
+		return true, nil
+	}
+	keys, err := apiKeys.ownedBy(tx, owned[0].ID, keysPerDelete)
+	if err != nil {
+		return false, err
+	}
+	for _, key := range keys {
+		apiKeys.delete(tx, key)
+	}
+	if len(keys) < keysPerDelete {
+		clusters.delete(tx, owned[0])
+	}
+	return false, nil
+}
+
+// RunSweeper removes the data of purged tenants until ctx ends: what a purge has not reached, and
+// what was written after it. It runs on every node with the proxy, because the leader may have
+// none.
+func (s *Store) RunSweeper(ctx context.Context) {
+	ticker := time.NewTicker(sweepInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		if err := s.Sweep(ctx); err != nil && !isTransient(err) {
+			s.opts.Log.Error().Err(err).Msg("removing the data of purged tenants failed, retrying")
+		}
+	}
+}
+
+// Sweep is one round of RunSweeper. It skips tenants whose sinks have not stopped yet.
+func (s *Store) Sweep(ctx context.Context) error {
+	purged, err := tombstones.all(s)
+	if err != nil {
+		return err
+	}
+	for _, t := range purged {
+		for done := false; !done; {
+			if done, err = s.opts.Broker.PurgeTenant(ctx, t.BrokerTenant); errors.Is(err, broker.ErrSinkActive) {
+				break
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

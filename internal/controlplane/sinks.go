@@ -1,0 +1,271 @@
+package controlplane
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strings"
+
+	"queen/broker/encryption"
+	"queen/internal/record"
+	"queen/internal/secret"
+	"queen/internal/sinkapi"
+)
+
+const (
+	maxSecretBytes = 4 << 10
+	maxConfigBytes = 32 << 10
+)
+
+// Sink is the S3 sink of a cluster.
+type Sink struct {
+	Cluster   string // slug
+	Tenant    string // the broker tenant's UUID
+	Config    []byte // a JSON object for config.Sink.ForTenant
+	SecretKey secret.String
+	UpdatedAt int64 // microseconds since the epoch; every write increases it
+	Err       error // set if this node cannot decrypt the secret
+}
+
+// SinkResponse is the response to PUT and GET clusters/{slug}/s3.
+type SinkResponse struct {
+	Cluster      string          `json:"cluster"`
+	Tenant       string          `json:"tenant"` // the broker tenant's UUID
+	Enabled      bool            `json:"enabled"`
+	Config       json.RawMessage `json:"config"`
+	SecretKeySet bool            `json:"secretKeySet"`
+	UpdatedAt    string          `json:"updatedAt"`
+}
+
+// DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
+type DeleteSinkResponse struct {
+	Cluster string `json:"cluster"`
+	Removed bool   `json:"removed"`
+}
+
+// sinkRow is a sink as it is stored.
+type sinkRow struct {
+	ClusterID       string          `json:"cluster_id"`
+	BrokerTenant    string          `json:"broker_tenant"`
+	Enabled         bool            `json:"enabled"`
+	Config          json.RawMessage `json:"config"`
+	EncryptedSecret string          `json:"secret_key_sealed"`
+	UpdatedAt       record.Micros   `json:"updated_at_us"`
+}
+
+func (s sinkRow) keys() (string, []string) { return s.ClusterID, nil }
+
+func (s sinkRow) response(cluster string) SinkResponse {
+	return SinkResponse{
+		Cluster:      cluster,
+		Tenant:       s.BrokerTenant,
+		Enabled:      s.Enabled,
+		Config:       s.Config,
+		SecretKeySet: s.EncryptedSecret != "",
+		UpdatedAt:    s.UpdatedAt.ISO(),
+	}
+}
+
+// Sinks returns the sinks that should run now: the enabled ones of clusters that are active or
+// push_blocked. The default tenant has none. It fails until the node has replayed its log.
+func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
+	var running []Sink
+	err := sinks.scan(s, func(tx *transaction, row *sinkRow) error {
+		c, err := tx.cluster(row.ClusterID)
+		if err != nil {
+			return err
+		}
+		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != defaultTenant {
+			sink := Sink{Cluster: c.Slug, Tenant: row.BrokerTenant, Config: row.Config, UpdatedAt: int64(row.UpdatedAt)}
+			sink.SecretKey, sink.Err = s.decrypt(row.EncryptedSecret)
+			running = append(running, sink)
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return nil, err
+	}
+	return running, nil
+}
+
+func (s *Store) encrypt(plain secret.String) (envelope string, err error) {
+	if s.opts.Key == nil {
+		return "", CodeEncryptionRequired.Errorf(
+			"secretKey is only stored encrypted: set the same QUEEN_ENCRYPTION_KEY on every node")
+	}
+	var iv [encryption.IVBytes]byte
+	rand.Read(iv[:])
+	return string(s.opts.Key.Encrypt(nil, []byte(plain.Reveal()), iv, &encryption.Scratch{})), nil
+}
+
+func (s *Store) decrypt(envelope string) (secret.String, error) {
+	plain, ok := s.opts.Key.Decrypt([]byte(envelope), &encryption.Scratch{})
+	if !ok {
+		return "", errors.New("cannot decrypt the secret key: this node's QUEEN_ENCRYPTION_KEY is not set, " +
+			"or is not the key that encrypted it")
+	}
+	return secret.String(plain), nil
+}
+
+// sinkRequest is the body of PUT clusters/{slug}/s3.
+type sinkRequest struct {
+	secretKey secret.String // unset: keep the stored one
+	enabled   bool
+	config    []byte // all other fields: compact JSON, sorted by name
+}
+
+func (r *request) decodeSink() (req sinkRequest, err error) {
+	var fields map[string]json.RawMessage
+	if err := r.decode(&fields); err != nil {
+		return req, err
+	}
+	if text, ok := fields["secretKey"]; ok && string(text) != "null" {
+		var key string
+		if json.Unmarshal(text, &key) != nil || strings.TrimSpace(key) == "" || len(key) > maxSecretBytes {
+			return req, CodeInvalid.Errorf("secretKey must be a string of at most %d bytes that is not blank",
+				maxSecretBytes)
+		}
+		req.secretKey = secret.String(key)
+	}
+	req.enabled = true
+	if text, ok := fields["enabled"]; ok && json.Unmarshal(text, &req.enabled) != nil {
+		return req, CodeInvalid.Errorf("enabled must be true or false")
+	}
+	delete(fields, "secretKey")
+	delete(fields, "enabled")
+	if req.config, err = sinkapi.MarshalEntry(fields); err != nil {
+		return req, err
+	}
+	if len(req.config) > maxConfigBytes {
+		return req, CodeInvalid.Errorf("the settings have %d bytes, at most %d", len(req.config), maxConfigBytes)
+	}
+	return req, nil
+}
+
+func (s *Store) checkRunsSinks() error {
+	if s.opts.Sink == nil {
+		return CodeS3Unavailable.Errorf("this node does not run the S3 sink: set QUEEN_S3_EMBEDDED=true on every node")
+	}
+	return nil
+}
+
+// findSink returns a cluster that may have a sink, and its sink or nil.
+func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, error) {
+	if err := s.checkRunsSinks(); err != nil {
+		return nil, nil, err
+	}
+	c, err := tx.cluster(ref)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := s.checkNotSystem(&c.Cluster); err != nil {
+		return nil, nil, err
+	}
+	row, err := sinks.get(tx, c.ID)
+	return c, row, err
+}
+
+// putSink validates and writes a cluster's sink. It writes nothing if req has no secret and changes
+// nothing.
+func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp SinkResponse, err error) {
+	c, row, err := s.findSink(tx, ref)
+	if err != nil {
+		return resp, err
+	}
+	if err := c.checkNotDeleting(); err != nil {
+		return resp, err
+	}
+	if row == nil {
+		row = &sinkRow{ClusterID: c.ID, BrokerTenant: c.BrokerTenant.String()}
+	}
+	// The settings can be validated, and a sink disabled, on a node that cannot decrypt the secret.
+	stored, _ := s.decrypt(row.EncryptedSecret)
+	secretKey := cmp.Or(req.secretKey, stored, secret.Mask)
+	if _, err := s.opts.Sink.ForTenant(row.BrokerTenant, req.config, secretKey); err != nil {
+		return resp, CodeInvalid.Errorf("%v", err)
+	}
+	switch {
+	case req.secretKey.Set():
+		if row.EncryptedSecret, err = s.encrypt(req.secretKey); err != nil {
+			return resp, err
+		}
+	case row.EncryptedSecret == "":
+		return resp, CodeInvalid.Errorf("secretKey is required, because cluster %s has no sink yet", c.Slug)
+	case row.Enabled == req.enabled && bytes.Equal(row.Config, req.config):
+		return row.response(c.Slug), nil
+	}
+	row.Enabled = req.enabled
+	row.Config = req.config
+	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
+	return row.response(c.Slug), sinks.put(tx, row)
+}
+
+func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
+	if err := h.store.checkRunsSinks(); err != nil {
+		return err
+	}
+	req, err := r.decodeSink()
+	if err != nil {
+		return err
+	}
+	var resp SinkResponse
+	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
+		resp, err = h.store.putSink(tx, r.ref, req)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	action := "kept"
+	if req.secretKey.Set() {
+		action = "set"
+	}
+	h.logChange(r).Str("cluster", resp.Cluster).Str("broker_tenant", resp.Tenant).Bool("enabled", resp.Enabled).
+		Str("secret", action).Msg("s3 sink set")
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+func (h *handler) handleGetSink(w http.ResponseWriter, r *request) error {
+	var resp SinkResponse
+	err := h.store.view(func(tx *transaction) error {
+		c, row, err := h.store.findSink(tx, r.ref)
+		if err != nil {
+			return err
+		}
+		if row == nil {
+			return CodeS3Unset.Errorf("cluster %s has no S3 sink", c.Slug)
+		}
+		resp = row.response(c.Slug)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
+	var resp DeleteSinkResponse
+	err := h.store.update(r.Context(), func(tx *transaction) error {
+		c, row, err := h.store.findSink(tx, r.ref)
+		if err != nil {
+			return err
+		}
+		resp = DeleteSinkResponse{Cluster: c.Slug, Removed: row != nil}
+		if resp.Removed {
+			sinks.delete(tx, row)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if resp.Removed {
+		h.logChange(r).Str("cluster", resp.Cluster).Msg("s3 sink removed")
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}

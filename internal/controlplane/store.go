@@ -1,0 +1,168 @@
+// Package controlplane manages tenants, their clusters, API keys and S3 sinks, and serves them
+// under /api/cp (docs/tenants.md). A cluster is a set of queues and KV entries, which the broker
+// calls a tenant; here, a tenant is the owner of clusters.
+//
+// All state is in the replicated KV, under record.ProxyTenant (docs/formats.md).
+package controlplane
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/google/uuid"
+	"github.com/rs/zerolog"
+
+	"queen/broker"
+	"queen/broker/command"
+	"queen/broker/encryption"
+	"queen/broker/kv"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/config"
+	"queen/internal/record"
+)
+
+// The revision is the version of this KV entry.
+const (
+	revisionNamespace = "px.meta"
+	revisionKey       = "revision"
+)
+
+var (
+	proxyTenant   = uuid.MustParse(record.ProxyTenant)
+	defaultTenant = uuid.MustParse(record.DefaultTenant)
+)
+
+// Options configures a Store.
+type Options struct {
+	Broker *broker.Broker  // must be open
+	Key    *encryption.Key // encrypts S3 secrets; nil: none can be stored
+	Sink   *config.Sink    // the node-wide sink settings; nil: this node runs no sinks
+	// SingleTenant maps every cluster to the broker's default tenant.
+	SingleTenant bool
+	Log          zerolog.Logger
+}
+
+// Store reads and changes the control plane's state. It is safe for concurrent use.
+//
+//   - A transaction reads one view of the applied state, and writes one KV batch.
+//   - Every batch advances the revision, and applies only if it is still that of the view. So
+//     transactions are serializable across nodes.
+//   - Authenticate, HasCluster and Sinks need no log entry, so their view may be behind.
+type Store struct {
+	opts Options
+	// writer is held during an update, so that only those of different nodes can conflict.
+	writer chan struct{}
+}
+
+// NewStore returns a store. It does no I/O.
+func NewStore(opts Options) *Store {
+	return &Store{opts: opts, writer: make(chan struct{}, 1)}
+}
+
+// transaction is a view of the state, and the writes that were derived from it. Reads do not see
+// these writes. The state machine waits while a view is open, so the work in it must be bounded.
+type transaction struct {
+	reader *state.Reader
+	writes []kv.Op
+}
+
+// now returns the log clock as an ISO 8601 time.
+func (tx *transaction) now() string { return tx.reader.SafeTime().ISO() }
+
+// checkReady fails while the node replays its log, because the state may still have revoked keys.
+func (s *Store) checkReady() error {
+	select {
+	case <-s.opts.Broker.Ready():
+		return nil
+	default:
+		return raftnode.ErrNoLeader
+	}
+}
+
+// view runs a read-only transaction on this node's applied state.
+func (s *Store) view(fn func(*transaction) error) error {
+	if err := s.checkReady(); err != nil {
+		return err
+	}
+	return s.opts.Broker.State().Read(func(r *state.Reader) error { return fn(&transaction{reader: r}) })
+}
+
+// update runs a transaction and commits its writes, unless fn fails. After a conflict it calls fn
+// again.
+func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
+	select {
+	case s.writer <- struct{}{}:
+		defer func() { <-s.writer }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for ctx.Err() == nil {
+		var revision kv.Entry
+		var writes []kv.Op
+		err := s.view(func(tx *transaction) (err error) {
+			if revision, _, err = tx.reader.Document(proxyTenant, revisionNamespace, revisionKey); err != nil {
+				return err
+			}
+			err = fn(tx)
+			writes = tx.writes
+			return err
+		})
+		if err != nil || len(writes) == 0 {
+			return err
+		}
+		advance := putOp(revisionNamespace, revisionKey, []byte("{}"))
+		advance.Expect = &revision.Version
+		advance.Required = true
+		if conflict, err := s.propose(ctx, append(writes, advance)); err != nil || !conflict {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// barrier returns when this node has applied everything that was committed before the call.
+func (s *Store) barrier(ctx context.Context) error {
+	_, err := s.propose(ctx, []kv.Op{{Kind: kv.Get, NS: revisionNamespace, Key: revisionKey}})
+	return err
+}
+
+// propose returns when this node has applied a batch.
+func (s *Store) propose(ctx context.Context, ops []kv.Op) (conflict bool, err error) {
+	if err := kv.Validate(ops); err != nil {
+		return false, err
+	}
+	result, err := s.opts.Broker.Propose(ctx, command.KindKV, command.KV{Tenant: proxyTenant, Ops: ops}.Append(nil))
+	if err != nil {
+		return false, err
+	}
+	outcome, ok := result.(*kv.Outcome)
+	if !ok {
+		return false, fmt.Errorf("kv batch: unexpected result of type %T", result)
+	}
+	return outcome.Conflict != nil, nil
+}
+
+func putOp(ns, key string, value []byte) kv.Op {
+	return kv.Op{Kind: kv.Put, NS: ns, Key: key, Value: value, Forever: true}
+}
+
+// brokerTenant returns the broker tenant that requests to a cluster use.
+func (s *Store) brokerTenant(c *Cluster) uuid.UUID {
+	if s.opts.SingleTenant {
+		return defaultTenant
+	}
+	return c.BrokerTenant
+}
+
+// checkNotSystem fails with system_tenant unless a cluster has a broker tenant of its own.
+func (s *Store) checkNotSystem(c *Cluster) error {
+	if s.opts.SingleTenant {
+		return CodeSystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant")
+	}
+	if c.BrokerTenant == defaultTenant {
+		return CodeSystemTenant.Errorf("cluster %s is the broker's default tenant: "+
+			"its sink is set with QUEEN_S3_* variables, and its data is never purged", c.Slug)
+	}
+	return nil
+}

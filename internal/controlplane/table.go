@@ -1,0 +1,150 @@
+package controlplane
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/internal/sinkapi"
+)
+
+// The tables.
+const (
+	tenants    table[Tenant]    = "px.tenants"
+	clusters   table[Cluster]   = "px.clusters"
+	apiKeys    table[keyRow]    = "px.keys"
+	sinks      table[sinkRow]   = "px.s3sinks"
+	tombstones table[tombstone] = "px.purged"
+)
+
+// Prefixes of keys. A row is stored under byID. The others are indexes, whose values are IDs.
+const (
+	byID           = "#"
+	bySlug         = "slug/"
+	byHash         = "hash/"
+	byBrokerTenant = "broker/"
+	byOwner        = "owner/" // followed by <ID of the owner>/<ID>
+)
+
+// row is a JSON document in a table.
+type row interface {
+	// keys returns the row's ID and the keys of its index entries. They never change.
+	keys() (id string, indexes []string)
+}
+
+// table is the KV namespace that holds the rows of one type.
+type table[T row] string
+
+// get returns the row with this ID, or nil.
+func (t table[T]) get(tx *transaction, id string) (*T, error) {
+	entry, ok, err := tx.reader.Document(proxyTenant, string(t), byID+id)
+	if err != nil || !ok {
+		return nil, err
+	}
+	return decodeEntry[T](entry)
+}
+
+// mustGet is get for an ID that another entry refers to. A missing row is an error.
+func (t table[T]) mustGet(tx *transaction, id string) (*T, error) {
+	found, err := t.get(tx, id)
+	if err == nil && found == nil {
+		err = fmt.Errorf("row %s of %s is missing", id, t)
+	}
+	return found, err
+}
+
+// lookup returns the row with this index key, or nil.
+func (t table[T]) lookup(tx *transaction, index string) (*T, error) {
+	entry, ok, err := tx.reader.Document(proxyTenant, string(t), index)
+	if err != nil || !ok {
+		return nil, err
+	}
+	return t.resolve(tx, entry)
+}
+
+// find returns the row with this ID or slug, or nil.
+func (t table[T]) find(tx *transaction, ref string) (*T, error) {
+	if isID(ref) {
+		return t.get(tx, ref)
+	}
+	return t.lookup(tx, bySlug+ref)
+}
+
+// resolve returns the row of an index entry.
+func (t table[T]) resolve(tx *transaction, index kv.Entry) (*T, error) {
+	id, err := decodeEntry[string](index)
+	if err != nil {
+		return nil, err
+	}
+	return t.mustGet(tx, *id)
+}
+
+// ownedBy returns up to limit rows of an owner.
+func (t table[T]) ownedBy(tx *transaction, owner string, limit int) ([]*T, error) {
+	entries, _, err := tx.reader.Documents(proxyTenant, string(t), byOwner+owner+"/", limit)
+	if err != nil {
+		return nil, err
+	}
+	rows := make([]*T, len(entries))
+	for i, entry := range entries {
+		if rows[i], err = t.resolve(tx, entry); err != nil {
+			return nil, err
+		}
+	}
+	return rows, nil
+}
+
+// scan calls fn for every row in the order of IDs, with the view that the row is from.
+func (t table[T]) scan(s *Store, fn func(*transaction, *T) error) error {
+	if err := s.checkReady(); err != nil {
+		return err
+	}
+	return s.opts.Broker.State().ScanDocuments(proxyTenant, string(t), byID, func(r *state.Reader, e kv.Entry) error {
+		found, err := decodeEntry[T](e)
+		if err != nil {
+			return err
+		}
+		return fn(&transaction{reader: r}, found)
+	})
+}
+
+// all returns every row in the order of IDs.
+func (t table[T]) all(s *Store) ([]T, error) {
+	rows := []T{}
+	err := t.scan(s, func(_ *transaction, found *T) error {
+		rows = append(rows, *found)
+		return nil
+	})
+	return rows, err
+}
+
+// put writes a row and its index entries.
+func (t table[T]) put(tx *transaction, r *T) error {
+	value, err := sinkapi.MarshalEntry(r)
+	if err != nil {
+		return err
+	}
+	id, indexes := (*r).keys()
+	tx.writes = append(tx.writes, putOp(string(t), byID+id, value))
+	for _, key := range indexes {
+		tx.writes = append(tx.writes, putOp(string(t), key, []byte(`"`+id+`"`)))
+	}
+	return nil
+}
+
+// delete removes a row and its index entries, if they exist.
+func (t table[T]) delete(tx *transaction, r *T) {
+	id, indexes := (*r).keys()
+	for _, key := range append(indexes, byID+id) {
+		tx.writes = append(tx.writes, kv.Op{Kind: kv.Delete, NS: string(t), Key: key})
+	}
+}
+
+func decodeEntry[T any](entry kv.Entry) (*T, error) {
+	value := new(T)
+	if err := json.Unmarshal(entry.Value, value); err != nil {
+		return nil, fmt.Errorf("decode control plane entry %s: %w", entry.Key, err)
+	}
+	return value, nil
+}

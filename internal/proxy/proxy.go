@@ -1,0 +1,142 @@
+// Package proxy serves the port for tenants (docs/tenants.md). It checks a request's API key, host,
+// scopes and cluster status against this node's applied state, and then calls the broker's handler
+// in the same process. The tenant is passed in the context, so no header can change it.
+package proxy
+
+import (
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/rs/zerolog"
+
+	"queen/broker/api"
+	"queen/internal/controlplane"
+	"queen/internal/record"
+	"queen/internal/secret"
+)
+
+// Options configures the proxy.
+type Options struct {
+	Store  *controlplane.Store
+	Broker http.Handler  // the broker's HTTP API
+	Token  secret.String // of the control plane; unset: it is not served
+	// SharedHosts are the hosts, in lower case, on which the API key selects the cluster.
+	SharedHosts []string
+	// MaxRequests limits the concurrent requests of all clusters. One cluster gets at most half.
+	MaxRequests int
+	Log         zerolog.Logger
+}
+
+type proxy struct {
+	opts         Options
+	controlPlane http.Handler
+	router       api.Router
+	requests     *requestLimiter
+}
+
+// New returns the handler of the proxy port.
+func New(opts Options) http.Handler {
+	return &proxy{
+		opts:         opts,
+		controlPlane: controlplane.NewHandler(opts.Store, opts.Token, opts.Broker),
+		router:       api.NewRouter(),
+		requests:     newRequestLimiter(opts.MaxRequests),
+	}
+}
+
+// ServeHTTP implements http.Handler.
+func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, controlplane.PathPrefix) {
+		p.controlPlane.ServeHTTP(w, r)
+		return
+	}
+	if err := p.serveDataPlane(w, r); err != nil {
+		p.opts.Log.Debug().Str("client", r.RemoteAddr).Err(err).Msg("request rejected")
+		controlplane.WriteError(w, p.opts.Log, err)
+	}
+}
+
+func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
+	route := p.router.Find(r)
+	if route != nil && route.Access == api.AccessPublic { // health checks have no key and no host name
+		p.forward(w, r, api.Principal{Tenant: record.DefaultTenant})
+		return nil
+	}
+	caller, err := p.authenticate(r)
+	if err != nil {
+		return err
+	}
+	if caller == nil {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+		return controlplane.CodeUnauthorized.Errorf(
+			"the API key is missing or not valid: send it as Authorization: Bearer <key>")
+	}
+	if err := authorize(caller, route); err != nil {
+		return err
+	}
+	if !p.requests.tryAcquire(caller.Cluster) {
+		w.Header().Set("Connection", "close")
+		return controlplane.CodeRateLimited.Errorf("cluster %s has too many requests in progress: try again",
+			caller.Cluster)
+	}
+	defer p.requests.release(caller.Cluster)
+	p.forward(w, r, caller.Principal)
+	return nil
+}
+
+func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Principal) {
+	p.opts.Broker.ServeHTTP(w, r.WithContext(api.WithPrincipal(r.Context(), principal)))
+}
+
+// authenticate returns the holder of the request's API key, or nil if it has no valid key. It fails
+// if the host names no cluster, or another one than the key.
+func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
+	caller, err := p.opts.Store.Authenticate(apiKey(r))
+	if err != nil {
+		return nil, err
+	}
+	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
+	slug, _, _ := strings.Cut(host, ".")
+	if slices.Contains(p.opts.SharedHosts, host) || caller != nil && caller.Cluster == slug {
+		return caller, nil
+	}
+	switch known, err := p.opts.Store.HasCluster(slug); {
+	case err != nil:
+		return nil, err
+	case !known:
+		return nil, controlplane.CodeHostUnknown.Errorf(
+			"host %.64q does not start with the slug of a cluster, and is not in QUEEN_PROXY_SHARED_HOSTS", host)
+	case caller != nil:
+		return nil, controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug)
+	}
+	return nil, nil
+}
+
+// apiKey returns the credentials in the Authorization header. As with a JWT, Bearer is optional.
+func apiKey(r *http.Request) string {
+	value := r.Header.Get("Authorization")
+	if scheme, key, ok := strings.Cut(value, " "); ok && strings.EqualFold(scheme, "Bearer") {
+		return strings.TrimSpace(key)
+	}
+	return value
+}
+
+// authorize checks the cluster's status and the key's scopes. If route is nil, the broker responds
+// with 404 or 405.
+func authorize(caller *controlplane.Caller, route *api.Route) error {
+	switch {
+	case !caller.Status.Serving():
+		return controlplane.CodeSuspended.Errorf("cluster %s has the status %s", caller.Cluster, caller.Status)
+	case route == nil:
+		return nil
+	case route.Scope != api.ScopeTenant:
+		return controlplane.CodeForbidden.Errorf("this route is for operators, on the broker's own port")
+	case !caller.Allows(route.Access):
+		return controlplane.CodeForbidden.Errorf("the scopes of this API key do not give %s access", route.Access)
+	case caller.Status == controlplane.StatusPushBlocked && route.Access == api.AccessWriteOnly:
+		return controlplane.CodePushBlocked.Errorf("pushes to cluster %s are blocked", caller.Cluster)
+	}
+	return nil
+}
