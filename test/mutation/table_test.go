@@ -147,7 +147,7 @@ var table = []mutation{
 		invariant:   bytes,
 		description: "the encoder's concurrency is 1: quietly another stream under the same encoder id",
 		file:        "encode/codec/zstd.go", from: "zstdConcurrency = 2", to: "zstdConcurrency = 1",
-		pkg: "encode", test: "TestOutputMatchesGoldenBytes", wantMessage: "other bytes need another Encoder()",
+		pkg: "encode", test: "TestOutputMatchesGoldenBytes", wantMessage: "changed bytes need a new Encoder()",
 	},
 	{
 		invariant: bytes, description: "a redo uses the current settings",
