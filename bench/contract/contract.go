@@ -36,6 +36,9 @@ func Targets() []Target {
 		{"push.p99", "push", "push p99, sink at full speed against none", "<= 1.5x", "latency"},
 		{"restart.ready", "restart", "restart with 10 GB of log", "< 5 s", "restart"},
 		{"restart.takeover", "restart", "a killed owner's queues are taken over", "<= TTL + 2 s", "takeover"},
+		{"tenants.memory", "tenants", "100 tenants of 20 queues, memory", "<= QUEEN_S3_MEMORY_MB + 64 MB", "tenants"},
+		{"tenants.lag", "tenants", "lag of the others while 10 tenants' buckets hang",
+			"< 2 windows + guard", "tenants"},
 	}
 }
 

@@ -14,7 +14,7 @@ func TestEveryTargetIsListedOnce(t *testing.T) {
 	}{
 		{"backfill of one queue, JSONL+zstd", 1}, {"the same, Parquet+zstd", 1}, {"encoders alone", 2},
 		{"memory of the sink", 2},
-		{"cost of scale", 4}, {"lag", 2}, {"push", 3}, {"restart", 2},
+		{"cost of scale", 4}, {"lag", 2}, {"push", 3}, {"restart", 2}, {"tenants", 2},
 	}
 	got, names, whats := map[string]int{}, map[string]bool{}, map[string]bool{}
 	var order []string

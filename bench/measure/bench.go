@@ -73,7 +73,7 @@ type Bench struct {
 func Kinds() []string {
 	return []string{
 		"backfill", "parquet", "push", "latency", "memory", "parquet-memory", "parquet-encoder", "idle", "lag",
-		"restart", "takeover",
+		"restart", "takeover", "tenants",
 	}
 }
 
@@ -82,7 +82,7 @@ func (b *Bench) Run(ctx context.Context, kind string) error {
 	run := map[string]func(context.Context) error{
 		"backfill": b.backfills, "parquet": b.backfills, "parquet-memory": b.memory, "parquet-encoder": b.encoders,
 		"push": b.pushes, "latency": b.measureLatency, "memory": b.memory,
-		"idle": b.idle, "lag": b.lag, "restart": b.restarts, "takeover": b.takeovers,
+		"idle": b.idle, "lag": b.lag, "restart": b.restarts, "takeover": b.takeovers, "tenants": b.tenants,
 	}[kind]
 	if run == nil {
 		return fmt.Errorf("unknown measurement %q: use one of %s", kind, strings.Join(Kinds(), ", "))

@@ -37,8 +37,8 @@ type broker struct {
 // address is host:port.
 func (q *broker) address() string { return strings.TrimPrefix(q.url, "http://") }
 
-// lineBuffer is the capacity for what a broker logs while nobody reads: ten thousand queues log several
-// lines each.
+// lineBuffer is the capacity for what a broker logs while nobody reads: ten thousand queues log
+// several lines each.
 const lineBuffer = 1 << 17
 
 // start runs a broker on a directory. It returns as soon as the process runs; see ready.
@@ -154,6 +154,7 @@ func (q *broker) lags(ctx context.Context) (map[string]float64, error) {
 type status struct {
 	S3 struct {
 		Sinks []struct {
+			Bucket struct{ Name string }
 			Queues []struct {
 				Name       string
 				OwnedHere  bool

@@ -90,7 +90,7 @@ func decode(text []byte) (*Manifest, error) {
 	}
 	if n, err := hex.Decode(m.ClusterID[:], []byte(clusterID[:min(len(clusterID), 32)])); err != nil ||
 		n != len(m.ClusterID) {
-		return nil, fmt.Errorf("seed %q", clusterID)
+		return nil, fmt.Errorf("invalid cluster ID %q", clusterID)
 	}
 	var err error
 	if m.Members, err = hex.DecodeString(members); err != nil {

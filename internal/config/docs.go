@@ -68,7 +68,8 @@ func scopeDescription(s Scope) string {
 	case Process:
 		return "These and all following settings apply only when QUEEN_S3_EMBEDDED is true."
 	case PerSink:
-		return "Settings of one sink. QUEEN_S3_EMBEDDED starts it, and QUEEN_S3_QUEUES selects its queues."
+		return "Settings of one sink. QUEEN_S3_EMBEDDED starts it, and QUEEN_S3_QUEUES selects its queues. " +
+			"With the embedded proxy, leave all of them unset to run only the sinks of tenants."
 	}
 	return "Shared by every sink of the node."
 }

@@ -110,7 +110,11 @@ func (c *Config) loadSink(env environment) error {
 		return err
 	}
 	c.Sink.Tenant = record.DefaultTenant
-	if err := cmp.Or(c.load(env, Process), c.loadPerSink(env), c.load(env, Node), checkProxies(env)); err != nil {
+	var sinkErr error
+	if env["QUEEN_S3_QUEUES"] != "" || c.Proxy == nil { // with the proxy, a node may run only tenants' sinks
+		sinkErr = c.loadPerSink(env)
+	}
+	if err := cmp.Or(c.load(env, Process), sinkErr, c.load(env, Node), checkProxies(env)); err != nil {
 		return err
 	}
 	c.Sink.Instance = instanceName(c.Sink.Instance, c.NodeID, hostname(env))

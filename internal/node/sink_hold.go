@@ -14,7 +14,8 @@ import (
 	"queen/internal/record"
 )
 
-// checkAllSinkHolds checks every queue at startup, because a sink may have been renamed or removed.
+// checkAllSinkHolds checks every queue of the default tenant at startup, because a sink may have
+// been renamed or removed.
 func (n *Node) checkAllSinkHolds() {
 	var queues []*state.QueueConfig
 	// Read fails only if the state is closed or has failed, which is reported elsewhere.
@@ -25,12 +26,13 @@ func (n *Node) checkAllSinkHolds() {
 	n.checkSinkHolds(queues...)
 }
 
-// checkSinkHolds warns, once per sink name, about queues whose retentionSinkHold names no sink that
-// mirrors them. Such a hold keeps records for its maximum time, which can fill the disk.
+// checkSinkHolds warns, once per sink name, about queues of one tenant whose retentionSinkHold
+// names no sink that mirrors them. Such a hold keeps records for its maximum time, which can fill
+// the disk.
 func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
 	unmirrored := map[string][]string{} // queue names by sink name
 	for _, q := range queues {
-		if sink := q.Option(command.OptRetentionSinkHold).Str; sink != "" && !n.mayMirror(sink, q.Name) {
+		if sink := q.Option(command.OptRetentionSinkHold).Str; sink != "" && !n.mayMirror(sink, q) {
 			unmirrored[sink] = append(unmirrored[sink], q.Name)
 		}
 	}
@@ -38,6 +40,7 @@ func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
 	for _, sink := range slices.Sorted(maps.Keys(unmirrored)) {
 		names := unmirrored[sink]
 		log.Warn().Str("sink", sink).Str("queue", names[0]).Int("other_queues", len(names)-1).
+			Stringer("tenant", uuid.UUID(queues[0].Tenant)).
 			Msg("retentionSinkHold names no running sink of this queue, so records are kept for " +
 				"retentionSinkHoldMaxSeconds: compare it with QUEEN_S3_SINK and QUEEN_S3_QUEUES")
 	}
@@ -45,13 +48,16 @@ func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
 
 // mayMirror reports whether a running sink may mirror a queue. The queues of a sink that runs only
 // on other nodes are not known here.
-func (n *Node) mayMirror(sink, queue string) bool {
-	if local := n.opts.Config.Sink; local != nil && local.Name == sink {
-		return local.All || slices.Contains(local.Queues, queue)
+func (n *Node) mayMirror(sink string, q *state.QueueConfig) bool {
+	tenant := uuid.UUID(q.Tenant).String()
+	if n.sink != nil {
+		if local := n.sink.Settings(tenant); local != nil && local.Name == sink {
+			return local.All || slices.Contains(local.Queues, q.Name)
+		}
 	}
 	if n.opts.Config.Cluster == nil {
 		return false
 	}
-	nodes, err := n.broker.LocalKV(record.DefaultTenant).Prefix(context.Background(), commit.PresencePrefix(sink))
+	nodes, err := n.broker.LocalKV(tenant).Prefix(context.Background(), commit.PresencePrefix(sink))
 	return err != nil || len(nodes) > 0
 }

@@ -51,11 +51,28 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		}
 	}
 	var err error
-	r.Manager, err = sink.NewManager(sink.ManagerOptions{Config: node, Connect: connect, Logger: log})
+	r.Manager, err = sink.NewManager(sink.ManagerOptions{
+		Config:  node,
+		Connect: connect,
+		Tenants: n.tenantSinks,
+		Logger:  log,
+	})
 	if err != nil {
 		return nil, err
 	}
 	return r, nil
+}
+
+// tenantSinks returns the sinks that the control plane wants to run.
+func (n *Node) tenantSinks(ctx context.Context) (settings []sink.TenantSettings, err error) {
+	if n.controlPlane == nil {
+		return nil, nil
+	}
+	sinks, err := n.controlPlane.Sinks(ctx)
+	for _, s := range sinks {
+		settings = append(settings, sink.TenantSettings(s))
+	}
+	return settings, err
 }
 
 func (r *sinkRunner) start() {

@@ -28,7 +28,7 @@ type ManagerOptions struct {
 	Config *config.Sink
 	// Connect returns the options of the sink with these settings. All must have the same Shared.
 	Connect func(*config.Sink) Options
-	// Tenants, if set, returns the other sinks that should run now, at most one per tenant.
+	// Tenants returns the other sinks that should run now, at most one per tenant.
 	Tenants func(context.Context) ([]TenantSettings, error)
 	Logger  zerolog.Logger
 }
@@ -99,9 +99,6 @@ func (m *Manager) Stop() { m.stop() }
 // reconcile passes the current settings to each tenant, and returns the new tenants. A tenant that
 // is still draining is started again by a later call. A failed read changes nothing.
 func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
-	if m.opts.Tenants == nil {
-		return nil
-	}
 	wanted, err := m.opts.Tenants(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()

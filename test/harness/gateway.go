@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -19,22 +20,33 @@ type Gateway struct {
 	*Process
 	Root string
 	URL  string
+
+	buckets []string
 }
 
 // StartGateway starts a gateway with the given buckets under root.
 func StartGateway(t testing.TB, root string, buckets ...string) *Gateway {
 	t.Helper()
+	g := &Gateway{Root: root, URL: fmt.Sprintf("http://127.0.0.1:%d", FreePort(t)), buckets: buckets}
+	g.SetAccount(t, AccessKey, SecretKey)
+	return g
+}
+
+// SetAccount starts the gateway again, so that it accepts only these credentials.
+func (g *Gateway) SetAccount(t testing.TB, accessKey, secretKey string) {
+	t.Helper()
 	b, err := Build()
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr := fmt.Sprintf("127.0.0.1:%d", FreePort(t))
-	args := append([]string{root, addr, AccessKey, SecretKey}, buckets...)
-	g := &Gateway{Process: Start(t, exec.Command(b.Gateway, args...)), Root: root, URL: "http://" + addr}
+	if g.Process != nil {
+		g.Kill()
+	}
+	args := append([]string{g.Root, strings.TrimPrefix(g.URL, "http://"), accessKey, secretKey}, g.buckets...)
+	g.Process = Start(t, exec.Command(b.Gateway, args...))
 	if _, err := g.WaitLine("ready", 20*time.Second); err != nil {
 		t.Fatalf("gateway: %v", err)
 	}
-	return g
 }
 
 // Lake returns the directory of a bucket: its objects are plain files there, by key.

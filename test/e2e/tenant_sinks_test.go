@@ -1,0 +1,234 @@
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+const walkthroughToken = "the-control-plane-token-of-the-test"
+
+// tenantCell is three nodes with the embedded proxy.
+type tenantCell struct {
+	*harness.Cluster
+	t     *testing.T
+	ports [4]int // of the proxies, by node ID
+}
+
+func (c *tenantCell) launch(id int, pairs ...string) *harness.Broker {
+	return c.Launch(id, append(pairs, "QUEEN_PROXY_PORT", fmt.Sprint(c.ports[id]))...)
+}
+
+func (c *tenantCell) proxyURL(id int) string { return fmt.Sprint("http://127.0.0.1:", c.ports[id]) }
+
+// call sends a request to the proxy of a node. Status 0 means that there was no response.
+func (c *tenantCell) call(id int, method, path, body string, header http.Header) (status int, response string) {
+	req, err := http.NewRequest(method, c.proxyURL(id)+path, strings.NewReader(body))
+	if err != nil {
+		return 0, err.Error()
+	}
+	req.Header = header
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := (&http.Client{Timeout: time.Minute}).Do(req)
+	if err != nil {
+		return 0, err.Error()
+	}
+	defer resp.Body.Close()
+	out, _ := io.ReadAll(resp.Body) // callers check the content
+	return resp.StatusCode, string(out)
+}
+
+func (c *tenantCell) control(method, path, body string) string {
+	c.t.Helper()
+	status, out := c.call(1, method, "/api/cp/"+path, body, http.Header{"X-Queen-Cp-Token": {walkthroughToken}})
+	if status/100 != 2 {
+		c.t.Fatalf("%s %s: %d %s", method, path, status, out)
+	}
+	return out
+}
+
+// testTenant is a tenant with its own S3 server and account.
+type testTenant struct {
+	cell                    *tenantCell
+	slug, format, uuid, key string
+	store                   *harness.Gateway
+	acknowledged            atomic.Int64
+}
+
+func (c *tenantCell) provision(slug, format string) *testTenant {
+	var resp struct {
+		Cluster struct {
+			UUID string `json:"broker_tenant_uuid"`
+		}
+		Key struct {
+			APIKey string `json:"api_key"`
+		}
+	}
+	if err := json.Unmarshal([]byte(c.control("POST", "provision", `{"tenant_slug":"`+slug+`"}`)), &resp); err != nil {
+		c.t.Fatal(err)
+	}
+	n := &testTenant{cell: c, slug: slug, format: format, uuid: resp.Cluster.UUID, key: resp.Key.APIKey}
+	n.store = harness.StartGateway(c.t, c.t.TempDir(), slug)
+	n.store.SetAccount(c.t, slug, "hidden-"+slug)
+	n.putSink("hidden-" + slug)
+	return n
+}
+
+func (n *testTenant) putSink(secret string) {
+	n.cell.control("PUT", "clusters/"+n.slug+"/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,`+
+		`"bucket":%[2]q,"accessKey":%[2]q,"secretKey":%q,"queues":"*","format":%q,"maxWindowMs":1000}`,
+		n.store.URL, n.slug, secret, n.format))
+}
+
+// push sends the next record, to one of three queues. Until that is acknowledged, it sends the
+// same.
+func (n *testTenant) push(node int) (status int) {
+	i := n.acknowledged.Load()
+	body := harness.PushBody([]harness.Item{{
+		Queue: fmt.Sprint("orders-", i%3), Partition: "p", TxID: fmt.Sprint(i), Payload: fmt.Sprintf(`"%s %d"`,
+			n.slug, i),
+	}})
+	status, _ = n.cell.call(node, "POST", "/api/v1/push", string(body),
+		http.Header{"Authorization": {"Bearer " + n.key}})
+	if status == http.StatusCreated {
+		n.acknowledged.Add(1)
+	}
+	return status
+}
+
+// waitMirrored waits until the lake has each acknowledged record, and this many more, exactly once.
+func (n *testTenant) waitMirrored(more int64) {
+	n.cell.t.Helper()
+	want := n.acknowledged.Load() + more
+	harness.Eventually(n.cell.t, time.Minute, func() (bool, string) {
+		_, lines := harness.RunCommand(n.cell.t, "lake", "cat", n.store.Lake(n.slug))
+		for i := range want {
+			if count := strings.Count(lines, fmt.Sprintf(`"%s %d"`, n.slug, i)); count != 1 {
+				return false, fmt.Sprintf("record %d of %s is in its lake %d times", i, n.slug, count)
+			}
+		}
+		return true, ""
+	})
+}
+
+// waitUntilSinkIsGone waits until no node has the tenant in its status or its metrics.
+func (n *testTenant) waitUntilSinkIsGone() {
+	n.cell.t.Helper()
+	for _, b := range n.cell.Nodes {
+		for _, path := range []string{"/status", "/metrics/prometheus"} {
+			harness.Eventually(n.cell.t, time.Minute, func() (bool, string) {
+				status, out, _ := b.Do("GET", path, nil)
+				return status == http.StatusOK && !strings.Contains(string(out), n.uuid), string(out)
+			})
+		}
+	}
+}
+
+// It follows the walk-through of docs/tenants.md on three nodes, under load.
+func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
+	c := &tenantCell{t: t, Cluster: harness.NewCluster(t, harness.Env{
+		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
+		"QUEEN_PROXY_CP_TOKEN": walkthroughToken, "QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32),
+		"QUEEN_S3_SAFE_GUARD_MS": "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS": "100", "QUEEN_S3_LEASE_TTL_MS": "3000",
+	})}
+	var processes []*harness.Broker
+	for id := 1; id <= 3; id++ {
+		c.ports[id] = harness.FreePort(t)
+		processes = append(processes, c.launch(id))
+	}
+	for _, b := range c.Nodes {
+		b.WaitHealthy(t)
+	}
+	acme, globex := c.provision("acme", "parquet"), c.provision("globex", "jsonl")
+	tenants := []*testTenant{acme, globex}
+
+	ctx, stopLoad := context.WithCancel(t.Context())
+	var load sync.WaitGroup
+	defer load.Wait()
+	defer stopLoad()
+	for _, n := range tenants {
+		load.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				n.push(i%3 + 1)
+				<-time.After(20 * time.Millisecond)
+			}
+		})
+	}
+	bothProgress := func(after string) {
+		t.Helper()
+		t.Log(after)
+		acme.waitMirrored(10)
+		globex.waitMirrored(10)
+	}
+	bothProgress("started")
+
+	acme.putSink("hidden-but-wrong")
+	waitForText(t, c.Nodes[2], "/status", "the previous ones stay in use", "SignatureDoesNotMatch")
+	bothProgress("a wrong secret was set")
+
+	acme.store.SetAccount(t, "acme", "hidden-rotated") // the old secret is revoked first
+	acme.putSink("hidden-rotated")
+	bothProgress("the secret was rotated")
+
+	waitForText(t, c.Nodes[3], "/status", `"ownedHere":true`)
+	c.Nodes[3].Kill()
+	bothProgress("an owner was killed")
+
+	processes = append(processes, c.launch(3, "QUEEN_ENCRYPTION_KEY", strings.Repeat("cd", 32)))
+	waitForText(t, c.Nodes[3], "/status", `"phase":"error"`, "QUEEN_ENCRYPTION_KEY")
+	waitForText(t, c.Nodes[3], "/metrics/prometheus", `queen_s3_healthy{tenant="`+acme.uuid+`"} 0`)
+	bothProgress("it came back with another key")
+
+	c.control("PUT", "tenants/globex/status", `{"status":"suspended"}`)
+	globex.waitUntilSinkIsGone()
+	if status := globex.push(1); status != http.StatusForbidden {
+		t.Errorf("a suspended tenant's push got %d", status)
+	}
+	acme.waitMirrored(10)
+	c.control("PUT", "tenants/globex/status", `{"status":"active"}`)
+	bothProgress("a tenant was suspended and resumed")
+
+	stopLoad()
+	load.Wait()
+	for _, n := range tenants {
+		n.waitMirrored(0)
+		code, out := harness.RunCommand(t, "lake", "verify", n.store.Lake(n.slug), "--broker", c.proxyURL(1),
+			"--token", n.key)
+		if t.Log(out); code != 0 ||
+			!strings.Contains(out, fmt.Sprintf(" %d compared with the log", n.acknowledged.Load())) {
+			t.Errorf("the audit of %s failed; %d records were acknowledged", n.slug, n.acknowledged.Load())
+		}
+	}
+
+	before := harness.Keys(t, globex.store.Lake("globex"))
+	c.control("PUT", "tenants/globex/status", `{"status":"deleting"}`)
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		out := c.control("POST", "tenants/globex/purge", "")
+		return strings.Contains(out, `"done":true`), out
+	})
+	c.control("DELETE", "tenants/globex", "")
+	globex.waitUntilSinkIsGone()
+	after := harness.Keys(t, globex.store.Lake("globex"))
+	for key, sum := range before {
+		if after[key] != sum || !strings.Contains(key, globex.uuid) {
+			t.Errorf("%s was deleted or changed, or belongs to another tenant", key)
+		}
+	}
+	for _, n := range tenants {
+		harness.MustBeClean(t, n.store.Lake(n.slug), "")
+	}
+	for _, b := range processes {
+		if b.Count("hidden-")+b.Count(acme.key)+b.Count(walkthroughToken) > 0 {
+			t.Error("a secret is in the log")
+		}
+	}
+}
