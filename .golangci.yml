@@ -101,6 +101,7 @@ linters:
             - queen/internal/record
             - queen/internal/sinkapi
             - queen/upload
+            - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry
             - queen/internal/secret
@@ -121,6 +122,7 @@ linters:
             - queen/internal/sinkapi
             - queen/internal/durable
             - queen/internal/exposition
+            - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry
             - queen/internal/secret
@@ -206,6 +208,7 @@ linters:
           list-mode: lax
           files:
             - "$all"
+            - "!${base-path}/broker/api/decompress.go"
             - "!${base-path}/encode/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/pagecodec/**"

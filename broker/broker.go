@@ -47,6 +47,9 @@ type Options struct {
 	// SnapshotBytes is the total size of full raft log files that triggers a snapshot; 0 means 512
 	// MiB.
 	SnapshotBytes int64
+	// DiskReserve is the free space in bytes below which pushes are rejected; 0 means 512 MiB, or
+	// half of the disk if that is less.
+	DiskReserve int64
 	// Fatal is called once, with the error after which only a restart is safe. It must not wait for
 	// Close.
 	Fatal func(error)
@@ -108,9 +111,9 @@ type Broker struct {
 	snapshots       snapshotState
 	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
 
-	wakeFlush chan struct{}         // signals that diskCheckBytes more were applied
+	wakeFlush chan struct{}         // signals that wakeFlushBytes more were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
-	diskFull  atomic.Bool           // less than the reserve is free on disk
+	space     diskSpace             // result of the last check
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
@@ -281,7 +284,7 @@ func (b *Broker) admit(kind command.Kind) error {
 	switch {
 	case b.failure.Load() != nil:
 		return raftnode.ErrNoLeader
-	case kind == command.KindPush && b.diskFull.Load():
+	case kind == command.KindPush && b.space.full.Load():
 		return raftlog.ErrDiskFull
 	}
 	return b.checkClusterVersion(kind)
@@ -296,7 +299,7 @@ func (b *Broker) Node() *raftnode.Node { return b.node }
 // Status describes this node's replication.
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
-	s.DiskFull = s.DiskFull || b.diskFull.Load()
+	s.DiskFull = s.DiskFull || b.space.full.Load()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false
 		s.Failure = (*f).Error()

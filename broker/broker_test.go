@@ -280,7 +280,7 @@ func TestFatalStopsProposals(t *testing.T) {
 
 func TestFullDiskRejectsPushes(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
-	b.diskFull.Store(true)
+	b.space.full.Store(true)
 	if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftlog.ErrDiskFull) {
 		t.Errorf("push: %v", err)
 	}

@@ -13,26 +13,27 @@ const (
 	smallFlushBytes    = 16 << 20        // with fewer unflushed bytes, wait for maxFlushDelayTicks
 	maxFlushDelayTicks = 6               // in units of flushInterval
 	flushBytes         = 256 << 20       // keeps pebble's memory small
-	diskCheckBytes     = 64 << 20        // the loop checks the disk each time this many bytes were applied
-	// diskReserve is the number of bytes that must stay free, so that pushes stop before the raft
-	// log, the segments and pebble run out of space.
-	diskReserve = 512 << 20
+	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
 )
 
-// stateMachine is the state that raft drives. It wakes the flush loop after every diskCheckBytes of
-// applied entries.
+// stateMachine is the state that raft drives. As entries are applied, it wakes the flush loop and
+// checks disk space. That check cannot be left to the loop, which may be busy for seconds.
 type stateMachine struct {
 	*state.State
-	wake chan struct{}
+	broker *Broker
 }
 
 // Apply applies one entry.
 func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	before := m.Unflushed()
 	results, err := m.State.Apply(index, entry)
-	if after := m.Unflushed(); after/diskCheckBytes != before/diskCheckBytes {
+	after := m.Unflushed()
+	if after/diskCheckBytes != before/diskCheckBytes {
+		m.broker.checkDiskSpace()
+	}
+	if after/wakeFlushBytes != before/wakeFlushBytes {
 		select {
-		case m.wake <- struct{}{}:
+		case m.broker.wakeFlush <- struct{}{}:
 		default:
 		}
 	}
@@ -94,6 +95,12 @@ func (b *Broker) reclaim() error {
 	if err := b.segments.Remove(b.pendingRemovals); err != nil {
 		return err
 	}
+	if len(b.pendingRemovals) > 0 && b.space.low.Load() {
+		// A removed file that was open for appending keeps its space until a sync closes it.
+		if err := b.segments.Sync(); err != nil {
+			return err
+		}
+	}
 	removals, err := b.state.Reclaim()
 	b.pendingRemovals = removals
 	return err
@@ -105,20 +112,4 @@ func (b *Broker) flush() error {
 		return err
 	}
 	return b.node.Flush()
-}
-
-// checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
-// its free space (in memory) is never full.
-func (b *Broker) checkDiskSpace() {
-	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
-	full := err == nil && usage.AvailBytes < diskReserve
-	if was := b.diskFull.Swap(full); was == full {
-		return
-	}
-	if full {
-		b.opts.Log.Error().Str("dir", b.opts.Dir).Uint64("free", usage.AvailBytes).Uint64("wanted", diskReserve).
-			Msg("disk is nearly full, rejecting pushes with 507; free disk space or shorten retention")
-	} else {
-		b.opts.Log.Info().Msg("disk space recovered, accepting pushes again")
-	}
 }

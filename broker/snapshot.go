@@ -16,6 +16,9 @@ const (
 	// maxPinnedBytes is the total size of files kept only by the current snapshot at which a new
 	// snapshot is taken to release them.
 	maxPinnedBytes = 1 << 30
+	// lowSpaceSnapshotBytes replaces both thresholds while disk space is low. On a full disk the
+	// log does not grow, so they would never be reached.
+	lowSpaceSnapshotBytes = 4 << 20
 	// snapshotRetryTicks is the number of flush ticks between a failed snapshot and the next
 	// attempt.
 	snapshotRetryTicks = 12
@@ -50,14 +53,20 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 		}
 		return false, nil
 	}
-	if b.snapshots.forced || b.node.LogBytes() >= b.opts.SnapshotBytes {
+	maxLog := b.opts.SnapshotBytes
+	maxPinned := int64(maxPinnedBytes)
+	if b.space.low.Load() {
+		maxLog = min(maxLog, lowSpaceSnapshotBytes)
+		maxPinned = lowSpaceSnapshotBytes
+	}
+	if b.snapshots.forced || b.node.LogBytes() >= maxLog {
 		return true, nil
 	}
 	if b.snapshots.newest == nil || !tick {
 		return false, nil
 	}
 	pinned, err := b.snapshots.newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
-	return pinned >= maxPinnedBytes, err
+	return pinned >= maxPinned, err
 }
 
 // trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps

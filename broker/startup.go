@@ -195,7 +195,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 		Rand:       b.opts.Rand,
 		Fatal:      b.fatal,
 		CacheBytes: cache,
-	}, stateMachine{State: b.state, wake: b.wakeFlush})
+	}, stateMachine{State: b.state, broker: b})
 	return err
 }
 

@@ -42,10 +42,16 @@ type Options struct {
 	Members Members
 	// Backup opens a backup of this node as a stream of size bytes. Nil disables the route.
 	Backup func() (stream io.ReadCloser, size int64, err error)
-	// MaxBody is the size limit of a request body, in bytes.
+	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
-	// Memory is the memory limit of the process in bytes, or 0 if unknown. Large request bodies
-	// share a fraction of it.
+	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
+	BodyMemory int64
+	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
+	// limit.
+	MaxQueues, MaxPartitions int
+	// MaxLongPolls is how many fetches may wait for records at once; 0 means no limit.
+	MaxLongPolls int
+	// Memory is the memory limit of the process in bytes, or 0 if unknown.
 	Memory uint64
 	// Now is the wall clock, used for message ids and metrics.
 	Now func() time.Time
@@ -93,20 +99,25 @@ func (o Options) Validate() error {
 	return errors.Join(errs...)
 }
 
-// server handles HTTP requests. Its only mutable state is counters, pools and the body limiter.
+// server handles HTTP requests. Its only mutable state is counters, pools and limiters.
 type server struct {
 	opts    Options
 	tenant  [16]byte
 	routes  []compiledRoute
 	ids     *idGenerator
 	buffers bufferPool
-	limiter *bodyLimiter
 	pushes  sync.Pool // of *pushRequest, cleared
 	metrics []prometheus.Gatherer
 
-	started  time.Time
-	requests atomic.Int64 // received requests
-	messages atomic.Int64 // stored messages
+	bodies    *bodyBudget
+	decoders  chan *decoder
+	creations *creationLimiter
+	longPolls atomic.Int64 // fetches that wait for records
+
+	started    time.Time
+	requests   atomic.Int64 // received requests
+	overloaded atomic.Int64 // requests rejected with 429
+	messages   atomic.Int64 // stored messages
 
 	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
 }
@@ -123,12 +134,14 @@ func New(opts Options) (http.Handler, error) {
 		return nil, errors.New("api: the default tenant is not a UUID")
 	}
 	s := &server{
-		opts:    opts,
-		tenant:  tenant,
-		routes:  compileRoutes(routesFor(opts)),
-		ids:     &idGenerator{now: opts.Now, rand: opts.Rand},
-		limiter: newBodyLimiter(opts.Memory, opts.MaxBody),
-		started: opts.Now(),
+		opts:      opts,
+		tenant:    tenant,
+		routes:    compileRoutes(routesFor(opts)),
+		ids:       &idGenerator{now: opts.Now, rand: opts.Rand},
+		bodies:    newBodyBudget(opts),
+		decoders:  newDecoderPool(),
+		creations: newCreationLimiter(opts),
+		started:   opts.Now(),
 	}
 	metrics, err := s.gatherers()
 	if err != nil {
@@ -171,9 +184,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
-		if r.ContentLength < 0 || r.ContentLength > maxPrealloc {
-			defer s.limiter.release(r)
-		}
+		defer s.bodies.release(r)
 		err = route.handle(s, w, r, params)
 	}
 	if err == nil {
@@ -185,6 +196,13 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else {
 		s.opts.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
 			Str("code", string(e.Code)).Msg("request rejected")
+	}
+	if e.Code == codeOverloaded {
+		s.overloaded.Add(1)
+	}
+	if e.Code == codeOverloaded || e.Code == codeEncoding {
+		s.rejectAndDrain(w, r, route.errorFormat, e)
+		return
 	}
 	route.errorFormat.write(w, r, e)
 }

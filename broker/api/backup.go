@@ -6,7 +6,6 @@ import (
 	"io"
 	"net/http"
 	"strconv"
-	"time"
 
 	"queen/broker/command"
 	"queen/broker/snapshot"
@@ -15,11 +14,7 @@ import (
 // BackupPath is the route that streams a backup.
 const BackupPath = "/api/v1/system/backup"
 
-// A backup may take any time, but the client must accept each chunk within backupStallTimeout.
-const (
-	backupChunkBytes   = 256 << 10
-	backupStallTimeout = time.Minute
-)
+const backupChunkBytes = 256 << 10
 
 // handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
 // before the request. With ?stale=true it has what this node has applied, which needs no quorum.
@@ -57,13 +52,8 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 	return nil
 }
 
-// sendBackup copies the stream to the client, without the server's limit on the total time.
+// sendBackup copies the stream to the client. The server disconnects a client that stalls.
 func (s *server) sendBackup(w http.ResponseWriter, stream io.Reader) error {
-	// Setting a deadline fails only if there is no connection.
-	conn := http.NewResponseController(w)
-	_ = conn.SetWriteDeadline(time.Time{})
-	stalled := time.AfterFunc(backupStallTimeout, func() { _ = conn.SetWriteDeadline(time.Unix(1, 0)) })
-	defer stalled.Stop()
 	var chunk bytes.Buffer
 	for !s.stopping() {
 		// Reading ahead ends the stream before the client has all of it and may ask for another.
@@ -75,9 +65,8 @@ func (s *server) sendBackup(w http.ResponseWriter, stream io.Reader) error {
 			return err
 		}
 		if n < backupChunkBytes {
-			return conn.Flush()
+			return http.NewResponseController(w).Flush()
 		}
-		stalled.Reset(backupStallTimeout)
 	}
 	return errors.New("this node is shutting down")
 }

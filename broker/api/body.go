@@ -5,11 +5,17 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"sync"
 )
 
-// maxPrealloc limits how many bytes the broker allocates because of a Content-Length alone.
-const maxPrealloc = 1 << 20
+const (
+	// maxPrealloc limits how many bytes the broker allocates because of a Content-Length alone.
+	maxPrealloc = 1 << 20
+	// smallBody is the size in bytes up to which a body does not count against the budget, so that
+	// small requests work under any load. The connection limit bounds their total.
+	smallBody = 16 << 10
+)
 
 // bufferPool is a pool of request buffers. A buffer that is not returned is garbage-collected as
 // usual.
@@ -30,68 +36,101 @@ func (p *bufferPool) get(n int) []byte {
 	return make([]byte, 0, max(n, minBufferSize))
 }
 
+// getBounded is get for a buffer that a client can hold for long: its capacity is at most 2n.
+func (p *bufferPool) getBounded(n int) []byte {
+	if n > minBufferSize/2 && n <= maxPooledBuffer {
+		b := p.get(n)
+		if cap(b) <= 2*n {
+			return b
+		}
+		p.put(b)
+	}
+	return make([]byte, 0, n)
+}
+
 // put returns a buffer that is no longer used.
 func (p *bufferPool) put(b []byte) {
-	if cap(b) > 0 && cap(b) <= maxPooledBuffer {
+	if cap(b) >= minBufferSize && cap(b) <= maxPooledBuffer {
 		p.pool.Put(&b)
 	}
 }
 
-// readBody reads the whole request body. A body over the limit is rejected before it is parsed, and
-// if its length is known, before it is read.
+// readBody reads the whole request body and decompresses it. A body over the limit is rejected
+// before it is parsed, and if its length is known, before it is read. The caller may put the result
+// into s.buffers when it is done with it.
 func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	return s.readBodyInto(w, r, func(n int) []byte { return make([]byte, 0, n) })
-}
-
-// readBodyInto is readBody with a custom allocator: get(n) returns a buffer of at least n bytes.
-func (s *server) readBodyInto(w http.ResponseWriter, r *http.Request, get func(int) []byte) ([]byte, error) {
 	if r.ContentLength > s.opts.MaxBody {
 		return nil, s.bodyTooLarge()
 	}
-	size := min(max(r.ContentLength, 512), maxPrealloc)
-	b := get(int(size) + 1) // one spare byte, so that the end is detected without growing
-	in := http.MaxBytesReader(w, r.Body, s.opts.MaxBody)
-	for {
-		if len(b) == cap(b) {
-			grown, err := s.growBody(r, b)
-			if err != nil {
+	encoding, err := contentEncoding(r)
+	if err != nil {
+		w.Header().Set("Accept-Encoding", "gzip, zstd")
+		return nil, err
+	}
+	body, err := s.readAll(r, r.Body, r.ContentLength)
+	switch {
+	case errors.As(err, new(*Error)):
+		return nil, err
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return nil, newError(codeBodyTimeout, "")
+	case err != nil:
+		return nil, newError(codeBadBody, "bad body: unexpected end of the request")
+	case encoding == "" || len(body) == 0:
+		return body, nil
+	}
+	defer s.buffers.put(body)
+	return s.decompress(r, encoding, body)
+}
+
+// readAll reads in to its end, into a buffer that counts against the budget of r. length is the
+// declared number of bytes, or -1. The buffer doubles as it fills, so a client cannot reserve much
+// more than it has sent. The error is an *Error if a limit is exceeded, or else that of in.
+func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, error) {
+	size := min(length, maxPrealloc)
+	if length < 0 {
+		length = s.opts.MaxBody
+		size = min(length, smallBody)
+	}
+	var b []byte
+	for reserved := int64(0); ; size = min(2*size, length) {
+		if size > smallBody {
+			if !s.bodies.tryAcquire(r, size-reserved) {
+				return nil, newError(codeOverloaded, fmt.Sprintf(
+					"the %d MiB for request bodies are in use (QUEEN_BODY_MEMORY_MB): try again",
+					s.bodies.capacity>>20))
+			}
+			reserved = size
+		}
+		// One spare byte, so that the end is detected without growing.
+		grown := append(s.buffers.getBounded(int(size)+1), b...)
+		s.buffers.put(b)
+		b = grown
+		for int64(len(b)) <= size {
+			n, err := in.Read(b[len(b) : size+1])
+			b = b[:len(b)+n]
+			switch {
+			case int64(len(b)) > length:
+				return nil, s.bodyTooLarge()
+			case err == io.EOF:
+				return b, nil
+			case err != nil:
 				return nil, err
 			}
-			b = grown
-		}
-		n, err := in.Read(b[len(b):cap(b)])
-		b = b[:len(b)+n]
-		if err == io.EOF {
-			if r.ContentLength < 0 {
-				s.limiter.shrink(r, int64(len(b)))
-			}
-			return b, nil
-		}
-		if err != nil {
-			var tooLarge *http.MaxBytesError
-			if errors.As(err, &tooLarge) {
-				return nil, s.bodyTooLarge()
-			}
-			return nil, newError(codeBadBody, "bad body: unexpected end of the request")
 		}
 	}
 }
 
-// growBody copies the received part of a body to a larger buffer. Once the client has sent
-// maxPrealloc bytes, its Content-Length is trusted and the new buffer fits the whole body.
-func (s *server) growBody(r *http.Request, b []byte) ([]byte, error) {
-	size := r.ContentLength + 1
-	weight := r.ContentLength
-	if r.ContentLength < 0 {
-		size = min(2*int64(cap(b)), s.opts.MaxBody+1)
-		weight = s.opts.MaxBody
+// rejectAndDrain sends an error at once, and then discards the rest of the body. Many clients read
+// the response only when they have sent everything, and would otherwise see a connection reset.
+func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *Error) {
+	s.bodies.release(r)
+	w.Header().Set("Connection", "close")
+	conn := http.NewResponseController(w)
+	duplex := conn.EnableFullDuplex() == nil
+	format.write(w, r, e)
+	if duplex && conn.Flush() == nil {
+		_, _ = io.CopyN(io.Discard, r.Body, s.opts.MaxBody) // the connection is closed in any case
 	}
-	if size > maxPrealloc+1 {
-		if err := s.limiter.acquire(r, weight); err != nil {
-			return nil, err
-		}
-	}
-	return append(make([]byte, 0, size), b...), nil
 }
 
 func (s *server) bodyTooLarge() error {

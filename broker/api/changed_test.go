@@ -2,29 +2,34 @@ package api
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 )
 
-// TestChangedDoesNotBlockPushes checks that pushes can proceed while a request reads a queue's
-// partitions repeatedly.
+// hookedRecorder calls a function before the response's first byte is written.
+type hookedRecorder struct {
+	*httptest.ResponseRecorder
+	hook func()
+}
+
+func (r hookedRecorder) WriteHeader(status int) {
+	r.hook()
+	r.ResponseRecorder.WriteHeader(status)
+}
+
+// TestChangedDoesNotBlockPushes checks that the state is not locked between the entries of a
+// request: a push in the middle of the response completes, and the last entry shows it.
 func TestChangedDoesNotBlockPushes(t *testing.T) {
 	f := newFixture(t, nil)
-	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyGroups(20_000))
-	entry := `{"queue":"c","since":"2100-01-01T00:00:00Z"}`
-	body := `{"entries":[` + strings.Repeat(entry+",", maxFetchEntries-1) + entry + `]}`
-	done := make(chan string)
-	go func() { done <- f.do("POST", "/api/v1/partitions/changed", []byte(body)).Body.String() }()
-	for pushes := 0; ; pushes++ {
-		select {
-		case resp := <-done:
-			if n := strings.Count(resp, `"partitions":[],"next":null`); n != maxFetchEntries ||
-				pushes < maxFetchEntries/10 {
-				t.Errorf("got %d entries and %d concurrent pushes", n, pushes)
-			}
-			return
-		default:
-			f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"d","payload":1}]}`)
-		}
+	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyGroups(1000))
+	body := `{"entries":[` + strings.Repeat(`{"queue":"c","limit":1000},`, 10) + `{"queue":"d"}]}`
+	w := hookedRecorder{ResponseRecorder: httptest.NewRecorder(), hook: func() {
+		f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
+			`{"items":[{"queue":"d","partition":"late","payload":1}]}`)
+	}}
+	f.handler.ServeHTTP(w, httptest.NewRequest("POST", "/api/v1/partitions/changed", strings.NewReader(body)))
+	if !strings.Contains(w.Body.String(), `"late"`) {
+		t.Errorf("status %d: the last entry was read before the push", w.Code)
 	}
 }

@@ -29,9 +29,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 		return err
 	}
 	cmd.Tenant = s.tenant
-	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
-	defer cancel()
-	applied, err := s.opts.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
+	applied, err := s.proposeConfigure(r.Context(), cmd)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, cmd.Queue, "queue may have been configured")
 		return err
@@ -58,6 +56,23 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 		Storage:    "segments",
 		Options:    encodeOptions(meta),
 	})
+}
+
+// proposeConfigure proposes cmd, unless it would create a queue beyond the limit.
+func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (applied any, err error) {
+	missing := func(rd *state.Reader) state.Counts {
+		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
+			return state.Counts{}
+		}
+		return state.Counts{Queues: 1}
+	}
+	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
+		defer cancel()
+		applied, err = s.opts.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
+		return err
+	})
+	return applied, err
 }
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or

@@ -23,6 +23,10 @@ const (
 	codeNameTooLong    Code = "name_too_long"
 	codeTooLarge       Code = "payload_too_large"
 	codeBodyTooLarge   Code = "body_too_large"
+	codeBodyTimeout    Code = "body_timeout"
+	codeEncoding       Code = "unsupported_encoding"
+	codeOverloaded     Code = "overloaded"
+	codeLimit          Code = "limit_exceeded"
 	codeNoRoute        Code = "no_such_route"
 	codeNotFound       Code = "not_found"
 	codeMethod         Code = "method_not_allowed"
@@ -55,6 +59,11 @@ func errorTable() []errorSpec {
 		{codeNameTooLong, http.StatusRequestEntityTooLarge, 0, "name too long"},
 		{codeTooLarge, http.StatusRequestEntityTooLarge, 0, "request too large"},
 		{codeBodyTooLarge, http.StatusRequestEntityTooLarge, 0, "request body too large"},
+		{codeBodyTimeout, http.StatusRequestTimeout, 0,
+			"the request body stalled or arrived too slowly: send it again"},
+		{codeEncoding, http.StatusUnsupportedMediaType, 0, "unsupported Content-Encoding"},
+		{codeOverloaded, http.StatusTooManyRequests, 1, "this node is overloaded: try again"},
+		{codeLimit, http.StatusConflict, 0, "too many queues or partitions"},
 		{codeNoRoute, http.StatusNotFound, 0, "not found"},
 		{codeNotFound, http.StatusNotFound, 0, "not found"},
 		{codeMethod, http.StatusMethodNotAllowed, 0, "method not allowed"},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -234,7 +233,7 @@ func TestErrorTable(t *testing.T) {
 	seen := map[Code]bool{}
 	for _, r := range errorTable() {
 		if seen[r.code] || r.status < 400 || r.text == "" ||
-			(r.status == http.StatusServiceUnavailable) != (r.retryAfter == 1) {
+			(r.status == 503 || r.status == 429) != (r.retryAfter == 1) {
 			t.Errorf("invalid entry %+v", r)
 		}
 		seen[r.code] = true

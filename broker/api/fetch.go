@@ -66,11 +66,18 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCursor, error) {
 	timeout := time.NewTimer(time.Duration(f.waitMs) * time.Millisecond)
 	defer timeout.Stop()
-	for {
+	for first := true; ; first = false {
 		changed := s.opts.Broker.State().Changed() // before the look-up, so that no change is missed
 		cursors, size, err := s.openCursors(f)
 		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
 			return cursors, err
+		}
+		if first { // a waiting fetch occupies a connection, and some must remain for other requests
+			defer s.longPolls.Add(-1)
+			if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
+				return nil, newError(codeOverloaded, fmt.Sprintf(
+					"%d fetches are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
+			}
 		}
 		select {
 		case <-changed:

@@ -35,6 +35,9 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 	if !ready || !s.ready() || st.Failure != "" || s.stopping() {
 		health = "settling"
 		status = http.StatusServiceUnavailable
+	} else if st.DiskFull {
+		// Still 200: a load balancer must keep sending reads, and the deletes that free space.
+		health = string(codeStorageFull)
 	}
 	return writeJSON(w, status, HealthResponse{
 		Status:  health,

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -60,6 +61,11 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 // sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
 // lake.
 func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
+	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
+	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
+	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
+		return nil, newError(codeStorageFull, "")
+	}
 	for i := range ops {
 		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
 			e := newError(codeReadOnly, "")
@@ -209,8 +215,10 @@ func withKVCode(e *Error) *Error {
 		return &Error{Code: codeKVError, Status: e.Status, Text: e.Text, Reason: "kv_error"}
 	case codeBadRequest, codeMethod, codeNoRoute:
 		return &Error{Code: codeKVBadRequest, Status: e.Status, Text: e.Text, Reason: kv.BadKey}
-	case codeStorageFull:
-		return &Error{Code: codeStorageFull, Status: e.Status, Text: e.Text, Reason: string(codeStorageFull)}
+	case codeStorageFull, codeOverloaded, codeEncoding, codeBodyTimeout:
+		return &Error{Code: e.Code, Status: e.Status, Text: e.Text, Reason: string(e.Code)}
+	case codeBadBody:
+		return asError(kvBadBody(e.Text))
 	}
 	return &Error{Code: codeKVUnavailable, Status: e.Status, Text: e.Text, Reason: reason}
 }

@@ -1,9 +1,11 @@
 package api
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -138,7 +140,11 @@ func (s *server) changeMembership(
 		timeoutMs = n
 	}
 	if req != nil {
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChangeBody)).Decode(req); err != nil {
+		body, err := s.readBody(w, r)
+		if err != nil {
+			return err
+		}
+		if err := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody)).Decode(req); err != nil {
 			writeChangeError(w, "bad_request", "bad body: "+err.Error())
 			return nil
 		}

@@ -36,11 +36,12 @@ func TestMetricsReportProcessStats(t *testing.T) {
 	}
 }
 
-// A nearly full disk only rejects pushes. The node stays healthy, and reports that it cannot store.
+// A nearly full disk only rejects writes. The node stays in service, and reports that it cannot
+// store.
 func TestFullDiskIsReported(t *testing.T) {
 	f := newFixture(t, nil)
 	f.status.DiskFull = true
-	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"status":"healthy"`) ||
+	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"status":"storage_full"`) ||
 		!strings.Contains(text, `"storageReady":false`) {
 		t.Error(text)
 	}
@@ -48,6 +49,8 @@ func TestFullDiskIsReported(t *testing.T) {
 		"queen_raft_storage_full 1\n") {
 		t.Error(text)
 	}
+	f.expect(t, http.StatusInsufficientStorage, "PUT", "/api/v1/kv/n/k", `{"value":1,"forever":true}`)
+	f.expect(t, http.StatusOK, "DELETE", "/api/v1/kv/n/k", "")
 	f.status.DiskFull = false
 	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"storageReady":true`) {
 		t.Error(text)

@@ -10,6 +10,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
+	"queen/internal/record"
 )
 
 // pushTimeout is how long a push may wait for its command to be stored.
@@ -19,7 +20,7 @@ const pushTimeout = 30 * time.Second
 // for all its partitions (contract R6). The body is parsed in one pass. Payloads are not copied
 // until they are written to the record blocks of the command.
 func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := s.readBodyInto(w, r, s.buffers.get)
+	body, err := s.readBody(w, r)
 	if err != nil {
 		return err
 	}
@@ -46,7 +47,12 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	if err != nil {
 		return err
 	}
-	result, err := s.proposePush(r.Context(), p, ids)
+	var result *state.PushResult
+	missing := func(rd *state.Reader) state.Counts { return p.countMissing(rd, s.tenant) }
+	err = s.creations.admit(r.Context(), missing, func(ctx context.Context) (err error) {
+		result, err = s.proposePush(ctx, p, ids)
+		return err
+	})
 	if err != nil {
 		return err
 	}
@@ -56,6 +62,24 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	}
 	s.messages.Add(int64(stored)) // a single update: Prometheus treats any decrease as a reset
 	return p.render(out, &s.buffers, ids, result)
+}
+
+// countMissing returns how many queues and partitions the push would create.
+func (p *pushRequest) countMissing(rd *state.Reader, tenant [16]byte) (missing state.Counts) {
+	ids := make([]record.QueueID, len(p.queues)) // 0: no such queue
+	for i, name := range p.queues {
+		if q, ok := rd.Queue(tenant, name); ok {
+			ids[i] = q.ID
+		} else {
+			missing.Queues++
+		}
+	}
+	for _, g := range p.groups {
+		if _, ok := rd.Partition(ids[g.queue], g.partition); !ok {
+			missing.Partitions++
+		}
+	}
+	return missing
 }
 
 // proposePush stores a push. If the push is stale, because it was prepared for settings that have

@@ -287,6 +287,10 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 		return 0, newError(codeTooLarge, fmt.Sprintf("a push may go to at most %d partitions", command.MaxAppends))
 	}
 	if !known {
+		if len(p.queues) == maxPushQueues {
+			return 0, newError(codeTooLarge,
+				fmt.Sprintf("a push may go to at most %d queues: split it into several", maxPushQueues))
+		}
 		q = len(p.queues)
 		p.queues = append(p.queues, string(queue))
 		p.byQueue[p.queues[q]] = q

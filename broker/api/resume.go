@@ -1,9 +1,11 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 
 	"github.com/google/uuid"
@@ -17,8 +19,12 @@ func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string
 	if s.opts.Resume == nil {
 		return newError(codeBadRequest, "this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
+	body, err := s.readBody(w, r)
+	if err != nil {
+		return err
+	}
 	var req sinkapi.ResumeRequest
-	decoder := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxChangeBody))
+	decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
 	decoder.DisallowUnknownFields() // a misspelled dryRun must not become a real run
 	if err := decoder.Decode(&req); err != nil {
 		return badBody(err)

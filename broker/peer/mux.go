@@ -212,14 +212,13 @@ func (m *Mux) acceptLoop() {
 				return
 			}
 		}
-		m.wg.Go(func() { m.handleConn(c) })
+		if m.trackConn(c, true) { // before the next Accept, so that a burst cannot exceed maxHandshakes
+			m.wg.Go(func() { m.handleConn(c) })
+		}
 	}
 }
 
 func (m *Mux) handleConn(c net.Conn) {
-	if !m.trackConn(c, true) {
-		return
-	}
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
 	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load(),
 		m.opts.MaxVersion)

@@ -19,6 +19,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
+	"queen/internal/fdlimit"
 	"queen/internal/sinkapi"
 )
 
@@ -75,6 +76,7 @@ func newForwarder(n *Node) *forwarder {
 			}
 			return conn, nil
 		},
+		MaxConnsPerHost:     fdlimit.Current().ForwardConns,
 		MaxIdleConnsPerHost: maxIdleConns,
 		IdleConnTimeout:     idleTimeout,
 		DisableCompression:  true,

@@ -94,7 +94,7 @@ func (s *Store) Remove(removals []Removal) error {
 			}
 			s.evictQueue(r.Queue)
 			s.mu.Lock()
-			s.dirtyDirs = slices.DeleteFunc(s.dirtyDirs, func(d string) bool { return d == dir })
+			delete(s.dirtyDirs, dir)
 			s.mu.Unlock()
 			s.markDirDirty(s.opts.Dir)
 			continue

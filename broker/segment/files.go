@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -46,25 +46,10 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 	return uint32(n), "." + ext, true
 }
 
-// Bounds on the number of segments open for appending. If all of them were written since the last
-// sync, the next push to another queue waits until evictBatch files are synced, and so do the
-// pushes after it. The limit should therefore exceed the number of queues written within a few
-// seconds.
-const (
-	minAppendFiles = 512
-	maxAppendFiles = 16 << 10
-	evictBatch     = 64
-)
-
-// appendFileLimit returns how many segments may be open for appending. Each takes two file
-// descriptors, and all together may take a quarter of this process's limit.
-func appendFileLimit() int {
-	var limit syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
-		return minAppendFiles
-	}
-	return int(min(max(uint64(limit.Cur)/8, minAppendFiles), maxAppendFiles))
-}
+// evictBatch is how many files are closed when too many are open for appending. If they were
+// written since the last sync, all pushes wait for their fsyncs. The limit should therefore exceed
+// the number of queues written within a few seconds.
+const evictBatch = 64
 
 // appendFile is a segment file that is open for appending, or a sealed segment or its index that is
 // not durable yet. A segment has two handles, because a vfs.File allows only one Write or Sync at a
@@ -220,9 +205,10 @@ func (s *Store) makeDir(dir string) error {
 func (s *Store) markDirDirty(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !slices.Contains(s.dirtyDirs, dir) {
-		s.dirtyDirs = append(s.dirtyDirs, dir)
+	if s.dirtyDirs == nil {
+		s.dirtyDirs = make(map[string]struct{})
 	}
+	s.dirtyDirs[dir] = struct{}{}
 }
 
 // Sync makes all earlier appends durable: first the files, then their directories. It may run
@@ -253,7 +239,7 @@ func (s *Store) Sync() error {
 			return s.fail(fmt.Errorf("sync %s: %w", f.path, err))
 		}
 	}
-	for _, dir := range dirs {
+	for _, dir := range slices.Sorted(maps.Keys(dirs)) {
 		if err := s.syncDir(dir); err != nil {
 			return s.fail(err)
 		}
@@ -291,6 +277,9 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 // fsync is left to the next Sync. If a crash comes first, the partial file fails its checksum and
 // recovery rebuilds it.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
+	if err := s.evictAppendFiles(); err != nil {
+		return err
+	}
 	path := s.opts.FS.PathJoin(q.dir, indexName(seg))
 	f, err := s.opts.FS.Create(path, writeCategory)
 	if err != nil {

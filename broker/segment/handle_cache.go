@@ -8,13 +8,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// maxHandles is how many unused files may stay open for reading.
-const maxHandles = 256
-
 // handleCache caches files that are open for reading, by path. All readers of a file share one
-// handle. An unused handle is closed when more than maxHandles are open.
+// handle. An unused handle is closed when more than limit are open.
 type handleCache struct {
 	fs       vfs.FS
+	limit    int
 	mu       sync.Mutex
 	open     map[string]*handle
 	useClock uint64
@@ -64,7 +62,7 @@ func (c *handleCache) release(h *handle) {
 		}
 		return
 	}
-	if len(c.open) <= maxHandles {
+	if len(c.open) <= c.limit {
 		return
 	}
 	var oldest *handle

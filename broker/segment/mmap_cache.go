@@ -92,13 +92,14 @@ func (c *mmapCache) tryMap(path string, size int64) []byte {
 	if err != nil {
 		return nil
 	}
+	defer f.Close() // the mapping is valid even if this fails
 	data, err := mapOpenFile(f, size)
 	if errors.Is(err, errors.ErrUnsupported) {
 		c.mu.Lock()
 		c.unsupported = true
 		c.mu.Unlock()
 	}
-	if f.Close() != nil || err != nil {
+	if err != nil {
 		return nil
 	}
 	return data

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -17,7 +18,6 @@ import (
 
 	"queen/internal/record"
 	"queen/internal/testutil/hostile"
-	"queen/stages"
 )
 
 // newDiskStore returns an on-disk store after the given number of Append calls, and the appended
@@ -282,11 +282,14 @@ func TestCallbackPanicPropagates(t *testing.T) {
 		"explicit": func(int, record.Body) error { panic("in the callback") },
 		"nil":      func(int, record.Body) error { none.Count = 1; return nil },
 	} {
-		err := stages.CatchPanic(func() error { return s.Bodies(t.Context(), &window, window.Appends, visit) })
-		var p *stages.PanicError
-		if !errors.As(err, &p) || !strings.Contains(string(p.Stack), t.Name()+".func") {
-			t.Errorf("%s: %v", name, err)
-		}
+		func() {
+			defer func() {
+				if p := recover(); p == nil || !strings.Contains(string(debug.Stack()), ".visitFrame(") {
+					t.Errorf("%s: recovered %v at\n%s", name, p, debug.Stack())
+				}
+			}()
+			_ = s.Bodies(t.Context(), &window, window.Appends, visit)
+		}()
 		for _, m := range s.mmaps.open {
 			if m.refs != 0 {
 				t.Errorf("%s: %d references to a mapping leaked", name, m.refs)
@@ -381,4 +384,29 @@ func TestMappedReadsDuringAppendsAndEvictions(t *testing.T) {
 		mustAppend(t, s, 1, gen.batch(50))
 	}
 	stop()
+}
+
+// failingCloseFS opens files whose Close reports an error.
+type failingCloseFS struct{ vfs.FS }
+
+func (fsys failingCloseFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fsys.FS.Open(name, opts...)
+	return failingCloseFile{f}, err
+}
+
+type failingCloseFile struct{ vfs.File }
+
+func (f failingCloseFile) Close() error {
+	return errors.Join(f.File.Close(), errors.New("close failed"))
+}
+
+// A mapping that the cache does not know about would never be unmapped.
+func TestMappingIsCachedIfCloseFails(t *testing.T) {
+	s, window, _ := newLargeFrameStore(t)
+	s.mmaps.evict(mapKey{queue: window.Queue, seg: window.Appends[0].Seg})
+	s.mmaps.fs = failingCloseFS{s.mmaps.fs}
+	err := s.Bodies(t.Context(), &window, window.Appends[:1], func(int, record.Body) error { return nil })
+	if err != nil || len(s.mmaps.open) != 1 {
+		t.Errorf("%d mappings are cached: %v", len(s.mmaps.open), err)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
+	"queen/internal/fdlimit"
 	"queen/internal/record"
 )
 
@@ -88,7 +89,7 @@ type Store struct {
 	mu        sync.Mutex
 	queues    map[record.QueueID]*queueLog
 	files     map[*appendFile]struct{} // open for appending, or sealed but not yet durable
-	dirtyDirs []string                 // in the order they became dirty
+	dirtyDirs map[string]struct{}      // directories whose entries are not durable yet
 	useClock  uint64                   // logical clock for LRU eviction of append files
 	failure   error                    // first write or fsync error; fails all later appends and syncs
 	closed    bool
@@ -128,13 +129,14 @@ func Open(opts Options) (*Store, error) {
 	if opts.SealBytes == 0 {
 		opts.SealBytes = DefaultSealBytes
 	}
+	shares := fdlimit.Current()
 	s := &Store{
 		opts:           opts,
-		handles:        handleCache{fs: opts.FS, open: make(map[string]*handle)},
+		handles:        handleCache{fs: opts.FS, limit: shares.ReadFiles, open: make(map[string]*handle)},
 		mmaps:          mmapCache{fs: opts.FS, open: make(map[mapKey]*mapping)},
 		queues:         make(map[record.QueueID]*queueLog),
 		files:          make(map[*appendFile]struct{}),
-		maxOpenFiles:   appendFileLimit(),
+		maxOpenFiles:   shares.AppendFiles,
 		startWriteback: durable.StartWriteback,
 	}
 	return s, nil

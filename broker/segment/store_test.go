@@ -424,14 +424,16 @@ func TestWritebackStartsOncePerMiB(t *testing.T) {
 	}
 }
 
+const testAppendFiles = 512
+
 // With more queues than the limit on open files, the least recently used files are synced and
 // closed, and reopened for the next append.
 func TestOpenFilesAreBounded(t *testing.T) {
 	fsys := vfs.NewMem()
 	s := openStore(t, fsys, 0)
 	gen := newFrameGenerator(1, 3)
-	const queues = minAppendFiles + 100
-	s.maxOpenFiles = minAppendFiles
+	const queues = testAppendFiles + 100
+	s.maxOpenFiles = testAppendFiles
 	want := make(map[record.QueueID][]Frame)
 	for range 3 {
 		for q := record.QueueID(1); q <= queues; q++ {
@@ -440,13 +442,13 @@ func TestOpenFilesAreBounded(t *testing.T) {
 			mustAppend(t, s, q, fs)
 		}
 	}
-	if n := len(s.files); n > minAppendFiles {
+	if n := len(s.files); n > testAppendFiles {
 		t.Errorf("%d append files are open", n)
 	}
 	for q, fs := range want {
 		requireFrames(t, s, q, fs)
 	}
-	if n := len(s.handles.open); n > maxHandles {
+	if n := len(s.handles.open); n > s.handles.limit {
 		t.Errorf("%d files are open for reading", n)
 	}
 	mustSync(t, s)
@@ -460,14 +462,12 @@ func TestOpenFilesAreBounded(t *testing.T) {
 // Neither sealing a segment nor creating a queue causes an fsync, because every push waits for the
 // one that is being applied.
 func TestAppendDoesNotFsync(t *testing.T) {
-	const queues = 2 * minAppendFiles
+	const queues = 2 * testAppendFiles
 	var syncs []string
 	hook := &writeHook{}
 	s := openStore(t, errorfs.Wrap(vfs.NewMem(), hook), 1000)
 	gen := newFrameGenerator(1, 3)
-	if s.maxOpenFiles < queues {
-		t.Skipf("open file limit is too low: %d", s.maxOpenFiles)
-	}
+	s.maxOpenFiles = 4 * queues
 	hook.before = func(op errorfs.Op) {
 		if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo {
 			syncs = append(syncs, op.Path)
@@ -495,14 +495,14 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	hook := &writeHook{}
 	s := openStore(t, errorfs.Wrap(vfs.NewMem(), hook), 0)
 	gen := newFrameGenerator(1, 3)
-	s.maxOpenFiles = minAppendFiles
+	s.maxOpenFiles = testAppendFiles
 	hook.before = func(op errorfs.Op) {
 		if op.Kind == errorfs.OpFileSync {
 			syncs.Add(1)
 		}
 	}
 	queue := record.QueueID(0)
-	for range 2 * minAppendFiles {
+	for range 2 * testAppendFiles {
 		queue++
 		before := syncs.Load()
 		mustAppend(t, s, queue, []Frame{gen.frame(5)})
@@ -522,7 +522,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	pushed := make(chan error)
 	go func() {
 		var err error
-		for range minAppendFiles / 2 {
+		for range testAppendFiles / 2 {
 			queue++
 			_, _, appendErr := s.Append(queue, []Frame{gen.frame(5)})
 			err = errors.Join(err, appendErr)

@@ -59,6 +59,7 @@ func ReadPosition(disk vfs.FS, dir string) (p Position, err error) {
 	db, err := pebble.Open(dir, &pebble.Options{
 		FS:            disk,
 		ReadOnly:      true,
+		MaxOpenFiles:  1, // pebble raises this to its minimum
 		Logger:        quietLogger{fatal: func(error) {}},
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})

@@ -123,6 +123,7 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
+	s.partitions -= len(q.partitions)
 	delete(s.queues, id)
 	s.purged = append(s.purged, id)
 	return nil

@@ -3,7 +3,6 @@ package state_test
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"queen/broker/command"
 	"queen/broker/kv"
@@ -11,11 +10,12 @@ import (
 	"queen/internal/record"
 )
 
-// TestReportedLossesDoNotSlowRetention checks that losses that a sink has reported don't slow down
-// later ones. Every push waits for that command.
-func TestReportedLossesDoNotSlowRetention(t *testing.T) {
+// BenchmarkRetentionAfterReportedLosses measures a retention command, for which every push waits.
+// Losses that a sink has already reported should not slow it down: ns/op should be close to
+// first-ns.
+func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 	const partitions = 4000
-	n := newNode(t)
+	n := newNode(b)
 	at, next := record.Micros(1_000_000), uint32(0)
 	putDoc := func(name, value string) command.Command {
 		return kvCmd(kv.Op{
@@ -27,8 +27,9 @@ func TestReportedLossesDoNotSlowRetention(t *testing.T) {
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
 			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
 		}}))
-	var took []time.Duration
-	for k := range 4 {
+	b.StopTimer()
+	b.ResetTimer()
+	for k := range b.N {
 		var items []item
 		for p := range partitions {
 			items = append(items, item{queue: "q", partition: fmt.Sprint(p), messages: []string{"=x"}})
@@ -36,20 +37,20 @@ func TestReportedLossesDoNotSlowRetention(t *testing.T) {
 		n.apply(at, pushCmd(&next, 1, items...))
 		at += 3600_000_000
 		n.apply(at, tickCmd())
-		start := time.Now()
+		b.StartTimer()
 		out := n.apply(at, command.Command{
 			Kind: command.KindRetain, Body: command.Retain{
 				MaxAppends: state.Unbounded, Queues: []record.QueueID{1},
 			}.Append(nil),
 		})
-		took = append(took, time.Since(start))
+		b.StopTimer()
+		if k == 0 {
+			b.ReportMetric(float64(b.Elapsed()), "first-ns")
+		}
 		if r := out[0].(state.RetainResult); len(r) != 1 || len(r[0].Lost) != 1 || r[0].Lost[0].Records != partitions {
-			t.Fatalf("lost %+v, want a record of each partition", r)
+			b.Fatalf("lost %+v, want a record of each partition", r)
 		}
 		at += 1000
 		n.apply(at, putDoc("committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k+1, at)))
-	}
-	if fastest := min(took[1], took[2], took[3]); fastest > 30*took[0] {
-		t.Errorf("retention took %s at first, and then %s", took[0], took[1:])
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/dedup"
 	"queen/broker/segment"
+	"queen/internal/fdlimit"
 	"queen/internal/record"
 )
 
@@ -151,6 +152,7 @@ func (s *State) pebbleOptions() *pebble.Options {
 		},
 		DisableWAL:         true,
 		FormatMajorVersion: pebble.FormatNewest,
+		MaxOpenFiles:       fdlimit.Current().StateFiles,
 		MemTableSize:       memTableBytes,
 		Merger:             newMerger(),
 		Logger:             quietLogger{fatal: s.fatal},
@@ -256,7 +258,7 @@ func (s *State) loadPartition(key, value []byte) error {
 	}
 	p, err := decodePartition(record.PartitionID(binary.BigEndian.Uint64(key[9:])), value)
 	if err == nil {
-		q.addPartition(p)
+		s.addPartition(q, p)
 	}
 	return err
 }

@@ -66,7 +66,8 @@ type partition struct {
 }
 
 // addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
-func (q *queue) addPartition(info Partition) *partition {
+func (s *State) addPartition(q *queue, info Partition) *partition {
+	s.partitions++
 	p := &partition{Partition: info}
 	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)
@@ -145,7 +146,7 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 		return p, nil
 	}
 	m := &tx.s.meta
-	p := q.addPartition(Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
+	p := tx.s.addPartition(q, Partition{ID: record.PartitionID(m.nextPartition), Name: name, Created: m.now})
 	m.nextPartition++
 	if err := tx.set(partitionNameKey(q.config.ID, name), appendID(uint64(p.ID))); err != nil {
 		return nil, err

@@ -25,6 +25,13 @@ func (r *Reader) ClusterID() [16]byte { return r.s.meta.clusterID }
 // TTLClock returns the TTL clock of the view.
 func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 
+// Counts is a number of queues and of partitions.
+type Counts struct{ Queues, Partitions int }
+
+// Counts returns the totals of all tenants. A deleted queue counts until its open windows are
+// committed.
+func (r *Reader) Counts() Counts { return Counts{Queues: len(r.s.queues), Partitions: r.s.partitions} }
+
 // Queue returns a queue by name.
 func (r *Reader) Queue(tenant [16]byte, name string) (*QueueConfig, bool) {
 	if q := r.s.findQueue(tenant, name); q != nil {

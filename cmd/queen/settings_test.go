@@ -43,6 +43,10 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		text := request(t, r, "POST", "/api/v1/push", payload)
 		return text[:strings.IndexByte(text, ' ')]
 	}
+	twoQueues := func(t *testing.T, r *process) string {
+		return request(t, r, "POST", "/api/v1/push",
+			`{"items":[{"queue":"a","payload":1},{"queue":"b","payload":1}]}`)[:3]
+	}
 	lines := func(t *testing.T, r *process) string { return r.lines[0][:1] }
 	block := func(t *testing.T, r *process) string {
 		return fmt.Sprint(strings.Contains(request(t, r, "GET", "/status", ""), `"s3":{`))
@@ -112,7 +116,10 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		"PORT": {{nil, "false", listens}, {[]string{"PORT=" + port}, "true", listens}},
 		"QUEEN_BIND_ADDR": {{nil, "127.0.0.1", hostOf},
 			{[]string{"QUEEN_BIND_ADDR=127.0.0.2"}, "127.0.0.2", hostOf}},
-		"QUEEN_RAFT_DIR": {{nil, "false", dirCreated}, {[]string{"QUEEN_RAFT_DIR=" + dir}, "true", dirCreated}},
+		"QUEEN_RAFT_DIR":        {{nil, "false", dirCreated}, {[]string{"QUEEN_RAFT_DIR=" + dir}, "true", dirCreated}},
+		"QUEEN_MAX_QUEUES":      {{nil, "201", twoQueues}, {[]string{"QUEEN_MAX_QUEUES=1"}, "409", twoQueues}},
+		"QUEEN_MAX_PARTITIONS":  {{nil, "201", twoQueues}, {[]string{"QUEEN_MAX_PARTITIONS=1"}, "409", twoQueues}},
+		"QUEEN_DISK_RESERVE_MB": {{nil, "201", body}, {[]string{"QUEEN_DISK_RESERVE_MB=2000000000"}, "507", body}},
 		"QUEEN_RAFT_NODE_ID": {{with(), "node-1@h-2", node}, {with("QUEEN_RAFT_NODE_ID=7"), "node-7@h-2", node},
 			{with("QUEEN_RAFT_NODE_ID=ordinal"), "node-3@h-2", node}},
 		"QUEEN_MAX_BODY_BYTES": {{nil, "201", body}, {[]string{"QUEEN_MAX_BODY_BYTES=1000"}, "413", body}},
@@ -138,6 +145,9 @@ var testedElsewhere = map[string]string{
 	"QUEEN_PROXY_CP_TOKEN":      "internal/node: the control plane needs its token",
 	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
 	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
+
+	"QUEEN_BODY_MEMORY_MB":  "test/e2e: TestRejectedClientReceivesRetryAfter",
+	"QUEEN_MAX_CONNECTIONS": "test/e2e: TestHeldConnectionsDoNotLockOutClients",
 }
 
 func hostOf(t *testing.T, r *process) string {

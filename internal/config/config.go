@@ -28,6 +28,7 @@ type Config struct {
 	PprofAddr string
 	// EncryptionKey is QUEEN_ENCRYPTION_KEY, 64 hex digits; unset = payloads are not encrypted.
 	EncryptionKey secret.String
+	Limits        Limits
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
 	Proxy         *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
@@ -35,6 +36,15 @@ type Config struct {
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
 	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never
+}
+
+// Limits holds the settings that protect a node from overload.
+type Limits struct {
+	Connections int   // QUEEN_MAX_CONNECTIONS
+	Queues      int   // QUEEN_MAX_QUEUES
+	Partitions  int   // QUEEN_MAX_PARTITIONS
+	BodyMemory  int64 // QUEEN_BODY_MEMORY_MB in bytes; 0 = derived from the memory limit
+	DiskReserve int64 // QUEEN_DISK_RESERVE_MB in bytes; 0 = derived from the size of the disk
 }
 
 // Cluster holds the settings of a cluster member (contract R3).

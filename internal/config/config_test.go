@@ -31,6 +31,7 @@ func defaults() Config {
 	return Config{
 		Port: 6632, Bind: "0.0.0.0", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
 		UpgradeInterval: time.Second,
+		Limits:          Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
 		Sink: &Sink{
 			Tenant: record.DefaultTenant, Name: "default", Queues: []string{"orders"},
 			Endpoint: "http://minio:9000", Region: "us-east-1", Bucket: "lake", Prefix: "queen",
@@ -84,14 +85,19 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_RAFT_LISTEN": {"127.0.0.1:9": func(c *Config) {
 			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "raftsecret"}
 		}},
-		"QUEEN_RAFT_TOKEN":     {"raftsecret": func(*Config) {}},
-		"QUEEN_RAFT_TLS_CERT":  {"/a/c.pem": withTLS(TLS{"/a/c.pem", "f", "f"})},
-		"QUEEN_RAFT_TLS_KEY":   {"k": withTLS(TLS{"f", "k", "f"})},
-		"QUEEN_RAFT_TLS_CA":    {"ca": withTLS(TLS{"f", "f", "ca"})},
-		"QUEEN_BIND_ADDR":      {"127.0.0.1": func(c *Config) { c.Bind = "127.0.0.1" }},
-		"QUEEN_RAFT_DIR":       {" /data ": func(c *Config) { c.Dir = "/data" }},
-		"QUEEN_RAFT_NODE_ID":   {"3": withNodeID(3), "ordinal": withNodeID(8), "Ordinal": withNodeID(8)},
-		"QUEEN_MAX_BODY_BYTES": {"50331648": func(c *Config) { c.MaxBody = 48 << 20 }},
+		"QUEEN_RAFT_TOKEN":      {"raftsecret": func(*Config) {}},
+		"QUEEN_RAFT_TLS_CERT":   {"/a/c.pem": withTLS(TLS{"/a/c.pem", "f", "f"})},
+		"QUEEN_RAFT_TLS_KEY":    {"k": withTLS(TLS{"f", "k", "f"})},
+		"QUEEN_RAFT_TLS_CA":     {"ca": withTLS(TLS{"f", "f", "ca"})},
+		"QUEEN_BIND_ADDR":       {"127.0.0.1": func(c *Config) { c.Bind = "127.0.0.1" }},
+		"QUEEN_RAFT_DIR":        {" /data ": func(c *Config) { c.Dir = "/data" }},
+		"QUEEN_RAFT_NODE_ID":    {"3": withNodeID(3), "ordinal": withNodeID(8), "Ordinal": withNodeID(8)},
+		"QUEEN_MAX_BODY_BYTES":  {"50331648": func(c *Config) { c.MaxBody = 48 << 20 }},
+		"QUEEN_BODY_MEMORY_MB":  {"7": func(c *Config) { c.Limits.BodyMemory = 7 << 20 }},
+		"QUEEN_MAX_CONNECTIONS": {"7": func(c *Config) { c.Limits.Connections = 7 }},
+		"QUEEN_MAX_QUEUES":      {"7": func(c *Config) { c.Limits.Queues = 7 }},
+		"QUEEN_MAX_PARTITIONS":  {"7": func(c *Config) { c.Limits.Partitions = 7 }},
+		"QUEEN_DISK_RESERVE_MB": {"200": func(c *Config) { c.Limits.DiskReserve = 200 << 20 }},
 		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},

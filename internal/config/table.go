@@ -154,8 +154,39 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Kind: Number, Default: "33554432", Min: 1,
 			Max: MaxBodyLimit, Unit: 1,
-			Purpose: "the maximum size of a request body; larger requests are rejected with 413",
-			field:   func(c *Config) any { return &c.MaxBody },
+			Purpose: "the maximum size of a request body, also after decompression; " +
+				"larger requests are rejected with 413",
+			field: func(c *Config) any { return &c.MaxBody },
+		},
+		{
+			Env: "QUEEN_BODY_MEMORY_MB", Scope: Broker, Kind: Number, Min: 1, Max: 1 << 20, Unit: mib,
+			DefaultDoc: "1/32 of the memory, from 64 to 128",
+			Purpose:    "the memory for all request bodies together; requests that do not fit are rejected with 429",
+			field:      func(c *Config) any { return &c.Limits.BodyMemory },
+		},
+		{
+			Env: "QUEEN_MAX_CONNECTIONS", Scope: Broker, Kind: Number, Default: "10000", Min: 4,
+			Max: math.MaxInt32, Unit: 1,
+			Purpose: "the maximum number of HTTP connections; an eighth of the open file limit applies if that is less",
+			field:   func(c *Config) any { return &c.Limits.Connections },
+		},
+		{
+			Env: "QUEEN_MAX_QUEUES", Scope: Broker, Kind: Number, Default: "20000", Min: 1, Max: math.MaxInt32, Unit: 1,
+			Purpose: "the maximum number of queues; requests that would create more are rejected with 409",
+			field:   func(c *Config) any { return &c.Limits.Queues },
+		},
+		{
+			Env: "QUEEN_MAX_PARTITIONS", Scope: Broker, Kind: Number, Default: "5000000", Min: 1,
+			Max: math.MaxInt32, Unit: 1,
+			Purpose: "the maximum number of partitions of all queues together; " +
+				"pushes that would create more are rejected with 409",
+			field: func(c *Config) any { return &c.Limits.Partitions },
+		},
+		{
+			Env: "QUEEN_DISK_RESERVE_MB", Scope: Broker, Kind: Number, Min: 128, Max: math.MaxInt32, Unit: mib,
+			DefaultDoc: "512, or half of the disk if that is less",
+			Purpose:    "the free disk space below which pushes and KV writes are rejected with 507",
+			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
 			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker,

@@ -332,7 +332,8 @@ func checkValues(t *testing.T, c *Config) {
 				t.Fatalf("%s is accepted with %q", s.Env, *v)
 			}
 		}
-		if s.Kind == Number && (n < s.Min*s.Unit || n > s.Max*s.Unit) {
+		computedLater := n == 0 && s.Scope == Broker && s.DefaultDoc != ""
+		if s.Kind == Number && !computedLater && (n < s.Min*s.Unit || n > s.Max*s.Unit) {
 			t.Fatalf("%s is accepted with %d", s.Env, n)
 		}
 	}

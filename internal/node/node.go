@@ -28,6 +28,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/controlplane"
+	"queen/internal/fdlimit"
 	"queen/internal/logline"
 )
 
@@ -82,9 +83,8 @@ type Node struct {
 	broker    *broker.Broker
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
 	sink      *sinkRunner     // nil: the sink is off
-	listener  net.Listener
+	listener  *limitListener
 	server    *http.Server
-	requests  *requestTracker
 	opened    bool
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
 	serving   sync.WaitGroup
@@ -148,9 +148,11 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 	// Bind first, so that a port conflict is reported before the log is replayed.
 	address := net.JoinHostPort(n.opts.Config.Bind, strconv.Itoa(n.opts.Config.Port))
-	if n.listener, err = net.Listen("tcp", address); err != nil {
+	tcp, err := net.Listen("tcp", address)
+	if err != nil {
 		return listenError(address, "PORT", err)
 	}
+	n.listener = newLimitListener(tcp, n.connectionLimit(), logline.Named(n.opts.Log, "http"))
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
@@ -164,8 +166,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.requests = newRequestTracker(handler)
-	n.server = newServer(n.requests, logline.Named(n.opts.Log, "http"))
+	n.server = newServer(handler, logline.Named(n.opts.Log, "http"))
 	n.serving.Go(func() {
 		if err := n.server.Serve(n.listener); !errors.Is(err, http.ErrServerClosed) {
 			n.opts.Fatal(fmt.Errorf("serve %s: %w", address, err))
@@ -173,6 +174,20 @@ func (n *Node) open(ctx context.Context) (err error) {
 	})
 	n.serving.Go(n.startSink)
 	return nil
+}
+
+// connectionLimit returns the maximum number of client connections. It warns if the open file limit
+// is too low to be divided safely.
+func (n *Node) connectionLimit() int {
+	shares := fdlimit.Current()
+	if shares.Limit < fdlimit.Min-1 { // Go raises the soft limit to one below the hard limit
+		n.opts.Log.Warn().Str(logline.Component, "boot").Int("limit", shares.Limit).Int("wanted", fdlimit.Min).
+			Msg("the open file limit is too low, the node may fail under load: raise it (ulimit -Hn, LimitNOFILE)")
+	}
+	if configured := n.opts.Config.Limits.Connections; configured > 0 {
+		return min(configured, shares.ClientConns)
+	}
+	return shares.ClientConns
 }
 
 // startSink starts the sink once this node has replayed its log. In single-node mode, that is
@@ -200,6 +215,11 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
 		Ready:   n.broker.Ready(),
+
+		BodyMemory:    n.opts.Config.Limits.BodyMemory,
+		MaxQueues:     n.opts.Config.Limits.Queues,
+		MaxPartitions: n.opts.Config.Limits.Partitions,
+		MaxLongPolls:  n.listener.limit * 3 / 4,
 	}
 	if n.sink != nil {
 		o.Status = func(tenant string) any { return n.sink.Status(tenant) }
@@ -310,7 +330,7 @@ func (n *Node) stopServing(ctx context.Context) error {
 	defer cancel()
 	log := logline.Named(n.opts.Log, "queen")
 	timer := time.AfterFunc(bodyGrace, func() {
-		if aborted := n.requests.abortReads(); aborted > 0 {
+		if aborted := n.listener.abortReads(); aborted > 0 {
 			log.Warn().Int("requests", aborted).Msg("aborted incomplete requests at shutdown")
 		}
 	})

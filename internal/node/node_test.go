@@ -230,10 +230,7 @@ func TestStalledRequestDoesNotBlockShutdown(t *testing.T) {
 		}
 	}
 	for { // until the handler reads
-		n.requests.mu.Lock()
-		reading, fresh := len(n.requests.reading), len(n.requests.newConns)
-		n.requests.mu.Unlock()
-		if reading == 1 && fresh == 1 {
+		if phases := countPhases(n.listener); phases[phaseReceiving] == 1 && phases[phaseNew] == 1 {
 			break
 		}
 		runtime.Gosched()

@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"os"
 	"time"
+
+	"queen/internal/fdlimit"
 )
 
 // CheckCABundle returns the error that New would return for an unusable AWS_CA_BUNDLE.
@@ -45,6 +47,7 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		TLSHandshakeTimeout:   tlsTimeout,
 		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
+		MaxConnsPerHost:       fdlimit.Current().BucketConns,
 		MaxIdleConnsPerHost:   16,
 		DisableCompression:    true, // objects must be read exactly as stored
 	}

@@ -1,0 +1,177 @@
+package node
+
+import (
+	"errors"
+	"net"
+	"os"
+	"sync"
+	"time"
+)
+
+const (
+	// A request fails if no byte of its body arrives for readStallTimeout, or if the client accepts
+	// no byte of the response for writeStallTimeout.
+	readStallTimeout  = 10 * time.Second
+	writeStallTimeout = 30 * time.Second
+	// A request and its response may take requestTimeout, plus a second for every minRate bytes.
+	// Otherwise one byte every few seconds would hold a buffer forever.
+	requestTimeout = 3 * time.Minute
+	minRate        = 16 << 10
+	// writeRetryInterval is how often a blocked write is retried. The kernel wakes a writer only
+	// when a large part of the socket buffer is free, which would hide the progress of a slow
+	// client.
+	writeRetryInterval = 500 * time.Millisecond
+
+	// At the connection limit, a connection may be closed when it has had no request for
+	// idleEvictionAge, or has transferred less than minRate bytes in stalledEvictionAge.
+	idleEvictionAge    = 250 * time.Millisecond
+	stalledEvictionAge = time.Second
+)
+
+// socketNow returns the time that socket deadlines refer to.
+func socketNow() time.Time {
+	return time.Now() //nolint:forbidigo // the runtime does not know the injected clock
+}
+
+// phase is the stage of a connection's current request.
+type phase uint8
+
+const (
+	phaseNew       phase = iota // waiting for the header of the first request
+	phaseIdle                   // waiting for the header of another request
+	phaseReceiving              // the body has not been read to its end
+	phaseHandling               // the request is complete
+)
+
+// clientConn is a connection to the HTTP API. It renews its deadlines while the client makes
+// progress, and knows for how long the server has been waiting for the client.
+type clientConn struct {
+	net.Conn
+	listener *limitListener
+
+	mu               sync.Mutex
+	phase            phase
+	reading, writing bool      // a call is in progress
+	aborted          bool      // abortRead was called: the read deadline is not renewed
+	started          time.Time // of the current request
+	transferred      int64     // bytes in both directions since started
+	lastProgress     time.Time // when a phase or a write began, or another minRate bytes were transferred
+}
+
+func (c *clientConn) setPhase(p phase) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.phase = p
+	c.lastProgress = socketNow()
+	if p != phaseHandling {
+		c.started = c.lastProgress
+		c.transferred = 0
+	}
+}
+
+// addProgress records transferred bytes. The caller holds mu.
+func (c *clientConn) addProgress(n int) {
+	if c.transferred%minRate+int64(n) >= minRate {
+		c.lastProgress = socketNow()
+	}
+	c.transferred += int64(n)
+}
+
+// tooSlow reports whether the current request has used up its time. The caller holds mu.
+func (c *clientConn) tooSlow() bool {
+	return socketNow().Sub(c.started) > requestTimeout+time.Duration(c.transferred/minRate)*time.Second
+}
+
+// renewReadDeadline gives the client more time to send a body. net/http clears the deadline at the
+// end of the body.
+func (c *clientConn) renewReadDeadline() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase == phaseReceiving && !c.aborted && !c.tooSlow() {
+		_ = c.SetReadDeadline(socketNow().Add(readStallTimeout)) // if this fails, so does the read
+	}
+}
+
+// Read implements net.Conn.
+func (c *clientConn) Read(p []byte) (int, error) {
+	c.mu.Lock()
+	c.reading = true
+	c.mu.Unlock()
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.renewReadDeadline()
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reading = false
+	c.addProgress(n)
+	return n, err
+}
+
+// Write implements net.Conn. It overrides any write deadline, and fails with os.ErrDeadlineExceeded
+// if the client stalls or is too slow.
+func (c *clientConn) Write(p []byte) (written int, _ error) {
+	lastByte := socketNow()
+	c.mu.Lock()
+	c.writing = true
+	c.lastProgress = lastByte
+	c.mu.Unlock()
+	for {
+		_ = c.SetWriteDeadline(socketNow().Add(writeRetryInterval)) // if this fails, so does the write
+		n, err := c.Conn.Write(p[written:])
+		if written += n; n > 0 {
+			lastByte = socketNow()
+		}
+		c.mu.Lock()
+		c.addProgress(n)
+		retry := errors.Is(err, os.ErrDeadlineExceeded) && socketNow().Sub(lastByte) < writeStallTimeout && !c.tooSlow()
+		c.writing = retry
+		c.mu.Unlock()
+		if !retry {
+			return written, err
+		}
+	}
+}
+
+// evictableAt returns the time from which the connection may be closed to make room for another.
+// ok is false if the server is not waiting for the client.
+func (c *clientConn) evictableAt() (at time.Time, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase == phaseNew || c.phase == phaseIdle {
+		return c.lastProgress.Add(idleEvictionAge), c.reading
+	}
+	// In phaseHandling, net/http reads only to notice a disconnect.
+	return c.lastProgress.Add(stalledEvictionAge), c.writing || c.reading && c.phase == phaseReceiving
+}
+
+// abortRead interrupts a request that has not been fully received, and reports whether there was
+// one.
+func (c *clientConn) abortRead() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.aborted = true
+	switch c.phase {
+	case phaseNew:
+		return c.Conn.Close() == nil // the server's read fails, and it calls Close
+	case phaseReceiving:
+		return c.SetReadDeadline(time.Unix(1, 0)) == nil
+	default:
+		return false
+	}
+}
+
+// CloseWrite shuts down the sending side. net/http uses it so that a client that is still sending
+// receives the response before the connection is reset.
+func (c *clientConn) CloseWrite() error {
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		return tcp.CloseWrite()
+	}
+	return nil
+}
+
+// Close closes the connection and frees its slot.
+func (c *clientConn) Close() error {
+	defer c.listener.remove(c)
+	return c.Conn.Close()
+}

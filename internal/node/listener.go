@@ -1,0 +1,132 @@
+package node
+
+import (
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+// limitLogInterval is the minimum time between two warnings about the connection limit.
+const limitLogInterval = time.Minute
+
+// limitListener limits the number of client connections. Unlike netutil.LimitListener, it does not
+// let existing connections lock out new ones. At the limit, it closes a connection that is idle or
+// stalled. If all are busy, the new one waits, and responses ask their clients to disconnect.
+type limitListener struct {
+	net.Listener
+	limit int
+	log   zerolog.Logger
+
+	waiting    atomic.Bool   // a new connection waits for a slot
+	freed      chan struct{} // signals that a connection was closed
+	closed     chan struct{}
+	closeOnce  sync.Once
+	lastLogged time.Time // only used by Accept
+
+	mu    sync.Mutex
+	conns map[*clientConn]struct{}
+}
+
+func newLimitListener(l net.Listener, limit int, log zerolog.Logger) *limitListener {
+	return &limitListener{
+		Listener: l,
+		limit:    limit,
+		log:      log,
+		freed:    make(chan struct{}, 1),
+		closed:   make(chan struct{}),
+		conns:    map[*clientConn]struct{}{},
+	}
+}
+
+// Accept returns the next connection, a *clientConn, once there is a slot for it. It must not be
+// called concurrently.
+func (l *limitListener) Accept() (net.Conn, error) {
+	raw, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	defer l.waiting.Store(false)
+	for l.count() >= l.limit {
+		l.logLimit()
+		if c := l.findEvictable(); c != nil {
+			_ = c.Close() // frees the slot even if it fails
+			continue
+		}
+		l.waiting.Store(true)
+		select {
+		case <-l.freed:
+		case <-time.After(idleEvictionAge / 10):
+		case <-l.closed:
+			_ = raw.Close()
+			return nil, net.ErrClosed
+		}
+	}
+	c := &clientConn{Conn: raw, listener: l}
+	c.setPhase(phaseNew)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns[c] = struct{}{}
+	return c, nil
+}
+
+// Close stops accepting. Open connections are not affected.
+func (l *limitListener) Close() error {
+	l.closeOnce.Do(func() { close(l.closed) })
+	return l.Listener.Close()
+}
+
+// count returns the number of open connections.
+func (l *limitListener) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.conns)
+}
+
+// remove frees the slot of a closed connection.
+func (l *limitListener) remove(c *clientConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.conns, c)
+	select {
+	case l.freed <- struct{}{}:
+	default:
+	}
+}
+
+// findEvictable returns the connection that has been evictable for the longest time, or nil.
+func (l *limitListener) findEvictable() (found *clientConn) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	earliest := socketNow()
+	for c := range l.conns {
+		if at, ok := c.evictableAt(); ok && at.Before(earliest) {
+			found = c
+			earliest = at
+		}
+	}
+	return found
+}
+
+func (l *limitListener) logLimit() {
+	if now := socketNow(); now.Sub(l.lastLogged) >= limitLogInterval {
+		l.lastLogged = now
+		l.log.Warn().Int("limit", l.limit).Msg("connection limit reached, closing idle and stalled connections; " +
+			"the limit is QUEEN_MAX_CONNECTIONS, and at most an eighth of the open file limit (ulimit -Hn)")
+	}
+}
+
+// abortReads interrupts the requests that have not been fully received, which could otherwise delay
+// shutdown, and returns their number. Fully received requests still get their response.
+func (l *limitListener) abortReads() (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c := range l.conns {
+		if c.abortRead() {
+			n++
+		}
+	}
+	return n
+}
