@@ -165,7 +165,7 @@ func environ(settings map[string]string) []string {
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(kv, "=")
 		switch {
-		case strings.HasPrefix(name, "QUEEN_"),
+		case strings.HasPrefix(name, "QUEEN_"), strings.HasPrefix(name, "JWT_"),
 			slices.Contains([]string{"PORT", "GOGC", "GOMEMLIMIT", "GOMAXPROCS", "GODEBUG"}, name):
 		default:
 			out = append(out, kv)

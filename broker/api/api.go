@@ -36,7 +36,8 @@ type Broker interface {
 
 // Options configures the HTTP handler. Broker, MaxBody, Now and Rand are required.
 type Options struct {
-	Broker Broker
+	Broker   Broker
+	Security Security
 	// Members manages cluster membership. It is nil in single-node mode, which disables the
 	// membership routes.
 	Members Members
@@ -102,7 +103,6 @@ func (o Options) Validate() error {
 // server handles HTTP requests. Its only mutable state is counters, pools and limiters.
 type server struct {
 	opts    Options
-	tenant  [16]byte
 	routes  []compiledRoute
 	ids     *idGenerator
 	buffers bufferPool
@@ -117,6 +117,7 @@ type server struct {
 	started    time.Time
 	requests   atomic.Int64 // received requests
 	overloaded atomic.Int64 // requests rejected with 429
+	denied     atomic.Int64 // requests that were not authorized
 	messages   atomic.Int64 // stored messages
 
 	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
@@ -129,13 +130,8 @@ func New(opts Options) (http.Handler, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
-	tenant, ok := parseUUID([]byte(record.DefaultTenant))
-	if !ok {
-		return nil, errors.New("api: the default tenant is not a UUID")
-	}
 	s := &server{
 		opts:      opts,
-		tenant:    tenant,
 		routes:    compileRoutes(routesFor(opts)),
 		ids:       &idGenerator{now: opts.Now, rand: opts.Rand},
 		bodies:    newBodyBudget(opts),
@@ -164,10 +160,24 @@ func (s *server) ready() bool {
 	}
 }
 
-// ServeHTTP finds the route and runs its handler. Errors are written in the route's format.
+// ServeHTTP finds the route, authorizes the request and runs its handler. Errors are written in the
+// route's format.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.requests.Add(1)
 	route, params, allow := findRoute(s.routes, r.Method, rawPath(r.URL))
+	policy := &Route{Access: AccessReadWrite, Scope: ScopeTenant} // for requests without a route
+	if route != nil {
+		policy = &route.Route
+	}
+	caller, denied := s.authorize(r, policy)
+	if denied != nil {
+		s.writeDenial(w, r, policy, denied)
+		return
+	}
+	r = r.WithContext(context.WithValue(r.Context(), callerKey{}, caller))
+	if !caller.operator && caller.Tenant != "" {
+		w.Header().Set(record.TenantHeader, caller.Tenant)
+	}
 	if route == nil {
 		if len(allow) == 0 {
 			formatNoRoute.write(w, r, newError(codeNoRoute, ""))
@@ -192,9 +202,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	e := asError(err)
 	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
-		s.opts.Log.Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
+		s.logFor(r).Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
 	} else {
-		s.opts.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
+		s.logFor(r).Debug().Str("route", route.Method+" "+route.Pattern).
 			Str("code", string(e.Code)).Msg("request rejected")
 	}
 	if e.Code == codeOverloaded {

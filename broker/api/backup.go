@@ -19,9 +19,6 @@ const backupChunkBytes = 256 << 10
 // handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
 // before the request. With ?stale=true it has what this node has applied, which needs no quorum.
 func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string) error {
-	if s.rejectTenant(w, r) {
-		return nil
-	}
 	switch stale := r.URL.Query().Get("stale"); stale {
 	case "true":
 	case "", "false": // once the tick is applied here, so is everything before it
@@ -45,10 +42,10 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 		return nil
 	}
 	if err := s.sendBackup(w, stream); err != nil { // the client sees a body that is too short
-		s.opts.Log.Warn().Err(err).Str("client", r.RemoteAddr).Msg("backup failed")
+		s.logFor(r).Warn().Err(err).Msg("backup failed")
 		return nil
 	}
-	s.opts.Log.Info().Int64("bytes", size).Str("client", r.RemoteAddr).Msg("backup sent")
+	s.logFor(r).Info().Int64("bytes", size).Msg("backup sent")
 	return nil
 }
 

@@ -49,6 +49,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
+	tenant := callerOf(r.Context()).tenantID
 	st := s.opts.Broker.State()
 	var safe record.Micros
 	if err := st.Read(func(rd *state.Reader) error { safe = rd.SafeTime(); return nil }); err != nil {
@@ -65,10 +66,10 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 		var p changedPage
 		err := r.Context().Err() // the client may have disconnected
 		if err == nil {
-			err = st.Read(func(rd *state.Reader) error { p = s.readChangedPage(rd, &entries[i]); return nil })
+			err = st.Read(func(rd *state.Reader) error { p = readChangedPage(rd, tenant, &entries[i]); return nil })
 		}
 		if err != nil {
-			return s.abort(out, err)
+			return s.abort(r, out, err)
 		}
 		out.buf = p.append(out.buf, entries[i].queue, clusterID)
 		if !out.flushIfFull() {
@@ -82,8 +83,8 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 
 // readChangedPage reads the page for one entry. An unknown queue takes precedence over a bad
 // cursor.
-func (s *server) readChangedPage(rd *state.Reader, e *changedEntry) changedPage {
-	q, ok := rd.Queue(s.tenant, e.queue)
+func readChangedPage(rd *state.Reader, tenant [16]byte, e *changedEntry) changedPage {
+	q, ok := rd.Queue(tenant, e.queue)
 	if !ok {
 		return changedPage{errCode: unknownPartition}
 	}

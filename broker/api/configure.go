@@ -28,7 +28,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	if err != nil {
 		return err
 	}
-	cmd.Tenant = s.tenant
+	cmd.Tenant = callerOf(r.Context()).tenantID
 	applied, err := s.proposeConfigure(r.Context(), cmd)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, cmd.Queue, "queue may have been configured")
@@ -42,9 +42,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	if s.opts.Configured != nil {
 		s.opts.Configured(meta)
 	}
-	s.warnIneffectiveOptions(meta, cmd.Options)
+	s.warnIneffectiveOptions(r, meta, cmd.Options)
 	for _, name := range unknown {
-		s.opts.Log.Warn().Str("queue", meta.Name).Str("option", name).
+		s.logFor(r).Warn().Str("queue", meta.Name).Str("option", name).
 			Msg("ignoring unknown queue option")
 	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
@@ -77,7 +77,7 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or
 // without an encryption key, because the user may rely on them.
-func (s *server) warnIneffectiveOptions(meta *state.QueueConfig, set []command.Option) {
+func (s *server) warnIneffectiveOptions(r *http.Request, meta *state.QueueConfig, set []command.Option) {
 	specs := state.OptionSpecs()
 	for _, o := range set {
 		spec := specs[o.Number-1]
@@ -90,7 +90,7 @@ func (s *server) warnIneffectiveOptions(meta *state.QueueConfig, set []command.O
 		case spec.Implemented:
 			continue
 		}
-		s.opts.Log.Warn().Str("queue", meta.Name).Str("option", spec.Name).Msg(text)
+		s.logFor(r).Warn().Str("queue", meta.Name).Str("option", spec.Name).Msg(text)
 	}
 }
 

@@ -38,7 +38,7 @@ func TestIneffectiveOptionsAreLogged(t *testing.T) {
 		for range 2 {
 			for _, line := range want {
 				option, text, _ := strings.Cut(line, ": ")
-				fmt.Fprintf(&all, `{"level":"warn","queue":"orders","option":%q,"message":%q}`+"\n", option, text)
+				fmt.Fprintf(&all, `{"level":"warn","client":"192.0.2.1:1234","queue":"orders","option":%q,"message":%q}`+"\n", option, text)
 			}
 		}
 		if lines.String() != all.String() {

@@ -7,6 +7,9 @@
 // nothing, or writes its whole response. The route determines the error format. Responses are typed
 // structs (responses.go), except on the data path: push, fetch, partitions/changed and KV.
 //
+// Every request is authorized before its handler runs (authorize.go), by the access level and the
+// scope of its route. Handlers take the tenant from callerOf, and from nowhere else.
+//
 // Two rules hold everywhere. A payload is never decoded: internal/jsontext slices it from the
 // request, and it is copied into responses unchanged. A path is matched as it was sent, still
 // escaped, and its segments are percent-decoded exactly once. Nothing is cleaned or redirected, so

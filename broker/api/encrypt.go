@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/google/uuid"
+
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -53,7 +55,7 @@ func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
 		return nil
 	}
 	if s.opts.Key == nil {
-		s.warnPlaintext(e.queues[0].Name)
+		s.warnPlaintext(uuid.UUID(p.tenant).String(), e.queues[0].Name)
 		e.encrypted = nil
 		return nil
 	}
@@ -68,13 +70,14 @@ const plaintextWarningInterval = time.Minute
 
 // warnPlaintext warns that payloads are stored unencrypted although the queue has
 // encryptionEnabled.
-func (s *server) warnPlaintext(queue string) {
+func (s *server) warnPlaintext(tenant, queue string) {
 	now := s.opts.Now().UnixNano()
 	last := s.lastPlaintextWarning.Load()
 	if last != 0 && now-last < int64(plaintextWarningInterval) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
 		return
 	}
-	s.opts.Log.Warn().Str("queue", queue).Msg(plaintextWarning)
+	log := withTenant(s.opts.Log.With(), tenant).Logger()
+	log.Warn().Str("queue", queue).Msg(plaintextWarning)
 }
 
 // plaintextWarning is the warning of a node without a key about a queue with encryptionEnabled.
@@ -100,7 +103,7 @@ func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	if e.enabled {
 		for i := range p.items {
 			if it := &p.items[i]; e.flag(p.groups[it.group].queue) != 0 {
-				sizes[it.group] += recordSize(it, encryption.EnvelopeLen(int(it.payload.size)))
+				sizes[it.group] += p.recordSize(it, encryption.EnvelopeLen(int(it.payload.size)))
 			}
 		}
 	}

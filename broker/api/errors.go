@@ -27,6 +27,9 @@ const (
 	codeEncoding       Code = "unsupported_encoding"
 	codeOverloaded     Code = "overloaded"
 	codeLimit          Code = "limit_exceeded"
+	codeUnauthorized   Code = "unauthorized"
+	codeForbidden      Code = "forbidden"
+	codeReservedTenant Code = "reserved_tenant"
 	codeNoRoute        Code = "no_such_route"
 	codeNotFound       Code = "not_found"
 	codeMethod         Code = "method_not_allowed"
@@ -64,6 +67,9 @@ func errorTable() []errorSpec {
 		{codeEncoding, http.StatusUnsupportedMediaType, 0, "unsupported Content-Encoding"},
 		{codeOverloaded, http.StatusTooManyRequests, 1, "this node is overloaded: try again"},
 		{codeLimit, http.StatusConflict, 0, "too many queues or partitions"},
+		{codeUnauthorized, http.StatusUnauthorized, 0, "Authentication required"},
+		{codeForbidden, http.StatusForbidden, 0, "Insufficient permissions"},
+		{codeReservedTenant, http.StatusForbidden, 0, "this tenant is reserved for internal use"},
 		{codeNoRoute, http.StatusNotFound, 0, "not found"},
 		{codeNotFound, http.StatusNotFound, 0, "not found"},
 		{codeMethod, http.StatusMethodNotAllowed, 0, "method not allowed"},
@@ -153,6 +159,7 @@ const (
 	formatStandard errorFormat = iota // {"error":text,"code":code}
 	formatKV                          // {"error":code,"reason":finer code,"detail":text}
 	formatPlain                       // {"error":text}
+	formatSystem                      // {"ok":false,"code":code,"error":text}
 	formatNoRoute                     // {"code":code,"error":text,"path":path}: 404 for an unknown path
 )
 
@@ -177,6 +184,8 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		resp = KVErrorResponse{Error: e.Code, Reason: e.Reason, Detail: Text(e.Text)}
 	case formatPlain:
 		resp = ErrorResponse{Error: Text(e.Text)}
+	case formatSystem:
+		resp = MembershipErrorResponse{Code: string(e.Code), Error: Text(e.Text)}
 	case formatNoRoute:
 		resp = NoRouteResponse{Code: e.Code, Error: Text(e.Text), Path: Text(rawPath(r.URL))}
 	default:

@@ -53,7 +53,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 			out.buf = append(out.buf, ',')
 		}
 		if err := s.appendEntry(r.Context(), out, &f.entries[i], &cursors[i]); err != nil {
-			return s.abort(out, err)
+			return s.abort(r, out, err)
 		}
 	}
 	out.buf = append(out.buf, "]}"...)
@@ -68,7 +68,7 @@ func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCu
 	defer timeout.Stop()
 	for first := true; ; first = false {
 		changed := s.opts.Broker.State().Changed() // before the look-up, so that no change is missed
-		cursors, size, err := s.openCursors(f)
+		cursors, size, err := s.openCursors(callerOf(ctx).tenantID, f)
 		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
 			return cursors, err
 		}
@@ -97,11 +97,11 @@ const maxCachedAppends = 100
 
 // openCursors returns a cursor for each entry. size is the approximate number of record bytes
 // available, or negative if an entry has an error.
-func (s *server) openCursors(f *fetchRequest) (cursors []fetchCursor, size int64, err error) {
+func (s *server) openCursors(tenant [16]byte, f *fetchRequest) (cursors []fetchCursor, size int64, err error) {
 	cursors = make([]fetchCursor, len(f.entries))
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i := range cursors {
-			s.seekCursor(rd, &f.entries[i], &cursors[i])
+			cursors[i].seek(rd, tenant, &f.entries[i])
 		}
 		return nil
 	})
@@ -135,10 +135,10 @@ func (s *server) openCursors(f *fetchRequest) (cursors []fetchCursor, size int64
 	return cursors, size, nil
 }
 
-// seekCursor fills in the bounds of the partition, and the view to read from if there is something
+// seek fills in the bounds of the partition, and the view to read from if there is something
 // at the offset.
-func (s *server) seekCursor(rd *state.Reader, e *fetchEntry, cur *fetchCursor) {
-	if s.loadBounds(rd, e.queue, e.partition, cur); cur.errCode != "" {
+func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
+	if cur.loadBounds(rd, tenant, e.queue, e.partition); cur.errCode != "" {
 		return
 	}
 	if e.offset < cur.low || e.offset > cur.high {
@@ -153,8 +153,10 @@ func (s *server) seekCursor(rd *state.Reader, e *fetchEntry, cur *fetchCursor) {
 
 // loadBounds fills in the bounds of a partition. A partition that was never written is empty, from
 // 0 to 0, and ok is false.
-func (s *server) loadBounds(rd *state.Reader, queue, partition string, cur *fetchCursor) (p state.Partition, ok bool) {
-	q, ok := rd.Queue(s.tenant, queue)
+func (cur *fetchCursor) loadBounds(
+	rd *state.Reader, tenant [16]byte, queue, partition string,
+) (p state.Partition, ok bool) {
+	q, ok := rd.Queue(tenant, queue)
 	if !ok {
 		cur.errCode = unknownPartition
 		return p, false
@@ -214,7 +216,7 @@ func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, cu
 	rw := recordWriter{out: out, entry: e}
 	for len(cur.appends) > 0 {
 		list := segment.NewListing(cur.queue, cur.appends)
-		err := s.opts.Broker.Log(record.DefaultTenant).Bodies(ctx, &list, list.Appends, rw.append)
+		err := s.opts.Broker.Log(callerOf(ctx).Tenant).Bodies(ctx, &list, list.Appends, rw.append)
 		if errors.Is(err, errEntryFull) {
 			break
 		}

@@ -204,7 +204,7 @@ func TestFetchMemoryIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, _, err := f.handler.(*server).openCursors(parsed)
+	all, _, err := f.handler.(*server).openCursors([16]byte{15: 1}, parsed)
 	if err != nil || len(all[0].appends) > maxCachedAppends || len(all[1].appends) > maxCachedAppends {
 		t.Errorf("%d and %d appends are held, %v", len(all[0].appends), len(all[1].appends), err)
 	}

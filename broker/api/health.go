@@ -73,10 +73,14 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 }
 
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
-func (s *server) handleStatus(w http.ResponseWriter, _ *http.Request, _ []string) error {
+func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
 	if s.opts.Status != nil {
-		if block := s.opts.Status(""); block != nil {
+		tenant := "" // the operator sees all sinks
+		if caller := callerOf(r.Context()); !caller.operator {
+			tenant = caller.Tenant
+		}
+		if block := s.opts.Status(tenant); block != nil {
 			text, err := json.Marshal(block)
 			if err != nil {
 				return fmt.Errorf("status of the sink: %w", err)

@@ -75,7 +75,8 @@ func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
 	defer cancel()
-	applied, err := s.opts.Broker.Propose(ctx, command.KindKV, command.KV{Tenant: s.tenant, Ops: ops}.Append(nil))
+	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
+	applied, err := s.opts.Broker.Propose(ctx, command.KindKV, cmd.Append(nil))
 	if err != nil {
 		return nil, err
 	}

@@ -8,20 +8,39 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
+	"queen/internal/record"
 	"queen/internal/sinkapi"
 )
+
+// logFor returns a logger that names the caller of an authorized request.
+func (s *server) logFor(r *http.Request) *zerolog.Logger {
+	caller := callerOf(r.Context())
+	fields := withTenant(s.opts.Log.With().Str("client", r.RemoteAddr), caller.Tenant)
+	if caller.Subject != "" {
+		fields = fields.Str("subject", caller.Subject)
+	}
+	return new(fields.Logger())
+}
+
+// withTenant adds a tenant to the fields of a logger, unless it is the default one.
+func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
+	if tenant == "" || tenant == record.DefaultTenant {
+		return fields
+	}
+	return fields.Str("tenant", tenant)
+}
 
 // logChange starts the log line of an administrative change. Only the node that received the
 // request logs it: that node knows the client, and a replay of the log repeats nothing.
 func (s *server) logChange(r *http.Request) *zerolog.Event {
-	return s.opts.Log.Info().Str("client", r.RemoteAddr)
+	return s.logFor(r).Info()
 }
 
 // logIfOutcomeUnknown logs a failed change to a queue that may still have been applied, for example
 // after the client disconnected.
 func (s *server) logIfOutcomeUnknown(r *http.Request, err error, queue, message string) {
 	if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
-		s.opts.Log.Warn().Str("client", r.RemoteAddr).Str("queue", queue).Err(err).Msg(message)
+		s.logFor(r).Warn().Str("queue", queue).Err(err).Msg(message)
 	}
 }
 

@@ -37,17 +37,12 @@ func changeStatus(code string) int {
 		return http.StatusServiceUnavailable
 	case "timeout":
 		return http.StatusGatewayTimeout
-	case "forbidden":
-		return http.StatusForbidden
 	}
 	return http.StatusBadRequest
 }
 
 // handleMembership serves GET /api/v1/system/raft/membership: the members as this node knows them.
-func (s *server) handleMembership(w http.ResponseWriter, r *http.Request, _ []string) error {
-	if s.rejectTenant(w, r) {
-		return nil
-	}
+func (s *server) handleMembership(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	return writeMembership(w, s.opts.Members.Membership())
 }
 
@@ -111,24 +106,11 @@ func (s *server) handleRemoveMember(w http.ResponseWriter, r *http.Request, para
 	})
 }
 
-// rejectTenant rejects a request made on behalf of a tenant, and reports whether it did. Only the
-// operator uses the system routes.
-func (s *server) rejectTenant(w http.ResponseWriter, r *http.Request) bool {
-	if r.Header.Get("X-Queen-Tenant") == "" {
-		return false
-	}
-	writeChangeError(w, "forbidden", "tenants cannot access system routes: remove the x-queen-tenant header")
-	return true
-}
-
 // changeMembership decodes the body into req, unless req is nil, and applies the change that build
 // returns.
 func (s *server) changeMembership(
 	w http.ResponseWriter, r *http.Request, req any, build func() (raftnode.Change, error),
 ) error {
-	if s.rejectTenant(w, r) {
-		return nil
-	}
 	timeoutMs := int64(defaultChangeTimeoutMs)
 	if text := r.URL.Query().Get("timeoutMs"); text != "" {
 		n, err := strconv.ParseInt(text, 10, 64)

@@ -30,10 +30,11 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
+	tenant := callerOf(r.Context()).tenantID
 	cursors := make([]fetchCursor, len(entries))
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, e := range entries {
-			p, ok := s.loadBounds(rd, e.queue, e.partition, &cursors[i])
+			p, ok := cursors[i].loadBounds(rd, tenant, e.queue, e.partition)
 			if ok && p.Last >= e.from {
 				cursors[i].view = rd.Segments(cursors[i].queue)
 			}

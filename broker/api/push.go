@@ -34,6 +34,9 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 			s.pushes.Put(p)
 		}
 	}()
+	caller := callerOf(r.Context())
+	p.tenant = caller.tenantID
+	p.producer = []byte(caller.Subject)
 	if err := p.parse(body); err != nil {
 		return err
 	}
@@ -48,8 +51,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 		return err
 	}
 	var result *state.PushResult
-	missing := func(rd *state.Reader) state.Counts { return p.countMissing(rd, s.tenant) }
-	err = s.creations.admit(r.Context(), missing, func(ctx context.Context) (err error) {
+	err = s.creations.admit(r.Context(), p.countMissing, func(ctx context.Context) (err error) {
 		result, err = s.proposePush(ctx, p, ids)
 		return err
 	})
@@ -65,10 +67,10 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 }
 
 // countMissing returns how many queues and partitions the push would create.
-func (p *pushRequest) countMissing(rd *state.Reader, tenant [16]byte) (missing state.Counts) {
+func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	ids := make([]record.QueueID, len(p.queues)) // 0: no such queue
 	for i, name := range p.queues {
-		if q, ok := rd.Queue(tenant, name); ok {
+		if q, ok := rd.Queue(p.tenant, name); ok {
 			ids[i] = q.ID
 		} else {
 			missing.Queues++
@@ -133,12 +135,12 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	for _, g := range p.groups {
 		overhead += len(g.partition) + 32
 	}
-	cmd := command.Push{Tenant: s.tenant, Appends: make([]command.PushAppend, len(p.groups))}
+	cmd := command.Push{Tenant: p.tenant, Appends: make([]command.PushAppend, len(p.groups))}
 	var enc pushEncryptor
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, name := range p.queues {
 			q := command.PushQueue{Name: name}
-			if meta, ok := rd.Queue(s.tenant, name); ok {
+			if meta, ok := rd.Queue(p.tenant, name); ok {
 				q.Config = meta.Version
 				if meta.EncryptionEnabled() {
 					enc.addQueue(i, len(p.queues), meta)
@@ -176,10 +178,11 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	for i := range p.items {
 		it := &p.items[i]
 		m := segment.Message{
-			ID:      ids.at(i),
-			TxID:    p.bytes(it.tx),
-			Trace:   p.bytes(it.trace),
-			Payload: p.bytes(it.payload),
+			ID:       ids.at(i),
+			TxID:     p.bytes(it.tx),
+			Trace:    p.bytes(it.trace),
+			Producer: p.producer,
+			Payload:  p.bytes(it.payload),
 		}
 		if enc.enabled {
 			enc.encrypt(&m, p.groups[it.group].queue, i)

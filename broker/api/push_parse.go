@@ -46,6 +46,9 @@ type pushGroup struct {
 
 // pushRequest is a validated push.
 type pushRequest struct {
+	tenant   [16]byte
+	producer []byte // the caller's subject; set before parse, because it is part of every record
+
 	queues []string    // in order of first appearance
 	groups []pushGroup // likewise
 	items  []pushItem
@@ -147,6 +150,8 @@ func (p *pushRequest) reset() bool {
 	p.queues = p.queues[:0]
 	p.groups = p.groups[:0]
 	p.items = p.items[:0]
+	p.tenant = [16]byte{}
+	p.producer = nil
 	p.body = nil
 	p.extra = p.extra[:0]
 	p.queueText = nil
@@ -257,7 +262,7 @@ func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []b
 func (p *pushRequest) addItem(it *pushItem, hasLineBreaks bool) {
 	g := &p.groups[it.group]
 	g.count++
-	g.size += recordSize(it, int(it.payload.size))
+	g.size += p.recordSize(it, int(it.payload.size))
 	if hasLineBreaks {
 		g.flags |= record.FlagLineBreaks
 	}
@@ -343,8 +348,12 @@ func checkNames(queue, partition string) error {
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes
 // (docs/formats.md section 3).
-func recordSize(it *pushItem, payload int) int {
-	return 17 + lengthPrefixedSize(int(it.tx.size)) + int(it.trace.size) + lengthPrefixedSize(payload)
+func (p *pushRequest) recordSize(it *pushItem, payload int) int {
+	size := 17 + lengthPrefixedSize(int(it.tx.size)) + int(it.trace.size) + lengthPrefixedSize(payload)
+	if len(p.producer) > 0 {
+		size += lengthPrefixedSize(len(p.producer))
+	}
+	return size
 }
 
 // lengthPrefixedSize returns the size of n bytes with their uvarint length in front.

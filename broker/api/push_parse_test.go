@@ -63,8 +63,8 @@ func TestRecordSizeMatchesEncoding(t *testing.T) {
 			m := segment.Message{
 				TxID: bytes.Repeat([]byte("t"), n), Payload: bytes.Repeat([]byte("1"), n), Trace: trace,
 			}
-			if got := len(segment.AppendMessage(nil, m)); got != recordSize(&it, n) {
-				t.Errorf("record of %d bytes, computed %d", got, recordSize(&it, n))
+			if got := len(segment.AppendMessage(nil, m)); got != new(pushRequest).recordSize(&it, n) {
+				t.Errorf("record of %d bytes, computed %d", got, new(pushRequest).recordSize(&it, n))
 			}
 		}
 	}
@@ -131,7 +131,7 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 		}
 		rest = rest[i+len(payload):]
 		counts[it.group]++
-		sizes[it.group] += recordSize(&it, len(payload))
+		sizes[it.group] += new(pushRequest).recordSize(&it, len(payload))
 	}
 	if ref.Items != nil && !bytes.Contains(bytes.ToLower(body), []byte(`\u`)) &&
 		bytes.Count(bytes.ToLower(body), []byte(`"payload"`)) == len(p.items) {

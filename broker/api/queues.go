@@ -21,7 +21,7 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []st
 	var queues []*state.QueueConfig
 	var counts []int
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		queues = rd.Queues(s.tenant)
+		queues = rd.Queues(callerOf(r.Context()).tenantID)
 		counts = make([]int, len(queues))
 		for i, meta := range queues {
 			counts[i] = rd.PartitionCount(meta.ID)
@@ -44,14 +44,14 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []st
 		if summaryOnly {
 			element = s.queueSummary(meta, counts[i])
 		} else if element, err = s.queueInfo(meta, counts[i]); err != nil {
-			return s.abort(list.out, err)
+			return s.abort(r, list.out, err)
 		}
 		if err := list.add(element); err != nil {
-			return s.abort(list.out, err)
+			return s.abort(r, list.out, err)
 		}
 	}
 	if err := list.finish(); err != nil {
-		return s.abort(list.out, err)
+		return s.abort(r, list.out, err)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	var segments int64
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
-		if meta, ok = rd.Queue(s.tenant, params[0]); !ok {
+		if meta, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0]); !ok {
 			return newError(codeNotFound, "Queue not found")
 		}
 		segments = int64(rd.Segments(meta.ID).NumSegments())
@@ -140,12 +140,12 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	}
 	messages, err := s.writePartitions(r.Context(), list, meta.ID)
 	if err != nil {
-		return s.abort(list.out, fmt.Errorf("partitions of queue %s: %w", meta.Name, err))
+		return s.abort(r, list.out, fmt.Errorf("partitions of queue %s: %w", meta.Name, err))
 	}
 	resp.Segments = SegmentCounts{Segments: segments, Messages: messages}
 	resp.Totals = MessageStats{Total: messages, Pending: messages}
 	if err := list.finish(); err != nil {
-		return s.abort(list.out, err)
+		return s.abort(r, list.out, err)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
 	applied, err := s.opts.Broker.Propose(ctx, command.KindDelete,
-		command.Delete{Tenant: s.tenant, Queue: params[0]}.Append(nil))
+		command.Delete{Tenant: callerOf(r.Context()).tenantID, Queue: params[0]}.Append(nil))
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, params[0], "queue may have been deleted")
 		return err

@@ -64,12 +64,12 @@ func (s *stream) finish() {
 // abort ends the response after an error. If nothing was sent yet, it returns the error. Otherwise
 // it closes the connection, so that the client cannot mistake a partial response for a complete
 // one.
-func (s *server) abort(out *stream, err error) error {
+func (s *server) abort(r *http.Request, out *stream, err error) error {
 	if !out.headerSent {
 		return err
 	}
 	if out.err == nil { // the client is still connected
-		s.opts.Log.Error().Err(err).Msg("request failed after a partial response, closing the connection")
+		s.logFor(r).Error().Err(err).Msg("request failed after a partial response, closing the connection")
 	}
 	panic(http.ErrAbortHandler)
 }

@@ -2,15 +2,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -26,7 +25,8 @@ import (
 const backupHelp = `Save a consistent backup of a running node to FILE, or to standard output if FILE is -.
 
 The backup has every write that was acknowledged before the command started. Any node of a
-cluster can provide it. FILE is replaced only when the backup is complete and its checksums match.`
+cluster can provide it. FILE is replaced only when the backup is complete and its checksums match.
+It contains all tenants, so it needs the client port and, with authentication, the admin role.`
 
 const restoreHelp = `Verify the backup in FILE, or on standard input if FILE is -, and make a data directory from it.
 
@@ -36,8 +36,8 @@ Start a single node on it, or the first node of a new cluster (docs/recovery.md)
 // backupStallTimeout is how long a backup may make no progress.
 const backupStallTimeout = 5 * time.Minute
 
-func newBackupCommand() *cobra.Command {
-	var brokerURL string
+func newBackupCommand(environ []string) *cobra.Command {
+	var flags clientFlags
 	var stale bool
 	cmd := &cobra.Command{
 		Use:     "backup FILE",
@@ -46,23 +46,19 @@ func newBackupCommand() *cobra.Command {
 		Example: "  queen backup queen.backup --broker http://10.0.0.1:6632\n  queen backup - | zstd > backup.zst",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			u, err := url.Parse(brokerURL)
+			client, err := flags.newClient(environ)
 			if err != nil {
 				return err
 			}
-			u = u.JoinPath(api.BackupPath)
-			if stale {
-				u.RawQuery = "stale=true"
-			}
 			return runTransfer(cmd, func(ctx context.Context) (*snapshot.Manifest, error) {
 				if args[0] == "-" {
-					return downloadBackup(ctx, u, cmd.OutOrStdout())
+					return downloadBackup(ctx, client, stale, cmd.OutOrStdout())
 				}
-				return saveBackup(ctx, u, args[0])
+				return saveBackup(ctx, client, stale, args[0])
 			})
 		},
 	}
-	cmd.Flags().StringVar(&brokerURL, "broker", "http://localhost:6632", "`URL` of the node")
+	flags.register(cmd, defaultBrokerURL, "`URL` of the node")
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
 	return cmd
 }
@@ -119,7 +115,7 @@ func runTransfer(cmd *cobra.Command, transfer func(context.Context) (*snapshot.M
 }
 
 // saveBackup replaces path with a backup, atomically and durably. Only its owner can read the file.
-func saveBackup(ctx context.Context, from *url.URL, path string) (*snapshot.Manifest, error) {
+func saveBackup(ctx context.Context, from *brokerClient, stale bool, path string) (*snapshot.Manifest, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output", path)
 	}
@@ -127,7 +123,7 @@ func saveBackup(ctx context.Context, from *url.URL, path string) (*snapshot.Mani
 	if err != nil {
 		return nil, err
 	}
-	m, err := downloadBackup(ctx, from, f)
+	m, err := downloadBackup(ctx, from, stale, f)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -141,35 +137,25 @@ func saveBackup(ctx context.Context, from *url.URL, path string) (*snapshot.Mani
 }
 
 // downloadBackup copies a backup to w and verifies its checksums on the way.
-func downloadBackup(ctx context.Context, from *url.URL, w io.Writer) (*snapshot.Manifest, error) {
+func downloadBackup(ctx context.Context, from *brokerClient, stale bool, w io.Writer) (*snapshot.Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stalled := time.AfterFunc(backupStallTimeout, func() {
 		cancel(fmt.Errorf("no progress for %s", backupStallTimeout))
 	})
 	defer stalled.Stop()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, from.String(), nil)
-	if err != nil {
-		return nil, err
-	}
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := from.do(ctx, http.MethodGet, api.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		var body api.ErrorResponse
-		if json.NewDecoder(io.LimitReader(resp.Body, 4096)).Decode(&body) != nil {
-			return nil, fmt.Errorf("%s: %s", from.Redacted(), resp.Status)
-		}
-		return nil, fmt.Errorf("%s: %s: %s", from.Redacted(), resp.Status, body.Error)
-	}
 	m, err := snapshot.Verify(io.TeeReader(readerFunc(func(b []byte) (int, error) {
 		stalled.Reset(backupStallTimeout)
 		return resp.Body.Read(b)
 	}), w))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = fmt.Errorf("the connection to %s ended before the backup was complete: see the node's log", from.Host)
+		err = fmt.Errorf("the connection to %s ended before the backup was complete: see the node's log",
+			from.url.Host)
 	}
 	return m, err
 }

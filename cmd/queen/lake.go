@@ -24,8 +24,9 @@ import (
 // lakeArgs are the arguments of queen lake.
 type lakeArgs struct {
 	verb, target                 string
-	prefix, queue, align, broker string
-	engine                       string // ddl only
+	prefix, tenant, queue, align string
+	engine                       string      // ddl only
+	broker                       clientFlags // verify only
 }
 
 const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket.
@@ -63,6 +64,9 @@ func newLakeCommand(environ []string) *cobra.Command {
 		flags := cmd.Flags()
 		flags.StringVar(&a.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
 		flags.StringVar(&a.queue, "queue", "", "read only this queue")
+		if verb != "ddl" { // its views have the tenant as a column
+			addTenantFlag(cmd, &a.tenant, "read only the tenant with this `UUID`")
+		}
 		flags.Bool("moved", false, "") // accepted for older scripts: a lake may now start at any window
 		flags.Lookup("moved").Hidden = true
 		parent.AddCommand(cmd)
@@ -77,10 +81,10 @@ func newLakeCommand(environ []string) *cobra.Command {
 	completeFlag(ddl, "for", lake.Engines())
 
 	verify := add("verify", "Audit a lake, and exit with code 1 if it has errors")
-	verify.Flags().StringVar(&a.broker, "broker", "", "compare every record with the log of the broker at this `URL`")
+	a.broker.register(verify, "", "compare the records of the caller's tenant with the broker or proxy at this `URL`")
 	verify.Flags().StringVar(&a.align, "align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
-	parent.AddCommand(newResumeCommand())
+	parent.AddCommand(newResumeCommand(environ))
 	return parent
 }
 
@@ -124,6 +128,10 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 		fmt.Fprintf(stderr, "queen: %v\n", err)
 		return exitConfig
 	}
+	if err := a.connect(ctx, environ, &options); err != nil {
+		fmt.Fprintf(stderr, "queen: read the broker's log: %v\n", err)
+		return exitFailed
+	}
 	var summary lake.Summary
 	summaryOut := stdout
 	switch a.verb {
@@ -144,6 +152,10 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 	case err != nil:
 		fmt.Fprintf(stderr, "queen: %v\n", err)
 		return exitFailed
+	case summary.Queues == 0 && summary.OtherTenants > 0:
+		fmt.Fprintf(stderr, "queen: found only tenants other than %s under %s/ in %s: check --tenant and the token\n",
+			options.Tenant, options.Prefix, a.target)
+		return exitFailed
 	case summary.Queues == 0 && options.Queue != "":
 		fmt.Fprintf(stderr, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
 		return exitFailed
@@ -162,13 +174,25 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 	return exitOK
 }
 
+// connect sets the log to compare with and its tenant, if --broker was given.
+func (a *lakeArgs) connect(ctx context.Context, environ []string, opts *lake.Options) error {
+	if a.broker.url == "" {
+		return nil
+	}
+	client, err := a.broker.newClient(environ)
+	if err != nil {
+		return err
+	}
+	client.tenant = a.tenant
+	opts.Log = lake.HTTPLog{URL: a.broker.url, Client: &http.Client{Transport: client, Timeout: time.Minute}}
+	opts.Tenant, err = client.resolveTenant(ctx)
+	return err
+}
+
 // open returns the store for the target. A directory needs no settings; a bucket's settings come
 // from the environment.
 func (a *lakeArgs) open(environ []string, stderr io.Writer) (lake.Store, lake.Options, lake.Location, error) {
-	opts := lake.Options{Prefix: a.prefix, Queue: a.queue, Align: lake.Align(a.align)}
-	if a.broker != "" {
-		opts.Log = lake.HTTPLog{URL: a.broker, Client: &http.Client{Timeout: time.Minute}}
-	}
+	opts := lake.Options{Prefix: a.prefix, Tenant: a.tenant, Queue: a.queue, Align: lake.Align(a.align)}
 	path, remote := strings.CutPrefix(a.target, "s3://")
 	bucket, prefix, _ := strings.Cut(path, "/")
 	// Arguments override the environment, because the first occurrence of a variable wins.
@@ -182,7 +206,8 @@ func (a *lakeArgs) open(environ []string, stderr io.Writer) (lake.Store, lake.Op
 		env = append(env, "QUEEN_S3_BUCKET="+bucket)
 	} else {
 		env = append(env, "QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
-			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none")
+			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none",
+			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE=")
 	}
 	c, err := config.BucketFromEnv(append(env, environ...))
 	if err != nil {

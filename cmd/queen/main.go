@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -92,13 +91,12 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 func newRootCommand(environ []string) *cobra.Command {
 	var showVersion bool
 	root := &cobra.Command{
-		Use:               "queen",
-		Long:              rootHelp,
-		Example:           "  PORT=6632 queen\n  queen lake verify s3://lake --broker http://localhost:6632",
-		Args:              cobra.NoArgs,
-		SilenceErrors:     true,
-		SilenceUsage:      true,
-		PersistentPreRunE: normalizeBrokerFlag,
+		Use:           "queen",
+		Long:          rootHelp,
+		Example:       "  PORT=6632 queen\n  queen lake verify s3://lake --broker http://localhost:6632",
+		Args:          cobra.NoArgs,
+		SilenceErrors: true,
+		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if showVersion {
 				printVersion(cmd, args)
@@ -109,27 +107,13 @@ func newRootCommand(environ []string) *cobra.Command {
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 	root.AddCommand(
-		newBackupCommand(),
+		newBackupCommand(environ),
 		newRestoreCommand(),
 		newLakeCommand(environ),
 		newSettingsCommand(),
 		&cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs, Run: printVersion},
 	)
 	return root
-}
-
-// normalizeBrokerFlag trims and checks --broker, for every command that has it. A blank value is an
-// error: an audit would silently skip the comparison with the broker.
-func normalizeBrokerFlag(cmd *cobra.Command, _ []string) error {
-	flag := cmd.Flags().Lookup("broker")
-	if flag == nil || !flag.Changed {
-		return nil
-	}
-	value := strings.TrimRight(strings.TrimSpace(flag.Value.String()), "/")
-	if u, err := url.Parse(value); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return errors.New("--broker must be a URL such as http://localhost:6632")
-	}
-	return flag.Value.Set(value)
 }
 
 // addBuiltinCommands adds cobra's help and completion commands, and makes them reject unknown

@@ -1,14 +1,12 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -23,10 +21,12 @@ the lake's last window. Records in the broker that are older than the end of tha
 skipped: the broker that wrote the lake has already mirrored them.
 
 Make sure that no other broker writes to the same prefix. Queues that are not behind their
-lake are left alone, and the command can be repeated. See docs/recovery.md.`
+lake are left alone, and the command can be repeated. See docs/recovery.md.
 
-func newResumeCommand() *cobra.Command {
-	var broker string
+It needs the client port, also with --tenant, and with authentication the admin role.`
+
+func newResumeCommand(environ []string) *cobra.Command {
+	var flags clientFlags
 	var req sinkapi.ResumeRequest
 	cmd := &cobra.Command{
 		Use:     "resume",
@@ -35,7 +35,11 @@ func newResumeCommand() *cobra.Command {
 		Example: "  queen lake resume --dry-run\n  queen lake resume --broker http://10.0.0.1:6632 --queue orders",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := requestResume(cmd.Context(), broker, req)
+			client, err := flags.newClient(environ)
+			if err != nil {
+				return err
+			}
+			resp, err := requestResume(cmd.Context(), client, req)
 			if err == nil {
 				err = printResume(cmd.OutOrStdout(), resp)
 			}
@@ -46,34 +50,25 @@ func newResumeCommand() *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&broker, "broker", "http://localhost:6632", "`URL` of any node that runs the sink")
+	flags.register(cmd, defaultBrokerURL, "`URL` of any node that runs the sink")
+	addTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	return cmd
 }
 
 func requestResume(
-	ctx context.Context, broker string, req sinkapi.ResumeRequest,
+	ctx context.Context, client *brokerClient, req sinkapi.ResumeRequest,
 ) (out sinkapi.ResumeResponse, err error) {
 	body, err := json.Marshal(req)
 	if err != nil {
 		return out, err
 	}
-	post, err := http.NewRequestWithContext(ctx, http.MethodPost,
-		strings.TrimSuffix(broker, "/")+sinkapi.ResumePath, bytes.NewReader(body))
-	if err != nil {
-		return out, err
-	}
-	post.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(post)
+	resp, err := client.do(ctx, http.MethodPost, sinkapi.ResumePath, body)
 	if err != nil {
 		return out, err
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
-		return out, fmt.Errorf("%s returned %s: %s", post.URL.Host, resp.Status, text)
-	}
 	err = json.NewDecoder(resp.Body).Decode(&out)
 	return out, err
 }

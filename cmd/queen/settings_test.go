@@ -134,6 +134,12 @@ var testedElsewhere = map[string]string{
 	"QUEEN_RAFT_FORCE_RECOVER":      "test/e2e: a cluster recovers from a lost quorum",
 	"QUEEN_RAFT_CLUSTER_VERSION_MS": "test/e2e: the version is raised once no member runs an old build",
 
+	"QUEEN_TLS_CERT":         "internal/node: TestCertificateIsReloaded",
+	"QUEEN_TLS_KEY":          "internal/node: TestCertificateIsReloaded",
+	"QUEEN_ALLOWED_HOSTS":    "internal/node: TestDefaultsKeepWebPagesOut",
+	"QUEEN_TENANCY_HEADER":   "internal/node: TestEveryRouteIsolatesTenants",
+	"QUEEN_KV_TRUSTED_PROXY": "internal/config: TestUnsafeSecuritySettingsAreRejected",
+
 	"QUEEN_RAFT_TOKEN":    "broker/peer: a node with another token is rejected",
 	"QUEEN_RAFT_TLS_CERT": "broker/peer: a certificate for another host is rejected",
 	"QUEEN_RAFT_TLS_KEY":  "broker/peer: an invalid key is rejected",
@@ -238,7 +244,7 @@ func TestEveryBrokerSettingTakesEffect(t *testing.T) {
 	cases := brokerSettingCases(t)
 	known := []string{}
 	for _, s := range config.Settings() {
-		if s.Scope == config.Broker {
+		if s.Scope == config.Broker && !strings.HasPrefix(s.Env, "JWT_") { // see TestJWTSettings in internal/node
 			if known = append(known, s.Env); len(cases[s.Env]) < 2 && testedElsewhere[s.Env] == "" {
 				t.Errorf("%s has no test cases", s.Env)
 			}

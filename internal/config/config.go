@@ -2,8 +2,8 @@
 // description. Parsing, error messages, docs/settings.md and `queen settings` are derived from it.
 // FromEnv reads the environment once, at startup.
 //
-// The package reads no files or flags. It only validates values; their effects are documented where
-// they are used.
+// The package reads no flags, and no files except those of the _FILE variables. It only validates
+// values; their effects are documented where they are used.
 package config
 
 import (
@@ -17,7 +17,7 @@ import (
 // Config holds all settings of a process.
 type Config struct {
 	Port    int    // PORT, 6632; 0 = the system picks a free one
-	Bind    string // QUEEN_BIND_ADDR, 0.0.0.0
+	Bind    string // QUEEN_BIND_ADDR, 127.0.0.1; with JWT, 0.0.0.0
 	Dir     string // QUEEN_RAFT_DIR, ./queen-data
 	NodeID  int    // QUEEN_RAFT_NODE_ID, 1
 	MaxBody int64  // QUEEN_MAX_BODY_BYTES, 32 MiB, at most 48 MiB
@@ -28,6 +28,7 @@ type Config struct {
 	PprofAddr string
 	// EncryptionKey is QUEEN_ENCRYPTION_KEY, 64 hex digits; unset = payloads are not encrypted.
 	EncryptionKey secret.String
+	Security      Security
 	Limits        Limits
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off

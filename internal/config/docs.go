@@ -99,6 +99,9 @@ func (s *Setting) valuesText(quote string) string {
 		}
 		return strings.Join(names, ", ")
 	}
+	if s.FromFile {
+		return "text, or a path in " + quote + s.Env + fileSuffix + quote
+	}
 	return "text"
 }
 

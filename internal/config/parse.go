@@ -66,6 +66,9 @@ func FromEnv(environ []string) (Config, error) {
 func BucketFromEnv(environ []string) (Config, error) {
 	env := parseEnviron(environ)
 	c := Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}
+	if err := env.readFiles(PerSink); err != nil {
+		return Config{}, err
+	}
 	for _, s := range targetSettings() {
 		switch s.Env {
 		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID":
@@ -83,16 +86,16 @@ func BucketFromEnv(environ []string) (Config, error) {
 
 func fromEnv(env environment) (Config, error) {
 	c := Config{}
-	if err := rejectUnsafe(env); err != nil {
-		return Config{}, err
+	if err := env.readFiles(Broker); err != nil {
+		return Config{}, &Error{Message: err.Error()}
 	}
 	if err := c.load(env, Broker); err != nil {
 		return Config{}, &Error{Message: err.Error()}
 	}
-	if err := c.checkCluster(); err != nil {
+	if err := cmp.Or(c.checkCluster(), c.checkSecurity()); err != nil {
 		return Config{}, &Error{Message: err.Error()}
 	}
-	c.Warnings = warnings(env, c.Sink != nil)
+	c.Warnings = append(warnings(env, c.Sink != nil), c.Security.JWT.warnings()...)
 	if c.Sink == nil {
 		return c, nil
 	}
@@ -103,7 +106,7 @@ func fromEnv(env environment) (Config, error) {
 }
 
 func (c *Config) loadSink(env environment) error {
-	if err := rejectPartitions(env); err != nil {
+	if err := cmp.Or(rejectPartitions(env), env.readFiles(Process, PerSink, Node)); err != nil {
 		return err
 	}
 	if err := requireQueues(env); err != nil {

@@ -36,7 +36,7 @@ func proxySettings() []Setting {
 			parse:   parseProxyField(func(p *Proxy) any { return &p.Bind }),
 		},
 		{
-			Env: "QUEEN_PROXY_CP_TOKEN", Scope: Broker,
+			Env: "QUEEN_PROXY_CP_TOKEN", Scope: Broker, FromFile: true,
 			Purpose: "the secret that requests to /api/cp send in x-queen-cp-token; without it, they get 404",
 			parse:   parseProxyField(func(p *Proxy) any { return &p.Token }),
 		},

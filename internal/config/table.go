@@ -44,6 +44,7 @@ type Setting struct {
 	Default    string // as it would be written; empty = unset
 	DefaultDoc string // describes a computed default in the docs
 	Required   bool
+	FromFile   bool // the variable Env+"_FILE" may name a file with the value; set for all secrets
 	Min, Max   int64
 	Unit       int64    // Number: multiplier that converts to the field's unit
 	Noun       string   // Choice: "is not a <noun>"
@@ -70,6 +71,7 @@ const (
 // Settings returns the table, in the order in which it is read, validated and documented.
 func Settings() []Setting {
 	all := brokerSettings()
+	all = append(all, securitySettings()...)
 	all = append(all, proxySettings()...)
 	all = append(all, processSettings()...)
 	all = append(all, targetSettings()...)
@@ -85,7 +87,7 @@ func brokerSettings() []Setting {
 			field:   func(c *Config) any { return &c.Port },
 		},
 		{
-			Env: "QUEEN_BIND_ADDR", Scope: Broker, Default: "0.0.0.0",
+			Env: "QUEEN_BIND_ADDR", Scope: Broker, DefaultDoc: "127.0.0.1, or 0.0.0.0 with JWT_ENABLED",
 			Purpose: "the address that the HTTP API listens on",
 			field:   func(c *Config) any { return &c.Bind },
 		},
@@ -131,7 +133,7 @@ func brokerSettings() []Setting {
 			parse:      parseListen,
 		},
 		{
-			Env: "QUEEN_RAFT_TOKEN", Scope: Broker,
+			Env: "QUEEN_RAFT_TOKEN", Scope: Broker, FromFile: true,
 			Purpose: "the shared secret that authenticates cluster nodes",
 			parse:   parseToken,
 		},
@@ -189,7 +191,7 @@ func brokerSettings() []Setting {
 			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
-			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker,
+			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker, FromFile: true,
 			Purpose: "the key that encrypts payloads at rest for queues with encryptionEnabled: " +
 				"64 hex digits (32 bytes), the same on every node; it is never logged or returned",
 			parse: parseEncryptionKey,
@@ -269,17 +271,19 @@ func targetSettings() []Setting {
 			parse:   parseBucket,
 		},
 		{
-			Env: "QUEEN_S3_ACCESS_KEY", Scope: PerSink, DefaultDoc: "the AWS credentials of this process",
-			Purpose: "the id of the key that requests are signed with",
-			field:   func(c *Config) any { return &c.Sink.AccessKey },
+			Env: "QUEEN_S3_ACCESS_KEY", Scope: PerSink, FromFile: true,
+			DefaultDoc: "the AWS credentials of this process",
+			Purpose:    "the id of the key that requests are signed with",
+			field:      func(c *Config) any { return &c.Sink.AccessKey },
 		},
 		{
-			Env: "QUEEN_S3_SECRET_KEY", Scope: PerSink, DefaultDoc: "the AWS credentials of this process",
-			Purpose: "the secret of the key that requests are signed with; it is never logged or returned",
-			field:   func(c *Config) any { return &c.Sink.SecretKey },
+			Env: "QUEEN_S3_SECRET_KEY", Scope: PerSink, FromFile: true,
+			DefaultDoc: "the AWS credentials of this process",
+			Purpose:    "the secret of the key that requests are signed with; it is never logged or returned",
+			field:      func(c *Config) any { return &c.Sink.SecretKey },
 		},
 		{
-			Env: "QUEEN_S3_SESSION_TOKEN", Scope: PerSink,
+			Env: "QUEEN_S3_SESSION_TOKEN", Scope: PerSink, FromFile: true,
 			Purpose: "the session token for temporary keys; unlike the AWS credentials of this process, " +
 				"configured keys are not refreshed",
 			field: func(c *Config) any { return &c.Sink.SessionToken },

@@ -13,12 +13,9 @@ import (
 // one logs a warning (contract R1), so that the operator does not rely on it.
 func unsupportedVars() []string {
 	return []string{
-		"DEFAULT_SUBSCRIPTION_MODE", "JWT_ALGORITHM", "JWT_AUDIENCE", "JWT_CLOCK_SKEW", "JWT_ISSUER", "JWT_JWKS_URL",
-		"JWT_PUBLIC_KEY", "JWT_ROLES_ARRAY_CLAIM", "JWT_ROLES_CLAIM", "JWT_ROLE_ADMIN", "JWT_ROLE_READ_ONLY",
-		"JWT_ROLE_READ_WRITE", "JWT_ROLE_WRITE_ONLY", "JWT_SECRET", "JWT_SKIP_PATHS", "PARTITION_CLEANUP_DAYS",
+		"DEFAULT_SUBSCRIPTION_MODE", "PARTITION_CLEANUP_DAYS",
 		"POP_DEFAULT_TIMEOUT_MS", "RETENTION_INTERVAL",
-		"QUEEN_CONSUME_CHECKPOINT_MS", "QUEEN_CONSUME_FAST", "QUEEN_KV_TRUSTED_PROXY",
-		"QUEEN_POP_AUTOPILOT",
+		"QUEEN_CONSUME_CHECKPOINT_MS", "QUEEN_CONSUME_FAST", "QUEEN_POP_AUTOPILOT",
 		"QUEEN_QLOG_LANES", "QUEEN_QLOG_SHARDS",
 		"QUEEN_QLOG_ZSTD_LEVEL", "QUEEN_RAFT_APPLY_SHARDS", "QUEEN_RAFT_APPLY_SKIP", "QUEEN_RAFT_BATCH_MAX_BYTES",
 		"QUEEN_RAFT_BATCH_MAX_CMDS", "QUEEN_RAFT_CLIENT_OFFLOAD",
@@ -30,7 +27,7 @@ func unsupportedVars() []string {
 		"QUEEN_RAFT_READY_LAG_MS", "QUEEN_RAFT_READY_QUORUM_MS", "QUEEN_RAFT_REPLICATOR",
 		"QUEEN_RAFT_REQUEST_ID_WINDOW_S", "QUEEN_RAFT_RETENTION_SCAN_PER_S", "QUEEN_RAFT_SEAL_AGE_S",
 		"QUEEN_RAFT_SEGMENT_BYTES", "QUEEN_RAFT_TIMER_TICK_MS", "QUEEN_RAFT_TRACE_RETENTION_S",
-		"QUEEN_RAFT_TXN_WINDOW_MIN_S", "QUEEN_STMT_TIMEOUT_MS", "QUEEN_TENANCY_HEADER", "QUEEN_TENANT_GROUPS",
+		"QUEEN_RAFT_TXN_WINDOW_MIN_S", "QUEEN_STMT_TIMEOUT_MS", "QUEEN_TENANT_GROUPS",
 	}
 }
 
@@ -55,9 +52,12 @@ func isKubernetesVar(name, value string) bool {
 
 // warnings returns one message for each variable that has no effect.
 func warnings(env environment, sinkEnabled bool) []string {
-	known := map[string]bool{"QUEEN_S3_PARTITIONS": true}
+	known := map[string]bool{"QUEEN_S3_PARTITIONS": true, tokenVar: true, tokenVar + fileSuffix: true, caFileVar: true}
 	for _, s := range Settings() {
 		known[s.Env] = true
+		if s.FromFile {
+			known[s.Env+fileSuffix] = true
+		}
 	}
 	var out, obsolete []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {
@@ -67,7 +67,7 @@ func warnings(env environment, sinkEnabled bool) []string {
 		case known[name], isKubernetesVar(name, env[name]):
 		case isUnsupported(name):
 			out = append(out, oneLine(name)+" is not supported by this build, and is ignored")
-		case strings.HasPrefix(name, "QUEEN_"):
+		case hasOwnPrefix(name):
 			line := oneLine(name) + " is not a setting, and is ignored"
 			if near := closestSetting(name); near != "" {
 				line += "; did you mean " + near + "?"
@@ -88,7 +88,7 @@ func quoteWarnings(env environment) []string {
 	for _, name := range slices.Sorted(maps.Keys(env)) {
 		v := env[name]
 		quoted := len(v) >= 2 && (v[0] == '"' || v[0] == '\'') && v[len(v)-1] == v[0]
-		if quoted && (strings.HasPrefix(name, "QUEEN_") || IsExternal(name)) {
+		if quoted && (hasOwnPrefix(name) || IsExternal(name)) {
 			out = append(out, oneLine(name)+" is enclosed in quotes, which are used as part of the value")
 		}
 	}
@@ -101,6 +101,11 @@ func ineffectiveWarnings(env environment, sinkEnabled bool) []string {
 		return []string{"QUEEN_S3_QUEUES is set, but QUEEN_S3_EMBEDDED is not true: the sink does not run"}
 	}
 	return nil
+}
+
+// hasOwnPrefix reports whether a variable is meant for this program.
+func hasOwnPrefix(name string) bool {
+	return strings.HasPrefix(name, "QUEEN_") || strings.HasPrefix(name, "JWT_")
 }
 
 func isUnsupported(name string) bool {
@@ -143,22 +148,6 @@ func editDistance(a, b string) int {
 		}
 	}
 	return row[len(b)]
-}
-
-// rejectUnsafe fails startup if ignoring a variable would be unsafe: the operator asked for access
-// control, and everyone would have access.
-func rejectUnsafe(env environment) error {
-	if v, ok := env["JWT_ENABLED"]; ok && !isOff(v) {
-		return &Error{
-			Message: "JWT_ENABLED is set, but this build does not support authentication: " +
-				"unset it to run without access control",
-		}
-	}
-	return nil
-}
-
-func isOff(v string) bool {
-	return slices.Contains([]string{"false", "0", "no", "off"}, strings.ToLower(v))
 }
 
 // rejectPartitions rejects a static partition list, because a window closes only against what

@@ -134,9 +134,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_ENCRYPTION_KEY=00hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey + "0hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey[2:], "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
-		{"JWT_ENABLED=true",
-			"JWT_ENABLED is set, but this build does not support authentication: " +
-				"unset it to run without access control"},
+		{"JWT_ENABLED=true", "JWT_ENABLED=true with JWT_ALGORITHM=HS256 needs JWT_SECRET"},
 	} {
 		t.Run(c.env, func(t *testing.T) {
 			_, err := FromEnv(sinkEnv(c.env))
@@ -215,13 +213,13 @@ func TestIncompleteCredentialsAreRejected(t *testing.T) {
 func TestWarnings(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_S3_LISTEN=0.0.0.0:1", "QUEEN_S3_LOG_FORMAT=json", "QUEEN_S3_BUKET=x",
 		"QUEEN_RAFT_ELECTION_MS=9",
-		"QUEEN_RAFT_SCRUB_ROWS=1", "JWT_ENABLED=false", "JWT_ISSUER=me", "QUEEN_RAFT_REPLICATOR=local",
+		"QUEEN_RAFT_SCRUB_ROWS=1", "JWT_ENABLED=false", "JWT_ENABLE=1", "QUEEN_RAFT_REPLICATOR=local",
 		"QUEEN_RAFT_GROUPS=", "OTHER=1"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := []string{
-		"JWT_ISSUER is not supported by this build, and is ignored",
+		"JWT_ENABLE is not a setting, and is ignored; did you mean JWT_ENABLED?",
 		"QUEEN_RAFT_ELECTION_MS is not supported by this build, and is ignored",
 		"QUEEN_RAFT_REPLICATOR is not supported by this build, and is ignored",
 		"QUEEN_RAFT_SCRUB_ROWS is not supported by this build, and is ignored",

@@ -45,6 +45,7 @@ type Summary struct {
 	Compared                 int64 // records that were compared with the log
 	FromDeleted              int64 // and those that were not: of a queue that was deleted and created again since
 	BeforeResume             int64 // or written before the last resume
+	OtherTenants             int   // tenants that were skipped because of Options.Tenant
 	Problems                 int
 }
 
@@ -68,6 +69,9 @@ func (s Summary) String() string {
 	}
 	if s.BeforeResume > 0 {
 		text += fmt.Sprintf(", %d from before a resume, not compared", s.BeforeResume)
+	}
+	if s.OtherTenants > 0 {
+		text += ", " + count(s.OtherTenants, "other tenant") + " skipped"
 	}
 	return text
 }

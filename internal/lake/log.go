@@ -39,7 +39,8 @@ var ErrNoPartitions = errors.New("the broker does not list partitions")
 // errLog wraps every failure to read the log, so that it is not taken for a problem of the lake.
 var errLog = errors.New("read the broker's log")
 
-// HTTPLog reads the log of a broker over its API (the reads by offset). It sees the default tenant.
+// HTTPLog reads the log of a broker over its API (the reads by offset). It sees the tenant of the
+// credentials that Client adds, or else the default tenant.
 type HTTPLog struct {
 	URL    string // as in http://localhost:6632
 	Client *http.Client

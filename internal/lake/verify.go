@@ -25,6 +25,7 @@ const (
 // Options of an audit or a listing.
 type Options struct {
 	Prefix string // root of the keys, without outer slashes
+	Tenant string // only this tenant, which must be that of Log; empty = all, or with a Log the default tenant
 	Queue  string // only this queue; empty = all
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
@@ -47,6 +48,9 @@ const maxManifest = 512 << 20
 // lake. Records of a queue that was deleted and created again since, or from before a resume, may
 // be only in the lake, and are counted.
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
+	if o.Log != nil && o.Tenant == "" {
+		o.Tenant = record.DefaultTenant
+	}
 	a := &audit{store: store, options: o, report: report}
 	queues, err := a.list(ctx)
 	if err != nil {
@@ -87,6 +91,7 @@ func (a *audit) reportf(where, format string, args ...any) {
 func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 	prefix := a.options.Prefix + "/"
 	found := map[string]*queueKeys{}
+	otherTenants := map[string]bool{}
 	for object, err := range a.store.List(ctx, prefix) {
 		if err != nil {
 			return nil, err
@@ -100,6 +105,10 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			continue
 		}
 		if a.options.Queue != "" && p.queue != record.EscapeName(a.options.Queue) {
+			continue
+		}
+		if a.options.Tenant != "" && p.tenant != record.EscapeName(a.options.Tenant) {
+			otherTenants[p.tenant] = true
 			continue
 		}
 		q := found[p.tenant+"/"+p.queue]
@@ -130,6 +139,7 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			q.resumes = append(q.resumes, p.k)
 		}
 	}
+	a.summary.OtherTenants = len(otherTenants)
 	names := slices.Sorted(maps.Keys(found))
 	out := make([]*queueKeys, len(names))
 	for i, name := range names {

@@ -8,19 +8,20 @@ package node
 import (
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/errgroup"
 
 	"queen/broker"
 	"queen/broker/api"
@@ -83,8 +84,9 @@ type Node struct {
 	broker    *broker.Broker
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
 	sink      *sinkRunner     // nil: the sink is off
-	listener  *limitListener
-	server    *http.Server
+	tls       *tls.Config     // of all HTTP ports; nil: TLS is off
+	client    *httpPort       // PORT
+	ports     []*httpPort     // all that are bound
 	opened    bool
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
 	serving   sync.WaitGroup
@@ -146,13 +148,13 @@ func (n *Node) open(ctx context.Context) (err error) {
 	for _, w := range n.opts.Config.Warnings {
 		n.opts.Log.Warn().Str(logline.Component, "boot").Msg(w)
 	}
-	// Bind first, so that a port conflict is reported before the log is replayed.
-	address := net.JoinHostPort(n.opts.Config.Bind, strconv.Itoa(n.opts.Config.Port))
-	tcp, err := net.Listen("tcp", address)
-	if err != nil {
-		return listenError(address, "PORT", err)
+	if n.tls, err = newTLSConfig(n.opts); err != nil {
+		return err
 	}
-	n.listener = newLimitListener(tcp, n.connectionLimit(), logline.Named(n.opts.Log, "http"))
+	// Bind first, so that a port conflict is reported before the log is replayed.
+	if n.client, err = n.listen(n.opts.Config.Bind, n.opts.Config.Port, "PORT", n.connectionLimit()); err != nil {
+		return err
+	}
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
@@ -166,12 +168,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.server = newServer(handler, logline.Named(n.opts.Log, "http"))
-	n.serving.Go(func() {
-		if err := n.server.Serve(n.listener); !errors.Is(err, http.ErrServerClosed) {
-			n.opts.Fatal(fmt.Errorf("serve %s: %w", address, err))
-		}
-	})
+	n.serve(n.client, handler)
 	n.serving.Go(n.startSink)
 	return nil
 }
@@ -219,7 +216,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		BodyMemory:    n.opts.Config.Limits.BodyMemory,
 		MaxQueues:     n.opts.Config.Limits.Queues,
 		MaxPartitions: n.opts.Config.Limits.Partitions,
-		MaxLongPolls:  n.listener.limit * 3 / 4,
+		MaxLongPolls:  n.client.listener.limit * 3 / 4,
 	}
 	if n.sink != nil {
 		o.Status = func(tenant string) any { return n.sink.Status(tenant) }
@@ -228,6 +225,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 	}
 	o.Gatherers = append(o.Gatherers, n.logMetrics())
 	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
+	o.Security = n.apiSecurity()
 	return api.New(o)
 }
 
@@ -248,11 +246,7 @@ func (n *Node) logStartup() {
 		dir = n.opts.Config.Dir
 	}
 	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
-	if addr, ok := n.Addr().(*net.TCPAddr); ok && !addr.IP.IsLoopback() {
-		log.Warn().Str("listen", addr.String()).
-			Msg("the API is reachable from other machines without authentication: " +
-				"set QUEEN_BIND_ADDR=127.0.0.1 to accept local clients only")
-	}
+	n.logSecurity(log)
 	log.Info().Str("dir", dir).Int("node", n.opts.Config.NodeID).Msg("using data directory")
 	n.logCluster(log)
 	if n.key != nil {
@@ -278,25 +272,10 @@ func (n *Node) logStartup() {
 
 // Addr returns the address that the node listens on, with the port that the system picked if none
 // was set.
-func (n *Node) Addr() net.Addr { return n.listener.Addr() }
+func (n *Node) Addr() net.Addr { return n.client.addr() }
 
 // URL returns where a client on this machine reaches the node.
-func (n *Node) URL() string {
-	host, port, err := net.SplitHostPort(n.Addr().String())
-	if err != nil {
-		return "http://" + n.Addr().String()
-	}
-	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
-		host = "localhost"
-	}
-	return "http://" + net.JoinHostPort(host, port)
-}
-
-// Grace periods for requests at shutdown. Long polls complete immediately.
-const (
-	bodyGrace     = 2 * time.Second  // to receive the rest of a request
-	listenerGrace = 30 * time.Second // to handle it and send the response
-)
+func (n *Node) URL() string { return n.client.url() }
 
 // Close shuts the node down. It stops accepting connections, /health returns 503 and long polls
 // complete. Concurrently, the sink drains and releases its leases, for at most
@@ -320,29 +299,11 @@ func (n *Node) Close(ctx context.Context) error {
 }
 
 func (n *Node) stopServing(ctx context.Context) error {
-	if n.server == nil {
-		if n.listener != nil {
-			return n.listener.Close()
-		}
-		return nil
+	var group errgroup.Group
+	for _, p := range n.ports {
+		group.Go(func() error { return p.shutdown(ctx, logline.Named(n.opts.Log, "queen")) })
 	}
-	graceCtx, cancel := context.WithTimeout(ctx, listenerGrace)
-	defer cancel()
-	log := logline.Named(n.opts.Log, "queen")
-	timer := time.AfterFunc(bodyGrace, func() {
-		if aborted := n.listener.abortReads(); aborted > 0 {
-			log.Warn().Int("requests", aborted).Msg("aborted incomplete requests at shutdown")
-		}
-	})
-	defer timer.Stop()
-	err := n.server.Shutdown(graceCtx)
-	if err != nil {
-		if graceCtx.Err() != nil { // slow clients do not make the shutdown fail
-			log.Warn().Msg("HTTP shutdown timed out, closing active connections")
-			err = nil
-		}
-		err = errors.Join(err, n.server.Close())
-	}
+	err := group.Wait()
 	n.serving.Wait()
 	return err
 }

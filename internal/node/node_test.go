@@ -218,7 +218,8 @@ func TestHTTP1Only(t *testing.T) {
 func TestStalledRequestDoesNotBlockShutdown(t *testing.T) {
 	n, logs := openNode(t, t.TempDir())
 	for _, half := range []string{
-		"POST /api/v1/push HTTP/1.1\r\nHost: x\r\nContent-Length: 3000\r\n\r\n{", "POST /api/v1/push HTTP/1.1\r\nHo",
+		"POST /api/v1/push HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3000\r\n\r\n{",
+		"POST /api/v1/push HTTP/1.1\r\nHo",
 	} {
 		c, err := net.Dial("tcp", n.Addr().String())
 		if err != nil {
@@ -230,7 +231,7 @@ func TestStalledRequestDoesNotBlockShutdown(t *testing.T) {
 		}
 	}
 	for { // until the handler reads
-		if phases := countPhases(n.listener); phases[phaseReceiving] == 1 && phases[phaseNew] == 1 {
+		if phases := countPhases(n.client.listener); phases[phaseReceiving] == 1 && phases[phaseNew] == 1 {
 			break
 		}
 		runtime.Gosched()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"io"
 	"log"
 	"net"
@@ -21,6 +22,14 @@ const (
 
 // connKey is the context key of a request's *clientConn.
 type connKey struct{}
+
+// clientConnOf returns the clientConn of an accepted connection, which TLS may have wrapped.
+func clientConnOf(c net.Conn) *clientConn {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	return c.(*clientConn)
+}
 
 // trackRequests reports the progress of each request to its connection.
 func trackRequests(next http.Handler) http.Handler {
@@ -45,7 +54,7 @@ func trackRequests(next http.Handler) http.Handler {
 // trackConnState reports the end of each request to its connection.
 func trackConnState(c net.Conn, state http.ConnState) {
 	if state == http.StateIdle {
-		c.(*clientConn).setPhase(phaseIdle)
+		clientConnOf(c).setPhase(phaseIdle)
 	}
 }
 
@@ -72,7 +81,7 @@ func newServer(handler http.Handler, logger zerolog.Logger) *http.Server {
 	return &http.Server{
 		Handler: trackRequests(handler),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{}, c)
+			return context.WithValue(ctx, connKey{}, clientConnOf(c))
 		},
 		ConnState:                    trackConnState,
 		Protocols:                    &protocols,
@@ -90,6 +99,11 @@ type errorLogWriter struct{ logger zerolog.Logger }
 
 // Write implements io.Writer.
 func (l errorLogWriter) Write(text []byte) (int, error) {
-	l.logger.Warn().Msg(strings.TrimSpace(string(text)))
+	line := strings.TrimSpace(string(text))
+	if strings.HasPrefix(line, "http: TLS handshake error") { // caused by every TCP probe and port scan
+		l.logger.Debug().Msg(line)
+	} else {
+		l.logger.Warn().Msg(line)
+	}
 	return len(text), nil
 }

@@ -20,6 +20,10 @@ const Beginning = Micros(math.MinInt64)
 // DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
+// TenantHeader is the HTTP header with which a trusted proxy selects a tenant. Responses to
+// requests on behalf of a tenant have it too.
+const TenantHeader = "X-Queen-Tenant"
+
 // Reserved tenants, which no client can act as.
 const (
 	// ProxyTenant owns the KV entries of the control plane.

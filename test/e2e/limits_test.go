@@ -47,7 +47,8 @@ func pushWithin(t *testing.T, b *harness.Broker, limit time.Duration, items ...h
 
 // rawPost returns the text of a request. Each of the extra headers ends with CRLF.
 func rawPost(path, headers string, body []byte) string {
-	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: x\r\n%sContent-Length: %d\r\n\r\n%s", path, headers, len(body), body)
+	return fmt.Sprintf("POST %s HTTP/1.1\r\nHost: localhost\r\n%sContent-Length: %d\r\n\r\n%s",
+		path, headers, len(body), body)
 }
 
 // openConns opens n connections and sends text on each. They stay open until the test ends.
@@ -199,7 +200,7 @@ func TestStalledChunkedBodiesDoNotDelayPushes(t *testing.T) {
 	const size = 1_100_000
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	stalled := openConns(t, b.URL, 24, fmt.Sprintf(
-		"POST /api/v1/push HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n",
+		"POST /api/v1/push HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n",
 		size, strings.Repeat(" ", size)))
 	pushWithin(t, b, 5*time.Second, itemOfSize(2<<20))
 	for _, c := range stalled {

@@ -20,7 +20,8 @@ type Broker struct {
 	Dir string
 }
 
-// Env are the variables of one broker; the process sees no other QUEEN_, AWS_ or proxy variable.
+// Env are the variables of one broker; the process sees no other QUEEN_, JWT_, AWS_ or proxy
+// variable.
 type Env map[string]string
 
 // With returns a copy with the given pairs changed; an empty value removes a variable.
@@ -77,7 +78,7 @@ func LaunchBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	for _, kv := range os.Environ() {
 		name, _, _ := strings.Cut(strings.ToUpper(kv), "=")
 		if !strings.HasPrefix(name, "QUEEN_") && !strings.HasPrefix(name, "AWS_") &&
-			!strings.HasSuffix(name, "_PROXY") {
+			!strings.HasPrefix(name, "JWT_") && !strings.HasSuffix(name, "_PROXY") {
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}

@@ -1,0 +1,174 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"queen/internal/record"
+)
+
+// Security configures who may use the API (docs/security.md). With the zero value, every client
+// except a web page is an administrator of the node and of the default tenant.
+type Security struct {
+	// Verify returns the caller that a bearer token identifies. The text of its error is sent to
+	// the client. Nil disables authentication.
+	Verify func(token string) (Principal, error)
+	// SkipPaths need no token. They are compared with the whole path, as it was sent.
+	SkipPaths []string
+	// TrustTenantHeader lets any caller choose its tenant with record.TenantHeader.
+	TrustTenantHeader bool
+	// Loopback says that the listener only accepts connections from this machine.
+	Loopback bool
+	// AllowedHosts are the names, without a port, that the Host check accepts besides local ones.
+	AllowedHosts []string
+}
+
+// caller is the Principal of a request, with its tenant resolved.
+type caller struct {
+	Principal
+	tenantID [16]byte
+	// operator is false if a proxy sent the request on behalf of a tenant, even the default one.
+	operator bool
+}
+
+type callerKey struct{}
+
+// callerOf returns the caller of an authorized request, given its context.
+func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*caller) }
+
+// denial is the response to a request that is not authorized. Its format depends on the reason, not
+// on the route.
+type denial struct {
+	format errorFormat
+	err    *Error
+}
+
+func deny(format errorFormat, code Code, text string) *denial {
+	return &denial{format: format, err: newError(code, text)}
+}
+
+// authorize identifies the caller of a request and decides whether it may use the route. The caller
+// of a public route has no tenant.
+func (s *server) authorize(r *http.Request, route *Route) (*caller, *denial) {
+	principal, inProcess := r.Context().Value(principalKey{}).(Principal)
+	if !inProcess && !s.opts.Security.acceptsHost(r) {
+		return nil, deny(formatStandard, codeForbidden, fmt.Sprintf(
+			"host %.255q is not accepted without authentication: use localhost, or add it to QUEEN_ALLOWED_HOSTS",
+			r.Host))
+	}
+	if route.Access == AccessPublic {
+		return &caller{}, nil
+	}
+	if route.Access != AccessReadOnly && isCrossOrigin(r) {
+		return nil, deny(formatStandard, codeForbidden, "this route does not accept cross-origin requests")
+	}
+	c := &caller{Principal: principal}
+	format := formatStandard
+	if !inProcess {
+		var d *denial
+		if c, d = s.opts.Security.authenticate(r); d != nil {
+			return nil, d
+		}
+		format = formatPlain
+	}
+	if !c.Allows(route.Access) {
+		return nil, deny(format, codeForbidden, "")
+	}
+	if d := c.resolveTenant(); d != nil {
+		return nil, d
+	}
+	// An untrusted header grants nothing, but still shows that the request was made for a tenant.
+	if route.Scope == ScopeNode && (!c.operator || r.Header.Get(record.TenantHeader) != "") {
+		return nil, deny(formatSystem, codeForbidden,
+			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
+	}
+	return c, nil
+}
+
+// authenticate returns the caller that the headers of a request identify.
+func (sec *Security) authenticate(r *http.Request) (*caller, *denial) {
+	c := &caller{operator: true}
+	if sec.Verify == nil || slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
+		c.Principal = Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}
+	} else {
+		token := BearerToken(r)
+		if token == "" {
+			return nil, deny(formatPlain, codeUnauthorized, "")
+		}
+		var err error
+		if c.Principal, err = sec.Verify(token); err != nil {
+			return nil, deny(formatPlain, codeUnauthorized, err.Error())
+		}
+	}
+	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
+		// A proxy may have appended its header to a forged one. Joined, they are not a valid
+		// tenant.
+		c.Tenant = strings.Join(values, ",")
+		c.operator = false
+	}
+	return c, nil
+}
+
+// BearerToken returns the token in the Authorization header, or "". The scheme is optional.
+func BearerToken(r *http.Request) string {
+	header := r.Header.Get("Authorization")
+	if scheme, token, _ := strings.Cut(header, " "); strings.EqualFold(scheme, "Bearer") {
+		return strings.TrimSpace(token)
+	}
+	return header
+}
+
+// resolveTenant validates c.Tenant, converts it to lower case and sets c.tenantID.
+func (c *caller) resolveTenant() *denial {
+	var ok bool
+	if c.tenantID, ok = parseUUID([]byte(c.Tenant)); !ok {
+		return deny(formatPlain, codeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
+	}
+	c.Tenant = uuid.UUID(c.tenantID).String()
+	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
+		return deny(formatStandard, codeReservedTenant, "")
+	}
+	return nil
+}
+
+// acceptsHost prevents DNS rebinding, in which a web page points its own name at an unauthenticated
+// node and so becomes same-origin. A node that other machines can reach does not know its names, so
+// it only checks requests that have a browser's Origin header.
+func (sec *Security) acceptsHost(r *http.Request) bool {
+	if sec.Verify != nil || !sec.Loopback && r.Header.Get("Origin") == "" {
+		return true
+	}
+	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
+	return host == "" || // HTTP/1.0, which health checks use and browsers do not
+		host == "localhost" || strings.HasSuffix(host, ".localhost") || net.ParseIP(host).IsLoopback() ||
+		slices.ContainsFunc(sec.AllowedHosts, func(allowed string) bool { return strings.EqualFold(allowed, host) })
+}
+
+// isCrossOrigin reports whether a browser sent a request for a page of another origin.
+func isCrossOrigin(r *http.Request) bool {
+	// Check exempts GET, but here the access level says whether a route changes state.
+	post := http.Request{Method: http.MethodPost, URL: r.URL, Host: r.Host, Header: r.Header}
+	return new(http.CrossOriginProtection).Check(&post) != nil
+}
+
+// writeDenial counts, logs and sends a denial.
+func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Route, d *denial) {
+	s.denied.Add(1)
+	s.opts.Log.Debug().Str("client", r.RemoteAddr).Str("route", route.Method+" "+route.Pattern).
+		Str("reason", d.err.Text).Msg("request denied")
+	if d.err.Code == codeUnauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	if r.ContentLength == 0 {
+		d.format.write(w, r, d.err)
+		return
+	}
+	s.rejectAndDrain(w, r, d.format, d.err)
+}

@@ -1,0 +1,179 @@
+package api
+
+import (
+	"bytes"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/uuid"
+	"github.com/rs/zerolog"
+
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/record"
+)
+
+const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"
+
+// send sends a request with header lines, as a principal if p is not nil.
+func (f *fixture) send(p *Principal, method, target, body string, headers ...string) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(method, target, strings.NewReader(body))
+	for _, line := range headers {
+		name, value, _ := strings.Cut(line, ": ")
+		r.Header.Add(name, value)
+	}
+	if p != nil {
+		r = r.WithContext(WithPrincipal(r.Context(), *p))
+	}
+	w := httptest.NewRecorder()
+	f.handler.ServeHTTP(w, r)
+	return w
+}
+
+func TestRouteWithoutAccessLevelIsDenied(t *testing.T) {
+	f := newFixture(t, nil)
+	f.handler.(*server).routes = compileRoutes([]Route{{Method: "GET", Pattern: "/new", handle: (*server).handleRoot}})
+	f.expect(t, http.StatusForbidden, "GET", "/new", "")
+}
+
+func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
+	f := newFixture(t, nil)
+	pop := Route{Method: "GET", Pattern: "/pop", Access: AccessReadWrite, handle: (*server).handleRoot}
+	routes := append(Routes(), pop)
+	f.handler.(*server).routes = compileRoutes(routes)
+	for _, route := range routes {
+		want := route.Access != AccessPublic && route.Access != AccessReadOnly
+		for _, header := range []string{
+			"Origin: http://evil.example", "Origin: null", "Origin: http://localhost:3000",
+			"Sec-Fetch-Site: cross-site", "Sec-Fetch-Site: same-site",
+		} {
+			w := f.send(nil, route.Method, "http://localhost:6632"+route.Pattern, `{"queue":"q"}`, header)
+			if denied := w.Code == http.StatusForbidden; denied != want {
+				t.Errorf("%s %s with %s: %d", route.Method, route.Pattern, header, w.Code)
+			}
+		}
+	}
+	f.checkNoProposals(t, "cross-origin requests")
+}
+
+func TestForeignHostIsRejectedWithoutAuthentication(t *testing.T) {
+	with := func(sec Security) *fixture { return newFixture(t, func(o *Options) { o.Security = sec }) }
+	loopback := with(Security{Loopback: true, AllowedHosts: []string{"Queen.example"}})
+	public := with(Security{AllowedHosts: []string{"Queen.example"}})
+	authenticated := with(Security{Loopback: true, Verify: func(string) (Principal, error) {
+		return Principal{Tenant: record.DefaultTenant, Levels: []Access{AccessAdmin}}, nil
+	}})
+	for host, want := range map[string]int{
+		"localhost": 200, "LOCALHOST.:1": 200, "a.localhost": 200, "127.0.0.2:1": 200, "[::1]:1": 200,
+		"queen.example:1": 200, "evil.example": 403, "localhost.evil.example": 403, "127.0.0.1.evil.example": 403,
+		"evillocalhost": 403, "0.0.0.0:6632": 403,
+	} {
+		status := func(f *fixture, headers ...string) int {
+			return f.send(nil, "POST", "http://"+host+"/api/v1/configure", `{"queue":"q"}`, headers...).Code
+		}
+		got := []int{
+			status(loopback, "X-Forwarded-Host: localhost"), status(public, "Origin: http://"+host),
+			status(public), status(authenticated, "Authorization: t"),
+		}
+		if !slices.Equal(got, []int{want, want, 200, 200}) {
+			t.Errorf("%s: %v", host, got)
+		}
+	}
+}
+
+func TestTenantSelection(t *testing.T) {
+	with := func(trust bool) *fixture {
+		return newFixture(t, func(o *Options) {
+			o.Security.TrustTenantHeader = trust
+			o.Status = func(tenant string) any { return tenant }
+		})
+	}
+	trusting, ignoring := with(true), with(false)
+	admin := func(tenant string) *Principal { return &Principal{Tenant: tenant, Levels: []Access{AccessAdmin}} }
+	const invalid = `{"error":"invalid x-queen-tenant header (must be a UUID)"}`
+	for _, c := range []struct {
+		f         *fixture
+		principal *Principal
+		values    []string
+		status    int
+		body      string
+	}{
+		{ignoring, nil, []string{tenantA}, 200, `"s3":""`},
+		{ignoring, nil, []string{"x"}, 200, `"s3":""`},
+		{trusting, nil, nil, 200, `"s3":""`},
+		{trusting, nil, []string{strings.ToUpper(tenantA)}, 200, tenantA},
+		{trusting, nil, []string{record.DefaultTenant}, 200, record.DefaultTenant},
+		{trusting, nil, []string{""}, 400, invalid},
+		{trusting, nil, []string{"{" + tenantA + "}"}, 400, invalid},
+		{trusting, nil, []string{record.DefaultTenant, tenantA}, 400, invalid},
+		{trusting, nil, []string{strings.ToUpper(record.ProxyTenant)}, 403, "reserved_tenant"},
+		{trusting, nil, []string{record.InternalTenant}, 403, "reserved_tenant"},
+		{trusting, admin(tenantA), []string{record.DefaultTenant}, 200, tenantA},
+		{trusting, admin(record.ProxyTenant), nil, 403, "reserved_tenant"},
+		{trusting, admin(""), nil, 400, invalid},
+		{trusting, &Principal{}, nil, 403, "forbidden"},
+	} {
+		var headers []string
+		for _, value := range c.values {
+			headers = append(headers, "x-queen-tenant: "+value)
+		}
+		w := c.f.send(c.principal, "GET", "/status", "", headers...)
+		if w.Code != c.status || !strings.Contains(w.Body.String(), c.body) {
+			t.Errorf("%+v with %q: %d %s", c.principal, c.values, w.Code, w.Body)
+		}
+	}
+}
+
+func TestSubjectIsStoredAndLogged(t *testing.T) {
+	key, err := encryption.ParseKey(strings.Repeat("0f", 32))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var logs bytes.Buffer
+	f := newFixture(t, func(o *Options) {
+		o.Key = key
+		o.Log = zerolog.New(&logs)
+	})
+	for i, subject := range []string{"alice", "", strings.Repeat("s", 255)} {
+		p := &Principal{Tenant: tenantA, Subject: subject, Levels: []Access{AccessReadWrite}}
+		f.send(p, "POST", "/api/v1/configure", `{"queue":"encrypted","options":{"encryptionEnabled":true}}`)
+		for _, queue := range []string{"plain", "encrypted"} {
+			f.send(p, "POST", "/api/v1/push", `{"items":[{"queue":"`+queue+`","payload":1,"producerSub":"forged"}]}`)
+			if got := f.producerAt(t, queue, int64(i)); got != subject {
+				t.Errorf("%s: stored %q, want %q", queue, got, subject)
+			}
+		}
+	}
+	if !strings.Contains(logs.String(), `"tenant":"`+tenantA+`","subject":"alice"`) {
+		t.Errorf("log:\n%s", &logs)
+	}
+}
+
+// producerAt returns the stored producerSub of a record of tenantA.
+func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer string) {
+	t.Helper()
+	var cur fetchCursor
+	err := f.st.Read(func(rd *state.Reader) error {
+		cur.seek(rd, uuid.MustParse(tenantA), &fetchEntry{queue: queue, partition: defaultPartition, offset: offset})
+		_, err := cur.listAppends(1, 1)
+		return err
+	})
+	if err != nil || len(cur.appends) != 1 {
+		t.Fatalf("%s has no offset %d: %v", queue, offset, err)
+	}
+	list := segment.NewListing(cur.queue, cur.appends)
+	err = f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
+		for m := range segment.MessagesOf(body) {
+			producer = string(m.Producer)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return producer
+}

@@ -1,0 +1,100 @@
+package jwtauth
+
+import (
+	"errors"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/MicahParks/jwkset"
+	"github.com/MicahParks/keyfunc/v3"
+	"github.com/golang-jwt/jwt/v5"
+)
+
+const (
+	maxKeyAge        = time.Hour
+	minFetchInterval = 5 * time.Second
+	fetchTimeout     = 5 * time.Second
+)
+
+// keyCache holds the keys of a JWKS. It fetches them again when they are old or a token's key is
+// missing, and keeps them if that fails.
+//
+// keyfunc's own refresh is not used, because it charges the wait for its rate limiter to the
+// timeout of the fetch: a stream of unknown key IDs could then keep a new key from being loaded.
+type keyCache struct {
+	opts    Options
+	current atomic.Pointer[keySet] // nil until a fetch succeeds
+
+	mu          sync.Mutex // held during a fetch
+	lastAttempt time.Time  // when the last fetch ended
+}
+
+// keySet is the result of one fetch.
+type keySet struct {
+	keys    keyfunc.Keyfunc
+	fetched time.Time
+}
+
+func newKeyCache(opts Options) *keyCache {
+	c := &keyCache{opts: opts}
+	c.refresh()
+	return c
+}
+
+// find returns the key that a token names, or all keys if it names none. The error is
+// ErrUnknownKey.
+func (c *keyCache) find(token *jwt.Token) (any, error) {
+	set := c.current.Load()
+	key, err := set.find(token)
+	if err != nil {
+		c.mu.Lock()
+	} else if c.opts.Now().Sub(set.fetched) < maxKeyAge || !c.mu.TryLock() {
+		return key, nil // at most one request with a known key waits for a fetch
+	}
+	defer c.mu.Unlock()
+	if c.opts.Now().Sub(c.lastAttempt) >= minFetchInterval {
+		c.refresh()
+	}
+	return c.current.Load().find(token)
+}
+
+func (s *keySet) find(token *jwt.Token) (any, error) {
+	if s == nil {
+		return nil, ErrUnknownKey
+	}
+	key, err := s.keys.Keyfunc(token)
+	if all, ok := key.(jwt.VerificationKeySet); err != nil || ok && len(all.Keys) == 0 {
+		return nil, ErrUnknownKey
+	}
+	return key, nil
+}
+
+// refresh replaces the keys, or logs why it cannot. The caller holds mu.
+func (c *keyCache) refresh() {
+	keys, err := fetchKeys(c.opts.JWKSURL)
+	c.lastAttempt = c.opts.Now()
+	if err != nil {
+		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
+		return
+	}
+	c.current.Store(&keySet{keys: keys, fetched: c.lastAttempt})
+}
+
+func fetchKeys(address string) (keyfunc.Keyfunc, error) {
+	storage, err := jwkset.NewStorageFromHTTP(address, jwkset.HTTPClientStorageOptions{
+		Client: &http.Client{
+			Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
+		},
+		HTTPTimeout: fetchTimeout,
+	})
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
+		err = urlErr.Err // the URL may contain credentials
+	}
+	if err != nil {
+		return nil, err
+	}
+	return keyfunc.New(keyfunc.Options{Storage: storage, UseWhitelist: []jwkset.USE{jwkset.UseSig, ""}})
+}

@@ -1,0 +1,164 @@
+// Package jwtauth verifies JSON Web Tokens and maps their roles to the access levels of the API.
+//
+// A token cannot choose how it is verified. Its algorithm must be a configured one, an HMAC is only
+// checked with the shared secret, and keys or URLs in its header are ignored.
+package jwtauth
+
+import (
+	"crypto"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+	"github.com/rs/zerolog"
+
+	"queen/broker/api"
+	"queen/internal/record"
+	"queen/internal/secret"
+)
+
+// Error is the reason why a token was rejected, in the words that clients expect. It never contains
+// a part of the token.
+type Error string
+
+func (e Error) Error() string { return string(e) }
+
+// All errors of Verify.
+const (
+	ErrMalformed    Error = "Bad token header"
+	ErrAlgorithm    Error = "Unsupported token algorithm"
+	ErrUnknownKey   Error = "Unknown key ID"
+	ErrSignature    Error = "Invalid token signature"
+	ErrExpired      Error = "Token has expired"
+	ErrNotYetValid  Error = "Token not yet valid"
+	ErrIssuedFuture Error = "Token issued in the future"
+	ErrIssuer       Error = "Invalid token issuer"
+	ErrAudience     Error = "Invalid token audience"
+	ErrSubject      Error = "Token subject is longer than 255 bytes"
+)
+
+// maxSubjectBytes is OpenID Connect's limit. The subject is stored with every pushed record.
+const maxSubjectBytes = 255
+
+// Options configures a Verifier. Now is required.
+type Options struct {
+	Algorithms []string         // accepted values of alg
+	Secret     secret.String    // for HMAC; may be unset
+	PublicKey  crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	JWKSURL    string           // provides further public keys; may be empty
+
+	Issuer, Audience string        // not checked if empty
+	ClockSkew        time.Duration // tolerance for exp, nbf and iat
+
+	RoleClaims []string              // claims that hold a role or a list of roles
+	Roles      map[api.Access]string // the role that grants each level
+
+	Now func() time.Time
+	Log zerolog.Logger
+}
+
+// Verifier verifies tokens. It is safe for concurrent use.
+type Verifier struct {
+	opts   Options
+	parser *jwt.Parser
+	jwks   *keyCache // nil without a URL
+}
+
+// New returns a Verifier. It fetches the JWKS, if there is one. A failure to do so is logged and
+// retried when a token needs it, so that a node can start while the identity provider is down.
+func New(opts Options) *Verifier {
+	v := &Verifier{
+		opts: opts,
+		// Without WithJSONNumber, "exp":0 could be taken for a missing claim.
+		parser: jwt.NewParser(jwt.WithJSONNumber(), jwt.WithIssuedAt(),
+			jwt.WithLeeway(opts.ClockSkew), jwt.WithTimeFunc(opts.Now)),
+	}
+	if opts.JWKSURL != "" {
+		v.jwks = newKeyCache(opts)
+	}
+	return v
+}
+
+// Verify returns the caller that a token identifies, in the default tenant. A valid token without a
+// known role has no access level. The error is an Error.
+func (v *Verifier) Verify(text string) (api.Principal, error) {
+	token, err := v.parser.Parse(text, v.configuredKey)
+	wrongKey := errors.Is(err, ErrUnknownKey) || errors.Is(err, jwt.ErrTokenSignatureInvalid)
+	if wrongKey && v.jwks != nil && !isHMAC(token) {
+		token, err = v.parser.Parse(text, v.jwks.find)
+	}
+	if err != nil {
+		return api.Principal{}, translateError(err)
+	}
+	claims := token.Claims.(jwt.MapClaims)
+	p := api.Principal{Tenant: record.DefaultTenant}
+	switch sub := claims["sub"].(type) {
+	case string:
+		p.Subject = sub
+	case json.Number:
+		p.Subject = sub.String()
+	}
+	switch {
+	case v.opts.Issuer != "" && claims["iss"] != v.opts.Issuer:
+		return api.Principal{}, ErrIssuer
+	case v.opts.Audience != "" && !claimContains(claims["aud"], v.opts.Audience):
+		return api.Principal{}, ErrAudience
+	case len(p.Subject) > maxSubjectBytes:
+		return api.Principal{}, ErrSubject
+	}
+	for level, role := range v.opts.Roles {
+		if slices.ContainsFunc(v.opts.RoleClaims, func(name string) bool { return claimContains(claims[name], role) }) {
+			p.Levels = append(p.Levels, level)
+		}
+	}
+	slices.Sort(p.Levels)
+	return p, nil
+}
+
+// configuredKey checks the header of a token and returns the secret or the public key for it.
+func (v *Verifier) configuredKey(token *jwt.Token) (any, error) {
+	switch {
+	case !slices.Contains(v.opts.Algorithms, token.Method.Alg()), isHMAC(token) && !v.opts.Secret.Set():
+		return nil, ErrAlgorithm
+	case token.Header["crit"] != nil: // no extension is supported (RFC 7515, section 4.1.11)
+		return nil, ErrMalformed
+	case isHMAC(token):
+		return []byte(v.opts.Secret.Reveal()), nil
+	case v.opts.PublicKey == nil:
+		return nil, ErrUnknownKey
+	}
+	return v.opts.PublicKey, nil
+}
+
+func isHMAC(token *jwt.Token) bool {
+	_, ok := token.Method.(*jwt.SigningMethodHMAC)
+	return ok
+}
+
+// claimContains reports whether a claim is the string want, or a list that contains it.
+func claimContains(claim any, want string) bool {
+	list, _ := claim.([]any)
+	return claim == want || slices.Contains(list, any(want))
+}
+
+// translateError converts an error of the parser.
+func translateError(err error) Error {
+	var own Error
+	switch {
+	case errors.As(err, &own):
+		return own
+	case errors.Is(err, jwt.ErrTokenUnverifiable):
+		return ErrAlgorithm
+	case errors.Is(err, jwt.ErrTokenSignatureInvalid):
+		return ErrSignature
+	case errors.Is(err, jwt.ErrTokenExpired):
+		return ErrExpired
+	case errors.Is(err, jwt.ErrTokenNotValidYet):
+		return ErrNotYetValid
+	case errors.Is(err, jwt.ErrTokenUsedBeforeIssued):
+		return ErrIssuedFuture
+	}
+	return ErrMalformed
+}

@@ -1,0 +1,208 @@
+package jwtauth
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+	"github.com/rs/zerolog"
+
+	"queen/broker/api"
+)
+
+const (
+	sharedSecret = "0123456789abcdef0123456789abcdef"
+	now          = 1_800_000_000
+)
+
+type fields = map[string]any
+
+func testOptions() Options {
+	return Options{
+		Algorithms: []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "EdDSA"},
+		Now:        func() time.Time { return time.Unix(now, 0) },
+	}
+}
+
+func edKey(seed byte) ed25519.PrivateKey {
+	return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, 32))
+}
+
+func encode(b []byte) string { return base64.RawURLEncoding.EncodeToString(b) }
+
+func sign(t *testing.T, alg string, key any, header, claims fields) string {
+	t.Helper()
+	token := jwt.NewWithClaims(jwt.GetSigningMethod(alg), jwt.MapClaims(claims))
+	for name, value := range header {
+		token.Header[name] = value
+	}
+	text, err := token.SignedString(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+func TestTokenCannotChooseHowItIsVerified(t *testing.T) {
+	private, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		t.Fatal(err)
+	}
+	der, _ := x509.MarshalPKIXPublicKey(private.Public())
+	publicPEM := pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys":[{"kty":"oct","kid":"oct","k":%q},{"kty":"RSA","kid":"rsa","e":"AQAB","n":%q},`+
+			`{"kty":"RSA","kid":"enc","use":"enc","e":"AQAB","n":%[2]q}]}`, encode(der), encode(private.N.Bytes()))
+	}))
+	defer provider.Close()
+	opts := testOptions()
+	opts.PublicKey = private.Public()
+	noSecret := New(opts)
+	opts.Secret = sharedSecret
+	both := New(opts)
+	opts.Algorithms = []string{"RS512"}
+	onlyRS512 := New(opts)
+	opts.Algorithms = testOptions().Algorithms
+	opts.PublicKey = edKey(1).Public()
+	opts.JWKSURL = provider.URL
+	withJWKS := New(opts)
+	ownKey := fields{"jwk": fields{"kty": "OKP", "crv": "Ed25519", "x": encode(edKey(2)[32:])}}
+
+	for name, c := range map[string]struct {
+		verifier *Verifier
+		alg      string
+		key      any
+		header   fields
+		want     error
+	}{
+		"HS256":            {both, "HS256", []byte(sharedSecret), nil, nil},
+		"HS384":            {both, "HS384", []byte(sharedSecret), nil, nil},
+		"HS512":            {both, "HS512", []byte(sharedSecret), nil, nil},
+		"RS256":            {both, "RS256", private, nil, nil},
+		"RS384":            {withJWKS, "RS384", private, fields{"kid": "rsa"}, nil},
+		"RS512":            {onlyRS512, "RS512", private, nil, nil},
+		"EdDSA":            {withJWKS, "EdDSA", edKey(1), fields{"kid": "any"}, nil},
+		"JWKS without kid": {withJWKS, "RS256", private, nil, nil},
+		"none":             {withJWKS, "none", jwt.UnsafeAllowNoneSignatureType, nil, ErrAlgorithm},
+		"NoNe":             {both, "none", jwt.UnsafeAllowNoneSignatureType, fields{"alg": "NoNe"}, ErrAlgorithm},
+		"no signature":     {both, "none", jwt.UnsafeAllowNoneSignatureType, fields{"alg": "HS256"}, ErrSignature},
+		"PS256":            {withJWKS, "PS256", private, fields{"kid": "rsa"}, ErrAlgorithm},
+		"not configured":   {onlyRS512, "HS256", []byte(sharedSecret), nil, ErrAlgorithm},
+		"PEM as secret":    {both, "HS256", publicPEM, nil, ErrSignature},
+		"PEM, no secret":   {noSecret, "HS256", publicPEM, nil, ErrAlgorithm},
+		"empty secret":     {noSecret, "HS256", []byte{0}, nil, ErrAlgorithm}, // HMAC pads keys with zeros
+		"secret in JWKS":   {withJWKS, "HS256", der, fields{"kid": "oct"}, ErrSignature},
+		"encryption key":   {withJWKS, "RS256", private, fields{"kid": "enc"}, ErrUnknownKey},
+		"key in header":    {withJWKS, "EdDSA", edKey(2), ownKey, ErrSignature},
+		"crit":             {both, "RS256", private, fields{"crit": []string{"x"}}, ErrMalformed},
+	} {
+		if _, err := c.verifier.Verify(sign(t, c.alg, c.key, c.header, nil)); err != c.want {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+	for _, text := range []string{"", "x", "..", "a.b.c", "qk_live_abc"} {
+		if _, err := withJWKS.Verify(text); err != ErrMalformed {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
+
+func TestClaims(t *testing.T) {
+	opts := testOptions()
+	opts.Secret = sharedSecret
+	opts.Issuer = "idp"
+	opts.Audience = "queen"
+	opts.ClockSkew = 30 * time.Second
+	opts.RoleClaims = []string{"role", "groups"}
+	opts.Roles = map[api.Access]string{api.AccessAdmin: "root", api.AccessReadOnly: "r", api.AccessWriteOnly: "w"}
+	v := New(opts)
+	for _, c := range []struct {
+		claim string
+		value any
+		want  error
+	}{
+		{"exp", now - 29, nil}, {"exp", now - 31, ErrExpired}, {"exp", 0, ErrExpired}, {"exp", "never", ErrMalformed},
+		{"nbf", now + 29, nil}, {"nbf", now + 31, ErrNotYetValid},
+		{"iat", now + 29, nil}, {"iat", now + 31, ErrIssuedFuture},
+		{"iss", "other", ErrIssuer}, {"iss", nil, ErrIssuer}, {"iss", []string{"idp"}, ErrIssuer},
+		{"aud", []string{"a", "queen"}, nil}, {"aud", "a", ErrAudience}, {"aud", nil, ErrAudience},
+		{"sub", 7, nil}, {"sub", strings.Repeat("s", 256), ErrSubject},
+	} {
+		claims := fields{"iss": "idp", "aud": "queen", "sub": "7", "role": "r", "groups": []any{"admin", fields{}, "w"}}
+		claims[c.claim] = c.value
+		p, err := v.Verify(sign(t, "HS256", []byte(sharedSecret), nil, claims))
+		granted := p.Subject == "7" && slices.Equal(p.Levels, []api.Access{api.AccessReadOnly, api.AccessWriteOnly})
+		if err != c.want || granted != (c.want == nil) {
+			t.Errorf("%s=%v: got %+v, %v, want %v", c.claim, c.value, p, err, c.want)
+		}
+	}
+}
+
+func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
+	var published, fetches atomic.Int32 // published is the seed of the only key; 0: the provider is down
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fetches.Add(1)
+		seed := byte(published.Load())
+		if seed == 0 {
+			panic(http.ErrAbortHandler)
+		}
+		fmt.Fprintf(w, `{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"%d","x":%q}]}`, seed, encode(edKey(seed)[32:]))
+	}))
+	defer provider.Close()
+	var logs bytes.Buffer
+	clock := time.Unix(now, 0)
+	opts := testOptions()
+	opts.JWKSURL = provider.URL + "/?key=hunter2"
+	opts.Now = func() time.Time { return clock }
+	opts.Log = zerolog.New(&logs)
+	v := New(opts)
+	for _, step := range []struct {
+		name              string
+		wait              time.Duration
+		published, signer byte
+		requests          int
+		want              error
+		fetches           int32
+	}{
+		{"down at startup", 0, 0, 1, 8, ErrUnknownKey, 1},
+		{"back", 5 * time.Second, 1, 1, 8, nil, 2},
+		{"unknown key", 5 * time.Second, 1, 9, 8, ErrUnknownKey, 3},
+		{"too soon", 4 * time.Second, 2, 2, 8, ErrUnknownKey, 3},
+		{"rotated", time.Second, 2, 2, 8, nil, 4},
+		{"cached", 59 * time.Minute, 0, 2, 8, nil, 4},
+		{"outage", time.Minute, 0, 2, 8, nil, 5},
+		{"revoked", 5 * time.Second, 3, 2, 1, ErrUnknownKey, 6},
+	} {
+		clock = clock.Add(step.wait)
+		published.Store(int32(step.published))
+		token := sign(t, "EdDSA", edKey(step.signer), fields{"kid": fmt.Sprint(step.signer)}, nil)
+		var wg sync.WaitGroup
+		for range step.requests {
+			wg.Go(func() {
+				if _, err := v.Verify(token); err != step.want {
+					t.Errorf("%s: got %v, want %v", step.name, err, step.want)
+				}
+			})
+		}
+		if wg.Wait(); fetches.Load() != step.fetches {
+			t.Errorf("%s: %d fetches, want %d", step.name, fetches.Load(), step.fetches)
+		}
+	}
+	if text := logs.String(); strings.Count(text, "JWT_JWKS_URL") != 2 || strings.Contains(text, "hunter2") {
+		t.Errorf("log:\n%s", text)
+	}
+}

@@ -1,0 +1,91 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"queen/internal/secret"
+)
+
+// fileSuffix turns the name of a setting into that of the variable with the path of its file.
+const fileSuffix = "_FILE"
+
+const maxSecretFileBytes = 64 << 10
+
+// ReadSecretFile returns the trimmed content of a file. An empty file is an error, because it must
+// not disable what the secret protects. The error leaves out the path, in case the secret itself
+// was given in its place.
+func ReadSecretFile(path string) (secret.String, error) {
+	var content []byte
+	f, err := os.Open(path)
+	if err == nil {
+		defer f.Close()
+		content, err = io.ReadAll(io.LimitReader(f, maxSecretFileBytes+1))
+	}
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
+		err = pathErr.Err
+	}
+	text := strings.TrimSpace(string(content))
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("cannot read the file: %w", err)
+	case len(content) > maxSecretFileBytes:
+		return "", fmt.Errorf("the file is larger than %d bytes", maxSecretFileBytes)
+	case text == "":
+		return "", errors.New("the file is empty")
+	}
+	return secret.String(text), nil
+}
+
+// readFiles sets the variables of these scopes that are given as files. It must only be called on
+// the environment of the process, never on a tenant's document.
+func (env environment) readFiles(scopes ...Scope) error {
+	for _, s := range Settings() {
+		if s.FromFile && slices.Contains(scopes, s.Scope) {
+			if err := env.readFile(s.Env); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// readFile sets the variable name from the file that name_FILE points to, if that is set.
+func (env environment) readFile(name string) error {
+	path, ok := env[name+fileSuffix]
+	if !ok {
+		return nil
+	}
+	if _, both := env[name]; both {
+		return fmt.Errorf("%s and %s are both set: unset one of them", name, name+fileSuffix)
+	}
+	value, err := ReadSecretFile(path)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name+fileSuffix, err)
+	}
+	env[name] = value.Reveal()
+	return nil
+}
+
+// Variables of the commands that send requests to a broker. The broker ignores them.
+const (
+	tokenVar  = "QUEEN_TOKEN"
+	caFileVar = "QUEEN_CA_FILE"
+)
+
+// ClientToken returns QUEEN_TOKEN or the content of QUEEN_TOKEN_FILE, or "" if neither is set.
+func ClientToken(environ []string) (secret.String, error) {
+	env := parseEnviron(environ)
+	if err := env.readFile(tokenVar); err != nil {
+		return "", err
+	}
+	return secret.String(env[tokenVar]), nil
+}
+
+// ClientCAFile returns QUEEN_CA_FILE, or "" if it is not set.
+func ClientCAFile(environ []string) string { return parseEnviron(environ)[caFileVar] }

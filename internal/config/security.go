@@ -1,0 +1,308 @@
+package config
+
+import (
+	"cmp"
+	"crypto"
+	"crypto/ed25519"
+	"crypto/rsa"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"strings"
+	"time"
+
+	"queen/internal/secret"
+)
+
+// Security holds the settings that protect the HTTP ports (docs/security.md).
+type Security struct {
+	TLSCert, TLSKey string   // QUEEN_TLS_CERT and QUEEN_TLS_KEY: paths; both are set, or none
+	AllowedHosts    []string // QUEEN_ALLOWED_HOSTS
+	TenancyHeader   bool     // QUEEN_TENANCY_HEADER; requires TrustedProxy
+	TrustedProxy    bool     // QUEEN_KV_TRUSTED_PROXY
+	JWT             JWT
+}
+
+// JWT holds the JWT_* settings. If Enabled is set, there is a key for Algorithm.
+type JWT struct {
+	Enabled   bool
+	Algorithm string
+	Secret    secret.String
+	PublicKey crypto.PublicKey // *rsa.PublicKey, ed25519.PublicKey or nil
+	JWKSURL   string
+
+	Issuer, Audience string
+	ClockSkew        time.Duration
+	SkipPaths        []string
+
+	RolesClaim, RolesArrayClaim                           string
+	RoleAdmin, RoleReadWrite, RoleReadOnly, RoleWriteOnly string
+}
+
+// Algorithms returns the accepted values of a token's alg.
+func (j JWT) Algorithms() []string {
+	switch j.Algorithm {
+	case "auto":
+		return []string{"HS256", "HS384", "HS512", "RS256", "RS384", "RS512", "EdDSA"}
+	case "RS256":
+		return []string{"RS256", "RS384", "RS512"}
+	}
+	return []string{j.Algorithm}
+}
+
+// Minimum key sizes (RFC 7518, sections 3.2 and 3.3).
+const (
+	minSecretBytes = 32
+	minRSABits     = 2048
+)
+
+func securitySettings() []Setting {
+	return []Setting{
+		{
+			Env: "QUEEN_TLS_CERT", Scope: Broker,
+			Purpose: "the path of a PEM certificate and its chain; it enables HTTPS on the client and proxy ports, " +
+				"and is reloaded when it changes",
+			field: func(c *Config) any { return &c.Security.TLSCert },
+		},
+		{
+			Env: "QUEEN_TLS_KEY", Scope: Broker,
+			Purpose: "the path of the private key for QUEEN_TLS_CERT",
+			field:   func(c *Config) any { return &c.Security.TLSKey },
+		},
+		{
+			Env: "QUEEN_ALLOWED_HOSTS", Scope: Broker,
+			Purpose: "the comma-separated host names, besides localhost, that a node without authentication " +
+				"accepts on a loopback address or from a browser",
+			parse: parseAllowedHosts,
+		},
+		{
+			Env: "QUEEN_TENANCY_HEADER", Scope: Broker, Kind: Boolean, Default: "false",
+			Purpose: "whether the x-queen-tenant header selects the tenant on the client port; " +
+				"the embedded proxy does not need it",
+			field: func(c *Config) any { return &c.Security.TenancyHeader },
+		},
+		{
+			Env: "QUEEN_KV_TRUSTED_PROXY", Scope: Broker, Kind: Boolean, Default: "false",
+			Purpose: "the confirmation, which QUEEN_TENANCY_HEADER requires, that tenants reach the client port " +
+				"only through a proxy that sets the header",
+			field: func(c *Config) any { return &c.Security.TrustedProxy },
+		},
+		{
+			Env: "JWT_ENABLED", Scope: Broker, Kind: Boolean, Default: "false",
+			Purpose: "whether requests to the client port need a JSON Web Token",
+			field:   func(c *Config) any { return &c.Security.JWT.Enabled },
+		},
+		{
+			Env: "JWT_ALGORITHM", Scope: Broker, Kind: Choice, Default: "HS256", Noun: "supported algorithm",
+			Options: []Option{
+				{Value: "HS256", Description: "is HMAC with SHA-256"},
+				{Value: "HS384", Description: "is HMAC with SHA-384"},
+				{Value: "HS512", Description: "is HMAC with SHA-512"},
+				{Value: "RS256", Description: "is RSA with any of these hashes"},
+				{Value: "RS384", Description: "is RSA with SHA-384"},
+				{Value: "RS512", Description: "is RSA with SHA-512"},
+				{Value: "EdDSA", Description: "is Ed25519"},
+				{Value: "auto", Description: "accepts each of them for which there is a key"},
+			},
+			Purpose: "the signature algorithm of tokens",
+			field:   func(c *Config) any { return &c.Security.JWT.Algorithm },
+		},
+		{
+			Env: "JWT_SECRET", Scope: Broker, FromFile: true,
+			Purpose: "the shared secret for HMAC tokens; use at least 32 random bytes",
+			field:   func(c *Config) any { return &c.Security.JWT.Secret },
+		},
+		{
+			Env: "JWT_PUBLIC_KEY", Scope: Broker, FromFile: true,
+			Purpose: "the RSA or Ed25519 public key that verifies tokens, as PEM text",
+			parse:   parsePublicKey,
+		},
+		{
+			Env: "JWT_JWKS_URL", Scope: Broker,
+			Purpose: "the URL of a JSON Web Key Set with the public keys that verify tokens",
+			parse:   parseJWKSURL,
+		},
+		{
+			Env: "JWT_ISSUER", Scope: Broker,
+			Purpose: "the required `iss` claim; unset accepts any",
+			field:   func(c *Config) any { return &c.Security.JWT.Issuer },
+		},
+		{
+			Env: "JWT_AUDIENCE", Scope: Broker,
+			Purpose: "the value that the `aud` claim must contain; unset accepts any",
+			field:   func(c *Config) any { return &c.Security.JWT.Audience },
+		},
+		{
+			Env: "JWT_CLOCK_SKEW", Scope: Broker, Kind: Number, Default: "30", Max: 3600, Unit: int64(time.Second),
+			Purpose: "the tolerance for the `exp`, `nbf` and `iat` claims, in seconds",
+			field:   func(c *Config) any { return &c.Security.JWT.ClockSkew },
+		},
+		{
+			Env: "JWT_SKIP_PATHS", Scope: Broker, Default: "/health,/metrics/prometheus,/metrics,/",
+			Purpose: "the comma-separated exact paths that need no token; /health, /livez and / never need one",
+			parse:   parseSkipPaths,
+		},
+		{
+			Env: "JWT_ROLES_CLAIM", Scope: Broker, Default: "role",
+			Purpose: "the claim that holds a token's role",
+			field:   func(c *Config) any { return &c.Security.JWT.RolesClaim },
+		},
+		{
+			Env: "JWT_ROLES_ARRAY_CLAIM", Scope: Broker, Default: "roles",
+			Purpose: "the claim that holds a list of further roles",
+			field:   func(c *Config) any { return &c.Security.JWT.RolesArrayClaim },
+		},
+		{
+			Env: "JWT_ROLE_ADMIN", Scope: Broker, Default: "admin",
+			Purpose: "the role that may use every route",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleAdmin },
+		},
+		{
+			Env: "JWT_ROLE_READ_WRITE", Scope: Broker, Default: "read-write",
+			Purpose: "the role that may read, push, configure queues and write KV entries",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleReadWrite },
+		},
+		{
+			Env: "JWT_ROLE_READ_ONLY", Scope: Broker, Default: "read-only",
+			Purpose: "the role that may only read",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleReadOnly },
+		},
+		{
+			Env: "JWT_ROLE_WRITE_ONLY", Scope: Broker, Default: "write-only",
+			Purpose: "the role that may only push",
+			field:   func(c *Config) any { return &c.Security.JWT.RoleWriteOnly },
+		},
+	}
+}
+
+// splitList returns the trimmed, non-empty items of a comma-separated list.
+func splitList(v string) (items []string) {
+	for item := range strings.SplitSeq(v, ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+func parseAllowedHosts(s *Setting, c *Config, _ environment, v string) error {
+	c.Security.AllowedHosts = splitList(v)
+	for _, host := range c.Security.AllowedHosts {
+		if strings.Trim(host, nameChars) != "" && net.ParseIP(host) == nil {
+			return fmt.Errorf("%s: %q is not a host name: leave out the scheme, the port and wildcards", s.Env, host)
+		}
+	}
+	return nil
+}
+
+func parseSkipPaths(s *Setting, c *Config, _ environment, v string) error {
+	c.Security.JWT.SkipPaths = splitList(v)
+	for _, path := range c.Security.JWT.SkipPaths {
+		if !strings.HasPrefix(path, "/") || strings.Contains(path, "*") {
+			return fmt.Errorf("%s: %q is not an exact path: start it with a slash, and use no wildcards", s.Env, path)
+		}
+	}
+	return nil
+}
+
+func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
+	u, err := url.ParseRequestURI(v)
+	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+		return fmt.Errorf("%s is not an https:// or http:// URL. It is %s", s.Env, s.Purpose)
+	}
+	c.Security.JWT.JWKSURL = v
+	return nil
+}
+
+// parsePublicKey never includes the value in an error, because it may be the private key.
+func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
+	block, _ := pem.Decode([]byte(strings.ReplaceAll(v, `\n`, "\n"))) // an env file has no line breaks in values
+	if block == nil {
+		return fmt.Errorf("%s is not PEM text: to give a path, use %[1]s_FILE", s.Env)
+	}
+	key, err := x509.ParsePKIXPublicKey(block.Bytes)
+	if err != nil {
+		key, err = x509.ParsePKCS1PublicKey(block.Bytes)
+	}
+	if err != nil {
+		return fmt.Errorf("%s is not a public key: extract one with `openssl pkey -pubout` or `openssl x509 -pubkey`",
+			s.Env)
+	}
+	rsaKey, isRSA := key.(*rsa.PublicKey)
+	if _, isEd25519 := key.(ed25519.PublicKey); !isEd25519 && (!isRSA || rsaKey.N.BitLen() < minRSABits) {
+		return fmt.Errorf("%s is neither an Ed25519 key nor an RSA key of at least %d bits", s.Env, minRSABits)
+	}
+	c.Security.JWT.PublicKey = key
+	return nil
+}
+
+// checkSecurity validates the security settings together, and sets the default bind address.
+func (c *Config) checkSecurity() error {
+	sec := c.Security
+	switch {
+	case (sec.TLSCert == "") != (sec.TLSKey == ""):
+		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be set together")
+	case strings.Contains(sec.TLSCert+sec.TLSKey, "-----BEGIN"): // the error of opening it would show the key
+		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be paths of files, not PEM text")
+	case sec.TenancyHeader && !sec.TrustedProxy:
+		return errors.New("QUEEN_TENANCY_HEADER=true lets every client of the port choose its tenant: " +
+			"set QUEEN_KV_TRUSTED_PROXY=1 if tenants reach it only through a proxy that sets the header")
+	case !sec.JWT.Enabled:
+		c.Bind = cmp.Or(c.Bind, "127.0.0.1")
+		return nil
+	}
+	c.Bind = cmp.Or(c.Bind, "0.0.0.0")
+	return sec.JWT.checkKeys()
+}
+
+// checkKeys returns an error unless there is a suitable key for the algorithm.
+func (j JWT) checkKeys() error {
+	_, isRSA := j.PublicKey.(*rsa.PublicKey)
+	hasPublicKeys := j.PublicKey != nil || j.JWKSURL != ""
+	var missing string
+	switch {
+	case strings.Contains(j.Secret.Reveal(), "-----BEGIN"):
+		return errors.New("JWT_SECRET is PEM text, and anyone who knows it could sign tokens: use JWT_PUBLIC_KEY")
+	case j.Algorithm == "auto":
+		if !j.Secret.Set() && !hasPublicKeys {
+			missing = "JWT_SECRET, JWT_PUBLIC_KEY or JWT_JWKS_URL"
+		}
+	case strings.HasPrefix(j.Algorithm, "HS"):
+		if !j.Secret.Set() {
+			missing = "JWT_SECRET"
+		}
+	case !hasPublicKeys:
+		missing = "JWT_PUBLIC_KEY or JWT_JWKS_URL"
+	case j.PublicKey != nil && isRSA != strings.HasPrefix(j.Algorithm, "RS"):
+		missing = "another type of key in JWT_PUBLIC_KEY"
+	}
+	if missing != "" {
+		return fmt.Errorf("JWT_ENABLED=true with JWT_ALGORITHM=%s needs %s", j.Algorithm, missing)
+	}
+	return nil
+}
+
+// warnings describes settings that protect less than they appear to.
+func (j JWT) warnings() (out []string) {
+	if !j.Enabled {
+		if j.Secret.Set() || j.PublicKey != nil || j.JWKSURL != "" {
+			out = append(out, "a JWT key is set, but JWT_ENABLED is not true: requests are not authenticated")
+		}
+		return out
+	}
+	if j.Secret.Set() && len(j.Secret) < minSecretBytes {
+		out = append(out, "JWT_SECRET is short enough to be guessed: generate one with `openssl rand -hex 32`")
+	}
+	if strings.HasPrefix(strings.ToLower(j.JWKSURL), "http:") {
+		out = append(out, "JWT_JWKS_URL does not use https: whoever can alter its response can forge tokens")
+	}
+	for _, path := range j.SkipPaths {
+		if strings.HasPrefix(path, "/api/") {
+			out = append(out, "JWT_SKIP_PATHS lets anyone use "+oneLine(path)+" without a token")
+		}
+	}
+	return out
+}

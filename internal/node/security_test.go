@@ -1,0 +1,333 @@
+package node
+
+import (
+	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/broker/api"
+	"queen/internal/config"
+	"queen/internal/logline"
+	"queen/internal/record"
+	"queen/internal/testutil/certtest"
+)
+
+const jwtSecret = "hunter2-hunter2-hunter2-hunter2-jwt"
+
+// identity is a client: where it sends requests, and with which header lines.
+type identity struct {
+	url     string
+	headers []string
+}
+
+func (id identity) with(headers ...string) identity {
+	return identity{url: id.url, headers: slices.Concat(id.headers, headers)}
+}
+
+// send returns the status and the body of a response. It fails the test if the response contains a
+// secret; all secrets of these tests contain "hunter2".
+func (id identity) send(t *testing.T, method, path, body string) (int, string) {
+	t.Helper()
+	req, err := http.NewRequestWithContext(t.Context(), method, id.url+path, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, line := range id.headers {
+		name, value, _ := strings.Cut(line, ": ")
+		req.Header.Add(name, value)
+	}
+	req.Host = req.Header.Get("Host")
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	checkNoSecret(t, method+" "+path, fmt.Sprint(resp.Header)+string(text))
+	return resp.StatusCode, string(text)
+}
+
+func (id identity) expect(t *testing.T, want int, method, path, body string) string {
+	t.Helper()
+	status, text := id.send(t, method, path, body)
+	if status != want {
+		t.Errorf("%s %s with %q: got %d %.200s, want %d", method, path, id.headers, status, text, want)
+	}
+	return text
+}
+
+func checkNoSecret(t *testing.T, where, text string) {
+	t.Helper()
+	for _, part := range []string{"hunter2", "eyJhbGci"} { // the latter begins every JWT
+		if i := strings.Index(text, part); i >= 0 {
+			t.Errorf("%s contains a secret: %.200q", where, text[max(i-100, 0):])
+		}
+	}
+}
+
+func signJWT(t *testing.T, method jwt.SigningMethod, key any, claims jwt.MapClaims) string {
+	t.Helper()
+	token, err := jwt.NewWithClaims(method, claims).SignedString(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+// withRole returns a client of n with a JWT.
+func withRole(t *testing.T, n *Node, role string) identity {
+	token := signJWT(t, jwt.SigningMethodHS256, []byte(jwtSecret), jwt.MapClaims{"role": role, "sub": "me"})
+	return identity{url: n.URL()}.with("Authorization: Bearer " + token)
+}
+
+// openSecureNode starts a node with authentication. Its debug log must not contain a secret.
+func openSecureNode(t *testing.T, settings ...string) *Node {
+	n, logs := openNode(t, t.TempDir(), append(settings, "JWT_ENABLED=true", "JWT_SECRET="+jwtSecret)...)
+	t.Cleanup(func() { checkNoSecret(t, "the log", logs.String()) })
+	return n
+}
+
+// routePath returns a path of a route that names queue q or KV entry n/k.
+func routePath(route api.Route) string {
+	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x").Replace(route.Pattern)
+}
+
+// rolesFor returns the roles that may use a route, or nil if it is public. It follows
+// docs/security.md and not the route table, so that it detects a wrong level there.
+func rolesFor(route api.Route) []string {
+	switch p := route.Pattern; {
+	case p == "/" || p == "/health" || p == "/livez":
+		return nil
+	case strings.HasPrefix(p, "/api/v1/system/"), route.Method == "DELETE" && strings.Contains(p, "/resources/"):
+		return []string{"admin"}
+	case p == "/api/v1/push":
+		return []string{"admin", "read-write", "write-only"}
+	case route.Method == "GET", strings.HasPrefix(p, "/api/v1/fetch"), p == "/api/v1/partitions/changed":
+		return []string{"admin", "read-write", "read-only"}
+	}
+	return []string{"admin", "read-write"}
+}
+
+var forgedHeaders = []string{
+	"X-Queen-Tenant: " + record.ProxyTenant, "X-Forwarded-For: 127.0.0.1", "X-Original-URL: /health",
+	"X-HTTP-Method-Override: GET", "X-Queen-Role: admin",
+}
+
+func TestEveryRouteEnforcesItsAccessLevel(t *testing.T) {
+	n := openSecureNode(t, "JWT_SKIP_PATHS=/,/health")
+	anonymous := identity{url: n.URL()}
+	admin := jwt.MapClaims{"role": "admin"}
+	invalid := map[string]identity{
+		"Authentication required": anonymous.with(forgedHeaders...),
+		"Bad token header":        anonymous.with("Authorization: Bearer " + jwtSecret),
+		"Invalid token signature": anonymous.with("Authorization: " +
+			signJWT(t, jwt.SigningMethodHS256, []byte("guess"), admin)),
+		"Unsupported token algorithm": anonymous.with("Authorization: bEARER " +
+			signJWT(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, admin)),
+	}
+	for _, route := range append(api.Routes(), api.Route{Method: "POST", Pattern: "/api/v1/unknown"}) {
+		path, roles := routePath(route), rolesFor(route)
+		for reason, id := range invalid {
+			if roles == nil {
+				id.expect(t, 200, route.Method, path, "")
+			} else if text := id.expect(t, 401, route.Method, path, ""); text != `{"error":"`+reason+`"}` {
+				t.Errorf("%s %s: got %s, want %s", route.Method, path, text, reason)
+			}
+		}
+		for _, role := range []string{"admin", "read-write", "read-only", "write-only", "public", ""} {
+			status, text := withRole(t, n, role).send(t, route.Method, path, "")
+			if allowed := roles == nil || slices.Contains(roles, role); status == 401 || allowed == (status == 403) {
+				t.Errorf("%s %s as %q: %d %.200s", route.Method, path, role, status, text)
+			}
+		}
+	}
+	anonymous.expect(t, 401, "HEAD", "/status", "")
+	anonymous.expect(t, 401, "POST", "/api/v1/push", strings.Repeat(" ", 1<<20))
+	for _, path := range []string{
+		"/health/.." + api.BackupPath, "/health%2F.." + api.BackupPath, "/" + api.BackupPath,
+		"/api/v1/%73ystem/backup", "/api/v1/system%2Fbackup", api.BackupPath + "/", api.BackupPath + ";/health",
+	} {
+		anonymous.expect(t, 401, "GET", path, "")
+		withRole(t, n, "read-write").expect(t, 404, "GET", path, "")
+	}
+}
+
+func TestEveryRouteIsolatesTenants(t *testing.T) {
+	n := openSecureNode(t, "QUEEN_TENANCY_HEADER=true", "QUEEN_KV_TRUSTED_PROXY=1")
+	const a, b = "aaaaaaaa-0000-0000-0000-000000000000", "bbbbbbbb-0000-0000-0000-000000000000"
+	operator := withRole(t, n, "admin")
+	checkIsolation(t, operator.with("X-Queen-Tenant: "+b), map[string]identity{
+		a: operator.with("X-Queen-Tenant: " + a), record.DefaultTenant: operator,
+	})
+}
+
+// checkIsolation stores data for the victims, which are keyed by tenant. It then lets an
+// administrator of another tenant try to read and change that data through every route.
+func checkIsolation(t *testing.T, attacker identity, victims map[string]identity) {
+	const entries = `{"entries":[{"queue":"q","partition":"p","timestamp":0}]}`
+	bodies := map[string]string{
+		"/api/v1/push":               `{"items":[{"queue":"q","partition":"p","transactionId":"1","payload":"OWNER"}]}`,
+		"/api/v1/fetch":              entries,
+		"/api/v1/fetch/offsets":      entries,
+		"/api/v1/partitions/changed": entries,
+		"/api/v1/kv":                 `[{"op":"get","ns":"n","key":"k"}]`,
+		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
+		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
+	}
+	// call uses the tenant routes of some levels, and returns the responses.
+	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
+		for _, route := range api.Routes() {
+			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
+				route.Method == "DELETE" && !deletes {
+				continue
+			}
+			path, body := routePath(route), ""
+			if route.Method == "POST" || route.Method == "PUT" {
+				body = strings.ReplaceAll(bodies[path], "OWNER", owner)
+			}
+			status, text := id.send(t, route.Method, path, body)
+			if status >= 300 && status != 404 {
+				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
+			}
+			if _, rest, ok := strings.Cut(text, "safeTimeDegraded"); ok {
+				text = rest // safeTime advances
+			}
+			responses += text + "\n"
+		}
+		return responses
+	}
+	read := func(id identity) string { return call(id, "", false, api.AccessReadOnly) }
+
+	empty := read(attacker)
+	stored := map[string]string{}
+	for tenant, victim := range victims {
+		call(victim, "victim", false, api.AccessWriteOnly, api.AccessReadWrite)
+		if stored[tenant] = read(victim); !strings.Contains(stored[tenant], `"payload":"victim"`) {
+			t.Fatalf("tenant %s cannot read its record:\n%s", tenant, stored[tenant])
+		}
+	}
+	if got := read(attacker); got != empty {
+		t.Errorf("the data of other tenants changed the responses from\n%s\nto\n%s", empty, got)
+	}
+	seen := call(attacker, "attacker", true, api.AccessPublic, api.AccessWriteOnly, api.AccessReadWrite,
+		api.AccessAdmin)
+	for tenant, victim := range victims {
+		for _, prefix := range []string{"..%2F" + tenant + "%2F", "%2e%2e%252F" + tenant + "%252F", tenant + "%00"} {
+			for _, method := range []string{"GET", "DELETE"} {
+				_, queue := attacker.send(t, method, "/api/v1/resources/queues/"+prefix+"q?tenant="+tenant, "")
+				_, entry := attacker.send(t, method, "/api/v1/kv/"+prefix+"n/k", "")
+				seen += queue + entry
+			}
+		}
+		if got := read(victim); got != stored[tenant] {
+			t.Errorf("the data of tenant %s changed from\n%s\nto\n%s", tenant, stored[tenant], got)
+		}
+	}
+	if strings.Contains(seen, "victim") || strings.Contains(seen, `"duplicate"`) {
+		t.Errorf("the attacker saw:\n%s", seen)
+	}
+	for _, route := range api.Routes() {
+		if strings.HasPrefix(route.Pattern, "/api/v1/system/") || strings.HasPrefix(route.Pattern, "/metrics") {
+			attacker.expect(t, 403, route.Method, routePath(route), "")
+		}
+	}
+}
+
+func TestJWTSettings(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(make([]byte, 32))
+	der, _ := x509.MarshalPKIXPublicKey(key.Public())
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"keys":[{"kty":"OKP","crv":"Ed25519","x":%q}]}`,
+			base64.RawURLEncoding.EncodeToString(key[32:]))
+	}))
+	defer provider.Close()
+	for _, source := range []string{
+		"JWT_JWKS_URL=" + provider.URL,
+		"JWT_PUBLIC_KEY=-----BEGIN PUBLIC KEY-----\n" + base64.StdEncoding.EncodeToString(der) +
+			"\n-----END PUBLIC KEY-----",
+	} {
+		n := openSecureNode(t, source, "JWT_ALGORITHM=EdDSA", "JWT_ISSUER=i", "JWT_AUDIENCE=a", "JWT_CLOCK_SKEW=3600",
+			"JWT_ROLES_CLAIM=g", "JWT_ROLES_ARRAY_CLAIM=gs", "JWT_ROLE_ADMIN=root", "JWT_ROLE_READ_ONLY=r")
+		anonymous := identity{url: n.URL()}
+		for _, c := range []struct {
+			claim  string
+			value  any
+			status int
+		}{
+			{"g", "root", 200}, {"gs", []string{"r"}, 200}, {"role", "root", 403}, {"g", "admin", 403},
+			{"iss", "x", 401}, {"aud", "x", 401},
+		} {
+			claims := jwt.MapClaims{"iss": "i", "aud": "a", "exp": time.Now().Unix() - 60}
+			claims[c.claim] = c.value
+			anonymous.with("Authorization: "+signJWT(t, jwt.SigningMethodEdDSA, key, claims)).
+				expect(t, c.status, "GET", "/status", "")
+		}
+		metrics := anonymous.expect(t, 200, "GET", "/metrics/prometheus", "")
+		if !strings.Contains(metrics, "queen_http_denied_total 4\n") {
+			t.Errorf("metrics:\n%s", metrics)
+		}
+	}
+}
+
+func TestDefaultsKeepWebPagesOut(t *testing.T) {
+	n, _ := openNode(t, t.TempDir(), "QUEEN_BIND_ADDR=", "QUEEN_ALLOWED_HOSTS=queen.example")
+	if !strings.HasPrefix(n.Addr().String(), "127.0.0.1:") {
+		t.Errorf("listening on %s", n.Addr())
+	}
+	page := identity{url: n.URL()}.with("Content-Type: text/plain")
+	const host, origin = "Host: evil.example", "Origin: http://evil.example"
+	for _, headers := range [][]string{{host}, {origin}, {host, origin}} {
+		page.with(headers...).expect(t, 403, "POST", "/api/v1/configure", `{"queue":"q"}`)
+	}
+	page.with("Host: queen.example").expect(t, 404, "GET", "/api/v1/resources/queues/q", "")
+}
+
+func TestCertificateIsReloaded(t *testing.T) {
+	ca := certtest.New(t)
+	cert, key := ca.Node(t, "old")
+	newCert, newKey := ca.Node(t, "new")
+	now := time.Unix(1, 0)
+	logs := &logBuffer{}
+	opts := Options{
+		Config: config.Config{Security: config.Security{TLSCert: cert, TLSKey: newKey}},
+		Now:    func() time.Time { return now },
+		Log:    logline.New(logs, false, time.Now),
+	}
+	if _, err := newTLSConfig(opts); err == nil {
+		t.Error("started with the key of another certificate")
+	}
+	opts.Config.Security.TLSKey = key
+	server, err := newTLSConfig(opts)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range []struct{ from, to, want string }{{newCert, cert, "old"}, {newKey, key, "new"}} {
+		if err := os.Rename(step.from, step.to); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			now = now.Add(certCheckInterval)
+			if got, _ := server.GetCertificate(&tls.ClientHelloInfo{}); got.Leaf.DNSNames[0] != step.want {
+				t.Errorf("serving %s, want %s", got.Leaf.DNSNames, step.want)
+			}
+		}
+	}
+	if text := logs.String(); strings.Count(text, "cannot reload") != 1 || strings.Count(text, "loaded TLS") != 2 {
+		t.Errorf("log:\n%s", text)
+	}
+}
