@@ -69,6 +69,7 @@ func filled(t *testing.T) *Bench {
 			return b.idleLines([]idleCost{{0.05, 90, 60, make([]float64, 10_000)}}, []idleCost{{0.03, 50, 20, nil}},
 				burst{time.Second, 300, 100, 4000}, nil)
 		},
+		func() error { return b.tenantLines(tenantCost{}, tenantCost{}, tenantCost{1, 300, 12}) },
 		func() error { return b.lagLines([]lags{{6.5, 9, 1.5}}, nil) },
 		func() error { return b.restartLines([]float64{4}, []float64{6}) },
 		func() error {

@@ -9,7 +9,7 @@ import "syscall"
 // snapshots, listeners, raft streams and 64 handshakes on the raft port.
 const Min = 1024
 
-// Shares holds the maximum for each component. In a cluster of five nodes they add up to 13/16 of
+// Shares holds the maximum for each component. In a cluster of five nodes they add up to 14/16 of
 // the limit.
 type Shares struct {
 	Limit int // of the whole process
@@ -24,6 +24,8 @@ type Shares struct {
 	ClientConns  int
 	ForwardConns int // from each follower to the leader
 	BucketConns  int // to the S3 endpoint
+	// TenantSinks counts the sinks of tenants, each of which may have TenantConns connections.
+	TenantSinks, TenantConns int
 }
 
 // Current returns the shares of this process. The Go runtime raises the soft limit to about the
@@ -39,6 +41,7 @@ func Current() Shares {
 // divide returns the shares of a limit. Each is at least 1, because libraries take 0 as unlimited.
 func divide(limit int) Shares {
 	share := func(divisor int) int { return max(limit/divisor, 1) }
+	tenantConns := min(max(share(16)/128, 4), 64)
 	return Shares{
 		Limit:        limit,
 		AppendFiles:  min(share(16), 16<<10),
@@ -47,5 +50,7 @@ func divide(limit int) Shares {
 		ClientConns:  share(8),
 		ForwardConns: share(32),
 		BucketConns:  share(16),
+		TenantSinks:  share(16 * tenantConns),
+		TenantConns:  tenantConns,
 	}
 }

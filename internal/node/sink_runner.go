@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"queen/internal/config"
+	"queen/internal/fdlimit"
 	"queen/internal/logline"
 	"queen/internal/processors"
 	"queen/internal/sink"
@@ -51,11 +52,14 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		}
 	}
 	var err error
+	files := fdlimit.Current()
 	r.Manager, err = sink.NewManager(sink.ManagerOptions{
-		Config:  node,
-		Connect: connect,
-		Tenants: n.tenantSinks,
-		Logger:  log,
+		Config:      node,
+		Connect:     connect,
+		Tenants:     n.tenantSinks,
+		MaxTenants:  files.TenantSinks,
+		TenantConns: files.TenantConns,
+		Logger:      log,
 	})
 	if err != nil {
 		return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
@@ -30,7 +31,10 @@ type ManagerOptions struct {
 	Connect func(*config.Sink) Options
 	// Tenants returns the other sinks that should run now, at most one per tenant.
 	Tenants func(context.Context) ([]TenantSettings, error)
-	Logger  zerolog.Logger
+	// MaxTenants limits how many of those run, and TenantConns the connections of each. Running out
+	// of file descriptors would end the broker.
+	MaxTenants, TenantConns int
+	Logger                  zerolog.Logger
 }
 
 // Manager runs all sinks of a node, one per tenant (the guide, "A bucket per tenant"). Each tenant
@@ -66,6 +70,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var running sync.WaitGroup
+	slots := semaphore.NewWeighted(int64(m.opts.MaxTenants))
 	if supervisor := m.supervisor(m.opts.Config.Tenant); supervisor != nil {
 		drain := supervisor.start(ctx, fail)
 		running.Go(func() {
@@ -77,7 +82,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	m.setPhase(status.PhaseRunning)
 	for stopped := false; !stopped; {
 		for _, t := range m.reconcile(ctx) {
-			running.Go(func() { t.run(ctx, fail) })
+			running.Go(func() { t.run(ctx, fail, slots) })
 		}
 		select {
 		case <-time.After(reconcileInterval):

@@ -33,6 +33,8 @@ type managedNode struct {
 	readErr  error
 }
 
+const maxTestTenants = 11
+
 func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 	withFixture(t, func(w *fixture) {
 		n := &managedNode{t: w.t, tenants: map[string]*fixture{}, settings: map[string]TenantSettings{}}
@@ -49,8 +51,9 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 		}
 		var err error
 		n.Manager, err = NewManager(ManagerOptions{
-			Config: node,
-			Logger: zerolog.New(&w.logs),
+			Config:     node,
+			MaxTenants: maxTestTenants,
+			Logger:     zerolog.New(&w.logs),
 			Connect: func(cfg *config.Sink) Options {
 				tenant := n.tenants[cfg.Tenant]
 				return tenant.options(&process{w: tenant}, cfg)
@@ -191,7 +194,7 @@ func TestRotatedSecretReachesTheWindowInFlight(t *testing.T) {
 
 func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 	for _, hangs := range []string{"", "put"} { // every request, or only uploads
-		withManager(t, 11, func(n *managedNode) {
+		withManager(t, maxTestTenants, func(n *managedNode) {
 			pushToAll := func() {
 				for _, tenant := range n.tenants {
 					for q := range 14 { // enough to fill half of the budget
@@ -217,4 +220,22 @@ func TestHangingBucketsDoNotDelayAnotherTenant(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
+	withManager(t, maxTestTenants+1, func(n *managedNode) {
+		elapse(5 * time.Second)
+		byPhase := map[status.Phase][]status.SinkReport{}
+		for _, sink := range n.Status("").Sinks {
+			byPhase[sink.Phase] = append(byPhase[sink.Phase], sink)
+		}
+		waiting := byPhase[status.PhaseError]
+		if len(waiting) != 1 || !strings.Contains(string(waiting[0].Error), "ulimit") {
+			n.t.Fatalf("%+v", waiting)
+		}
+		n.change(func() { delete(n.settings, byPhase[status.PhaseRunning][0].Tenant) })
+		if got := n.after(5*time.Second, waiting[0].Tenant); !got.Running || got.Error != "" {
+			n.t.Errorf("%+v", got)
+		}
+	})
 }

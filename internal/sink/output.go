@@ -76,6 +76,7 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 		SSE:                   cfg.SSE,
 		KMSKeyID:              cfg.SSEKMSKeyID,
 		Dial:                  opts.Dial,
+		MaxConns:              opts.MaxConns,
 		Random:                env.random,
 		Contended:             contended,
 		AbortTimeout:          o.abortTimeout,

@@ -49,6 +49,8 @@ type Options struct {
 	Rand io.Reader
 	// Dial, if set, opens the connections to the bucket.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// MaxConns, if set, limits their number.
+	MaxConns int
 	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"queen/internal/retry"
 	"queen/internal/secret"
@@ -66,11 +67,16 @@ func (t *tenantSink) remove() {
 	}
 }
 
-// run applies each version of the settings until the tenant is removed or ctx ends.
-func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc) {
+// run applies each version of the settings until the tenant is removed or ctx ends. It holds one of
+// the slots from the start of its first sink on.
+func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slots *semaphore.Weighted) {
 	defer t.ended.Store(true)
 	drain := func() {}
-	defer func() { drain() }()
+	defer func() {
+		if drain(); t.current() != nil {
+			slots.Release(1)
+		}
+	}()
 	for {
 		t.mu.Lock()
 		if t.removed || ctx.Err() != nil {
@@ -82,7 +88,7 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc) {
 		latest, t.supersede = context.WithCancel(ctx)
 		t.mu.Unlock()
 
-		if next := t.prepare(latest, settings); next != nil {
+		if next := t.prepare(latest, settings); next != nil && t.ensureSlot(latest, slots) {
 			drain()
 			t.mu.Lock()
 			t.supervisor = next
@@ -92,6 +98,16 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc) {
 		}
 		<-latest.Done()
 	}
+}
+
+// ensureSlot returns false if ctx ends before the tenant has a slot.
+func (t *tenantSink) ensureSlot(ctx context.Context, slots *semaphore.Weighted) bool {
+	if t.current() != nil || slots.TryAcquire(1) {
+		return true
+	}
+	t.reportProblem(fmt.Errorf("the open file limit of this node allows only %d tenants' sinks: raise it (ulimit -Hn)",
+		t.opts.MaxTenants))
+	return slots.Acquire(ctx, 1) == nil
 }
 
 // prepare returns a sink that may replace the current one. It returns nil if the settings are
@@ -139,6 +155,7 @@ func (t *tenantSink) build(settings TenantSettings, previous *Supervisor) (*Supe
 		return nil, err
 	}
 	opts := t.opts.Connect(cfg)
+	opts.MaxConns = t.opts.TenantConns
 	opts.Since = time.UnixMicro(settings.UpdatedAt)
 	if previous != nil { // it may not have found its newest queues yet
 		opts.Since = opts.Since.Add(-2 * previous.current().listInterval())

@@ -70,6 +70,8 @@ type Options struct {
 	ResponseTimeout time.Duration
 	// AbortTimeout returns the current timeout for AbortMultipart. The default is MaxAbortTimeout.
 	AbortTimeout func() time.Duration
+	// MaxConns limits the connections to the store. The default is a share of the open file limit.
+	MaxConns int
 	// Random returns values in [0, 1) for backoff jitter. The default is rand.Float64.
 	Random func() float64
 	// Contended reports whether others are waiting for a resource that the caller holds. While it

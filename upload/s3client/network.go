@@ -1,6 +1,7 @@
 package s3client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -47,7 +48,7 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		TLSHandshakeTimeout:   tlsTimeout,
 		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
-		MaxConnsPerHost:       fdlimit.Current().BucketConns,
+		MaxConnsPerHost:       cmp.Or(o.MaxConns, fdlimit.Current().BucketConns),
 		MaxIdleConnsPerHost:   16,
 		DisableCompression:    true, // objects must be read exactly as stored
 	}
