@@ -1,0 +1,167 @@
+package e2e
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/internal/controlplane"
+	"queen/internal/testutil/certtest"
+	"queen/test/harness"
+)
+
+// TestSecuredNodeAndItsCommands runs a node with JWT, TLS on both ports and all secrets in files.
+// Two tenants mirror a queue of the same name to the same prefix.
+func TestSecuredNodeAndItsCommands(t *testing.T) {
+	const jwtSecret, controlToken = "the-secret-that-signs-all-the-tokens", "the-token-of-the-control-plane"
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	var secrets []string
+	secretFile := func(value string) string {
+		secrets = append(secrets, value)
+		path := filepath.Join(t.TempDir(), "secret")
+		must(os.WriteFile(path, []byte(value+"\n"), 0o600))
+		return path
+	}
+	checkNoSecret := func(text string) {
+		t.Helper()
+		for _, secret := range secrets {
+			if strings.Contains(text, secret) {
+				t.Errorf("%s is in %.2000q", secret, text)
+			}
+		}
+	}
+	admin, err := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": "admin", "sub": "alice"}).
+		SignedString([]byte(jwtSecret))
+	must(err)
+	adminFile := secretFile(admin)
+	bins, err := harness.Build()
+	must(err)
+	ca := certtest.New(t)
+	cert, key := ca.Node(t, "127.0.0.1")
+
+	// call repeats a request until the response contains want, and returns its body.
+	call := func(token, method, url, body, want string) (text []byte) {
+		t.Helper()
+		pem, err := os.ReadFile(ca.CA)
+		must(err)
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(pem)
+		transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
+		harness.Eventually(t, time.Minute, func() (bool, string) {
+			req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
+			must(err)
+			req.Header.Set("Authorization", "Bearer "+token)
+			req.Header.Set(controlplane.TokenHeader, token)
+			resp, err := transport.RoundTrip(req)
+			if err != nil {
+				return false, err.Error()
+			}
+			defer resp.Body.Close()
+			text, _ = io.ReadAll(resp.Body)
+			checkNoSecret(string(text))
+			return strings.Contains(string(text), want), url + ": " + string(text)
+		})
+		return text
+	}
+	// queen runs a command with one more variable, and checks its exit code and output.
+	queen := func(code int, want, variable string, args ...string) {
+		t.Helper()
+		cmd := exec.Command(bins.Queen, args...)
+		cmd.Env = append([]string{"QUEEN_CA_FILE=" + ca.CA}, strings.Fields(variable)...)
+		out, _ := cmd.CombinedOutput()
+		checkNoSecret(string(out))
+		if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), want) {
+			t.Fatalf("queen %v: %v, want %d and %q:\n%s", args, cmd.ProcessState, code, want, out)
+		}
+	}
+
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	env := quickSinkEnv(g.URL).With("QUEEN_LOG_LEVEL", "debug", "QUEEN_S3_LEASE_TTL_MS", "3000",
+		"QUEEN_TLS_CERT", cert, "QUEEN_TLS_KEY", key, "JWT_ENABLED", "true", "JWT_SECRET_FILE", secretFile(jwtSecret),
+		"QUEEN_S3_SECRET_KEY", "", "QUEEN_S3_SECRET_KEY_FILE", secretFile(harness.SecretKey),
+		"QUEEN_ENCRYPTION_KEY_FILE", secretFile(encryptionKey), "QUEEN_PROXY_CP_TOKEN_FILE", secretFile(controlToken),
+		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
+		"PORT", fmt.Sprint(harness.FreePort(t)), "QUEEN_PROXY_PORT", fmt.Sprint(harness.FreePort(t)))
+	broker, proxy := "https://127.0.0.1:"+env["PORT"], "https://127.0.0.1:"+env["QUEEN_PROXY_PORT"]
+	b := harness.LaunchBroker(t, t.TempDir(), env)
+	call("", "GET", broker+"/health", "", "healthy")
+
+	var acme struct {
+		Key     controlplane.CreatedKey
+		Cluster struct {
+			Tenant string `json:"broker_tenant_uuid"`
+		}
+	}
+	must(json.Unmarshal(call(controlToken, "POST", proxy+"/api/cp/provision", `{"tenant_slug":"acme"}`, "qk_"), &acme))
+	apiKey, tenant := acme.Key.APIKey, acme.Cluster.Tenant
+	apiKeyFile := secretFile(apiKey)
+	call(controlToken, "PUT", proxy+"/api/cp/clusters/acme/s3", fmt.Sprintf(
+		`{"queues":"orders","endpoint":%q,"region":"us-east-1","bucket":"lake","pathStyle":true,"accessKey":%q,`+
+			`"secretKey":%q,"start":"earliest","maxWindowMs":200}`, g.URL, harness.AccessKey, harness.SecretKey),
+		"secretKeySet")
+	mirror := func(token, url string, window int) {
+		t.Helper()
+		call(token, "POST", url+"/api/v1/push", fmt.Sprintf(`{"items":[{"queue":"orders","payload":%q}]}`,
+			url), "queued")
+		call(token, "GET", url+"/status", "", fmt.Sprintf(`"k":%d,`, window))
+	}
+	mirror(admin, broker, 1)
+	mirror(apiKey, proxy, 1)
+	call(apiKey, "GET", broker+"/status", "", "Bad token header")
+	call(admin, "GET", proxy+"/status", "", "unauthorized")
+	call("", "GET", broker+"/metrics/prometheus", "", tenant)
+
+	const verified = "1 compared with the log, 1 other tenant skipped"
+	verify := func(args ...string) []string { return append([]string{"lake", "verify", g.Lake("lake")}, args...) }
+	queen(0, verified, "QUEEN_TOKEN="+admin, verify("--broker", broker)...)
+	queen(0, verified, "QUEEN_TOKEN="+admin, verify("--broker", proxy, "--token-file", apiKeyFile)...)
+	queen(1, "not "+tenant, "", verify("--broker", broker, "--token", admin, "--tenant", tenant)...)
+	queen(1, "set QUEEN_TOKEN", "", verify("--broker", broker)...)
+	queen(0, "ok: 2 queues", "", verify()...)
+
+	// Both ports switch to a certificate of another CA.
+	oldCA := ca.CA
+	ca = certtest.New(t)
+	newCert, newKey := ca.Node(t, "127.0.0.1")
+	must(os.Rename(newCert, cert))
+	must(os.Rename(newKey, key))
+	call("", "GET", proxy+"/livez", "", "alive")
+	backup := filepath.Join(t.TempDir(), "backup")
+	queen(1, "set --ca-file", "", "backup", backup, "--broker", broker, "--ca-file", oldCA)
+	queen(1, "403", "", "backup", backup, "--broker", proxy, "--token", apiKey)
+	queen(0, "ok", "QUEEN_TOKEN_FILE="+adminFile, "backup", backup, "--broker", broker)
+	saved, err := os.ReadFile(backup)
+	must(err)
+	checkNoSecret(string(saved))
+
+	// After the restore, the tenant's lake is ahead of the broker.
+	mirror(apiKey, proxy, 2)
+	b.Kill()
+	checkNoSecret(strings.Join(b.Lines(), "\n"))
+	dir := t.TempDir()
+	queen(0, "ok", "", "restore", backup, "--dir", dir)
+	harness.LaunchBroker(t, dir, env)
+	call(apiKey, "GET", proxy+"/status", "", "lake resume")
+	queen(1, "403", "QUEEN_TOKEN="+apiKey, "lake", "resume", "--broker", proxy, "--tenant", tenant)
+	queen(0, "nothing to resume", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker)
+	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
+		"--tenant", tenant)
+	mirror(apiKey, proxy, 3)
+	queen(0, "1 compared with the log", "QUEEN_TOKEN="+apiKey, verify("--broker", proxy, "--tenant", tenant)...)
+}
