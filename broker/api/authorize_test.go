@@ -167,7 +167,10 @@ func (f *fixture) producerAt(t *testing.T, queue string, offset int64) (producer
 	}
 	list := segment.NewListing(cur.queue, cur.appends)
 	err = f.segments.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
-		for m := range segment.MessagesOf(body) {
+		for m, err := range segment.MessagesOf(body) {
+			if err != nil {
+				return err
+			}
 			producer = string(m.Producer)
 		}
 		return nil

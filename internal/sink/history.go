@@ -64,10 +64,14 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
 	}
+	resume := "queen lake resume"
+	if o.cfg.Tenant != record.DefaultTenant {
+		resume += " --tenant " + o.cfg.Tenant
+	}
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
-			"run `queen lake resume` to continue after the lake's last window; "+
-			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX", o.name, key, position)}
+			"run `%s` to continue after the lake's last window; "+
+			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX", o.name, key, position, resume)}
 }
 
 // Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's

@@ -157,7 +157,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	dir := t.TempDir()
 	queen(0, "ok", "", "restore", backup, "--dir", dir)
 	harness.LaunchBroker(t, dir, env)
-	call(apiKey, "GET", proxy+"/status", "", "lake resume")
+	call(apiKey, "GET", proxy+"/status", "", "lake resume --tenant "+tenant)
 	queen(1, "403", "QUEEN_TOKEN="+apiKey, "lake", "resume", "--broker", proxy, "--tenant", tenant)
 	queen(0, "nothing to resume", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker)
 	queen(0, "after the lake's window 2", "QUEEN_TOKEN="+admin, "lake", "resume", "--broker", broker,
