@@ -14,6 +14,11 @@ MINIO_VERSION       := 2025.01.20.14.49.07
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
 MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
+PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
+
+VERSION      := $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' internal/node/node.go)
+PLATFORMS    := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
 MODULES    := . cmd/demo test test/sim
 CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./internal/node \
@@ -22,7 +27,7 @@ CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build demo generate bench deps vulncheck lint test race-core e2e-core demo-test sim-fixed \
-	ci-full cross test-long race e2e minio corruption compat mutation chaos sim fuzz
+	static release deploy-test ci-full test-long race e2e minio corruption compat mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -31,6 +36,9 @@ help:
 
 build: ## build bin/queen
 	$(GO) build -trimpath -o bin/queen ./cmd/queen
+
+static: ## build bin/queen-static, the binary of the image
+	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
 demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
 	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
@@ -74,10 +82,21 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
 	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make mutation" "make corruption" \
-		"make sim" "make fuzz" "make test-long" "make race" "make cross"
+		"make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
 
-cross: ## compile for linux/arm64 and darwin/arm64
-	for os in linux darwin; do CGO_ENABLED=0 GOOS=$$os GOARCH=arm64 $(GO) build -o /dev/null ./cmd/queen || exit; done
+release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
+	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
+	rm -rf dist
+	for p in $(PLATFORMS); do \
+		GOOS=$${p%-*} GOARCH=$${p#*-} $(BUILD_STATIC) -o dist/queen-$(VERSION)-$$p ./cmd/queen || exit; \
+	done
+	cd dist && $$(command -v sha256sum || echo shasum -a 256) queen-* > SHA256SUMS
+
+deploy-test: static bin/deploy-tools/ready $(PROMTOOL) ## test the Dockerfile and deploy/ without a container engine (needs root, micromamba)
+	$(PROMTOOL) check config deploy/prometheus/prometheus.yaml
+	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
+	cd test && QUEEN_TEST_DEPLOY=1 $(GO) test -count=1 -timeout 20m -v \
+		-exec 'unshare --net --pid --mount-proc --kill-child' ./deploy
 
 test-long: ## run the tests of `make test` with more rounds and larger inputs
 	$(GO) test -timeout 20m ./...
@@ -121,6 +140,17 @@ bin/minio-$(MINIO_VERSION)/bin/minio:
 	@command -v micromamba >/dev/null || { echo "install micromamba, or set MINIO to the path of a MinIO server"; exit 1; }
 	micromamba create --yes --quiet --prefix "$(CURDIR)/bin/minio-$(MINIO_VERSION)" \
 		--override-channels --channel conda-forge minio-server=$(MINIO_VERSION)
+
+bin/deploy-tools/ready: test/deploy/tools.txt
+	rm -rf $(@D)
+	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
+	touch $@
+
+# conda-forge has no promtool. Before Debian 13, it is part of the package prometheus.
+bin/promtool:
+	@command -v apt-get >/dev/null || { echo "install promtool, or set PROMTOOL to its path"; exit 1; }
+	dir=$$(mktemp -d) && cd "$$dir" && { apt-get download promtool 2>/dev/null || apt-get download prometheus; } && \
+		dpkg -x *.deb . && install -D usr/bin/promtool "$(CURDIR)/$@" && rm -r "$$dir"
 
 # The independent lake audit (test/lakecheck) is written in Python.
 .venv/ready:

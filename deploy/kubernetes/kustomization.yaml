@@ -1,0 +1,29 @@
+# A cluster of three nodes. Set the image and the bucket here, and create the Secret first: see
+# docs/deploy.md.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+
+resources:
+  - statefulset.yaml
+  - services.yaml
+  - disruptionbudget.yaml
+  - networkpolicy.yaml
+
+images:
+  - name: queen
+    newName: registry.example.com/queen
+    newTag: 0.1.0
+
+# Any setting of docs/settings.md. Applying a change restarts the pods one at a time.
+configMapGenerator:
+  - name: queen
+    literals:
+      - JWT_ENABLED=true
+      - QUEEN_LOG_FORMAT=json
+      - QUEEN_S3_EMBEDDED=true
+      - QUEEN_S3_QUEUES=*
+      - QUEEN_S3_START=earliest
+      - QUEEN_S3_ENDPOINT=https://s3.example.com
+      - QUEEN_S3_REGION=us-east-1
+      - QUEEN_S3_PATH_STYLE=true
+      - QUEEN_S3_BUCKET=lake

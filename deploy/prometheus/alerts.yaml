@@ -1,0 +1,104 @@
+# Each job is one cluster, and its name has to contain "queen". Series of the default tenant have no
+# tenant label. After a change, run `promtool test rules alerts_test.yaml`.
+groups:
+  - name: queen-broker
+    rules:
+      - alert: QueenDown
+        expr: max by (job) (up{job=~".*queen.*"}) == 0 or absent(up{job=~".*queen.*"})
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: No Queen node can be scraped.
+          description: Check the processes, the network and the scrape configuration.
+
+      - alert: QueenNodeDown
+        expr: up{job=~".*queen.*"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped."
+          description: Read its log. Do not stop another node until it is back.
+
+      - alert: QueenNoLeader
+        expr: max by (job) (queen_raft_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster has no leader and rejects pushes.
+          description: A majority of the nodes must run and reach each other. See docs/recovery.md.
+
+      # Each change of leader changes the gauge of up to two nodes. A rolling restart causes up to
+      # three of them.
+      - alert: QueenFrequentLeaderChanges
+        expr: sum by (job) (changes(queen_raft_leader[15m])) > 8
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader changed more than four times in 15 minutes.
+          description: Check for slow disks, CPU throttling and packet loss.
+
+      - alert: QueenNodeBehind
+        expr: queen_raft_safe_lag_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
+          description: Check its connection to the leader, its disk and its clock.
+
+      - alert: QueenStorageFull
+        expr: queen_raft_storage_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} rejects pushes because its disk is nearly full."
+          description: Grow the volume or shorten the retention.
+
+      - alert: QueenLogLinesDropped
+        expr: increase(queen_log_lines_dropped_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped log lines."
+          description: Check the program that reads its stderr.
+
+  # These rules aggregate over nodes, so an alert continues when a queue moves. The health gauges
+  # include a lag of more than three windows, so no threshold here depends on a sink's settings.
+  - name: queen-sink
+    rules:
+      - alert: QueenQueueNotMirrored
+        expr: min by (job, tenant, queue) (queen_s3_queue_healthy) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.queue }} is not being mirrored, or lags too far.
+          description: Read the queue's lastError in /status. This is expected during a backfill.
+
+      - alert: QueenSinkUnhealthy
+        expr: min by (job, tenant) (queen_s3_healthy) == 0
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: The sink of tenant {{ or $labels.tenant "default" }} is unhealthy.
+          description: Read health.reason in /status of each node. See docs/operate.md.
+
+      # The series does not exist before the first loss, which increase() would therefore miss.
+      # This selects series that are new or have changed, and tolerates gaps between scrapes.
+      - alert: QueenRecordsLost
+        expr: |
+          sum by (job, tenant, queue) (
+            queen_s3_records_lost_total > 0
+            unless
+            queen_s3_records_lost_total == last_over_time(queen_s3_records_lost_total[1h] offset 30m)
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: Retention removed records of queue {{ $labels.queue }} before they were mirrored.
+          description: The manifests list them as lost. Set retentionSinkHold or a longer retention.

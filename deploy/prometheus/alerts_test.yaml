@@ -1,0 +1,220 @@
+# Unit tests for `promtool test rules`. Samples are one minute apart.
+rule_files:
+  - alerts.yaml
+
+tests:
+  - name: one node goes down, then all
+    interval: 1m
+    input_series:
+      - series: up{job="queen", instance="n1"}
+        values: 0x20
+      - series: up{job="queen", instance="n2"}
+        values: 1x9 0x10
+    alert_rule_test:
+      - {alertname: QueenNodeDown, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenNodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 cannot be scraped.
+              description: Read its log. Do not stop another node until it is back.
+      - {alertname: QueenDown, eval_time: 11m, exp_alerts: []}
+      - alertname: QueenDown
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen}
+            exp_annotations:
+              summary: No Queen node can be scraped.
+              description: Check the processes, the network and the scrape configuration.
+
+  - name: the job is missing
+    interval: 1m
+    input_series:
+      - series: up{job="other", instance="n1"}
+        values: 0x10
+    alert_rule_test:
+      - {alertname: QueenNodeDown, eval_time: 10m, exp_alerts: []}
+      - alertname: QueenDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: No Queen node can be scraped.
+              description: Check the processes, the network and the scrape configuration.
+
+  - name: an election is tolerated, and another cluster does not hide a lost quorum
+    interval: 1m
+    input_series:
+      - series: queen_raft_leader{job="queen", instance="n1"}
+        values: 1 0x5
+      - series: queen_raft_leader{job="queen", instance="n2"}
+        values: 0 0 1 1 0 0
+      - series: queen_raft_leader{job="queen-other", instance="n9"}
+        values: 1x6
+    alert_rule_test:
+      - {alertname: QueenNoLeader, eval_time: 1m, exp_alerts: []}
+      - {alertname: QueenNoLeader, eval_time: 3m, exp_alerts: []}
+      - alertname: QueenNoLeader
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen}
+            exp_annotations:
+              summary: The cluster has no leader and rejects pushes.
+              description: A majority of the nodes must run and reach each other. See docs/recovery.md.
+
+  - name: the fifth change of leader alerts
+    interval: 1m
+    input_series:
+      - series: queen_raft_leader{job="queen", instance="n1"}
+        values: 1 0 1 0 1 0
+      - series: queen_raft_leader{job="queen", instance="n2"}
+        values: 0 1 0 1 0 1
+    alert_rule_test:
+      - {alertname: QueenFrequentLeaderChanges, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenFrequentLeaderChanges
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen}
+            exp_annotations:
+              summary: The leader changed more than four times in 15 minutes.
+              description: Check for slow disks, CPU throttling and packet loss.
+
+  - name: only a node that stays behind alerts
+    interval: 1m
+    input_series:
+      - series: queen_raft_safe_lag_seconds{job="queen", instance="n1"}
+        values: 90x6
+      - series: queen_raft_safe_lag_seconds{job="queen", instance="n2"}
+        values: 90 90 1x4
+    alert_rule_test:
+      - {alertname: QueenNodeBehind, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenNodeBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 is 1m 30s behind.
+              description: Check its connection to the leader, its disk and its clock.
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - series: queen_raft_storage_full{job="queen", instance="n1"}
+        values: 0 0 1 1 0
+    alert_rule_test:
+      - {alertname: QueenStorageFull, eval_time: 1m, exp_alerts: []}
+      - alertname: QueenStorageFull
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 rejects pushes because its disk is nearly full.
+              description: Grow the volume or shorten the retention.
+      - {alertname: QueenStorageFull, eval_time: 4m, exp_alerts: []}
+
+  - name: log lines are dropped once
+    interval: 1m
+    input_series:
+      - series: queen_log_lines_dropped_total{job="queen", instance="n1"}
+        values: 0 0 7x30
+    alert_rule_test:
+      - {alertname: QueenLogLinesDropped, eval_time: 1m, exp_alerts: []}
+      - alertname: QueenLogLinesDropped
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1}
+            exp_annotations:
+              summary: n1 has dropped log lines.
+              description: Check the program that reads its stderr.
+      - {alertname: QueenLogLinesDropped, eval_time: 20m, exp_alerts: []}
+
+  - name: an unhealthy queue moves to another node
+    interval: 1m
+    input_series:
+      - series: queen_s3_queue_healthy{job="queen", instance="n1", tenant="t1", queue="orders"}
+        values: 0 0 0 stale
+      - series: queen_s3_queue_healthy{job="queen", instance="n2", tenant="t1", queue="orders"}
+        values: _ _ _ 0x5
+      - series: queen_s3_queue_healthy{job="queen", instance="n1", queue="orders"}
+        values: 1x8
+    alert_rule_test:
+      - {alertname: QueenQueueNotMirrored, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenQueueNotMirrored
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: orders, tenant: t1}
+            exp_annotations:
+              summary: Queue orders is not being mirrored, or lags too far.
+              description: Read the queue's lastError in /status. This is expected during a backfill.
+
+  - name: each tenant alerts separately, even if only one node is affected
+    interval: 1m
+    input_series:
+      - series: queen_s3_healthy{job="queen", instance="n1"}
+        values: 0x20
+      - series: queen_s3_healthy{job="queen", instance="n2"}
+        values: 1x20
+      - series: queen_s3_healthy{job="queen", instance="n1", tenant="t1"}
+        values: 0x20
+      - series: queen_s3_healthy{job="queen", instance="n1", tenant="t2"}
+        values: 1x20
+    alert_rule_test:
+      - {alertname: QueenSinkUnhealthy, eval_time: 14m, exp_alerts: []}
+      - alertname: QueenSinkUnhealthy
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen}
+            exp_annotations:
+              summary: The sink of tenant default is unhealthy.
+              description: Read health.reason in /status of each node. See docs/operate.md.
+          - exp_labels: {severity: critical, job: queen, tenant: t1}
+            exp_annotations:
+              summary: The sink of tenant t1 is unhealthy.
+              description: Read health.reason in /status of each node. See docs/operate.md.
+
+  - name: the first loss alerts, and so does the next
+    interval: 1m
+    input_series:
+      - series: queen_s3_records_lost_total{job="queen", instance="n1", queue="orders"}
+        values: _x5 3x44 8x10
+    alert_rule_test:
+      - {alertname: QueenRecordsLost, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenRecordsLost
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, queue: orders}
+            exp_annotations:
+              summary: Retention removed records of queue orders before they were mirrored.
+              description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
+      - {alertname: QueenRecordsLost, eval_time: 40m, exp_alerts: []}
+      - alertname: QueenRecordsLost
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, queue: orders}
+            exp_annotations:
+              summary: Retention removed records of queue orders before they were mirrored.
+              description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
+
+  - name: failed scrapes do not repeat an old loss
+    interval: 1m
+    input_series:
+      - series: queen_s3_records_lost_total{job="queen", instance="n1", queue="orders"}
+        values: 3x39 stale _x9 3x40
+    alert_rule_test:
+      - {alertname: QueenRecordsLost, eval_time: 50m, exp_alerts: []}
+      - {alertname: QueenRecordsLost, eval_time: 78m, exp_alerts: []}
+
+  - name: a smaller loss after a restart alerts
+    interval: 1m
+    input_series:
+      - series: queen_s3_records_lost_total{job="queen", instance="n1", queue="orders"}
+        values: 9x39 stale _x9 2x5
+    alert_rule_test:
+      - alertname: QueenRecordsLost
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: queen, queue: orders}
+            exp_annotations:
+              summary: Retention removed records of queue orders before they were mirrored.
+              description: The manifests list them as lost. Set retentionSinkHold or a longer retention.

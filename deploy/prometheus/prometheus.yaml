@@ -1,0 +1,15 @@
+# Scrapes the pods of deploy/kubernetes in the namespace "queen". Copy the job into your own
+# configuration. The rules and the dashboard treat each job as one cluster.
+rule_files:
+  - alerts.yaml
+
+scrape_configs:
+  - job_name: queen
+    metrics_path: /metrics/prometheus
+    scrape_interval: 15s
+    # Unlike with service discovery, a pod that no longer exists is reported as down.
+    static_configs:
+      - targets:
+          - queen-0.queen-peers.queen.svc:6632
+          - queen-1.queen-peers.queen.svc:6632
+          - queen-2.queen-peers.queen.svc:6632

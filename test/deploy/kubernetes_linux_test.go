@@ -1,0 +1,192 @@
+package deploy
+
+import (
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/test/harness"
+)
+
+// hexKey is the value of every secret that the operator generates.
+const hexKey = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
+
+func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
+	n := newNetwork(t)
+	k := startControlPlane(t)
+	install(t, k)
+	var pods []*pod
+	for i := range 3 {
+		pods = append(pods, newPod(t, n, k, fmt.Sprint("queen-", i)))
+	}
+	output(t, k.kubectl("wait", "poddisruptionbudget/queen", "--for=jsonpath={.status.desiredHealthy}=2",
+		"--timeout="+timeout.String()))
+	k.stop()
+	n.startBucket(t, composeServices(t))
+	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": "admin"}).SignedString([]byte(hexKey))
+	check(t, err)
+
+	t.Log("the first pod is live but not ready, and the names of the others do not resolve yet")
+	first := pods[0]
+	first.publish(t, first.dnsNames...)
+	first.start(t)
+	first.waitLiveButNotReady(t)
+
+	t.Log("three pods form a cluster that requires a token")
+	for _, p := range pods[1:] {
+		p.start(t)
+		p.waitProbe(t, p.spec.StartupProbe, http.StatusOK)
+		p.publish(t, p.dnsNames...)
+	}
+	for _, p := range pods {
+		p.waitProbe(t, p.spec.ReadinessProbe, http.StatusOK)
+		waitStatus(t, p.process, p.clientURL(t)+"/status", http.StatusUnauthorized)
+		push(t, p.clientURL(t), token, "to "+p.name)
+		checkSettings(t, p.container)
+	}
+	verifyLake(t, first.container, 3, "--token", token)
+	t.Run("monitoring", func(t *testing.T) { testMonitoring(t, first.clientURL(t)) })
+
+	t.Log("pushes succeed during a rolling restart, in which each pod gets a new address")
+	for i, p := range slices.Backward(pods) {
+		p.stop(t, p.grace)
+		push(t, pods[(i+1)%len(pods)].clientURL(t), token, "without "+p.name)
+		n.assignAddress(t, p.container)
+		p.start(t)
+		p.waitProbe(t, p.spec.ReadinessProbe, http.StatusOK)
+	}
+	verifyLake(t, first.container, 6, "--token", token)
+
+	t.Log("a pod that has lost the quorum is live but not ready")
+	for _, p := range pods[1:] {
+		p.process.Kill()
+	}
+	first.waitLiveButNotReady(t)
+}
+
+// install applies the manifests. Like an operator, it fills in the Secret and the endpoint. It also
+// shortens the windows.
+func install(t *testing.T, k *controlPlane) {
+	t.Helper()
+	output(t, k.apply(strings.NewReplacer(
+		`s3-access-key: ""`, "s3-access-key: "+harness.AccessKey,
+		`s3-secret-key: ""`, "s3-secret-key: "+harness.SecretKey,
+		`""`, `"`+hexKey+`\n"`,
+	).Replace(readFile(t, "deploy/kubernetes/secret.example.yaml"))))
+
+	manifests := string(output(t, k.kubectl("kustomize", repoPath("deploy/kubernetes"))))
+	output(t, k.apply(strings.Replace(manifests,
+		"https://s3.example.com", "http://minio:9000\n  QUEEN_S3_MAX_WINDOW_MS: '1000'", 1)))
+
+	misspelled := strings.Replace(readFile(t, "deploy/kubernetes/statefulset.yaml"), "livenessProbe", "liveProbe", 1)
+	if out, err := k.apply(misspelled).CombinedOutput(); err == nil || !strings.Contains(string(out), "unknown field") {
+		t.Fatalf("a misspelled field was not rejected: %v\n%s", err, out)
+	}
+}
+
+// pod is the container of a pod of the StatefulSet.
+type pod struct {
+	*container
+	spec       containerSpec
+	grace      time.Duration
+	dnsNames   []string
+	clientPort string // where the Service "queen" sends requests
+}
+
+// newPod waits until Kubernetes has created a pod, and prepares its container as a kubelet would.
+func newPod(t *testing.T, n *network, k *controlPlane, name string) *pod {
+	t.Helper()
+	output(t, k.kubectl("wait", "--for=create", "pod/"+name, "--timeout="+timeout.String()))
+	var object podObject
+	k.get(t, "pod/"+name, &object)
+	spec := object.Spec
+	dnsName := spec.Hostname + "." + spec.Subdomain
+	p := &pod{
+		container: n.newContainer(t, spec.Hostname, queenImage(t)),
+		spec:      spec.Containers[0],
+		grace:     time.Duration(spec.TerminationGracePeriodSeconds) * time.Second,
+		dnsNames:  []string{dnsName, dnsName + ".queen.svc"},
+	}
+	p.uid = spec.SecurityContext.RunAsUser
+	p.gid = spec.SecurityContext.RunAsGroup
+
+	var peers, clients serviceObject
+	k.get(t, "service/"+spec.Subdomain, &peers)
+	if !peers.selects(object) || peers.Spec.ClusterIP != "None" || !peers.Spec.PublishNotReadyAddresses {
+		t.Fatalf("%s would have no DNS name before it is ready: %+v", name, peers)
+	}
+	k.get(t, "service/queen", &clients)
+	if !clients.selects(object) {
+		t.Fatalf("the Service for clients does not select %s", name)
+	}
+	p.clientPort = clients.Spec.Ports[0].TargetPort
+
+	for _, from := range p.spec.EnvFrom {
+		var configMap struct{ Data harness.Env }
+		k.get(t, "configmap/"+from.ConfigMapRef.Name, &configMap)
+		maps.Copy(p.env, configMap.Data)
+	}
+	for _, v := range p.spec.Env {
+		p.env[v.Name] = v.Value
+	}
+	for _, m := range p.spec.VolumeMounts {
+		i := slices.IndexFunc(spec.Volumes, func(v volumeSpec) bool { return v.Name == m.Name })
+		p.mountVolume(t, k, spec.Volumes[i], m.MountPath, spec.SecurityContext.FSGroup)
+	}
+	p.makeReadOnly(t)
+	return p
+}
+
+// mountVolume mounts a volume that belongs to root, so the pod has access only through fsGroup.
+func (p *pod) mountVolume(t *testing.T, k *controlPlane, v volumeSpec, target string, fsGroup int) {
+	t.Helper()
+	dir := p.addVolume(t, target, 0, fsGroup)
+	switch {
+	case v.PersistentVolumeClaim != nil:
+		check(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700)) // as on a new ext4 file system
+	case target == p.env["QUEEN_RAFT_DIR"]:
+		t.Fatalf("the volume at %s is not persistent", target)
+	case v.Secret != nil:
+		var secret struct{ Data map[string][]byte }
+		k.get(t, "secret/"+v.Secret.SecretName, &secret)
+		for key, value := range secret.Data {
+			path := filepath.Join(dir, key)
+			writeFile(t, path, string(value), os.FileMode(v.Secret.DefaultMode))
+			check(t, os.Chown(path, 0, fsGroup))
+		}
+	}
+}
+
+// url returns the address of a named port.
+func (p *pod) url(t *testing.T, name string) string {
+	t.Helper()
+	for _, port := range p.spec.Ports {
+		if port.Name == name {
+			return fmt.Sprintf("http://%s:%d", p.ip, port.ContainerPort)
+		}
+	}
+	t.Fatalf("%s has no port %q", p.name, name)
+	return ""
+}
+
+func (p *pod) clientURL(t *testing.T) string { return p.url(t, p.clientPort) }
+
+func (p *pod) waitProbe(t *testing.T, probe probe, status int) {
+	t.Helper()
+	waitStatus(t, p.process, p.url(t, probe.HTTPGet.Port)+probe.HTTPGet.Path, status)
+}
+
+func (p *pod) waitLiveButNotReady(t *testing.T) {
+	t.Helper()
+	p.waitProbe(t, p.spec.ReadinessProbe, http.StatusServiceUnavailable)
+	p.waitProbe(t, p.spec.StartupProbe, http.StatusOK)
+	p.waitProbe(t, p.spec.LivenessProbe, http.StatusOK)
+}
