@@ -48,7 +48,7 @@ func proxySettings() []Setting {
 		},
 		{
 			Env: "QUEEN_PROXY_TENANT_HEADER", Scope: Broker, Kind: Boolean, Default: "true",
-			Purpose: "whether each cluster has its own queues; if false, all API keys reach those of the default tenant",
+			Purpose: "whether each cluster has its own queues; if false, all API keys reach the default tenant's",
 			parse:   parseProxyField(func(p *Proxy) any { return &p.TenantHeader }),
 		},
 	}

@@ -4,10 +4,13 @@
 package proxy
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -16,6 +19,10 @@ import (
 	"queen/internal/record"
 	"queen/internal/secret"
 )
+
+// drainTimeout limits how long the body of a rejected request is read. Its connection does not
+// count toward any cluster's share.
+const drainTimeout = time.Second
 
 // Options configures the proxy.
 type Options struct {
@@ -53,8 +60,22 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err := p.serveDataPlane(w, r); err != nil {
-		p.opts.Log.Debug().Str("client", r.RemoteAddr).Err(err).Msg("request rejected")
-		controlplane.WriteError(w, p.opts.Log, err)
+		p.reject(w, r, err)
+	}
+}
+
+// reject sends an error and closes the connection. It first discards the body for a short time,
+// because many clients read the response only when they have sent everything.
+func (p *proxy) reject(w http.ResponseWriter, r *http.Request, reason error) {
+	p.opts.Log.Debug().Str("client", r.RemoteAddr).Err(reason).Msg("request rejected")
+	w.Header().Set("Connection", "close")
+	conn := http.NewResponseController(w)
+	duplex := conn.EnableFullDuplex() == nil
+	controlplane.WriteError(w, p.opts.Log, reason)
+	ctx, cancel := context.WithTimeout(r.Context(), drainTimeout)
+	defer cancel()
+	for err := conn.Flush(); duplex && err == nil && ctx.Err() == nil; {
+		_, err = io.CopyN(io.Discard, r.Body, 16<<10)
 	}
 }
 
@@ -77,7 +98,6 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if !p.requests.tryAcquire(caller.Cluster) {
-		w.Header().Set("Connection", "close")
 		return controlplane.CodeRateLimited.Errorf("cluster %s has too many requests in progress: try again",
 			caller.Cluster)
 	}
