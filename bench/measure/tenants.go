@@ -125,7 +125,7 @@ func (b *Bench) tenantLines(off, on, hung tenantCost) error {
 func (l *tenantLoad) provision(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	line, err := l.WaitLine(wait, "PROXYLINE")
+	line, err := l.WaitLine(wait, "the proxy is on")
 	if err != nil {
 		return err
 	}

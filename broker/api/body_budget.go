@@ -20,14 +20,15 @@ const (
 //   - Nothing waits: a request that does not fit is rejected. Requests that hold a part of what
 //     they need therefore cannot deadlock.
 //   - A request may not hold more than it leaves free, so large bodies cannot lock out smaller
-//     ones.
+//     ones. Nor may all requests of one tenant together, so a tenant cannot lock out another.
 //   - A request that is alone always fits, so no budget makes a valid body impossible to send.
 type bodyBudget struct {
 	capacity int64
 
-	mu   sync.Mutex
-	used int64
-	held map[*http.Request]int64
+	mu       sync.Mutex
+	used     int64
+	held     map[*http.Request]int64
+	byTenant map[[16]byte]int64
 }
 
 func newBodyBudget(opts Options) *bodyBudget {
@@ -35,7 +36,7 @@ func newBodyBudget(opts Options) *bodyBudget {
 	if capacity == 0 {
 		capacity = int64(min(max(opts.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory))
 	}
-	return &bodyBudget{capacity: capacity, held: map[*http.Request]int64{}}
+	return &bodyBudget{capacity: capacity, held: map[*http.Request]int64{}, byTenant: map[[16]byte]int64{}}
 }
 
 // tryAcquire adds bytes to the share of a request, and reports whether they fit.
@@ -44,9 +45,15 @@ func (b *bodyBudget) tryAcquire(r *http.Request, bytes int64) bool {
 	defer b.mu.Unlock()
 	share := b.held[r] + bytes
 	used := b.used + bytes
-	if alone := share == used; !alone && share > b.capacity-used {
+	c := callerOf(r.Context())
+	claimed := share
+	if !c.operator {
+		claimed = b.byTenant[c.tenantID] + bytes
+	}
+	if alone := share == used; !alone && claimed > b.capacity-used {
 		return false
 	}
+	b.byTenant[c.tenantID] += bytes
 	b.held[r] = share
 	b.used = used
 	return true
@@ -56,7 +63,15 @@ func (b *bodyBudget) tryAcquire(r *http.Request, bytes int64) bool {
 func (b *bodyBudget) release(r *http.Request) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.used -= b.held[r]
+	share := b.held[r]
+	if share == 0 {
+		return
+	}
+	tenant := callerOf(r.Context()).tenantID
+	if b.byTenant[tenant] -= share; b.byTenant[tenant] == 0 {
+		delete(b.byTenant, tenant)
+	}
+	b.used -= share
 	delete(b.held, r)
 }
 

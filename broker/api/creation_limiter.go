@@ -1,8 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"sync"
 
 	"queen/broker/state"
@@ -17,9 +19,11 @@ const maxPushQueues = 1024
 // It decides before a command is proposed: the limits are settings of one node, on which the state
 // machine must not depend. They are exact for the requests to one node. A cluster can exceed them
 // by what the other nodes have in flight.
+//
+// A tenant may not have more than it leaves free, so that it cannot use up a limit.
 type creationLimiter struct {
 	broker Broker
-	limit  state.Counts // 0: no limit
+	limit  state.Counts
 
 	mu       sync.Mutex
 	pending  state.Counts  // what the commands in flight may create
@@ -28,8 +32,11 @@ type creationLimiter struct {
 
 func newCreationLimiter(opts Options) *creationLimiter {
 	return &creationLimiter{
-		broker:   opts.Broker,
-		limit:    state.Counts{Queues: opts.MaxQueues, Partitions: opts.MaxPartitions},
+		broker: opts.Broker,
+		limit: state.Counts{
+			Queues:     cmp.Or(opts.MaxQueues, math.MaxInt),
+			Partitions: cmp.Or(opts.MaxPartitions, math.MaxInt),
+		},
 		released: make(chan struct{}),
 	}
 }
@@ -40,7 +47,7 @@ func newCreationLimiter(opts Options) *creationLimiter {
 func (l *creationLimiter) admit(
 	ctx context.Context, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
 ) error {
-	need, _, err := l.count(missing)
+	need, _, err := l.count(callerOf(ctx), missing)
 	if err != nil {
 		return err
 	}
@@ -56,11 +63,22 @@ func (l *creationLimiter) admit(
 	return propose(context.WithoutCancel(ctx))
 }
 
+// usage is what exists: in total, and of the caller if it is a tenant.
+type usage struct {
+	total state.Counts
+	own   *state.Counts
+}
+
 // count returns what a request would create and what exists, from one view of the state.
-func (l *creationLimiter) count(missing func(*state.Reader) state.Counts) (need, have state.Counts, err error) {
+func (l *creationLimiter) count(
+	c *caller, missing func(*state.Reader) state.Counts,
+) (need state.Counts, have usage, err error) {
 	err = l.broker.State().Read(func(rd *state.Reader) error {
 		need = missing(rd)
-		have = rd.Counts()
+		have.total = rd.Counts()
+		if !c.operator && need != (state.Counts{}) {
+			have.own = new(rd.TenantCounts(c.tenantID))
+		}
 		return nil
 	})
 	return need, have, err
@@ -71,7 +89,7 @@ func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reade
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
-		need, retry, err := l.tryReserve(missing)
+		need, retry, err := l.tryReserve(callerOf(ctx), missing)
 		if retry == nil {
 			return need, err
 		}
@@ -86,20 +104,21 @@ func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reade
 // tryReserve is one attempt of reserve. If retry is not nil, the caller waits for it and tries
 // again.
 func (l *creationLimiter) tryReserve(
-	missing func(*state.Reader) state.Counts,
+	c *caller, missing func(*state.Reader) state.Counts,
 ) (need state.Counts, retry <-chan struct{}, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	need, have, err := l.count(missing)
+	need, have, err := l.count(c, missing)
 	if err == nil {
 		err = l.check(have, need)
 	}
 	if err != nil {
 		return need, nil, err
 	}
-	have.Queues += l.pending.Queues
-	have.Partitions += l.pending.Partitions
-	if l.check(have, need) != nil || l.pending.Queues+need.Queues > maxPushQueues {
+	worst := need // all of pending may be the caller's
+	worst.Queues += l.pending.Queues
+	worst.Partitions += l.pending.Partitions
+	if l.check(have, worst) != nil || worst.Queues > maxPushQueues {
 		return need, l.released, nil
 	}
 	l.pending.Queues += need.Queues
@@ -116,15 +135,20 @@ func (l *creationLimiter) release(reserved state.Counts) {
 	l.released = make(chan struct{})
 }
 
-func (l *creationLimiter) check(have, need state.Counts) error {
-	if err := checkLimit("queues", "QUEEN_MAX_QUEUES", have.Queues, need.Queues, l.limit.Queues); err != nil {
-		return err
+func (l *creationLimiter) check(have usage, need state.Counts) error {
+	counted, limit := have.total, l.limit
+	if own := have.own; own != nil {
+		counted = *own
+		limit.Queues = (limit.Queues - have.total.Queues + own.Queues) / 2
+		limit.Partitions = (limit.Partitions - have.total.Partitions + own.Partitions) / 2
 	}
-	return checkLimit("partitions", "QUEEN_MAX_PARTITIONS", have.Partitions, need.Partitions, l.limit.Partitions)
+	return cmp.Or(
+		checkLimit("queues", "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),
+		checkLimit("partitions", "QUEEN_MAX_PARTITIONS", counted.Partitions, need.Partitions, limit.Partitions))
 }
 
 func checkLimit(noun, setting string, have, need, limit int) error {
-	if need == 0 || limit == 0 || have+need <= limit {
+	if need == 0 || have+need <= limit {
 		return nil
 	}
 	return newError(codeLimit, fmt.Sprintf(

@@ -72,7 +72,9 @@ func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCu
 		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
 			return cursors, err
 		}
-		if first { // a waiting fetch occupies a connection, and some must remain for other requests
+		// A waiting fetch occupies a connection, and some must remain for other requests. The
+		// embedded proxy has its own connections and its own limit.
+		if first && ctx.Value(principalKey{}) == nil {
 			defer s.longPolls.Add(-1)
 			if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
 				return nil, newError(codeOverloaded, fmt.Sprintf(

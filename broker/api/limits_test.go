@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"compress/gzip"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -157,5 +158,27 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 	}
 	if clients.Wait(); stored.Load() != 15 {
 		t.Errorf("%d pushes succeeded, want 15", stored.Load())
+	}
+}
+
+func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
+	budget := newBodyBudget(Options{BodyMemory: 100})
+	var held []*http.Request
+	acquireAll := func(tenant byte) (n int) {
+		ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
+		for ; ; n++ {
+			r := new(http.Request).WithContext(ctx)
+			if held = append(held, r); !budget.tryAcquire(r, 5) {
+				return n
+			}
+		}
+	}
+	for range 2 {
+		if first, second := acquireAll(1), acquireAll(2); first != 10 || second != 5 {
+			t.Errorf("the tenants got %d and %d bodies", first, second)
+		}
+		for _, r := range held {
+			budget.release(r)
+		}
 	}
 }

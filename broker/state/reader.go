@@ -32,6 +32,17 @@ type Counts struct{ Queues, Partitions int }
 // committed.
 func (r *Reader) Counts() Counts { return Counts{Queues: len(r.s.queues), Partitions: r.s.partitions} }
 
+// TenantCounts returns the totals of one tenant, without deleted queues.
+func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
+	if t := r.s.tenants[tenant]; t != nil {
+		counts.Queues = len(t.queues)
+		for _, q := range t.queues {
+			counts.Partitions += len(q.partitions)
+		}
+	}
+	return counts
+}
+
 // Queue returns a queue by name.
 func (r *Reader) Queue(tenant [16]byte, name string) (*QueueConfig, bool) {
 	if q := r.s.findQueue(tenant, name); q != nil {

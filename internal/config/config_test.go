@@ -180,7 +180,8 @@ func TestEverySetting(t *testing.T) {
 	}
 	for _, s := range Settings() {
 		values, ok := cases[s.Env]
-		if !ok && parseEnviron(securityEnv)[s.Env] == "" {
+		// security_test.go and proxy_test.go have the other cases.
+		if !ok && parseEnviron(securityEnv)[s.Env] == "" && !strings.HasPrefix(s.Env, "QUEEN_PROXY_") {
 			t.Errorf("%s has no case", s.Env)
 		}
 		for value, effect := range values {
@@ -254,7 +255,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms",
 		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
-		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1",
+		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca"))
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import "syscall"
 // snapshots, listeners, raft streams and 64 handshakes on the raft port.
 const Min = 1024
 
-// Shares holds the maximum for each component. In a cluster of five nodes they add up to 14/16 of
+// Shares holds the maximum for each component. In a cluster of five nodes they add up to 13/16 of
 // the limit.
 type Shares struct {
 	Limit int // of the whole process
@@ -45,11 +45,11 @@ func divide(limit int) Shares {
 	return Shares{
 		Limit:        limit,
 		AppendFiles:  min(share(16), 16<<10),
-		ReadFiles:    min(share(16), 256),
+		ReadFiles:    min(share(32), 256),
 		StateFiles:   min(share(16), 1000),
 		ClientConns:  share(8),
 		ForwardConns: share(32),
-		BucketConns:  share(16),
+		BucketConns:  share(32),
 		TenantSinks:  share(16 * tenantConns),
 		TenantConns:  tenantConns,
 	}

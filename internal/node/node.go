@@ -6,6 +6,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -93,6 +94,7 @@ type Node struct {
 	closeOnce sync.Once
 	closeErr  error
 
+	proxy        *httpPort           // nil: the proxy is off
 	controlPlane *controlplane.Store // nil: the proxy is off
 }
 
@@ -155,6 +157,12 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.client, err = n.listen(n.opts.Config.Bind, n.opts.Config.Port, "PORT", n.connectionLimit()); err != nil {
 		return err
 	}
+	if c := n.opts.Config.Proxy; c != nil {
+		bind := cmp.Or(c.Bind, n.opts.Config.Bind)
+		if n.proxy, err = n.listen(bind, c.Port, "QUEEN_PROXY_PORT", n.client.listener.limit); err != nil {
+			return err
+		}
+	}
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
@@ -169,17 +177,23 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	n.serve(n.client, handler)
+	if n.proxy != nil {
+		n.serveProxy(handler)
+	}
 	n.serving.Go(n.startSink)
 	return nil
 }
 
-// connectionLimit returns the maximum number of client connections. It warns if the open file limit
-// is too low to be divided safely.
+// connectionLimit returns the maximum number of client connections per port. It warns if the open
+// file limit is too low to be divided safely.
 func (n *Node) connectionLimit() int {
 	shares := fdlimit.Current()
 	if shares.Limit < fdlimit.Min-1 { // Go raises the soft limit to one below the hard limit
 		n.opts.Log.Warn().Str(logline.Component, "boot").Int("limit", shares.Limit).Int("wanted", fdlimit.Min).
 			Msg("the open file limit is too low, the node may fail under load: raise it (ulimit -Hn, LimitNOFILE)")
+	}
+	if n.opts.Config.Proxy != nil {
+		shares.ClientConns = max(1, shares.ClientConns/2)
 	}
 	if configured := n.opts.Config.Limits.Connections; configured > 0 {
 		return min(configured, shares.ClientConns)
@@ -248,6 +262,10 @@ func (n *Node) logStartup() {
 	log.Info().Str("url", n.URL()).Str("listen", n.Addr().String()).Str("version", Version).Msg("listening")
 	n.logSecurity(log)
 	log.Info().Str("dir", dir).Int("node", n.opts.Config.NodeID).Msg("using data directory")
+	if n.proxy != nil {
+		log.Info().Str("url", n.ProxyURL()).Stringer("listen", n.proxy.addr()).
+			Bool("control_plane", n.opts.Config.Proxy.Token.Set()).Msg("the proxy is on")
+	}
 	n.logCluster(log)
 	if n.key != nil {
 		log.Info().Str("key", n.key.String()).Msg("encryption at rest is on for queues with encryptionEnabled")

@@ -1,8 +1,12 @@
 package node
 
 import (
+	"context"
+	"net/http"
+
 	"queen/internal/controlplane"
 	"queen/internal/logline"
+	"queen/internal/proxy"
 )
 
 // newControlPlane returns nil if the proxy is off. The broker must be open.
@@ -19,3 +23,26 @@ func (n *Node) newControlPlane() *controlplane.Store {
 		Log:          logline.Named(n.opts.Log, "control-plane"),
 	})
 }
+
+// serveProxy starts to serve the proxy port, which passes tenants' requests to the broker's
+// handler.
+func (n *Node) serveProxy(broker http.Handler) {
+	c := n.opts.Config.Proxy
+	n.serve(n.proxy, proxy.New(proxy.Options{
+		Store:       n.controlPlane,
+		Broker:      broker,
+		Token:       c.Token,
+		SharedHosts: c.SharedHosts,
+		MaxRequests: n.proxy.listener.limit * 3 / 4,
+		Log:         logline.Named(n.opts.Log, "proxy"),
+	}))
+	ctx, cancel := context.WithCancel(context.Background())
+	n.serving.Go(func() { n.controlPlane.RunSweeper(ctx) })
+	n.serving.Go(func() {
+		<-n.stopping
+		cancel()
+	})
+}
+
+// ProxyURL returns where a client on this machine reaches the proxy, which must be on.
+func (n *Node) ProxyURL() string { return n.proxy.url() }

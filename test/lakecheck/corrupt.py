@@ -83,7 +83,7 @@ def set_timestamp(line, timestamp):
 
 
 def missing_object(lake):
-    os.remove(lake.path(lake.manifest(1)["objects"][0]["key"]))
+    os.remove(lake.path(lake.manifest(2)["objects"][0]["key"]))  # window 1 would count as expired
 
 
 def flipped_bit(lake):
@@ -135,7 +135,7 @@ def record_in_two_windows(lake):
 
 
 def missing_manifest(lake):
-    os.remove(lake.manifest_path(1))
+    os.remove(lake.manifest_path(2))
 
 
 def orphan_object(lake):
