@@ -52,7 +52,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	}
 	var result *state.PushResult
 	err = s.creations.admit(r.Context(), p.countMissing, func(ctx context.Context) (err error) {
-		result, err = s.proposePush(ctx, p, ids)
+		result, err = s.proposePush(ctx, r.Context(), p, ids)
 		return err
 	})
 	if err != nil {
@@ -87,7 +87,9 @@ func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 // proposePush stores a push. If the push is stale, because it was prepared for settings that have
 // changed, nothing was stored, and propose prepares it again. Before that it waits until this node
 // has applied something new: that is what made the push stale.
-func (s *server) proposePush(ctx context.Context, p *pushRequest, ids idBatch) (*state.PushResult, error) {
+//
+// ctx may outlast the request, but nothing is proposed again once the request has ended.
+func (s *server) proposePush(ctx, request context.Context, p *pushRequest, ids idBatch) (*state.PushResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
@@ -106,6 +108,8 @@ func (s *server) proposePush(ctx context.Context, p *pushRequest, ids idBatch) (
 			select {
 			case <-changed:
 				continue
+			case <-request.Done():
+				return nil, request.Err()
 			case <-ctx.Done():
 				return nil, ctx.Err()
 			}

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/controlplane"
 	"queen/test/harness"
 )
 
@@ -38,7 +37,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			req.Header.Set(controlplane.TokenHeader, token)
+			req.Header.Set("X-Queen-Cp-Token", token)
 			req.Header.Set("Authorization", "Bearer "+apiKey)
 			calls.Go(func() {
 				resp, err := http.DefaultClient.Do(req)
@@ -70,7 +69,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 	for range 3 { // the slug is reused
 		responses := onAll("POST", "/api/cp/provision", `{"tenant_slug":"acme"}`)
 		expect(responses[1:], `"code":"conflict"`)
-		var created controlplane.ProvisionResponse
+		var created provisionResponse
 		if err := json.Unmarshal([]byte(strings.TrimPrefix(responses[0], "201 ")), &created); err != nil {
 			t.Fatal(responses, err)
 		}

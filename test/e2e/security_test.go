@@ -1,11 +1,16 @@
 package e2e
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -16,8 +21,6 @@ import (
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"queen/internal/controlplane"
-	"queen/internal/testutil/certtest"
 	"queen/test/harness"
 )
 
@@ -52,22 +55,21 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	adminFile := secretFile(admin)
 	bins, err := harness.Build()
 	must(err)
-	ca := certtest.New(t)
-	cert, key := ca.Node(t, "127.0.0.1")
+	cert, key := selfSigned(t)
 
 	// call repeats a request until the response contains want, and returns its body.
 	call := func(token, method, url, body, want string) (text []byte) {
 		t.Helper()
-		pem, err := os.ReadFile(ca.CA)
+		trusted, err := os.ReadFile(cert)
 		must(err)
 		roots := x509.NewCertPool()
-		roots.AppendCertsFromPEM(pem)
+		roots.AppendCertsFromPEM(trusted)
 		transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}
 		harness.Eventually(t, time.Minute, func() (bool, string) {
 			req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
 			must(err)
 			req.Header.Set("Authorization", "Bearer "+token)
-			req.Header.Set(controlplane.TokenHeader, token)
+			req.Header.Set("X-Queen-Cp-Token", token)
 			resp, err := transport.RoundTrip(req)
 			if err != nil {
 				return false, err.Error()
@@ -83,7 +85,7 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	queen := func(code int, want, variable string, args ...string) {
 		t.Helper()
 		cmd := exec.Command(bins.Queen, args...)
-		cmd.Env = append([]string{"QUEEN_CA_FILE=" + ca.CA}, strings.Fields(variable)...)
+		cmd.Env = append([]string{"QUEEN_CA_FILE=" + cert}, strings.Fields(variable)...)
 		out, _ := cmd.CombinedOutput()
 		checkNoSecret(string(out))
 		if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(out), want) {
@@ -102,14 +104,9 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	b := harness.LaunchBroker(t, t.TempDir(), env)
 	call("", "GET", broker+"/health", "", "healthy")
 
-	var acme struct {
-		Key     controlplane.CreatedKey
-		Cluster struct {
-			Tenant string `json:"broker_tenant_uuid"`
-		}
-	}
+	var acme provisionResponse
 	must(json.Unmarshal(call(controlToken, "POST", proxy+"/api/cp/provision", `{"tenant_slug":"acme"}`, "qk_"), &acme))
-	apiKey, tenant := acme.Key.APIKey, acme.Cluster.Tenant
+	apiKey, tenant := acme.Key.APIKey, acme.Cluster.UUID
 	apiKeyFile := secretFile(apiKey)
 	call(controlToken, "PUT", proxy+"/api/cp/clusters/acme/s3", fmt.Sprintf(
 		`{"queues":"orders","endpoint":%q,"region":"us-east-1","bucket":"lake","pathStyle":true,"accessKey":%q,`+
@@ -136,9 +133,9 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	queen(0, "ok: 2 queues", "", verify()...)
 
 	// Both ports switch to a certificate of another CA.
-	oldCA := ca.CA
-	ca = certtest.New(t)
-	newCert, newKey := ca.Node(t, "127.0.0.1")
+	oldCA := cert + ".old"
+	must(os.Link(cert, oldCA))
+	newCert, newKey := selfSigned(t)
 	must(os.Rename(newCert, cert))
 	must(os.Rename(newKey, key))
 	call("", "GET", proxy+"/livez", "", "alive")
@@ -164,4 +161,21 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		"--tenant", tenant)
 	mirror(apiKey, proxy, 3)
 	queen(0, "1 compared with the log", "QUEEN_TOKEN="+apiKey, verify("--broker", proxy, "--tenant", tenant)...)
+}
+
+// selfSigned returns the paths of a new certificate for 127.0.0.1 and of its key.
+func selfSigned(t *testing.T) (cert, key string) {
+	t.Helper()
+	public, private, keyErr := ed25519.GenerateKey(nil)
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
+	certDER, certErr := x509.CreateCertificate(rand.Reader, template, template, public, private)
+	keyDER, marshalErr := x509.MarshalPKCS8PrivateKey(private)
+	cert, key = filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
+	if err := errors.Join(keyErr, certErr, marshalErr,
+		os.WriteFile(cert, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER}), 0o600),
+		os.WriteFile(key, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600),
+	); err != nil {
+		t.Fatal(err)
+	}
+	return cert, key
 }

@@ -64,15 +64,17 @@ type testTenant struct {
 	acknowledged            atomic.Int64
 }
 
-func (c *tenantCell) provision(slug, format string) *testTenant {
-	var resp struct {
-		Cluster struct {
-			UUID string `json:"broker_tenant_uuid"`
-		}
-		Key struct {
-			APIKey string `json:"api_key"`
-		}
+type provisionResponse struct {
+	Cluster struct {
+		UUID string `json:"broker_tenant_uuid"`
 	}
+	Key struct {
+		APIKey string `json:"api_key"`
+	}
+}
+
+func (c *tenantCell) provision(slug, format string) *testTenant {
+	var resp provisionResponse
 	if err := json.Unmarshal([]byte(c.control("POST", "provision", `{"tenant_slug":"`+slug+`"}`)), &resp); err != nil {
 		c.t.Fatal(err)
 	}
