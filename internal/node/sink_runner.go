@@ -27,7 +27,12 @@ type sinkRunner struct {
 // newSinkRunner connects the sinks to the broker, which must be open, and to the control plane.
 func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	node, b := n.opts.Config.Sink, n.broker
-	r := &sinkRunner{opts: n.opts, tuner: newTuner(n.opts.Tune), pushes: b.State().Pushes, abort: func() {}}
+	r := &sinkRunner{
+		opts:   n.opts,
+		tuner:  newTuner(n.opts.Tune, node.MemoryBytes),
+		pushes: b.State().Pushes,
+		abort:  func() {},
+	}
 	log := logline.Named(n.opts.Log, "queen-s3")
 	shared := sink.NewShared(sink.SharedOptions{
 		Memory:     node.MemoryBytes,

@@ -2,10 +2,10 @@ package node
 
 import (
 	"context"
+	"math"
+	"runtime/metrics"
 	"sync"
 	"time"
-
-	"queen/internal/retry"
 )
 
 // tuner adjusts GOGC and GOMAXPROCS to the sinks' memory use and to push activity.
@@ -17,6 +17,10 @@ import (
 // created during a collection. The sinks' memory is mostly pointer-free buffers, so the additional
 // collections are cheap.
 //
+// Many small windows reserve far more than they use, and are not cheap to collect. So the sinks are
+// assumed to use at most the live heap, and half of the rest of their budget is added to the
+// growth.
+//
 // GOGC is halved while the node is idle, which is also cheap because there is little garbage. Ten
 // thousand idle queues must cost less than 50 MB (contract section 4), including heap growth.
 //
@@ -27,11 +31,13 @@ import (
 // the peak memory use, and are only relaxed at the next poll, every two seconds by
 // default.
 type tuner struct {
-	set func(Tuning)
+	set    func(Tuning)
+	budget int64 // QUEEN_S3_MEMORY_MB, in bytes
 
 	mu      sync.Mutex
 	bytes   int64 // currently held by the sinks
 	peak    int64 // maximum of bytes since the last poll
+	live    int64 // the live heap at the last sample
 	pushed  bool  // there was a push between the last two polls
 	idle    bool  // there was none, and no memory has been held since
 	current Tuning
@@ -48,11 +54,13 @@ const (
 	idleGCPercent    = 50
 	minGCPercent     = 6        // below this, a loaded broker would collect continuously
 	maxHeapGrowth    = 32 << 20 // bytes
+	// heapSampleInterval limits for how long a growing heap keeps a GOGC that is too high.
+	heapSampleInterval = 100 * time.Millisecond
 )
 
 // newTuner first restores the defaults, which an earlier node in this process may have changed.
-func newTuner(set func(Tuning)) *tuner {
-	t := &tuner{set: set, current: Tuning{GCPercent: defaultGCPercent}}
+func newTuner(set func(Tuning), budget int64) *tuner {
+	t := &tuner{set: set, budget: budget, live: math.MaxInt64, current: Tuning{GCPercent: defaultGCPercent}}
 	set(t.current)
 	return t
 }
@@ -67,13 +75,30 @@ func (t *tuner) setHeld(bytes int64) {
 	t.apply()
 }
 
-// run polls the number of applied pushes until ctx ends.
+// run samples the live heap, and polls the number of applied pushes, until ctx ends.
 func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() uint64) {
-	for last := pushes(); retry.Sleep(ctx, interval) == nil; {
-		now := pushes()
-		t.onPoll(now - last)
-		last = now
+	polls, samples := time.Tick(interval), time.Tick(heapSampleInterval)
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	for last := pushes(); ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-samples:
+			metrics.Read(live)
+			t.setLive(int64(live[0].Value.Uint64()))
+		case <-polls:
+			now := pushes()
+			t.onPoll(now - last)
+			last = now
+		}
 	}
+}
+
+func (t *tuner) setLive(bytes int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.live = bytes
+	t.apply()
 }
 
 // onPoll is called with the number of pushes since the previous poll.
@@ -88,7 +113,7 @@ func (t *tuner) onPoll(pushes uint64) {
 
 // apply changes the setting if needed. The caller holds the lock.
 func (t *tuner) apply() {
-	wanted := Tuning{GCPercent: gcPercent(t.peak), Oversubscribe: t.pushed && t.peak > 0}
+	wanted := Tuning{GCPercent: gcPercent(min(t.peak, t.live), t.budget), Oversubscribe: t.pushed && t.peak > 0}
 	if t.idle {
 		wanted.GCPercent = idleGCPercent
 	}
@@ -98,11 +123,11 @@ func (t *tuner) apply() {
 	}
 }
 
-// gcPercent returns the GOGC value for the bytes held. It halves with each doubling beyond
-// maxHeapGrowth, so that it rarely changes.
-func gcPercent(held int64) int {
+// gcPercent returns the GOGC value for the bytes in use. It halves with each doubling beyond the
+// allowed growth, so that it rarely changes.
+func gcPercent(used, budget int64) int {
 	percent := defaultGCPercent
-	for limit := int64(maxHeapGrowth); held > limit && percent > minGCPercent; limit *= 2 {
+	for limit := maxHeapGrowth + max(0, budget-used)/2; used > limit && percent > minGCPercent; limit *= 2 {
 		percent /= 2
 	}
 	return percent

@@ -5,12 +5,12 @@ import (
 	"testing"
 )
 
-// Memory held by the sinks makes the heap grow by at most 32 MiB, up to 512 MiB held.
+// A full budget makes the heap grow by at most 32 MiB, up to 512 MiB held.
 func TestGCPercentBoundsHeapGrowth(t *testing.T) {
 	for _, c := range []struct{ held, percent int }{ // MiB
 		{0, 100}, {32, 100}, {33, 50}, {64, 50}, {65, 25}, {128, 25}, {256, 12}, {257, 6}, {512, 6}, {1 << 20, 6},
 	} {
-		if got := gcPercent(int64(c.held) << 20); got != c.percent {
+		if got := gcPercent(int64(c.held)<<20, int64(c.held)<<20); got != c.percent {
 			t.Errorf("%d MiB held: %d %%, want %d", c.held, got, c.percent)
 		}
 		if grows := c.held * c.percent / 100; grows > 32 && c.held <= 512 {
@@ -23,7 +23,7 @@ func TestGCPercentBoundsHeapGrowth(t *testing.T) {
 // shrinks.
 func TestTunerAppliesOnlyChanges(t *testing.T) {
 	var applied []Tuning
-	u := newTuner(func(n Tuning) { applied = append(applied, n) })
+	u := newTuner(func(n Tuning) { applied = append(applied, n) }, 0)
 	want := func(step string, want ...Tuning) {
 		t.Helper()
 		if !slices.Equal(applied, want) {
@@ -60,4 +60,14 @@ func TestTunerAppliesOnlyChanges(t *testing.T) {
 	u.setHeld(1)
 	u.onPoll(0)
 	want("a backfill", Tuning{100, true}, Tuning{100, false})
+}
+
+func TestUnusedReservationsLeaveRoomForGarbage(t *testing.T) {
+	u := newTuner(func(Tuning) {}, 512<<20)
+	u.setHeld(512 << 20)
+	for live, want := range map[int64]int{100: 100, 250: 50, 400: 12, 2000: 6} { // MiB
+		if u.setLive(live << 20); u.current.GCPercent != want {
+			t.Errorf("%d MiB are live: GOGC is %d, want %d", live, u.current.GCPercent, want)
+		}
+	}
 }
