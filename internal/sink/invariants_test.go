@@ -186,6 +186,8 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 // the batch was not applied, so going on would skip a window.
 func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 	withFixture(t, func(w *fixture) {
+		// Exactly once must not depend on the check of the lake's history, so hide that history.
+		w.s3.Script(fakes3.Rule{Op: "list", Status: 403}, fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 		pointers := 0
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if ops[len(ops)-1].Key == committedKey {

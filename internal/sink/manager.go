@@ -174,7 +174,8 @@ func (m *Manager) Resume(
 ) (sinkapi.ResumeResponse, error) {
 	supervisor := m.supervisor(tenant)
 	if supervisor == nil {
-		return sinkapi.ResumeResponse{}, fmt.Errorf("this node runs no sink for tenant %s: see GET /status", tenant)
+		return sinkapi.ResumeResponse{},
+			fmt.Errorf("this node runs no sink for tenant %s: GET /status lists the tenants that have one", tenant)
 	}
 	return supervisor.current().Resume(ctx, req)
 }
