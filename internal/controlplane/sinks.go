@@ -27,6 +27,7 @@ type Sink struct {
 	Tenant    string // the broker tenant's UUID
 	Config    []byte // a JSON object for config.Sink.ForTenant
 	SecretKey secret.String
+	CreatedAt int64 // UpdatedAt of the first write
 	UpdatedAt int64 // microseconds since the epoch; every write increases it
 	Err       error // set if this node cannot decrypt the secret
 }
@@ -54,6 +55,7 @@ type sinkRow struct {
 	Enabled         bool            `json:"enabled"`
 	Config          json.RawMessage `json:"config"`
 	EncryptedSecret string          `json:"secret_key_sealed"`
+	CreatedAt       record.Micros   `json:"created_at_us"`
 	UpdatedAt       record.Micros   `json:"updated_at_us"`
 }
 
@@ -81,6 +83,7 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 		}
 		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != defaultTenant {
 			sink := Sink{Cluster: c.Slug, Tenant: row.BrokerTenant, Config: row.Config, UpdatedAt: int64(row.UpdatedAt)}
+			sink.CreatedAt = int64(row.CreatedAt)
 			sink.SecretKey, sink.Err = s.decrypt(row.EncryptedSecret)
 			running = append(running, sink)
 		}
@@ -201,6 +204,7 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	row.Enabled = req.enabled
 	row.Config = req.config
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
+	row.CreatedAt = cmp.Or(row.CreatedAt, row.UpdatedAt)
 	return row.response(c.Slug), sinks.put(tx, row)
 }
 

@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -90,6 +91,7 @@ func (n *managedNode) put(tenant string, key secret.String, fields string) {
 	n.change(func() {
 		n.settings[tenant] = TenantSettings{
 			Tenant: tenant, SecretKey: key, UpdatedAt: time.Now().UnixMicro(),
+			CreatedAt: cmp.Or(n.settings[tenant].CreatedAt, time.Now().UnixMicro()),
 			Config: []byte(`{"endpoint":"http://fakes3.test","region":"us-east-1","bucket":"lake","pathStyle":true,` +
 				`"accessKey":"key","queues":"*","maxWindowMs":10000,"compression":"none"` + fields + `}`),
 		}
@@ -236,6 +238,23 @@ func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
 		n.change(func() { delete(n.settings, byPhase[status.PhaseRunning][0].Tenant) })
 		if got := n.after(5*time.Second, waiting[0].Tenant); !got.Running || got.Error != "" {
 			n.t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestCorrectingTheSettingsSkipsNoRecords(t *testing.T) {
+	withManager(t, 1, func(n *managedNode) {
+		tenant := n.tenants["t0"]
+		n.change(func() { delete(n.settings, "t0") })
+		elapse(5 * time.Second)
+		tenant.broker.push("older", "p", 5)
+		elapse(time.Second)
+		n.put("t0", "wrong", "")
+		tenant.broker.push("newer", "p", 5)
+		elapse(5 * time.Minute)
+		n.put("t0", testSecret, "")
+		if got := n.after(time.Minute, "t0").Queues; got[0].Records != 5 || got[1].Records != 0 {
+			n.t.Errorf("mirrored %d records of the newer queue and %d of the older", got[0].Records, got[1].Records)
 		}
 	})
 }

@@ -28,6 +28,7 @@ type TenantSettings struct {
 	Cluster, Tenant string
 	Config          []byte // see config.Sink.ForTenant
 	SecretKey       secret.String
+	CreatedAt       int64 // UpdatedAt of the first write
 	UpdatedAt       int64 // microseconds since the epoch; changes with every write
 	Err             error // why this node cannot read the settings
 }
@@ -114,7 +115,7 @@ func (t *tenantSink) ensureSlot(ctx context.Context, slots *semaphore.Weighted) 
 // invalid, or if ctx ends before they work.
 func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supervisor {
 	previous := t.current()
-	next, err := t.build(settings, previous)
+	next, err := t.build(settings)
 	if err != nil {
 		t.reportProblem(err)
 		return nil
@@ -146,7 +147,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 	return next
 }
 
-func (t *tenantSink) build(settings TenantSettings, previous *Supervisor) (*Supervisor, error) {
+func (t *tenantSink) build(settings TenantSettings) (*Supervisor, error) {
 	if settings.Err != nil {
 		return nil, settings.Err
 	}
@@ -156,10 +157,7 @@ func (t *tenantSink) build(settings TenantSettings, previous *Supervisor) (*Supe
 	}
 	opts := t.opts.Connect(cfg)
 	opts.MaxConns = t.opts.TenantConns
-	opts.Since = time.UnixMicro(settings.UpdatedAt)
-	if previous != nil { // it may not have found its newest queues yet
-		opts.Since = opts.Since.Add(-2 * previous.current().listInterval())
-	}
+	opts.Since = time.UnixMicro(settings.CreatedAt)
 	return NewSupervisor(opts)
 }
 
