@@ -83,8 +83,9 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 }
 
 // readAll reads in to its end, into a buffer that counts against the budget of r. length is the
-// declared number of bytes, or -1. The buffer doubles as it fills, so a client cannot reserve much
-// more than it has sent. The error is an *Error if a limit is exceeded, or else that of in.
+// declared number of bytes, or -1. The buffer doubles as it fills, so beyond maxPrealloc a client
+// cannot reserve much more than it has sent. The error is an *Error if a limit is exceeded, or else
+// that of in.
 func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, error) {
 	size := min(length, maxPrealloc)
 	if length < 0 {

@@ -18,7 +18,7 @@ const resumeHelp = `Continue mirroring after the last window of the lake.
 After a restore or a loss of data, the bucket may hold windows that the broker does not know.
 The queue then stops, so that it overwrites nothing. This command moves its commit pointer to
 the lake's last window. Records in the broker that are older than the end of that window are
-skipped: the broker that wrote the lake has already mirrored them.
+skipped, without checking that the lake has them: review them with --dry-run first.
 
 Make sure that no other broker writes to the same prefix. Queues that are not behind their
 lake are left alone, and the command can be repeated. See docs/recovery.md.

@@ -133,7 +133,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	}
 }
 
-// evictableAt returns the time from which the connection may be closed to make room for another.
+// evictableAt returns the time from which the connection may be evicted.
 // ok is false if the server is not waiting for the client.
 func (c *clientConn) evictableAt() (at time.Time, ok bool) {
 	c.mu.Lock()

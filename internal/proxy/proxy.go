@@ -113,7 +113,7 @@ func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Pr
 // authenticate returns the holder of the request's API key, or nil if it has no valid key. It fails
 // if the host names no cluster, or another one than the key.
 func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
-	caller, err := p.opts.Store.Authenticate(apiKey(r))
+	caller, err := p.opts.Store.Authenticate(api.BearerToken(r))
 	if err != nil {
 		return nil, err
 	}
@@ -132,15 +132,6 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 		return nil, controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug)
 	}
 	return nil, nil
-}
-
-// apiKey returns the credentials in the Authorization header. As with a JWT, Bearer is optional.
-func apiKey(r *http.Request) string {
-	value := r.Header.Get("Authorization")
-	if scheme, key, ok := strings.Cut(value, " "); ok && strings.EqualFold(scheme, "Bearer") {
-		return strings.TrimSpace(key)
-	}
-	return value
 }
 
 // authorize checks the cluster's status and the key's scopes. If route is nil, the broker responds

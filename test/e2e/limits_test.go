@@ -269,7 +269,7 @@ func mountSmallDisk(t *testing.T) (dir string, enter []string) {
 	holder := harness.Start(t, exec.Command("unshare", "--map-root-user", "--mount", "sh", "-c",
 		`mount -t tmpfs -o size=600000000 disk "$0" && echo ready && exec sleep 3600`, dir))
 	if _, err := holder.WaitLine("ready", time.Minute); err != nil {
-		t.Skipf("cannot mount in a user namespace: %v %s", err, holder.Lines())
+		t.Fatalf("cannot mount in a user namespace: %v %s", err, holder.Lines())
 	}
 	return dir, []string{"nsenter", "--target", fmt.Sprint(holder.Pid()), "--user", "--mount", "--preserve-credentials"}
 }
