@@ -99,7 +99,7 @@ func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
 		m := sim.machines[sim.randInt(nodes)]
 		chosen[sim.randInt(len(chosen))].inject(sim, ctx, m)
 	}
-	sim.s3.ClearRules()
+	sim.resetBucket()
 	for _, m := range sim.machines {
 		m.setClockOffset(0)
 	}
@@ -110,7 +110,7 @@ func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
 func (sim *simulation) outage(rule fakes3.Rule) {
 	sim.s3.Script(rule)
 	time.Sleep(sim.randDuration(60*time.Second, 110*time.Second))
-	sim.s3.ClearRules()
+	sim.resetBucket()
 	sim.count("long bucket outage")
 }
 
@@ -178,6 +178,17 @@ func (sim *simulation) injectBucketFault(duration time.Duration) {
 	}
 	sim.s3.Script(rules[sim.randInt(len(rules))])
 	time.Sleep(duration)
-	sim.s3.ClearRules()
+	sim.resetBucket()
 	sim.count("bucket fault")
+}
+
+// resetBucket ends the faults of the bucket. With an even seed, the sinks never see what it holds:
+// exactly-once delivery must not depend on reads or listings, and the check of the lake's history
+// would otherwise stop a broken sink before the audit can see the damage.
+func (sim *simulation) resetBucket() {
+	sim.s3.ClearRules()
+	if sim.seed%2 == 0 {
+		sim.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: "<ListBucketResult/>"},
+			fakes3.Rule{Op: "get", Status: 404, Code: "NoSuchKey"})
+	}
 }

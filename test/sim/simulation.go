@@ -42,6 +42,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
 	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
+	sim.resetBucket()
 	sim.history = newHistory(sim)
 	for i := range sim.machines {
 		hook := &diskHook{}
