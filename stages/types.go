@@ -51,6 +51,7 @@ type Job struct {
 	Queue   sinkapi.QueueInfo
 	Intent  sinkapi.Intent
 	Redo    bool           // the intent was found, not written, by this run
+	Backlog bool           // more windows are likely to follow at once, so throughput matters most
 	Listing record.Listing // empty when Finished is set; its Partitions are sorted by name
 	// Sorted is Listing.Appends in object order: bytewise by partition name, then by timestamp.
 	// Encoding modifies it.
