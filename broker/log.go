@@ -109,15 +109,33 @@ func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.Queu
 
 // Listing lists window k from a single view, in which the intent of k must be open.
 func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
-	list, err := l.listWindow(ctx, queue, sink, k)
+	bounds := func(r *state.Reader, name string) (start, end record.Micros, err error) {
+		return openWindowBounds(func(key string) ([]byte, error) {
+			entry, _, err := r.Document(l.tenant, sinkNamespace, key)
+			return entry.Value, err
+		}, "s3:"+sink+":"+record.EscapeName(name)+":", k)
+	}
+	list, err := l.listWindow(ctx, queue, sink, k, bounds)
 	if err != nil {
 		return record.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
 	}
 	return list, nil
 }
 
+// Preview lists window k before its intent.
+func (l *tenantLog) Preview(
+	ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
+) (record.Listing, error) {
+	return l.listWindow(ctx, queue, sink, k, func(*state.Reader, string) (record.Micros, record.Micros, error) {
+		return start, end, nil
+	})
+}
+
+// boundsFunc returns the time range of a window of the named queue.
+type boundsFunc func(r *state.Reader, queue string) (start, end record.Micros, err error)
+
 func (l *tenantLog) listWindow(
-	ctx context.Context, queue record.QueueID, sink string, k uint64,
+	ctx context.Context, queue record.QueueID, sink string, k uint64, bounds boundsFunc,
 ) (record.Listing, error) {
 	var view segment.View
 	var start, end record.Micros
@@ -128,10 +146,7 @@ func (l *tenantLog) listWindow(
 		if err != nil {
 			return err
 		}
-		start, end, err = openWindowBounds(func(key string) ([]byte, error) {
-			entry, _, err := r.Document(l.tenant, sinkNamespace, key)
-			return entry.Value, err
-		}, "s3:"+sink+":"+record.EscapeName(meta.Name)+":", k)
+		start, end, err = bounds(r, meta.Name)
 		if err == nil {
 			err = l.checkListable(r, meta, sink)
 		}

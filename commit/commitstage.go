@@ -60,7 +60,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	if s.opts.AfterCommit != nil {
 		s.opts.AfterCommit(ctx, window)
 	}
-	s.opts.Memory.Release()
+	s.opts.Memory.Release(p.K)
 	s.opts.WindowLock.unlock()
 	return nil
 }

@@ -223,7 +223,8 @@ func (p *process) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 }
 
 func (fx *fixture) Acquire(context.Context, stages.Window) error { return nil }
-func (fx *fixture) Release()                                     {}
+func (fx *fixture) AcquireAhead(stages.Window) bool              { return false }
+func (fx *fixture) Release(uint64)                               {}
 
 func (fx *fixture) Committed(c commit.CommittedWindow) {
 	fx.printf("committed k=%d end=%d records=%d redo=%v", c.Pointer.K, c.Pointer.End, c.Pointer.Records, c.Redo)
@@ -247,6 +248,12 @@ func (fx *fixture) SafeTime() record.Micros {
 
 func (fx *fixture) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
 	panic("not used")
+}
+
+func (*fixture) Preview(
+	context.Context, record.QueueID, string, uint64, record.Micros, record.Micros,
+) (record.Listing, error) {
+	panic("AcquireAhead never succeeds")
 }
 
 func (fx *fixture) Listing(_ context.Context, _ record.QueueID, _ string, k uint64) (record.Listing, error) {

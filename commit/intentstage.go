@@ -15,6 +15,11 @@ import (
 // IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has
 // applied the intent, IntentStage lists the window from a view in which that intent is the open
 // one.
+//
+// If the previous window is still being written and memory is free, the job is emitted first, with
+// a preview of that listing, so that it is encoded during the previous upload. It is confirmed only
+// if the listing after the intent equals the preview. Otherwise the pipeline fails, and the window
+// is redone like any other with an open intent.
 type IntentStage struct {
 	opts   Options
 	ledger *Ledger
@@ -27,42 +32,115 @@ func NewIntentStage(opts Options) *IntentStage { return &IntentStage{opts: opts,
 
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases both.
 func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
-	if err := s.opts.WindowLock.lock(ctx); err != nil {
-		return err
+	job := &stages.Job{
+		Queue:   s.ledger.queue,
+		Redo:    w.Reason == stages.Redo,
+		Backlog: w.Reason == stages.Size || w.Reason == stages.Boundary || w.Reason == stages.Pressure,
 	}
-	if s.opts.BeforeWindow != nil {
-		if err := s.opts.BeforeWindow(ctx, w); err != nil {
+	if !s.opts.WindowLock.tryLock() {
+		if s.preview(ctx, w, job) {
+			return s.emitAhead(ctx, w, job, emit)
+		}
+		if err := s.opts.WindowLock.lock(ctx); err != nil {
 			return err
 		}
+	}
+	if err := s.beforeWindow(ctx, w); err != nil {
+		return err
 	}
 	if err := s.opts.Memory.Acquire(ctx, w); err != nil {
 		return err
 	}
-	job := &stages.Job{Queue: s.ledger.queue, Redo: w.Reason == stages.Redo}
 	var err error
 	if job.Redo {
 		err = s.redoWindow(ctx, w, job)
-	} else {
-		err = s.startWindow(ctx, w, job)
+	} else if job.Intent, err = s.newIntent(ctx, w); err == nil {
+		err = s.startWindow(ctx, job.Intent)
 	}
 	if err == nil && job.Finished == nil {
-		err = s.listWindow(ctx, job)
+		job.Listing, err = s.listWindow(ctx, job.Intent)
 	}
 	if err != nil {
 		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)
 	}
+	s.afterIntent()
 	return emit(job)
 }
 
 // Drain has nothing left to emit.
 func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-func (s *IntentStage) startWindow(ctx context.Context, w stages.Window, job *stages.Job) error {
-	if s.ledger.open != nil || w.K != s.ledger.k+1 {
-		return corruptError("window %d does not follow the commit pointer at %d", w.K, s.ledger.k)
+// preview prepares a job that is encoded ahead, and reports whether it could. An error is not
+// reported, because the window meets it again when its turn comes.
+func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
+	if !s.opts.Memory.AcquireAhead(w) {
+		return false
+	}
+	store := s.ledger.store()
+	var err error
+	if job.Intent, err = s.newIntent(ctx, w); err == nil {
+		job.Listing, err = store.Log.Preview(ctx, job.Queue.ID, store.Sink, w.K, w.Start, w.End)
+	}
+	if err != nil {
+		s.opts.Memory.Release(w.K)
+	}
+	return err == nil
+}
+
+// emitAhead emits a previewed job, and confirms it when its turn has come.
+func (s *IntentStage) emitAhead(
+	ctx context.Context, w stages.Window, job *stages.Job, emit func(*stages.Job) error,
+) error {
+	previewed := job.Listing.Digest() // the next stage sorts the listing in place
+	job.Confirmed = make(chan struct{})
+	if err := emit(job); err != nil {
+		return err
+	}
+	if err := s.opts.WindowLock.lock(ctx); err != nil {
+		return err
+	}
+	if err := s.beforeWindow(ctx, w); err != nil {
+		return err
+	}
+	var listing record.Listing
+	err := s.startWindow(ctx, job.Intent)
+	if err == nil {
+		listing, err = s.listWindow(ctx, job.Intent)
+	}
+	if err == nil && listing.Digest() != previewed {
+		err = fmt.Errorf("records were removed while it was encoded ahead; encoding it again: %w", record.ErrStaleRef)
+	}
+	if err != nil {
+		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)
+	}
+	s.afterIntent()
+	close(job.Confirmed)
+	return nil
+}
+
+func (s *IntentStage) beforeWindow(ctx context.Context, w stages.Window) error {
+	if s.opts.BeforeWindow == nil {
+		return nil
+	}
+	return s.opts.BeforeWindow(ctx, w)
+}
+
+func (s *IntentStage) afterIntent() {
+	if s.opts.AfterIntent != nil {
+		s.opts.AfterIntent()
+	}
+}
+
+// newIntent returns the intent of a new window. It writes nothing.
+func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkapi.Intent, err error) {
+	queue := s.ledger.queue
+	if s.opts.BeforeIntent != nil {
+		if queue, err = s.opts.BeforeIntent(ctx, w); err != nil {
+			return in, err
+		}
 	}
 	spec := s.opts.Output
-	job.Intent = sinkapi.Intent{
+	in = sinkapi.Intent{
 		K:           w.K,
 		Start:       w.KeyStart,
 		End:         w.End,
@@ -77,19 +155,20 @@ func (s *IntentStage) startWindow(ctx context.Context, w stages.Window, job *sta
 		Endpoint:    spec.Endpoint,
 		Writer:      spec.Writer,
 		Encoder:     spec.Encoder,
+		Key:         queue.Key,
 	}
 	if w.Start != record.Beginning {
-		job.Intent.From = &w.Start
+		in.From = &w.Start
 	}
-	queue := s.ledger.queue
-	if s.opts.BeforeIntent != nil {
-		var err error
-		if queue, err = s.opts.BeforeIntent(ctx, w); err != nil {
-			return err
-		}
+	return in, nil
+}
+
+// startWindow writes the intent of a new window.
+func (s *IntentStage) startWindow(ctx context.Context, in sinkapi.Intent) error {
+	if s.ledger.open != nil || in.K != s.ledger.k+1 {
+		return corruptError("window %d does not follow the commit pointer at %d", in.K, s.ledger.k)
 	}
-	job.Intent.Key = queue.Key
-	if err := s.writeIntent(ctx, job.Intent); err != nil {
+	if err := s.writeIntent(ctx, in); err != nil {
 		return err
 	}
 	s.opts.Crash(PointAfterIntent)
@@ -164,7 +243,7 @@ func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t reco
 			return nil
 		}
 		if !waited {
-			s.opts.Memory.Release()
+			s.opts.Memory.Release(w.K)
 		}
 		if err := s.ledger.lease.Check(); err != nil {
 			return err
@@ -188,28 +267,27 @@ func (s *IntentStage) writeIntent(ctx context.Context, in sinkapi.Intent) error 
 }
 
 // listWindow waits until this node has applied the intent, and lists the window.
-func (s *IntentStage) listWindow(ctx context.Context, job *stages.Job) error {
+func (s *IntentStage) listWindow(ctx context.Context, in sinkapi.Intent) (record.Listing, error) {
 	backoff := retry.Backoff{First: time.Millisecond, Max: 100 * time.Millisecond}
 	for n := 0; ; n++ {
-		l, err := s.ledger.store().Log.Listing(ctx, s.ledger.queue.ID, s.ledger.store().Sink, job.Intent.K)
+		l, err := s.ledger.store().Log.Listing(ctx, s.ledger.queue.ID, s.ledger.store().Sink, in.K)
 		if err == nil {
-			if l.K != job.Intent.K || l.End != job.Intent.End {
-				return corruptError("the log lists window %d up to %d, but the intent has %d up to %d",
-					l.K, l.End, job.Intent.K, job.Intent.End)
+			if l.K != in.K || l.End != in.End {
+				return l, corruptError("the log lists window %d up to %d, but the intent has %d up to %d",
+					l.K, l.End, in.K, in.End)
 			}
-			job.Listing = l
-			return nil
+			return l, nil
 		}
 		if !errors.Is(err, sinkapi.ErrNoIntent) {
-			return fmt.Errorf("list: %w", err)
+			return l, fmt.Errorf("list: %w", err)
 		}
 		// Another owner may have committed the window in the meantime. The intent then never opens
 		// here, and the lease check ends the loop.
 		if err := s.ledger.lease.Check(); err != nil {
-			return err
+			return l, err
 		}
 		if err := retry.Sleep(ctx, backoff.Delay(n)); err != nil {
-			return err
+			return l, err
 		}
 	}
 }

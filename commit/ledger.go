@@ -34,8 +34,8 @@ type Ledger struct {
 	versions [numTargets]uint64 // last seen; guarded by lease.writeLock
 
 	// The remaining fields need no lock. Recover writes them between pipeline runs. During a run
-	// they belong to the holder of the WindowLock: IntentStage until it emits its job, then
-	// CommitStage.
+	// they belong to the holder of the WindowLock: IntentStage until its job may be uploaded,
+	// then CommitStage.
 	k         uint64        // last committed window, or 0
 	end       record.Micros // end of that window
 	start     record.Micros

@@ -34,7 +34,7 @@ type UploadFinder interface {
 	FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
 
-// WindowLock allows one window at a time between IntentStage and CommitStage.
+// WindowLock allows one window at a time between its intent and its commit.
 type WindowLock struct{ sem *semaphore.Weighted }
 
 // NewWindowLock returns the lock for one pipeline run.
@@ -46,6 +46,8 @@ func (l WindowLock) lock(ctx context.Context) error {
 	}
 	return nil
 }
+
+func (l WindowLock) tryLock() bool { return l.sem.TryAcquire(1) }
 
 func (l WindowLock) unlock() { l.sem.Release(1) }
 
@@ -63,12 +65,15 @@ type Options struct {
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
 	// Crash is called at each crash point.
 	Crash func(point string)
-	// BeforeWindow, if set, is called before a window acquires its memory. An error ends the
-	// pipeline run without a write.
+	// BeforeWindow, if set, is called after the previous window is committed: before a window
+	// acquires its memory, unless it is encoded ahead. An error ends the pipeline run without a
+	// write.
 	BeforeWindow func(ctx context.Context, w stages.Window) error
-	// BeforeIntent, if set, is called right before a new intent is written and returns the queue's
-	// current metadata. An error ends the pipeline run without a write.
+	// BeforeIntent, if set, is called when a new intent is made and returns the queue's current
+	// metadata. An error ends the pipeline run without a write.
 	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
+	// AfterIntent, if set, is called when a window may be uploaded.
+	AfterIntent func()
 	// AfterCommit, if set, is called after a commit while the window lock and memory are still
 	// held.
 	AfterCommit func(ctx context.Context, c CommittedWindow)
@@ -77,9 +82,13 @@ type Options struct {
 	Memory Reservation
 }
 
-// Reservation is one window's share of the node's memory. Acquire blocks until all of it is
-// available. Release does nothing if none is held.
+// Reservation is a pipeline's share of the node's memory.
 type Reservation interface {
+	// Acquire blocks until all the memory of a window is available.
 	Acquire(ctx context.Context, w stages.Window) error
-	Release()
+	// AcquireAhead acquires it, and that of a second listing, if it is free now and the previous
+	// window will not call Acquire again.
+	AcquireAhead(w stages.Window) bool
+	// Release returns the memory of window k, if any is held.
+	Release(k uint64)
 }

@@ -2,7 +2,6 @@ package encode
 
 import (
 	"encoding/hex"
-	"errors"
 	"io"
 	"strconv"
 
@@ -20,7 +19,7 @@ const CheckpointType = "application/zstd"
 // frame (docs/formats.md 7.5). positions must be sorted by name. The output depends only on the
 // arguments. After an error, the caller must discard it.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
-	z, err := r.newZstdWriter(w)
+	z, err := r.checkpointCodec().Writer(w, 1)
 	if err != nil {
 		return err
 	}
@@ -53,14 +52,17 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 // checkpointFlushBytes is roughly how much text is buffered before it goes to the compressor.
 const checkpointFlushBytes = 32 << 10
 
-// newZstdWriter starts a zstd frame, using the same encoder pool as data objects.
-func (r Registry) newZstdWriter(w io.Writer) (codec.Writer, error) {
+// CheckpointMemory is the peak size in bytes of encoding a checkpoint.
+func (r Registry) CheckpointMemory() int64 { return r.checkpointCodec().Memory(1) }
+
+// checkpointCodec returns zstd at its default level, which shares its encoders with data objects.
+func (r Registry) checkpointCodec() codec.Codec {
 	for _, f := range r {
 		if lines, ok := f.(jsonl.Format); ok && lines.Compression() == "zstd" {
-			return lines.Codec().Writer(w)
+			return lines.Codec()
 		}
 	}
-	return nil, errors.New("checkpoint: the registry has no zstd")
+	panic("encode: the registry has no zstd")
 }
 
 func appendPosition(b []byte, p sinkapi.Position) []byte {

@@ -23,7 +23,7 @@ func encodeCheckpoint(
 ) (text string, stored []byte) {
 	t.Helper()
 	var out bytes.Buffer
-	if err := NewRegistry(nil).Checkpoint(&out, k, end, positions); err != nil {
+	if err := NewRegistry().Checkpoint(&out, k, end, positions); err != nil {
 		t.Fatal(err)
 	}
 	z, err := decodetest.NewReader("zstd", bytes.NewReader(out.Bytes()))
@@ -76,7 +76,7 @@ func TestCheckpointIsDeterministic(t *testing.T) {
 	for _, procs := range []int{1, 2, 8} {
 		runtime.GOMAXPROCS(procs)
 		var out bytes.Buffer
-		if err := NewRegistry(nil).Checkpoint(&out, 40, 5, positions); err != nil {
+		if err := NewRegistry().Checkpoint(&out, 40, 5, positions); err != nil {
 			t.Fatal(err)
 		}
 		if out.Len() > 39<<20 {
@@ -106,12 +106,9 @@ func TestCheckpointReturnsWriteErrors(t *testing.T) {
 			}
 			return len(p), nil
 		})
-		if err := NewRegistry(nil).Checkpoint(w, 1, 1, positions); !errors.Is(err, broken) {
+		if err := NewRegistry().Checkpoint(w, 1, 1, positions); !errors.Is(err, broken) {
 			t.Errorf("after %d bytes: %v", after, err)
 		}
-	}
-	if err := (Registry{}).Checkpoint(io.Discard, 1, 1, nil); err == nil {
-		t.Error("no error from a registry without zstd")
 	}
 }
 

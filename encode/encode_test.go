@@ -65,26 +65,42 @@ func TestLinesHaveExactBytes(t *testing.T) {
 // too (contract B1). Otherwise nodes with the old and the new encoder would write different bytes
 // under one key.
 var golden = map[string]string{
-	"jsonl/1 klauspost/compress v1.20.4 " +
-		"zstd default w512k jobs": "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
-	"jsonl/1 klauspost/compress v1.20.4 gzip 6": "3e4e7ca3fbf59f182de6f4feac57b4755eef291fa1b56d0b0712a7b9f9efcbac",
-	"jsonl/1 plain": "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	parquetEncoder + "zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
+	jsonlEncoder + "gzip 1 b512k":             "073463ad5f2da910e7c5abd675fd230c2f9df7719a64b26b453f88fb898e05e3",
+	jsonlEncoder + "gzip 2 b512k":             "0f00390be2095b04010ce0328d1f01796286f2fce96308b3f0850a7ab4c714cf",
+	jsonlEncoder + "gzip 3 b512k":             "7443b415168e4b107c6b54176a4e921500467de0310fe7a11a2f8200bace119f",
+	jsonlEncoder + "gzip 4 b512k":             "8a9d3125bbdc97f288cc16f012cef0f155814d5ba3869d2427a5955b960e9414",
+	jsonlEncoder + "gzip 5 b512k":             "8bda167fc4f7f346bc58ebc9b9d036c5c75bfb829e3563074839867c7b587fa2",
+	jsonlEncoder + "gzip 6 b512k":             "6154bc926d329188c2b0aaea2e01466b8808cb5fda9a9b8040106738ee0933c8",
+	jsonlEncoder + "gzip 7 b512k":             "b8866bf27c3de262d2b07f160c201f4554240188eaf9f8b24d5598d86233794e",
+	jsonlEncoder + "gzip 8 b512k":             "9ce1ebeeb45acc6d496f72dc2cdc58ee2f52745668f71cc71298963580eec765",
+	jsonlEncoder + "gzip 9 b512k":             "72e5e869b2b78c777105a8d58f336d356f3b767a15f1939be8bb2b54d5de4483",
+	jsonlEncoder + "zstd better w512k jobs":   "deff0487883623551004fb11ee2fe74d04e087827556ea2648aeab3dadfb2168",
+	jsonlEncoder + "zstd default w512k jobs":  "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
+	jsonlEncoder + "zstd fastest w512k jobs":  "9cb6fd905fabe1e31cbf85a37e602ff99ffa5a2f05328e531d90d810c44590a5",
+	"jsonl/1 plain":                           "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
 	parquetEncoder + "snappy amd64":           "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
+	parquetEncoder + "zstd better w1m pages":  "cb8ecdab9a7e783b2141012a342fbf97b8dea4ab9c5f39f6be98fc27b6837954",
+	parquetEncoder + "zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
+	parquetEncoder + "zstd fastest w1m pages": "89e4dddd7532294f2a211bc01a2340945bbd5cd550ba78993a89bb8c72dadedc",
 }
+
+const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 
 const parquetEncoder = "parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
-// P19: the same rows give the same bytes, equal to the golden ones, for any number of readers and
+// P19: the same rows give the same bytes, equal to the golden ones, for any number of workers and
 // cores.
 func TestOutputMatchesGoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	l := largeWindow(7, 6_000)
-	for _, f := range formats(t) {
+	for _, f := range NewRegistry() {
+		if f.Compression() == "gzip" && f.Level() != 6 && testing.Short() {
+			continue
+		}
 		for _, procs := range []int{8, 2, 1}[:rounds.Of(3, 1)] {
 			runtime.GOMAXPROCS(procs)
-			for _, readers := range []int{3, 1}[:rounds.Of(2, 1)] {
+			for _, readers := range []int{1, 16, 2}[:rounds.Of(3, 2)] {
 				h := sha256.New()
 				data, _ := encode(t, f, l, readers)
 				small, _ := encode(t, f, edgeCaseWindow(), readers)
@@ -93,7 +109,7 @@ func TestOutputMatchesGoldenBytes(t *testing.T) {
 				h.Write(small)
 				h.Write(empty)
 				if got, want := hex.EncodeToString(h.Sum(nil)), golden[f.Encoder()]; got != want {
-					t.Errorf("%s, %d procs, %d readers: %s, want %q: changed bytes need a new Encoder() id",
+					t.Errorf("%s, %d procs, %d workers: %s, want %q: changed bytes need a new Encoder() id",
 						f.Encoder(), procs, readers, got, want)
 				}
 			}
@@ -149,10 +165,10 @@ func TestRegistry(t *testing.T) {
 		}
 	}
 	want := []string{
-		`jsonl zstd level=3 ext=jsonl.zst type=application/zstd writer="queen-s3/2.0.0 jsonl+zstd"`,
+		`jsonl zstd level=1 ext=jsonl.zst type=application/zstd writer="queen-s3/2.0.0 jsonl+zstd"`,
 		`jsonl gzip level=6 ext=jsonl.gz type=application/gzip writer="queen-s3/2.0.0 jsonl+gzip"`,
 		`jsonl none level=0 ext=jsonl type=application/x-ndjson writer="queen-s3/2.0.0 jsonl"`,
-		`parquet zstd level=3 ext=parquet type=application/vnd.apache.parquet writer="queen-s3/2.0.0 parquet/18 zstd"`,
+		`parquet zstd level=1 ext=parquet type=application/vnd.apache.parquet writer="queen-s3/2.0.0 parquet/18 zstd"`,
 		`parquet snappy level=0 ext=parquet type=application/vnd.apache.parquet writer="queen-s3/2.0.0 parquet/18 snappy"`,
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
@@ -165,6 +181,25 @@ func TestRegistry(t *testing.T) {
 		if _, err := Lookup(unknown[0], unknown[1]); !errors.As(err, &e) || e.Format != unknown[0] ||
 			e.Compression != unknown[1] {
 			t.Errorf("%s: %v", unknown, err)
+		}
+	}
+}
+
+func TestLevelIsRoundedDownToASupportedOne(t *testing.T) {
+	for name, want := range map[[2]string]string{
+		{"jsonl", "zstd"}: "1113336666", {"jsonl", "gzip"}: "6123456789", {"jsonl", "none"}: "0000000000",
+		{"parquet", "zstd"}: "1113336666", {"parquet", "snappy"}: "0000000000",
+	} {
+		got := ""
+		for level := range 10 {
+			f, err := NewRegistry().Lookup(name[0], name[1], level)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got += fmt.Sprint(f.Level())
+		}
+		if got != want {
+			t.Errorf("%s: the levels 0 to 9 give %s, want %s", name, got, want)
 		}
 	}
 }

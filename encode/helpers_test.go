@@ -13,6 +13,7 @@ import (
 	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
+	"queen/stages"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -25,7 +26,7 @@ type testWindow struct {
 
 func (l *testWindow) rows(readers int) Rows {
 	list := l.listing()
-	return Rows{Appends: list.Appends, List: &list, Read: l.read, Readers: readers, Queue: "orders", Tenant: "t"}
+	return Rows{Appends: list.Appends, List: &list, Read: l.read, Workers: readers, Queue: "orders", Tenant: "t"}
 }
 
 // listing returns the sorted listing of the window. Appends are located by their index in bodies.
@@ -135,4 +136,4 @@ func collect(t *testing.T, seq iter.Seq2[decodetest.Row, error]) []decodetest.Ro
 }
 
 // oneReader is the readers argument of New for sequential reads.
-func oneReader() int { return 1 }
+func oneReader(*stages.Job) int { return 1 }

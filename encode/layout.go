@@ -83,7 +83,7 @@ func (s *Stage) encodeObject(
 	stats, err := f.Encode(ctx, w, Rows{
 		Appends: appends,
 		List:    list,
-		Readers: s.readers(),
+		Workers: s.workers(w.job),
 		Queue:   w.job.Queue.Name,
 		Tenant:  s.tenant,
 		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {

@@ -32,7 +32,7 @@ func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int
 	j := newJob(l, f)
 	j.Intent.Layout = layout
 	s := newStage(t, l, &stages.ChunkPool{})
-	s.readers = func() int { return readers }
+	s.workers = func(*stages.Job) int { return readers }
 	ended := false
 	cur := encodedObject{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
@@ -189,7 +189,7 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 				return into(i, b)
 			})
 		}
-		st := New(func(string, string) (Format, error) { return s, nil }, read, func() int { return 2 },
+		st := New(Registry{s}, read, func(*stages.Job) int { return 2 },
 			&stages.ChunkPool{}, "tenant")
 		if err := st.Do(t.Context(), j, func(c stages.Chunk) error { c.Release(); return nil }); err != nil {
 			t.Fatal(err)
@@ -222,7 +222,7 @@ func TestUnknownLayout(t *testing.T) {
 		return nil
 	}
 	var unknown *UnknownError
-	err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil)
+	err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "tenant").Do(t.Context(), j, nil)
 	if !errors.As(err, &unknown) || unknown.Layout != "by-hour" {
 		t.Error(err)
 	}
@@ -246,7 +246,7 @@ func TestMeasureRejectsIncompleteReads(t *testing.T) {
 		) error {
 			return l.read(ctx, change(appends), into)
 		}
-		err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "tenant").
+		err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "tenant").
 			Do(t.Context(), j, func(c stages.Chunk) error {
 				c.Release()
 				return nil

@@ -71,7 +71,7 @@ func checkReadAhead(t *testing.T, r Rows, line int64) {
 		done <- err
 	}()
 	synctest.Wait()
-	if allocated, limit := heaptest.Live()-before, rows.Memory(r.Readers)+line+128<<10; allocated > limit ||
+	if allocated, limit := heaptest.Live()-before, rows.Memory(r.Workers)+line+128<<10; allocated > limit ||
 		allocated < 1<<20 {
 		t.Errorf("%d bytes are held, want at most %d", allocated, limit)
 	}

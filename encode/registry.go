@@ -9,6 +9,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"queen/encode/codec"
 	"queen/encode/jsonl"
@@ -21,7 +22,7 @@ import (
 type Rows = rows.Rows
 
 // Format writes one kind of object. Its output depends only on the content of the rows: it is
-// identical on every node, for any number of readers and cores (contract B1).
+// identical on every node, for any number of workers and cores (contract B1).
 type Format interface {
 	Name() string        // jsonl, parquet
 	Compression() string // the effective codec: zstd, gzip, none; zstd, snappy
@@ -30,7 +31,8 @@ type Format interface {
 	ContentType() string
 	Writer() string  // as in manifests: queen-s3/2.0.0 jsonl+zstd
 	Encoder() string // library, version and every option that affects the output
-	Memory() int64   // peak bytes for encoding one object, excluding read-ahead
+	// Memory is the peak size in bytes of encoding one object, excluding read-ahead.
+	Memory(workers int) int64
 	// Encode writes one object. Rows out of order are rejected before the first byte.
 	Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error)
 }
@@ -40,14 +42,17 @@ var (
 	_ Format = parquet.Format{}
 )
 
-// Formats returns every format that this binary can write, the default first.
-func Formats() []Format { return NewRegistry(nil) }
+// Formats returns every format that this binary can write at its default level, the default first.
+func Formats() []Format {
+	return slices.CompactFunc(NewRegistry(), func(a, b Format) bool {
+		return a.Name() == b.Name() && a.Compression() == b.Compression()
+	})
+}
 
-// NewRegistry returns a registry of all formats. limiter throttles their compressors and may be
-// nil.
-func NewRegistry(limiter *codec.CPULimiter) Registry {
+// NewRegistry returns a registry of all formats at all levels, the defaults first.
+func NewRegistry() Registry {
 	var all Registry
-	for _, c := range codec.List(limiter) {
+	for _, c := range codec.List() {
 		all = append(all, jsonl.New(c))
 	}
 	for _, f := range parquet.List() {
@@ -76,26 +81,26 @@ func (e *UnknownError) Error() string {
 // Encoders that are not used for a while are freed.
 type Registry []Format
 
-// Memory is the peak memory in bytes for encoding one object in any format, since a redo may
-// require any of them.
-func (r Registry) Memory() (peak int64) {
+// Lookup finds a format by the names that an intent records, at the highest of its levels that is
+// not above the given one. Level 0 selects the default. The error is an *UnknownError.
+func (r Registry) Lookup(format, compression string, level int) (Format, error) {
+	var found Format
 	for _, f := range r {
-		peak = max(peak, f.Memory())
-	}
-	return peak
-}
-
-// Lookup finds a format by the two names that an intent records.
-func (r Registry) Lookup(format, compression string) (Format, error) {
-	for _, f := range r {
-		if f.Name() == format && f.Compression() == compression {
-			return f, nil
+		if f.Name() != format || f.Compression() != compression {
+			continue
+		}
+		if found == nil || f.Level() <= level && (found.Level() > level || f.Level() > found.Level()) {
+			found = f
 		}
 	}
-	return nil, &UnknownError{Format: format, Compression: compression}
+	if found == nil {
+		return nil, &UnknownError{Format: format, Compression: compression}
+	}
+	return found, nil
 }
 
-// Lookup finds a format in a new registry. Use it to inspect a format or to write a single object.
+// Lookup finds a format at its default level in a new registry. Use it to inspect a format or to
+// write a single object.
 func Lookup(format, compression string) (Format, error) {
-	return NewRegistry(nil).Lookup(format, compression)
+	return NewRegistry().Lookup(format, compression, 0)
 }

@@ -35,29 +35,28 @@ func (e *EncoderError) Error() string {
 // one such chunk without data. emit may be called from the encoder's goroutine, but never
 // concurrently or after Do returns.
 type Stage struct {
-	lookup  func(format, compression string) (Format, error)
+	formats Registry
 	read    ReadFunc
-	readers func() int
+	workers func(*stages.Job) int
 	chunks  *stages.ChunkPool
 	tenant  string
 }
 
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
-// New returns the stage for the queues of a tenant. readers is called before each object and
-// returns the number of concurrent body reads, at least one. Chunk memory comes from chunks, and
-// emit takes ownership of a chunk even if it fails.
+// New returns the stage for the queues of a tenant. workers is called before each object and
+// returns Rows.Workers. Chunk memory comes from chunks, and emit takes ownership of a chunk even if
+// it fails.
 func New(
-	lookup func(format, compression string) (Format, error), read ReadFunc, readers func() int,
-	chunks *stages.ChunkPool, tenant string,
+	formats Registry, read ReadFunc, workers func(*stages.Job) int, chunks *stages.ChunkPool, tenant string,
 ) *Stage {
-	return &Stage{lookup: lookup, read: read, readers: readers, chunks: chunks, tenant: tenant}
+	return &Stage{formats: formats, read: read, workers: workers, chunks: chunks, tenant: tenant}
 }
 
 // Check returns the format that an intent specifies, or an *UnknownError or *EncoderError if this
 // binary cannot write the window exactly as specified.
-func Check(lookup func(format, compression string) (Format, error), in sinkapi.Intent) (Format, error) {
-	f, err := lookup(in.Format, in.Compression)
+func (r Registry) Check(in sinkapi.Intent) (Format, error) {
+	f, err := r.Lookup(in.Format, in.Compression, in.Level)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +74,7 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 	if job.Finished != nil {
 		return emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
-	f, err := Check(s.lookup, job.Intent)
+	f, err := s.formats.Check(job.Intent)
 	if err != nil {
 		return fmt.Errorf("encode queue %q: %w", job.Queue.Name, err)
 	}

@@ -27,7 +27,7 @@ func newJob(l *testWindow, f Format) *stages.Job {
 }
 
 func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
-	return New(Lookup,
+	return New(NewRegistry(),
 		func(
 			ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 		) error {
@@ -35,7 +35,7 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 				t.Errorf("reads queue %d", list.Queue)
 			}
 			return l.read(ctx, appends, into)
-		}, func() int { return 2 }, chunks, "t")
+		}, func(*stages.Job) int { return 2 }, chunks, "t")
 }
 
 // The chunks of a job form its object, cut at each MiB, with the statistics in the last one.
@@ -94,7 +94,7 @@ func TestChunksAreNotShared(t *testing.T) {
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
-	err := New(Lookup, nil, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
+	err := New(NewRegistry(), nil, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, func(c stages.Chunk) error {
 		n++
 		if c.Job != j || !c.EndOfJob || c.Data != nil {
 			t.Errorf("%+v", c)
@@ -123,18 +123,18 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := newJob(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
+	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
 		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
 	j = newJob(l, f)
 	j.Intent.Level = 9
-	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
+	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
 	j = newJob(l, f)
 	j.Intent.Format = "avro"
-	if err := New(Lookup, read, oneReader, &stages.ChunkPool{}, "t").
+	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").
 		Do(t.Context(), j, emit); !errors.As(err, &unknown) ||
 		unknown.Format != "avro" {
 		t.Errorf("other format: %v", err)

@@ -83,7 +83,7 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 		list.Partitions[i].Name = fmt.Sprintf("cust-%06d", list.Partitions[i].ID)
 	}
 	sorted := window.Sort(list)
-	return encode.Rows{Appends: sorted, List: &list, Readers: 3,
+	return encode.Rows{Appends: sorted, List: &list, Workers: 3,
 		Read: func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 			return s.Bodies(ctx, &list, appends, into)
 		}}

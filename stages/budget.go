@@ -21,9 +21,10 @@ import (
 //     so every request gets its turn.
 //  3. No request overtakes the one that is next, even if that must wait for capacity, so large
 //     requests do not starve.
-//  4. While several owners are registered, half of Limit is kept for those that hold nothing: any
-//     other owner is passed over if its request would take Used above that half. So owners whose
-//     buckets hang cannot fill the budget between them, except with one request each.
+//  4. Slow owners (see SlowOwner) together get half of Limit, or one request if that is more. They
+//     are passed over beyond that, so any number of buckets that hang leave the rest to the others.
+//  5. While several owners are registered, half of that rest is kept for those that hold nothing,
+//     so an owner with many requests cannot fill the budget.
 type Budget struct {
 	limit    int64
 	onChange func(bytes int64)
@@ -36,6 +37,15 @@ type Budget struct {
 	waiting    map[any][]*request
 	lastGrant  map[any]uint64 // sequence number of each owner's last grant
 	grants     uint64
+}
+
+// SlowOwner is an owner that knows when it is likely to hold memory for long. The budget notices a
+// change at its next Acquire or Release.
+type SlowOwner interface{ Slow() bool }
+
+func isSlow(owner any) bool {
+	o, ok := owner.(SlowOwner)
+	return ok && o.Slow()
 }
 
 type request struct {
@@ -85,6 +95,26 @@ func (b *Budget) Waiting() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.owners) > 0
+}
+
+// OthersWaiting reports whether a request of another owner, which is not slow, is blocked.
+func (b *Budget) OthersWaiting(owner any) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.owners, func(o any) bool { return o != owner && !isSlow(o) })
+}
+
+// TryAcquire charges bytes to an owner if they are free and that delays no other request. A slow
+// owner gets nothing.
+func (b *Budget) TryAcquire(owner any, bytes int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	waiting := slices.ContainsFunc(b.owners, func(o any) bool { return !isSlow(o) })
+	if waiting || isSlow(owner) || b.used+bytes > b.limit || !b.admits(owner, bytes, b.slowBytes()) {
+		return false
+	}
+	b.charge(owner, bytes)
+	return true
 }
 
 // Acquire blocks until the request is granted, and returns the amount to pass to Release. If ctx
@@ -155,18 +185,34 @@ func (b *Budget) grant() {
 	}
 }
 
-// nextOwner returns the waiting owner whose last grant is the oldest, among those that invariant 4
-// admits. The caller holds the lock.
+// nextOwner returns the waiting owner whose last grant is the oldest, among those that are
+// admitted. The caller holds the lock.
 func (b *Budget) nextOwner() (next any, ok bool) {
+	slowBytes := b.slowBytes()
 	for _, owner := range b.owners {
-		if b.registered > 1 && b.held[owner] > 0 && b.used+b.waiting[owner][0].bytes > b.limit/2 {
-			continue
-		}
-		if !ok || b.lastGrant[owner] < b.lastGrant[next] {
+		if b.admits(owner, b.waiting[owner][0].bytes, slowBytes) && (!ok || b.lastGrant[owner] < b.lastGrant[next]) {
 			next, ok = owner, true
 		}
 	}
 	return next, ok
+}
+
+// admits applies invariants 4 and 5 to a request. The caller holds the lock.
+func (b *Budget) admits(owner any, bytes, slowBytes int64) bool {
+	if isSlow(owner) {
+		return slowBytes == 0 || slowBytes+bytes <= b.limit/2
+	}
+	return b.registered <= 1 || b.held[owner] == 0 || b.used-slowBytes+bytes <= (b.limit-slowBytes)/2
+}
+
+// slowBytes returns what slow owners hold. The caller holds the lock.
+func (b *Budget) slowBytes() (sum int64) {
+	for owner, bytes := range b.held {
+		if isSlow(owner) {
+			sum += bytes
+		}
+	}
+	return sum
 }
 
 // dequeue removes a request from its owner's queue, and the owner if that was its last request. The

@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"context"
 	"time"
 
 	"queen/internal/record"
@@ -46,7 +47,7 @@ type Batch struct {
 	Watermark record.Micros // safe time minus guard: everything below it has been passed on
 }
 
-// Job is a window to be written to the bucket. It exists once its intent is applied on this node.
+// Job is a window to be written to the bucket.
 type Job struct {
 	Queue   sinkapi.QueueInfo
 	Intent  sinkapi.Intent
@@ -57,6 +58,24 @@ type Job struct {
 	// Encoding modifies it.
 	Sorted   []record.Append
 	Finished *Uploaded // set if an earlier attempt uploaded everything, so only the commit remains
+	// Confirmed is nil if Listing was made after this node had applied Intent. Otherwise the job is
+	// encoded ahead, while the previous window is uploaded. The channel is then closed once the
+	// intent is applied and its listing has turned out to be the same.
+	Confirmed chan struct{}
+}
+
+// WaitConfirmed returns nil once the job may be sent to the bucket. If it never may, its pipeline
+// fails, and the result is the cause of ctx.
+func (j *Job) WaitConfirmed(ctx context.Context) error {
+	if j.Confirmed == nil {
+		return nil
+	}
+	select {
+	case <-j.Confirmed:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // Object names one of the data objects of a window whose layout makes several.

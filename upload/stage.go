@@ -44,6 +44,7 @@ type StageOptions struct {
 // EndOfJob.
 //
 // Invariants:
+//   - Nothing of a job is sent before it is confirmed (stages.Job.WaitConfirmed).
 //   - A redo looks for a finished upload once more right before its first request, because the old
 //     owner's may have completed in the meantime; if it is there, nothing is sent and its manifest
 //     is committed.
@@ -99,6 +100,10 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 		up := *done
 		up.Job = in.Job
 		return emit(&up)
+	}
+	if err := in.Job.WaitConfirmed(ctx); err != nil {
+		in.Release()
+		return err
 	}
 	if s.window == nil {
 		cur, err := s.startWindow(ctx, in.Job)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"iter"
 	"net/http"
 	"net/http/httptest"
 	"sync"
@@ -79,24 +78,14 @@ func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 
 func (d *fakeBroker) State() *state.State     { return d.st }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
-func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{d} }
+func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }
 
 // fakeLog is a Log of which only Bodies is used.
-type fakeLog struct{ broker *fakeBroker }
+type fakeLog struct {
+	sinkapi.Log
+	broker *fakeBroker
+}
 
-func (fakeLog) SafeTime() record.Micros { panic("not used") }
-func (fakeLog) ChangedQueues(context.Context, record.Micros) ([]record.QueueID, record.Micros, error) {
-	panic("not used")
-}
-func (fakeLog) Headers(context.Context, record.QueueID, record.Micros, record.Micros) iter.Seq2[record.Header, error] {
-	panic("not used")
-}
-func (fakeLog) Listing(context.Context, record.QueueID, string, uint64) (record.Listing, error) {
-	panic("not used")
-}
-func (fakeLog) Positions(context.Context, record.QueueID, record.Micros) ([]sinkapi.Position, error) {
-	panic("not used")
-}
 func (b fakeLog) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {

@@ -1,6 +1,6 @@
 // Package codec compresses data objects. Each codec streams an object of any size into exactly one
-// zstd frame or gzip member. The output is independent of write sizes, core count and node: every
-// option is a constant, and Codec.Encoder identifies the options and the library version.
+// zstd frame or gzip member. The output is independent of write sizes, the number of workers and the
+// node. Codec.Encoder identifies the options and the library version.
 //
 // encode/registry.go pairs formats with codecs.
 package codec
@@ -8,12 +8,16 @@ package codec
 import (
 	"fmt"
 	"io"
+	"sync"
+	"sync/atomic"
+
+	"queen/stages"
 )
 
-// libVersion is the version of the compression library that go.mod requires. It is part of every
+// Library is the compression library, at the version that go.mod requires. It is part of every
 // encoder id, because a library may write other bytes from one version to the next; a test compares
 // it with the build.
-const libVersion = "v1.20.4"
+const Library = "klauspost/compress v1.20.4"
 
 // Codec is one way to compress an object.
 type Codec interface {
@@ -24,9 +28,10 @@ type Codec interface {
 	Encoder() string     // library, version and every option that affects the output
 	// Memory is the peak size of one Writer in bytes, reached when the output blocks and the data
 	// is incompressible.
-	Memory() int64
-	// Writer starts an object. Nothing else may write to w until Close or Abort has returned.
-	Writer(w io.Writer) (Writer, error)
+	Memory(workers int) int64
+	// Writer starts an object that is compressed on up to this many goroutines. Nothing else may
+	// write to w until Close or Abort has returned.
+	Writer(w io.Writer, workers int) (Writer, error)
 }
 
 // Writer compresses one object. Close and Abort wait for its goroutines to exit.
@@ -36,18 +41,45 @@ type Writer interface {
 	Abort()       // writes nothing more and frees what it holds
 }
 
-// List returns all codecs, the default first. They pool their encoders, so reuse the list across
-// objects. limiter may be nil.
-func List(limiter *CPULimiter) []Codec {
-	return []Codec{zstdCodec{pool: &encoderPool{}, limiter: limiter}, gzipCodec{pool: &encoderPool{}}, plainCodec{}}
+// List returns all codecs at all levels, the defaults first. They pool their encoders, so reuse the
+// list across objects.
+func List() []Codec {
+	var all []Codec
+	for _, level := range ZstdLevels() {
+		all = append(all, zstdCodec{level: level, encoders: &sync.Pool{}})
+	}
+	for _, level := range gzipLevels() {
+		all = append(all, gzipCodec{level: level, encoders: &sync.Pool{}, blocks: &sync.Pool{}})
+	}
+	return append(all, plainCodec{})
 }
 
-// Find returns the codec of this name.
+// Find returns the codec of this name, at its default level.
 func Find(name string) (Codec, error) {
-	for _, c := range List(nil) {
+	for _, c := range List() {
 		if c.Name() == name {
 			return c, nil
 		}
 	}
 	return nil, fmt.Errorf("unknown compression %q", name)
+}
+
+// abortableWriter wraps the output of a compressor, so that Abort can stop pending writes. It also
+// converts panics to errors: zstd writes from its own goroutine, where a panic would crash the
+// process.
+type abortableWriter struct {
+	w       io.Writer
+	aborted atomic.Bool
+}
+
+func (g *abortableWriter) Write(p []byte) (int, error) {
+	if g.aborted.Load() {
+		return 0, io.ErrClosedPipe
+	}
+	n := 0
+	err := stages.CatchPanic(func() (err error) {
+		n, err = g.w.Write(p)
+		return err
+	})
+	return n, err
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -28,10 +29,20 @@ func sampleText(n int) []byte {
 	return b.Bytes()[:n]
 }
 
+// defaults returns each codec at its default level.
+func defaults() []Codec {
+	return slices.CompactFunc(List(), func(a, b Codec) bool { return a.Name() == b.Name() })
+}
+
 func compress(t testing.TB, c Codec, data []byte, write func(w io.Writer) error) []byte {
 	t.Helper()
+	return compressWith(t, c, 2, data, write)
+}
+
+func compressWith(t testing.TB, c Codec, workers int, data []byte, write func(w io.Writer) error) []byte {
+	t.Helper()
 	var out bytes.Buffer
-	w, err := c.Writer(&out)
+	w, err := c.Writer(&out, workers)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,18 +67,18 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// P19: neither the size of the writes nor the number of processors changes the bytes, also with
+// P19: neither the size of the writes nor the number of workers changes the bytes, also with
 // io.Copy.
 func TestOutputIsIndependentOfWriteSizes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
 		data := sampleText(n)
-		for _, c := range List(nil) {
+		for _, c := range defaults() {
 			want := compress(t, c, data, nil)
 			for i := range 9 {
 				size, procs := []int{777, 1 << 20, 5_000_000}[i%3], []int{1, 8, 2}[i/3]
 				runtime.GOMAXPROCS(procs)
-				got := compress(t, c, data, func(w io.Writer) error {
+				got := compressWith(t, c, procs, data, func(w io.Writer) error {
 					for rest := data; len(rest) > 0; {
 						m := min(size, len(rest))
 						if _, err := w.Write(rest[:m]); err != nil {
@@ -98,7 +109,7 @@ func TestOutputIsIndependentOfWriteSizes(t *testing.T) {
 // Strict readers reject a second frame or member, a truncated object and a flipped bit.
 func TestStrictReaders(t *testing.T) {
 	data := sampleText(300_000)
-	for _, c := range List(nil) {
+	for _, c := range defaults() {
 		if c.Name() == "none" {
 			continue
 		}
@@ -128,10 +139,10 @@ func TestStrictReaders(t *testing.T) {
 
 // An aborted writer writes nothing more and leaves no goroutine behind, however far it was.
 func TestAbort(t *testing.T) {
-	for _, c := range List(nil) {
+	for _, c := range defaults() {
 		for _, n := range []int{0, 1000, 3 << 20} {
 			var out bytes.Buffer
-			w, err := c.Writer(&out)
+			w, err := c.Writer(&out, 2)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -160,7 +171,7 @@ func TestGzipHeader(t *testing.T) {
 }
 
 func TestFind(t *testing.T) {
-	for _, c := range List(nil) {
+	for _, c := range defaults() {
 		if f, err := Find(c.Name()); err != nil || f.Encoder() != c.Encoder() {
 			t.Errorf("%s: %v", c.Name(), err)
 		}
@@ -179,7 +190,7 @@ func FuzzChunks(f *testing.F) {
 	f.Fuzz(func(t *testing.T, piece, sizes []byte) {
 		// up to a few blocks of the encoders
 		data := bytes.Repeat(piece, 1+min(len(sizes)*len(sizes), 1<<20/(1+len(piece))))
-		for _, c := range List(nil) {
+		for _, c := range defaults() {
 			want := compress(t, c, data, nil)
 			got := compress(t, c, data, func(w io.Writer) error {
 				for i, rest := 0, data; len(rest) > 0; i++ {
@@ -207,11 +218,11 @@ func FuzzChunks(f *testing.F) {
 // FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one
 // frame: an extra byte after it is rejected.
 func FuzzReaders(f *testing.F) {
-	for i, c := range List(nil) {
+	for i, c := range defaults() {
 		f.Add(i, compress(f, c, sampleText(1000), nil))
 	}
 	f.Fuzz(func(t *testing.T, which int, data []byte) {
-		all := List(nil)
+		all := defaults()
 		c := all[uint(which)%uint(len(all))]
 		r, err := decodetest.NewReader(c.Name(), bytes.NewReader(data))
 		if err != nil {
@@ -230,8 +241,8 @@ func FuzzReaders(f *testing.F) {
 // A panic in the underlying writer becomes an error, even on the compressor's own goroutine.
 func TestWriterPanicBecomesError(t *testing.T) {
 	data := sampleText(9 << 20)
-	for _, c := range List(nil) {
-		w, err := c.Writer(panickingWriter{})
+	for _, c := range defaults() {
+		w, err := c.Writer(panickingWriter{}, 2)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,38 +1,149 @@
 package codec
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"io"
+	"sync"
 
-	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/flate"
+
+	"queen/encode/ordered"
 )
 
 const (
-	gzipLevel = 6
-	gzipID    = "klauspost/compress " + libVersion + " gzip 6"
+	// gzipBlockBytes affects the output. Blocks are compressed in parallel, as in pigz: each uses
+	// the end of the previous one as its dictionary, and ends at a byte boundary.
+	gzipBlockBytes = 512 << 10
+	gzipDictBytes  = 32 << 10
+	// gzipHeader has no time, file name or operating system (RFC 1952, section 2.3).
+	gzipHeader = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
+	// flateMemory is the size of an encoder's tables and window.
+	flateMemory = 5 << 18
 )
 
-// gzipMemory is the size of an encoder's tables and window.
-const gzipMemory = 5 << 18
+// gzipLevels returns all levels, the default first.
+func gzipLevels() []int { return []int{6, 1, 2, 3, 4, 5, 7, 8, 9} }
 
-type gzipCodec struct{ pool *encoderPool }
+type gzipCodec struct {
+	level    int
+	encoders *sync.Pool // of *flate.Writer
+	blocks   *sync.Pool // of *gzipBlock
+}
 
 var _ Codec = gzipCodec{}
 
 func (gzipCodec) Name() string        { return "gzip" }
 func (gzipCodec) Suffix() string      { return ".gz" }
 func (gzipCodec) ContentType() string { return "application/gzip" }
-func (gzipCodec) Level() int          { return gzipLevel }
-func (gzipCodec) Encoder() string     { return gzipID }
-func (gzipCodec) Memory() int64       { return gzipMemory }
+func (c gzipCodec) Level() int        { return c.level }
+func (c gzipCodec) Encoder() string   { return fmt.Sprintf("%s gzip %d b512k", Library, c.level) }
 
-// Writer starts a gzip member with no time or file name in its header.
-func (c gzipCodec) Writer(w io.Writer) (Writer, error) {
-	return c.pool.writer(w, func(w io.Writer) (compressor, error) {
-		z, err := gzip.NewWriterLevel(w, gzipLevel)
-		if err != nil {
-			return nil, fmt.Errorf("gzip encoder: %w", err)
+// Memory counts the encoders, the pending blocks and the one that is being filled.
+func (gzipCodec) Memory(workers int) int64 {
+	const block = 2 * (gzipBlockBytes + gzipDictBytes)
+	return int64(max(1, workers)*flateMemory + (ordered.MaxPending(workers)+1)*block)
+}
+
+// Writer starts a gzip member.
+func (c gzipCodec) Writer(w io.Writer, workers int) (Writer, error) {
+	z := &gzipWriter{codec: c, out: &abortableWriter{w: w}, queue: ordered.New(workers), block: c.newBlock(nil)}
+	if _, err := io.WriteString(z.out, gzipHeader); err != nil {
+		return nil, err
+	}
+	return z, nil
+}
+
+type gzipBlock struct {
+	dict, input []byte
+	output      bytes.Buffer
+}
+
+// newBlock returns an empty block that follows the given input.
+func (c gzipCodec) newBlock(previous []byte) *gzipBlock {
+	b, ok := c.blocks.Get().(*gzipBlock)
+	if !ok {
+		b = &gzipBlock{input: make([]byte, 0, gzipBlockBytes)}
+	}
+	b.dict = append(b.dict[:0], previous[max(0, len(previous)-gzipDictBytes):]...)
+	b.input = b.input[:0]
+	b.output.Reset()
+	return b
+}
+
+// compress fills the output of a block. The last one ends the DEFLATE stream.
+func (c gzipCodec) compress(b *gzipBlock, last bool) (err error) {
+	z, ok := c.encoders.Get().(*flate.Writer)
+	if !ok {
+		if z, err = flate.NewWriter(nil, c.level); err != nil {
+			return fmt.Errorf("gzip encoder: %w", err)
 		}
-		return z, nil
+	}
+	defer c.encoders.Put(z)
+	b.output.Grow(len(b.input) + 1<<10)
+	z.ResetDict(&b.output, b.dict)
+	if _, err := z.Write(b.input); err != nil {
+		return err
+	}
+	if last {
+		return z.Close()
+	}
+	return z.Flush()
+}
+
+// gzipWriter compresses one object.
+type gzipWriter struct {
+	codec gzipCodec
+	out   *abortableWriter
+	queue *ordered.Queue
+	block *gzipBlock // being filled; nil once the object has ended
+	crc   uint32
+	size  uint32 // of the input, modulo 2^32
+}
+
+func (w *gzipWriter) Write(p []byte) (n int, err error) {
+	if w.block == nil {
+		return 0, io.ErrClosedPipe
+	}
+	for n < len(p) && err == nil {
+		b := w.block
+		m := min(len(p)-n, gzipBlockBytes-len(b.input))
+		b.input = append(b.input, p[n:n+m]...)
+		n += m
+		if len(b.input) == gzipBlockBytes {
+			w.block = w.codec.newBlock(b.input)
+			err = w.add(b, false)
+		}
+	}
+	return n, err
+}
+
+func (w *gzipWriter) add(b *gzipBlock, last bool) error {
+	w.crc = crc32.Update(w.crc, crc32.IEEETable, b.input)
+	w.size += uint32(len(b.input))
+	return w.queue.Add(func() error { return w.codec.compress(b, last) }, func() error {
+		defer w.codec.blocks.Put(b)
+		_, err := w.out.Write(b.output.Bytes())
+		return err
 	})
+}
+
+func (w *gzipWriter) Close() error {
+	b := w.block
+	if b == nil {
+		return nil
+	}
+	w.block = nil
+	_ = w.add(b, true) // Wait returns the error
+	if err := w.queue.Wait(); err != nil {
+		return err
+	}
+	return binary.Write(w.out, binary.LittleEndian, [2]uint32{w.crc, w.size})
+}
+
+func (w *gzipWriter) Abort() {
+	w.block = nil
+	w.queue.Abort(io.ErrClosedPipe)
 }

@@ -38,33 +38,40 @@ func randomBytes(n int) []byte {
 // An encoder's peak memory is close to Memory. The peak occurs when the data is incompressible and
 // the upload hangs, so that all buffers are full.
 func TestMemoryMatchesEstimate(t *testing.T) {
-	for _, c := range List(nil) {
-		synctest.Test(t, func(t *testing.T) {
-			data := randomBytes(24 << 20)
-			before := heaptest.Live()
-			object := &blockingWriter{pass: 9 << 20, wait: make(chan struct{})}
-			w, err := c.Writer(object)
-			if err != nil {
-				t.Fatal(err)
+	data := randomBytes(24 << 20)
+	for _, workers := range []int{1, 2, 5} {
+		for _, c := range List() {
+			if c.Name() != "gzip" || c.Level() == 6 || c.Level() == 9 {
+				synctest.Test(t, func(t *testing.T) { checkMemory(t, c, workers, data) })
 			}
-			done := make(chan struct{})
-			go func() {
-				defer close(done)
-				for err == nil {
-					_, err = w.Write(data)
-				}
-			}()
-			synctest.Wait()
-			used := heaptest.Live() - before
-			close(object.wait)
-			<-done
-			w.Abort()
-			if used > c.Memory()+64<<10 || used < c.Memory()*3/4 {
-				t.Errorf("%s took %d bytes, Memory says %d", c.Name(), used, c.Memory())
-			}
-			runtime.KeepAlive(data)
-		})
+		}
 	}
+}
+
+func checkMemory(t *testing.T, c Codec, workers int, data []byte) {
+	before := heaptest.Live()
+	object := &blockingWriter{pass: 9 << 20, wait: make(chan struct{})}
+	w, err := c.Writer(object, workers)
+	if err != nil {
+		t.Fatal(err)
+	}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for err == nil {
+			_, err = w.Write(data)
+		}
+	}()
+	synctest.Wait()
+	used := heaptest.Live() - before
+	close(object.wait)
+	<-done
+	w.Abort()
+	// Pooled gzip encoders do not survive the collections of heaptest.Live.
+	if limit := c.Memory(workers); used > limit+64<<10 || used < limit*3/4 && c.Name() != "gzip" {
+		t.Errorf("%s %d with %d workers took %d bytes, Memory says %d", c.Name(), c.Level(), workers, used, limit)
+	}
+	runtime.KeepAlive(data)
 }
 
 // Encoders are reused: later objects allocate almost nothing, and after a while without objects
@@ -72,12 +79,12 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 func TestEncodersArePooled(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test runs the garbage collector
 	data := sampleText(3 << 20)
-	for _, c := range List(nil) {
+	for _, c := range defaults() {
 		if c.Name() == "none" {
 			continue
 		}
 		one := func() {
-			w, err := c.Writer(io.Discard)
+			w, err := c.Writer(io.Discard, 2)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -95,7 +102,7 @@ func TestEncodersArePooled(t *testing.T) {
 		for i := 0; i < 50 && least > first/10; i++ {
 			least = min(least, allocated(one))
 		}
-		if first < c.Memory()/4 || least > first/10 {
+		if first < c.Memory(2)/4 || least > first/10 {
 			t.Errorf("%s: %d bytes for the first object, %d for another", c.Name(), first, least)
 		}
 		if idle := heaptest.Live() - before; idle > 64<<10 {
@@ -118,9 +125,9 @@ func allocated(fn func()) int64 {
 func TestReusedEncoders(t *testing.T) {
 	big, raw := sampleText(2<<20+77), randomBytes(2<<20+1)
 	objects := [][]byte{big, nil, []byte("x"), big[:128<<10], raw, big[1<<20:], big[:128<<10+1], big[77:], big}
-	for i, c := range List(nil) {
+	for i, c := range defaults() {
 		for n, data := range objects {
-			want := compress(t, List(nil)[i], data, nil)
+			want := compress(t, defaults()[i], data, nil)
 			if got := compress(t, c, data, nil); !bytes.Equal(got, want) {
 				t.Errorf("%s: object %d of %d bytes differs", c.Name(), n, len(data))
 			}
@@ -134,7 +141,7 @@ func TestReusedEncoders(t *testing.T) {
 // failObjects starts two objects: one is aborted, and the writes of the other fail.
 func failObjects(t *testing.T, c Codec, data []byte) {
 	t.Helper()
-	w, err := c.Writer(io.Discard)
+	w, err := c.Writer(io.Discard, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +149,7 @@ func failObjects(t *testing.T, c Codec, data []byte) {
 	w.Abort()
 	broken := &blockingWriter{pass: 100, wait: make(chan struct{})}
 	close(broken.wait)
-	if w, err = c.Writer(broken); err != nil {
+	if w, err = c.Writer(broken, 2); err != nil {
 		t.Fatal(err)
 	}
 	_, werr := w.Write(data)
@@ -155,8 +162,8 @@ func failObjects(t *testing.T, c Codec, data []byte) {
 // about 1.5 GiB or 3,000 objects of any size.
 func TestOutputSurvivesCounterWraparound(t *testing.T) {
 	data := sampleText(700)
-	for i, c := range List(nil) {
-		want := compress(t, List(nil)[i], data, nil)
+	for i, c := range defaults() {
+		want := compress(t, defaults()[i], data, nil)
 		for n := range rounds.Of(8000, 300) {
 			if got := compress(t, c, data, nil); !bytes.Equal(got, want) {
 				t.Fatalf("%s: object %d differs", c.Name(), n)
@@ -167,11 +174,11 @@ func TestOutputSurvivesCounterWraparound(t *testing.T) {
 
 // The Writer of an object that has ended cannot write to the next object.
 func TestClosedWriterCannotAffectNextObject(t *testing.T) {
-	for _, c := range List(nil) {
+	for _, c := range defaults() {
 		if c.Name() == "none" {
 			continue
 		}
-		old, err := c.Writer(io.Discard)
+		old, err := c.Writer(io.Discard, 2)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -200,13 +207,13 @@ func TestClosedWriterCannotAffectNextObject(t *testing.T) {
 // BenchmarkObjects measures the cost of an object beyond its bytes.
 func BenchmarkObjects(b *testing.B) {
 	for _, n := range []int{1000, 200_000, 24 << 20} {
-		for _, c := range List(nil) {
+		for _, c := range defaults() {
 			data := sampleText(n)
 			b.Run(fmt.Sprintf("%s of %d bytes", c.Name(), n), func(b *testing.B) {
 				b.ReportAllocs()
 				b.SetBytes(int64(n))
 				for b.Loop() {
-					w, err := c.Writer(io.Discard)
+					w, err := c.Writer(io.Discard, 2)
 					if err != nil {
 						b.Fatal(err)
 					}

@@ -12,9 +12,9 @@ func (plainCodec) Suffix() string      { return "" }
 func (plainCodec) ContentType() string { return "" }
 func (plainCodec) Level() int          { return 0 }
 func (plainCodec) Encoder() string     { return "plain" }
-func (plainCodec) Memory() int64       { return 0 }
+func (plainCodec) Memory(int) int64    { return 0 }
 
-func (plainCodec) Writer(w io.Writer) (Writer, error) {
+func (plainCodec) Writer(w io.Writer, _ int) (Writer, error) {
 	return &plainWriter{abortableWriter: abortableWriter{w: w}}, nil
 }
 

@@ -3,30 +3,33 @@ package codec
 import (
 	"fmt"
 	"io"
+	"sync"
 
 	"github.com/klauspost/compress/zstd"
 )
 
-// These options affect the output. Jobs of four zstd windows are compressed in parallel within one
-// frame. The concurrency must be a constant of at least 2, because with 1 the library silently
-// switches to a mode that writes different bytes.
+// zstdWindow affects the output. The library splits a frame into jobs of four windows, and
+// compresses those in parallel.
 const (
-	zstdLevel       = zstd.SpeedDefault // level 3
-	zstdConcurrency = 2
-	zstdWindow      = 512 << 10
-	zstdID          = "klauspost/compress " + libVersion + " zstd default w512k jobs"
+	zstdWindow   = 512 << 10
+	zstdJobBytes = 4 * zstdWindow
 )
 
-// zstdMemory is the peak size of an encoder: three block encoders (7 MiB), the input of five jobs
-// (10 MiB), and the output of four (10 MiB for incompressible data).
-const zstdMemory = 28 << 20
-
-// zstdJobBytes is the input size of a job, which the library fixes at four windows.
-const zstdJobBytes = 4 * zstdWindow
+// ZstdLevels returns the zstd levels at which the library's output changes, the default first.
+// docs/tuning.md compares them.
+func ZstdLevels() []int { return []int{1, 3, 6} }
 
 type zstdCodec struct {
-	pool    *encoderPool
-	limiter *CPULimiter // may be nil
+	level int
+	// encoders reuses *zstdEncoder across objects, because a new one allocates tens of megabytes.
+	// Only an encoder that was closed without an error returns to it. It writes the same bytes as a
+	// new one (TestReusedEncoders).
+	encoders *sync.Pool
+}
+
+type zstdEncoder struct {
+	*zstd.Encoder
+	concurrency int
 }
 
 var _ Codec = zstdCodec{}
@@ -34,23 +37,43 @@ var _ Codec = zstdCodec{}
 func (zstdCodec) Name() string        { return "zstd" }
 func (zstdCodec) Suffix() string      { return ".zst" }
 func (zstdCodec) ContentType() string { return "application/zstd" }
-func (zstdCodec) Level() int          { return 3 }
-func (zstdCodec) Encoder() string     { return zstdID }
-func (zstdCodec) Memory() int64       { return zstdMemory }
+func (c zstdCodec) Level() int        { return c.level }
 
-// Writer starts a zstd frame.
-func (c zstdCodec) Writer(w io.Writer) (Writer, error) {
-	if c.limiter == nil {
-		return c.newFrame(w)
-	}
-	return c.limiter.writer(w, zstdJobBytes, c.newFrame)
+func (c zstdCodec) Encoder() string {
+	return fmt.Sprintf("%s zstd %s w512k jobs", Library, zstd.EncoderLevelFromZstd(c.level))
 }
 
-func (c zstdCodec) newFrame(w io.Writer) (Writer, error) {
-	return c.pool.writer(w, func(w io.Writer) (compressor, error) {
-		e, err := zstd.NewWriter(w,
-			zstd.WithEncoderLevel(zstdLevel),
-			zstd.WithEncoderConcurrency(zstdConcurrency),
+// Memory counts the library's block encoders, and the input and output of its jobs.
+func (c zstdCodec) Memory(workers int) int64 {
+	const input, output = zstdJobBytes, zstdJobBytes * 5 / 4
+	encoders := int64(max(2, workers)+1) * (ZstdTables(c.level) + 5<<18)
+	if workers <= 1 {
+		return encoders + 2*input + output
+	}
+	return encoders + int64(workers+3)*input + int64(workers+2)*output
+}
+
+// ZstdTables returns the size in bytes of the hash tables of one zstd encoder.
+func ZstdTables(level int) int64 {
+	switch zstd.EncoderLevelFromZstd(level) {
+	case zstd.SpeedFastest:
+		return 256 << 10
+	case zstd.SpeedDefault:
+		return 5 << 18
+	default:
+		return 17 << 18
+	}
+}
+
+// Writer starts a zstd frame.
+func (c zstdCodec) Writer(w io.Writer, workers int) (Writer, error) {
+	// With a concurrency of 1, the library switches to a mode that writes different bytes.
+	concurrency := max(2, workers)
+	z, ok := c.encoders.Get().(*zstdEncoder)
+	if !ok || z.concurrency != concurrency {
+		encoder, err := zstd.NewWriter(nil,
+			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(c.level)),
+			zstd.WithEncoderConcurrency(concurrency),
 			zstd.WithConcurrentBlocks(true),
 			zstd.WithWindowSize(zstdWindow),
 			zstd.WithEncoderCRC(true),
@@ -59,6 +82,58 @@ func (c zstdCodec) newFrame(w io.Writer) (Writer, error) {
 		if err != nil {
 			return nil, fmt.Errorf("zstd encoder: %w", err)
 		}
-		return e, nil
-	})
+		z = &zstdEncoder{Encoder: encoder, concurrency: concurrency}
+	}
+	out := &abortableWriter{w: w}
+	z.Reset(out)
+	return &zstdWriter{z: z, out: out, pool: c.encoders, serial: workers <= 1}, nil
+}
+
+// zstdWriter compresses one object.
+type zstdWriter struct {
+	z        *zstdEncoder // nil once the object has ended
+	out      *abortableWriter
+	pool     *sync.Pool
+	serial   bool // wait for each job before filling the next
+	buffered int  // input bytes of the next job
+}
+
+func (w *zstdWriter) Write(p []byte) (n int, err error) {
+	if w.z == nil {
+		return 0, io.ErrClosedPipe
+	}
+	for n < len(p) {
+		m, err := w.z.Write(p[n:min(len(p), n+zstdJobBytes-w.buffered)])
+		n += m
+		w.buffered = (w.buffered + m) % zstdJobBytes
+		if err == nil && w.serial && w.buffered == 0 {
+			err = w.z.Flush() // between two jobs, this only waits and does not change the output
+		}
+		if err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+func (w *zstdWriter) Close() error {
+	z := w.z
+	if z == nil {
+		return nil
+	}
+	w.z = nil
+	if err := z.Close(); err != nil {
+		return err
+	}
+	z.Reset(nil)
+	w.pool.Put(z)
+	return nil
+}
+
+func (w *zstdWriter) Abort() {
+	if w.z != nil {
+		w.out.aborted.Store(true)
+		_ = w.z.Close() // expected to fail, because the output is aborted
+		w.z = nil
+	}
 }

@@ -61,7 +61,7 @@ func (f Format) Writer() string {
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
 // Memory is the peak memory for encoding one object, in bytes, which is that of the compressor.
-func (f Format) Memory() int64 { return f.codec.Memory() }
+func (f Format) Memory(workers int) int64 { return f.codec.Memory(workers) }
 
 // Codec is the compressor.
 func (f Format) Codec() codec.Codec { return f.codec }
@@ -74,7 +74,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	if err != nil {
 		return stages.Stats{}, err
 	}
-	z, err := f.codec.Writer(w)
+	z, err := f.codec.Writer(w, r.Workers)
 	if err != nil {
 		return stages.Stats{}, err
 	}

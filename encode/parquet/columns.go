@@ -21,10 +21,7 @@ func (e *encoder) writeGroup() error {
 	if e.groups++; e.groups > maxGroups {
 		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
 	}
-	out, err := e.w.AppendRowGroupChecked()
-	if err != nil {
-		return err
-	}
+	group := e.w.metadata.AppendRowGroup()
 	for index, write := range []func(file.ColumnChunkWriter) error{
 		partitionColumn: e.writePartitions,
 		offsetColumn:    e.writeInts(func(s *span, nth int64) int64 { return s.base + nth }),
@@ -32,7 +29,7 @@ func (e *encoder) writeGroup() error {
 		tsColumn:        e.writeInts(func(s *span, _ int64) int64 { return int64(s.ts) }),
 		payloadColumn:   e.writePayloads,
 	} {
-		column, err := out.NextColumn()
+		column, err := e.w.newColumn(group, e.groups-1, index)
 		if err != nil {
 			return err
 		}
@@ -42,9 +39,12 @@ func (e *encoder) writeGroup() error {
 		if n := column.RowsWritten(); n != e.group.rows {
 			return fmt.Errorf("column %d: the Parquet library accepted %d of %d values", index, n, e.group.rows)
 		}
+		if err := column.Close(); err != nil {
+			return fmt.Errorf("column %s: %w", column.Descr().Name(), err)
+		}
 	}
 	e.written += int64(e.group.rows)
-	return out.Close()
+	return e.w.finishGroup(group, e.groups-1, e.group.rows)
 }
 
 // pageSize tracks the size of the current page. We end pages ourselves (see properties), so that

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/apache/arrow-go/v18/parquet/file"
-
 	"queen/encode/rows"
 	"queen/internal/record"
 )
@@ -29,7 +27,7 @@ import (
 //     transaction ids from there on.
 type encoder struct {
 	rows    rows.Rows
-	w       *file.Writer
+	w       *fileWriter
 	ids     idReader
 	payload *stream
 	txIDs   *stream // nil while they are buffered in the group
@@ -60,23 +58,14 @@ type span struct {
 
 // encode writes the object; Format.Encode has checked the order of the rows.
 func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
-	node, err := recordSchema()
-	if err != nil {
-		return err
-	}
-	kv, err := footerMetadata(r)
-	if err != nil {
-		return err
-	}
-	out, err := file.NewParquetWriterWithError(w, node, file.WithWriterProps(f.properties(r)),
-		file.WithWriteMetadata(kv))
+	out, err := newFileWriter(f, w, r)
 	if err != nil {
 		return err
 	}
 	e := &encoder{rows: r, w: out}
 	defer e.close()
 	e.ids = idReader{s: e.startStream(ctx, 0, 1, newIDFormatter), last: idRecord{appendIndex: -1}}
-	e.payload = e.startStream(ctx, 0, r.Readers-1, valueFormatter(payloadField))
+	e.payload = e.startStream(ctx, 0, r.Workers-1, valueFormatter(payloadField))
 	for {
 		if err := e.collectGroup(ctx); err != nil {
 			return err
@@ -94,12 +83,13 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 func (e *encoder) startStream(ctx context.Context, from, readers int, f func(rows.ReserveFunc) rows.Formatter) *stream {
 	r := e.rows
 	r.Appends = r.Appends[from:]
-	r.Readers = readers
+	r.Workers = readers
 	return openStream(ctx, r, f)
 }
 
-// close stops all streams.
+// close stops all goroutines.
 func (e *encoder) close() {
+	e.w.abort()
 	for _, s := range []*stream{e.ids.s, e.payload, e.txIDs} {
 		if s != nil {
 			s.close()
@@ -192,11 +182,5 @@ func (e *encoder) finish() error {
 		return fmt.Errorf("read %d records, but the listing has %d: %w",
 			e.written, e.rows.List.Records, record.ErrCorrupt)
 	}
-	if err := e.w.Close(); err != nil {
-		return err
-	}
-	if n := int64(e.w.NumRows()); n != e.written {
-		return fmt.Errorf("the Parquet library wrote %d of %d records", n, e.written)
-	}
-	return nil
+	return e.w.close()
 }

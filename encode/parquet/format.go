@@ -10,20 +10,20 @@ import (
 	"fmt"
 	"io"
 	"runtime"
+	"sync"
 
 	"github.com/apache/arrow-go/v18/parquet/compress"
 
+	"queen/encode/codec"
+	"queen/encode/ordered"
 	"queen/encode/rows"
 	"queen/internal/pagecodec"
 	"queen/stages"
 )
 
-// Versions of the libraries that affect the output, as go.mod requires them. They are part of every
-// encoder id; a test compares them with the build.
-const (
-	arrowVersion    = "v18.8.0"
-	compressVersion = "v1.20.4"
-)
+// arrowVersion affects the output, so it is part of every encoder id. A test compares it with the
+// build.
+const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding or the footer change.
@@ -37,18 +37,21 @@ type Format struct {
 	name  string
 	level int // as an intent records it
 	codec compress.Compression
-	id    string // library and options of the codec
+	id    string     // library and options of the codec
+	pages *sync.Pool // of *pageBuffer
 }
 
-// List returns all Parquet formats, the default first.
+// List returns all Parquet formats at all levels, the defaults first.
 func List() []Format {
-	const library = "klauspost/compress " + compressVersion
-	return []Format{
-		{name: "zstd", level: pagecodec.Level, codec: compress.Codecs.Zstd, id: library + " " + pagecodec.ID},
-		// The snappy encoder has separate assembly for each architecture, with no guarantee of
-		// identical output.
-		{name: "snappy", codec: compress.Codecs.Snappy, id: library + " snappy " + runtime.GOARCH},
+	var all []Format
+	for _, level := range codec.ZstdLevels() {
+		id := codec.Library + " " + pagecodec.ID(level)
+		all = append(all, Format{name: "zstd", level: level, codec: compress.Codecs.Zstd, id: id, pages: &sync.Pool{}})
 	}
+	// The snappy encoder has separate assembly for each architecture, with no guarantee of
+	// identical output.
+	id := codec.Library + " snappy " + runtime.GOARCH
+	return append(all, Format{name: "snappy", codec: compress.Codecs.Snappy, id: id, pages: &sync.Pool{}})
 }
 
 // Name is the format as settings, intents and manifests spell it.
@@ -78,16 +81,21 @@ func (f Format) Encoder() string {
 }
 
 // Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers the
-// ids of a row group, three copies of a page (values, page, compressed page) or the partition
-// dictionary, the compressor, and the buffers of the additional streams.
+// ids of a row group, the page being built (values, page) or the partition dictionary, the pages
+// being compressed, their compressors, and the buffers of the additional streams.
 //
 // A record larger than a page needs up to eight times its size in addition (contract section 4):
 // the read buffer, the value buffer while it grows to the next power of two, the page, and the
 // compressed page.
-func (Format) Memory() int64 {
+func (f Format) Memory(workers int) int64 {
+	const page = pageBytes + pageSlack
 	ids := max(maxBufferedTxIDs, extraBuffers*rows.BufferBytes) // buffered, or read by the third stream
-	return int64(ids + spansBytes + max(3*(pageBytes+pageSlack), dictionaryMemory) + pagecodec.Memory + footerMemory +
-		extraBuffers*rows.BufferBytes)
+	fixed := int64(ids + spansBytes + max(3*page, dictionaryMemory) + footerMemory + extraBuffers*rows.BufferBytes)
+	compressor := pagecodec.Memory + codec.ZstdTables(f.level)
+	if workers <= 1 {
+		return fixed + compressor
+	}
+	return fixed + int64(workers+1)*compressor + int64(ordered.MaxPending(workers))*2*page
 }
 
 // Encode writes the rows to w as one object. If they are out of order, it fails before writing

@@ -48,7 +48,7 @@ func (w *window) rows(readers int) rows.Rows {
 		})
 	}
 	return rows.Rows{
-		Appends: list.Appends, List: &list, Readers: readers, Queue: "orders", Tenant: record.DefaultTenant,
+		Appends: list.Appends, List: &list, Workers: readers, Queue: "orders", Tenant: record.DefaultTenant,
 		Read: rowstest.Read(w.bodies),
 	}
 }

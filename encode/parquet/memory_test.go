@@ -90,8 +90,8 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 		name, w := c.name, c.w()
 		object := len(mustEncode(t, snappy(), w.rows(readers)))
 		peak := peakMemory(t, w, readers, 1000, object/5, object/2, object*3/4)
-		t.Logf("%s: %d KiB of %d", name, peak>>10, (zstd().Memory()+rows.Memory(readers))>>10)
-		if limit := zstd().Memory() + rows.Memory(readers); peak > limit || peak < limit/5 {
+		t.Logf("%s: %d KiB of %d", name, peak>>10, (zstd().Memory(readers)+rows.Memory(readers))>>10)
+		if limit := zstd().Memory(readers) + rows.Memory(readers); peak > limit || peak < limit/5 {
 			t.Errorf("%s: %d bytes are held, the limit is %d", name, peak, limit)
 		}
 	}
@@ -105,7 +105,7 @@ func TestMemoryOfALargeRecord(t *testing.T) {
 	object := len(mustEncode(t, snappy(), w.rows(2)))
 	peak := peakMemory(t, w, 2, 1000, object/3, object/2, object*3/4)
 	t.Logf("%d MiB, %.1f times the record", peak>>20, float64(peak)/size)
-	if limit := zstd().Memory() + rows.Memory(2) + 8*size; peak > limit || peak < 3*size {
+	if limit := zstd().Memory(2) + rows.Memory(2) + 8*size; peak > limit || peak < 3*size {
 		t.Errorf("%d bytes are held, want at most %d", peak, limit)
 	}
 }

@@ -35,7 +35,7 @@ type Formatter interface {
 }
 
 // Pump reads and formats rows concurrently, and writes them to w in order. The output does not
-// depend on r.Readers.
+// depend on r.Workers.
 //
 // Invariants:
 //   - Appends are split deterministically into tasks of about 1 MiB of formatted output.
@@ -43,7 +43,7 @@ type Formatter interface {
 //     tasks.
 //   - A worker formats its task into its own buffer. When the buffer is full or the task ends, it
 //     waits until all earlier tasks are written, then swaps the buffer for the one written last. So
-//     there are always Readers+1 buffers, and no worker waits for a free one.
+//     there are always Workers+1 buffers, and no worker waits for a free one.
 //   - A record larger than a buffer is formatted only after everything before it is written, so at
 //     most one is in memory.
 //   - Only the caller's goroutine writes to w, in task order. Workers also take tasks in order, so
@@ -51,7 +51,7 @@ type Formatter interface {
 //   - The first error from a worker, w or ctx stops everything and is returned.
 //   - When Pump returns, all its goroutines have ended.
 func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFunc) Formatter) error {
-	readers := max(r.Readers, 1)
+	readers := max(r.Workers, 1)
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pump{rows: r, tasks: make(chan *task, readers+1), fail: cancel, written: make(chan []byte, 1)}
 	p.chooseSizes()

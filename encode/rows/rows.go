@@ -23,8 +23,9 @@ type Rows struct {
 	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. It is
 	// called by several goroutines.
 	Read func(ctx context.Context, appends []record.Append, into func(i int, body record.Body) error) error
-	// Readers is the number of concurrent body reads, at least 1. It does not affect the output.
-	Readers int
+	// Workers is how many goroutines read bodies, and how many compress; at least 1. It does not
+	// affect the output.
+	Workers int
 	// Queue and Tenant are names, for formats that store them as metadata.
 	Queue, Tenant string
 }

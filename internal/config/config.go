@@ -83,6 +83,7 @@ type Sink struct {
 	SSE, SSEKMSKeyID                 string
 
 	Format, Compression, ParquetCodec, Layout, Align, Start string
+	CompressionLevel                                        int // 0 = the codec's default
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration

@@ -355,6 +355,12 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.ParquetCodec },
 		},
 		{
+			Env: "QUEEN_S3_COMPRESSION_LEVEL", Scope: PerSink, Kind: Number, Default: "0", Max: 9, Unit: 1,
+			Purpose: "the level of zstd or gzip: a higher one is slower, and usually smaller; " +
+				"0 selects 1 for zstd and 6 for gzip, and zstd rounds down to 1, 3 or 6",
+			field: func(c *Config) any { return &c.Sink.CompressionLevel },
+		},
+		{
 			Env: "QUEEN_S3_LAYOUT", Scope: PerSink, Kind: Choice, Default: "merged", Noun: "layout",
 			Options: []Option{
 				{Value: "merged", Description: "is one object per window"},
@@ -421,7 +427,7 @@ func nodeSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_FETCH_CONCURRENCY", Scope: Node, Kind: Number, Default: "4", Min: 1, Max: 256, Unit: 1,
-			Purpose: "how many reads of a queue's log are in flight at once; the throttle for a backfill",
+			Purpose: "how many cores read and compress one window, at most; the throttle for a backfill",
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },
 		},
 		{

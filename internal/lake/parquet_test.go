@@ -39,7 +39,7 @@ func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 	}
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
-		Appends: list.Appends, List: &list, Readers: 1, Queue: queue, Tenant: tenant,
+		Appends: list.Appends, List: &list, Workers: 1, Queue: queue, Tenant: tenant,
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {

@@ -35,11 +35,11 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	}
 	log := logline.Named(n.opts.Log, "queen-s3")
 	shared := sink.NewShared(sink.SharedOptions{
-		Memory:     node.MemoryBytes,
-		Threads:    node.Threads,
-		Held:       r.tuner.setHeld,
-		Pushes:     r.pushes,
-		Processors: processors.Count,
+		Memory:  node.MemoryBytes,
+		Threads: node.Threads,
+		Held:    r.tuner.setHeld,
+		Cores:   processors.Count(),
+		Pushing: r.tuner.pushing,
 	})
 	connect := func(cfg *config.Sink) sink.Options {
 		return sink.Options{

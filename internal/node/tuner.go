@@ -5,6 +5,7 @@ import (
 	"math"
 	"runtime/metrics"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -34,6 +35,8 @@ type tuner struct {
 	set    func(Tuning)
 	budget int64 // QUEEN_S3_MEMORY_MB, in bytes
 
+	pushingFor atomic.Int32 // samples until pushing returns false
+
 	mu      sync.Mutex
 	bytes   int64 // currently held by the sinks
 	peak    int64 // maximum of bytes since the last poll
@@ -56,6 +59,8 @@ const (
 	maxHeapGrowth    = 32 << 20 // bytes
 	// heapSampleInterval limits for how long a growing heap keeps a GOGC that is too high.
 	heapSampleInterval = 100 * time.Millisecond
+	// pushingSamples is for how many samples a push counts as recent.
+	pushingSamples = 3
 )
 
 // newTuner first restores the defaults, which an earlier node in this process may have changed.
@@ -79,11 +84,18 @@ func (t *tuner) setHeld(bytes int64) {
 func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() uint64) {
 	polls, samples := time.Tick(interval), time.Tick(heapSampleInterval)
 	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	for last := pushes(); ; {
+	last := pushes()
+	for sampled := last; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-samples:
+			if now := pushes(); now != sampled {
+				sampled = now
+				t.pushingFor.Store(pushingSamples)
+			} else if t.pushingFor.Load() > 0 {
+				t.pushingFor.Add(-1)
+			}
 			metrics.Read(live)
 			t.setLive(int64(live[0].Value.Uint64()))
 		case <-polls:
@@ -93,6 +105,9 @@ func (t *tuner) run(ctx context.Context, interval time.Duration, pushes func() u
 		}
 	}
 }
+
+// pushing reports whether there was a push recently.
+func (t *tuner) pushing() bool { return t.pushingFor.Load() > 0 }
 
 func (t *tuner) setLive(bytes int64) {
 	t.mu.Lock()

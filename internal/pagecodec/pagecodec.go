@@ -16,40 +16,41 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// These options affect the bytes of a page. ID identifies them, and Level is the level that
-// WriterProperties must request.
-const (
-	Level  = 3
-	window = 1 << 20
-	ID     = "zstd default w1m pages"
-)
+// window affects the bytes of a page.
+const window = 1 << 20
 
-// Memory is the size of an active encoder in bytes: two windows of history, the tables and a block.
-const Memory = 5 << 20
+// ID identifies the options that affect the bytes of a page at a zstd level.
+func ID(level int) string { return "zstd " + zstd.EncoderLevelFromZstd(level).String() + " w1m pages" }
+
+// Memory is the size of an active encoder in bytes, without its hash tables: two windows of history
+// and a block.
+const Memory = 7 << 19
 
 func init() { compress.RegisterCodec(compress.Codecs.Zstd, &codec{}) }
 
 // codec reuses encoders; those not used for a while are freed. A kept encoder owns no channel and
 // no goroutine, so that tests in different synctest bubbles can share it. That holds for a stream
 // encoder with a concurrency of 1, but not for EncodeAll and decoders.
-type codec struct{ encoders sync.Pool }
+type codec struct {
+	encoders [zstd.SpeedBestCompression + 1]sync.Pool // by level
+}
 
 var _ compress.ErrorCodec = (*codec)(nil)
 
-// EncodeLevel writes one frame. It ignores the requested level, since there is only one, which ID
-// names.
-func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
-	z, ok := c.encoders.Get().(*zstd.Encoder)
+// EncodeLevel writes one frame.
+func (c *codec) EncodeLevel(dst, src []byte, level int) []byte {
+	speed := zstd.EncoderLevelFromZstd(level)
+	z, ok := c.encoders[speed].Get().(*zstd.Encoder)
 	if !ok {
 		var err error
-		z, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedDefault), zstd.WithWindowSize(window),
+		z, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(speed), zstd.WithWindowSize(window),
 			zstd.WithEncoderConcurrency(1),
 			zstd.WithEncoderCRC(true), zstd.WithZeroFrames(true))
 		if err != nil {
 			panic(err) // the options are constants; the interface has no error result, and arrow-go recovers
 		}
 	}
-	defer c.encoders.Put(z)
+	defer c.encoders[speed].Put(z)
 	out := bytes.NewBuffer(dst[:0])
 	z.ResetContentSize(out, int64(len(src)))
 	_, err := z.Write(src)
@@ -61,7 +62,7 @@ func (c *codec) EncodeLevel(dst, src []byte, _ int) []byte {
 }
 
 // Encode implements compress.Codec.
-func (c *codec) Encode(dst, src []byte) []byte { return c.EncodeLevel(dst, src, Level) }
+func (c *codec) Encode(dst, src []byte) []byte { return c.EncodeLevel(dst, src, 1) }
 
 // CompressBound returns an upper bound for the compressed size of n bytes. Incompressible data is
 // stored in raw blocks of 128 KiB.

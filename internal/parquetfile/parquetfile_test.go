@@ -45,7 +45,7 @@ func encodeObject(t testing.TB, codec string, names []string, payloads ...string
 	}
 	var out bytes.Buffer
 	_, err = f.Encode(t.Context(), &out, encode.Rows{
-		Appends: list.Appends, List: &list, Readers: 1, Queue: "q", Tenant: "t",
+		Appends: list.Appends, List: &list, Workers: 1, Queue: "q", Tenant: "t",
 		Read: rowstest.Read(bodies),
 	})
 	if err != nil {

@@ -3,7 +3,11 @@
 package record
 
 import (
+	"bufio"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"iter"
 	"math"
 )
@@ -144,6 +148,31 @@ type Listing struct {
 	Weight       int64       // of all appends, bytes
 	MinTS, MaxTS Micros      // lowest and highest timestamp; meaningless when there is no append
 	Lost         []Range
+}
+
+// Digest returns a SHA-256 of everything in the listing. It is not stored anywhere.
+func (l *Listing) Digest() [sha256.Size]byte {
+	hash := sha256.New()
+	w := bufio.NewWriter(hash)
+	_, _ = fmt.Fprintln(w, l.K, int64(l.Start), int64(l.End), l.Queue, l.Gen, l.Records, l.Weight,
+		int64(l.MinTS), int64(l.MaxTS), len(l.Appends), len(l.Partitions))
+	for _, a := range l.Appends {
+		b := w.AvailableBuffer()
+		for _, field := range [...]uint32{a.Partition, a.Seg, a.Off, a.Len, a.Checksum} {
+			b = binary.LittleEndian.AppendUint32(b, field)
+		}
+		_, _ = w.Write(b)
+	}
+	for _, p := range l.Partitions {
+		b := binary.AppendUvarint(w.AvailableBuffer(), uint64(p.ID))
+		b = binary.AppendUvarint(b, uint64(len(p.Name)))
+		_, _ = w.Write(append(b, p.Name...))
+	}
+	for _, r := range l.Lost {
+		_, _ = fmt.Fprintf(w, "%q %d %d\n", r.Partition, r.From, r.To)
+	}
+	_ = w.Flush() // a hash cannot fail
+	return [sha256.Size]byte(hash.Sum(nil))
 }
 
 // Errors that callers branch on.

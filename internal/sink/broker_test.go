@@ -27,15 +27,16 @@ type fakeBroker struct {
 	parts  record.PartitionID
 	behind bool // this node has not applied the intents yet
 	// all queues are deleted: their appends are only visible to the listing of an open window
-	hidden  bool
-	readErr error                  // error of every read of bodies
-	panics  bool                   // reading bodies panics
-	pollErr error                  // error of ChangedQueues
-	hooks   hooks                  // at "poll" and "list"
-	polls   int                    // number of calls of ChangedQueues
-	stuck   chan struct{}          // reads of bodies wait until it is closed
-	reads   map[record.QueueID]int // number of reads that had to wait, by queue
-	pad     int                    // minimum length of the text field in payloads
+	hidden   bool
+	readErr  error                  // error of every read of bodies
+	panics   bool                   // reading bodies panics
+	pollErr  error                  // error of ChangedQueues
+	hooks    hooks                  // at "poll" and "list"
+	polls    int                    // number of calls of ChangedQueues
+	stuck    chan struct{}          // reads of bodies wait until it is closed
+	reads    map[record.QueueID]int // number of reads that had to wait, by queue
+	failFrom int64                  // if not 0, the appends from this offset on are corrupt
+	pad      int                    // minimum length of the text field in payloads
 }
 
 type memQueue struct {
@@ -287,9 +288,22 @@ func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, 
 			return record.Listing{}, sinkapi.ErrNoIntent
 		}
 	}
-	l := record.Listing{K: k, Start: start, End: in.End, Queue: id}
+	return m.listLocked(id, k, start, in.End), nil
+}
+
+func (m *fakeBroker) Preview(
+	_ context.Context, id record.QueueID, _ string, k uint64, start, end record.Micros,
+) (record.Listing, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.listLocked(id, k, start, end), nil
+}
+
+func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.Micros) record.Listing {
+	q := m.byID(id)
+	l := record.Listing{K: k, Start: start, End: end, Queue: id}
 	places := map[record.PartitionID]uint32{}
-	for _, a := range m.between(id, start, in.End) {
+	for _, a := range m.between(id, start, end) {
 		part, ok := places[a.h.Partition]
 		if !ok {
 			part = uint32(len(l.Partitions))
@@ -308,11 +322,11 @@ func (m *fakeBroker) Listing(_ context.Context, id record.QueueID, sink string, 
 		})
 	}
 	for _, lost := range q.lost {
-		if start <= lost.first && lost.first < in.End {
+		if start <= lost.first && lost.first < end {
 			l.Lost = append(l.Lost, lost.r)
 		}
 	}
-	return l, nil
+	return l
 }
 
 // waitUntilReadable blocks while reads of bodies are stuck, and counts those that had to wait.
@@ -354,6 +368,9 @@ func (m *fakeBroker) Bodies(
 		}
 		if len(found) != 1 {
 			return record.ErrStaleRef
+		}
+		if m.failFrom > 0 && found[0].h.Base >= m.failFrom {
+			return record.ErrCorrupt
 		}
 		if err := into(i, memBody(found[0])); err != nil {
 			return err

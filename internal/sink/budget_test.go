@@ -166,15 +166,15 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		const n = maxWorkers + 10
 		var names []string
 		for i := range n {
-			names = append(names, fmt.Sprintf("q%02d", i))
-			for range 300 {
+			names = append(names, fmt.Sprintf("q%03d", i))
+			for range 22 {
 				w.broker.push(names[i], "p", 5)
 			}
 		}
 		hold := make(chan struct{})
 		// until every queue is running or queued: a queue that is alone need not yield
 		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
-		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 4<<10 })
+		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 1 })
 		w.waitFor(30*time.Second, "a line", func() bool {
 			return l.s.pool.Workers() == maxWorkers && l.s.pool.Queued() == n-maxWorkers
 		})
@@ -191,15 +191,15 @@ func TestBacklogsTakeTurns(t *testing.T) {
 				continue
 			}
 			_, name, _ := strings.Cut(line, `"queue":"`)
-			if name = name[:3]; peak[name] == 0 {
+			if name = name[:4]; peak[name] == 0 {
 				firsts++
 			}
 			if peak[name]++; peak[name] > ahead && firsts < n {
 				t.Fatalf("%s had %d windows when %d queues had none", name, peak[name], n-firsts)
 			}
 		}
-		if peak["q00"] < 20 {
-			t.Errorf("%d windows of q00: no backlog", peak["q00"])
+		if peak["q000"] < 20 {
+			t.Errorf("%d windows of q000: no backlog", peak["q000"])
 		}
 		for _, name := range names {
 			w.checkExactlyOnce(name)

@@ -39,7 +39,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 	backoff := retry.Backoff{First: time.Second, Max: time.Minute}
 	positions, err := c.write(ctx, w)
 	for n := 0; n < checkpointAttempts-1 && err != nil && ctx.Err() == nil; n++ {
-		c.memory.Release()
+		c.memory.keep(w.Pointer.K, 0)
 		c.out.bucket.requestProbe()
 		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil {
 			return // the runner reports why the pipeline was cancelled
@@ -56,7 +56,7 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 
 // write uploads the checkpoint of a window and returns the number of positions in it.
 func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int, error) {
-	if err := c.memory.reacquire(ctx); err != nil {
+	if err := c.memory.reacquire(ctx, w.Pointer.K); err != nil {
 		return 0, err
 	}
 	positions, err := c.out.log.Positions(ctx, c.queue, w.Pointer.End)

@@ -1,15 +1,18 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
 	"queen/encode"
-	"queen/encode/codec"
 	"queen/encode/rows"
+	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/stages"
@@ -22,8 +25,9 @@ type Shared struct {
 	encoders *semaphore.Weighted // see limitedEncoder
 	chunks   stages.ChunkPool
 	formats  encode.Registry
-	load     atomic.Int64      // queues held by all sinks
-	cpu      *codec.CPULimiter // nil if pushes are not counted
+	load     atomic.Int64 // queues held by all sinks
+	cores    int
+	pushing  func() bool
 }
 
 // SharedOptions configure a Shared.
@@ -33,31 +37,37 @@ type SharedOptions struct {
 	// Held, if set, is called in order with the reserved bytes whenever they change. It must not
 	// block.
 	Held func(bytes int64)
-	// Pushes, if set, returns how many pushes the broker has applied. While that number grows,
-	// compression leaves one processor free.
-	Pushes func() uint64
-	// Processors returns how many processors the process may use. It is required with Pushes.
-	Processors func() int
+	// Cores, if set, limits QUEEN_S3_FETCH_CONCURRENCY.
+	Cores int
+	// Pushing, if set, reports whether the broker is receiving pushes. An object that is begun
+	// meanwhile leaves one core to them.
+	Pushing func() bool
 }
 
 // NewShared returns the shared limits of a process.
 func NewShared(opts SharedOptions) *Shared {
-	var cpu *codec.CPULimiter
-	if opts.Pushes != nil {
-		cpu = codec.NewCPULimiter(opts.Pushes, opts.Processors)
+	if opts.Cores == 0 {
+		opts.Cores = math.MaxInt
+	}
+	if opts.Pushing == nil {
+		opts.Pushing = func() bool { return false }
 	}
 	return &Shared{
 		budget:   stages.NewBudget(opts.Memory, opts.Held),
 		encoders: semaphore.NewWeighted(int64(max(1, opts.Threads))),
-		formats:  encode.NewRegistry(cpu),
-		cpu:      cpu,
+		formats:  encode.NewRegistry(),
+		cores:    opts.Cores,
+		pushing:  opts.Pushing,
 	}
 }
 
 const (
-	// chunksInTransit counts the chunk that the encoder fills and the one that waits for the
-	// upload.
-	chunksInTransit = 2
+	// maxQueuedChunks is enough for a window of the default size, if it compresses four times.
+	maxQueuedChunks = 32
+	// minLimitForQueue is the smallest memory limit that has room for two windows with a queue.
+	minLimitForQueue = 256 << 20
+	// smallWindowBytes is the weight below which one worker is as fast as several.
+	smallWindowBytes = 1 << 20
 	// maxBytesPerAppend is the size per append, without its partition, that contract B3 assumes:
 	// memory pressure never closes a window whose listing fits into half of the budget at this
 	// size.
@@ -73,29 +83,46 @@ type memoryPlan struct {
 	limit     int64
 	part      int64 // size of a part of a multipart upload
 	threshold int64 // largest object that is sent in one request
-	fixed     int64 // everything but the listing: encoder, read-ahead, parts
-	readers   int   // concurrent reads of record bodies
+	queued    int   // chunks that may wait between the encoder and the upload
+	workers   int   // goroutines that read and compress: the effective fetch concurrency
+	encoder   int64 // their memory
 }
 
 // newMemoryPlan divides a memory limit. A part is a twelfth of it, so that listings still fit at 64
-// MiB, and read-ahead at most an eighth. Below about 52 MiB (58 with several objects per window), a
-// window needs more than the limit, and windows are written one at a time.
-func newMemoryPlan(limit, threshold int64, readers int, encoder int64) memoryPlan {
-	p := memoryPlan{limit: limit}
+// MiB. Workers get a quarter, or up to half of a small limit. Below about 50 MiB, a window needs
+// more than the limit, and windows are written one at a time.
+func newMemoryPlan(limit, threshold int64, format encode.Format, maxWorkers int) memoryPlan {
+	p := memoryPlan{limit: limit, queued: 1}
 	p.part = min(max(limit/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)
 	p.threshold = min(threshold, 3*p.part)
-	p.readers = int(max(1, min(int64(readers), limit/8/rows.BufferBytes-1)))
-	p.fixed = upload.Memory(p.part, p.threshold) + chunksInTransit*stages.ChunkBytes + encoder + rows.Memory(p.readers)
-	return p
+	if limit >= minLimitForQueue {
+		p.queued = int(min(limit/16/stages.ChunkBytes, maxQueuedChunks))
+	}
+	for p.workers = max(1, maxWorkers); ; p.workers-- {
+		p.encoder = format.Memory(p.workers) + rows.Memory(p.workers)
+		if p.workers == 1 || p.encoder <= max(limit/4, min(limit/2, 32<<20)) {
+			return p
+		}
+	}
+}
+
+// planFor returns the plan for windows of a format that are encoded by at most maxWorkers.
+func (s *Shared) planFor(cfg *config.Sink, format encode.Format, maxWorkers int) memoryPlan {
+	return newMemoryPlan(s.budget.Limit(), cfg.MultipartThreshold, format, min(maxWorkers, s.cores))
+}
+
+// outputBytes returns the size of all chunks from the one that the encoder fills to those in flight.
+func (p memoryPlan) outputBytes() int64 {
+	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part, p.threshold)
 }
 
 // fixedBytes returns what a window needs apart from its listing. Only the merged layout builds the
 // manifest after the object is sent; the others hold both at once.
 func (p memoryPlan) fixedBytes(layout string) int64 {
 	if layout == "merged" {
-		return p.fixed
+		return p.encoder + p.outputBytes()
 	}
-	return p.fixed + upload.ManifestMemory
+	return p.encoder + p.outputBytes() + upload.ManifestMemory
 }
 
 // maxAppends returns how many appends a window may hold. Its listing gets at most half of the limit
@@ -109,87 +136,194 @@ func (p memoryPlan) maxAppends(partitions int64, layout string) int64 {
 	return max(1024, appends)
 }
 
+// listingBytes returns the size of a window's listing.
+func listingBytes(appends, partitions int64) int64 {
+	return appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
+}
+
 // windowBytes returns what a window needs in total.
 func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
-	return p.fixedBytes(layout) + appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
+	return p.fixedBytes(layout) + listingBytes(appends, partitions)
 }
 
-// unusedUploadBytes returns how much of the upload's memory a window of this weight cannot fill.
-// Each of its objects may end with a chunk that is not full.
-func (p memoryPlan) unusedUploadBytes(weight, objects int64) int64 {
-	return max(0, upload.Memory(p.part, p.threshold)-weight*maxExpansion-objects*stages.ChunkBytes)
+// unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. Each of
+// its objects may end with a chunk that is not full, and so does its manifest.
+func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
+	return max(0, p.outputBytes()-weight*maxExpansion-(objects+1)*stages.ChunkBytes)
 }
 
-// reservation is a pipeline's part of the memory budget. A window acquires all that it needs at
-// once, before its intent. It never asks for more while it holds any, so windows cannot deadlock. A
-// small window keeps only its encoded bytes while it waits for the bucket; any other keeps
-// everything until it is committed or fails.
+// reservation is a pipeline's part of the memory budget: the memory of the window that is being
+// written, and of the next one if that is encoded ahead.
+//
+// A window acquires all that it needs at once, before it is listed. It never waits for more while
+// its pipeline holds any, so windows cannot deadlock. A small window keeps only its encoded bytes
+// while it waits for the bucket; any other keeps everything until it is committed or fails.
 type reservation struct {
 	out    *queueOutput
 	cursor *cursor
 
-	held   atomic.Int64 // bytes
-	needed atomic.Int64 // bytes that the last window asked for
+	mu      sync.Mutex
+	windows map[uint64]*windowMemory // by window number
+	// exclusive is set if the last window may release its memory and wait for it again, as a redo
+	// and a checkpoint do. The next one is then not encoded ahead.
+	exclusive bool
+	slow      bool // the last window was granted its memory as that of a slow sink
+}
+
+// windowMemory is the memory of one window, in bytes.
+type windowMemory struct {
+	needed, held int64
+	listings     int64 // 2 if it is encoded ahead, otherwise 1
+	workers      int
+}
+
+func newReservation(out *queueOutput, cursor *cursor) *reservation {
+	return &reservation{out: out, cursor: cursor, windows: map[uint64]*windowMemory{}}
 }
 
 // Acquire waits for the memory of a window.
 func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
-	out := r.out
-	layout := out.spec.Layout
+	format := r.out.format
+	layout := r.out.spec.Layout
 	if w.Reason == stages.Redo { // cut earlier, possibly with other settings
 		var err error
 		if w.Appends, w.Weight, err = r.measure(ctx, w); err != nil {
 			return err
 		}
-		if position := r.cursor.committed(); position.Redo != nil {
-			layout = position.Redo.Layout
+		if in := r.cursor.committed().Redo; in != nil {
+			layout = in.Layout
+			if f, err := r.out.shared.formats.Lookup(in.Format, in.Compression, in.Level); err == nil {
+				format = f // otherwise the intent stage rejects the window
+			}
 		}
 	}
+	r.add(w, r.estimate(w, format, layout, 1))
+	return r.reacquire(ctx, w.K)
+}
+
+// AcquireAhead implements commit.Reservation.
+func (r *reservation) AcquireAhead(w stages.Window) bool {
+	r.mu.Lock()
+	exclusive := r.exclusive
+	r.mu.Unlock()
+	m := r.estimate(w, r.out.format, r.out.spec.Layout, 2)
+	if exclusive || !r.out.shared.budget.TryAcquire(r.out.output, m.needed) {
+		return false
+	}
+	m.held = m.needed
+	r.add(w, m)
+	return true
+}
+
+func (r *reservation) add(w stages.Window, m *windowMemory) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.windows[w.K] = m
+	r.exclusive = w.Reason == stages.Redo || checkpointDue(r.out.cfg, w.K)
+}
+
+// estimate returns what a window needs, by its size.
+func (r *reservation) estimate(w stages.Window, format encode.Format, layout string, listings int64) *windowMemory {
+	out := r.out
+	workers := out.cfg.FetchConcurrency
+	if w.Appends > 0 && w.Weight < smallWindowBytes {
+		workers = 1
+	}
+	plan := out.shared.planFor(out.cfg, format, workers)
 	partitions := out.partitions.Load()
 	objects := int64(1)
 	if layout != "merged" {
 		objects = w.Appends
 	}
-	unused := out.plan.unusedUploadBytes(w.Weight, objects)
+	unused := plan.unusedOutputBytes(w.Weight, objects)
 	if w.Appends == 0 { // the queue was deleted, and only the listing will show the window's size
-		w.Appends = out.plan.maxAppends(partitions, layout)
+		w.Appends = plan.maxAppends(partitions, layout)
 		unused = 0
 	}
-	needed := out.plan.windowBytes(w.Appends, partitions, layout) - unused
+	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
 	if checkpointDue(out.cfg, w.K) {
-		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory)
+		needed += partitions*sinkapi.PositionBytes + min(unused, upload.SidecarMemory) +
+			max(0, out.shared.formats.CheckpointMemory()-plan.encoder)
 	}
-	r.needed.Store(needed)
-	return r.reacquire(ctx)
+	return &windowMemory{needed: needed, listings: listings, workers: plan.workers}
 }
 
-// reacquire releases what is held, and waits for all the memory of the last window.
-func (r *reservation) reacquire(ctx context.Context) error {
-	r.Release()
+// reacquire releases what window k holds, and waits for all of its memory.
+func (r *reservation) reacquire(ctx context.Context, k uint64) error {
+	r.keep(k, 0)
+	r.mu.Lock()
+	m := r.windows[k]
+	r.mu.Unlock()
 	owner := r.out.output // the budget is fair between sinks, not between queues
-	granted, err := r.out.shared.budget.Acquire(ctx, owner, r.needed.Load())
-	if err != nil {
-		return err
-	}
-	r.held.Add(granted)
-	return nil
+	granted, err := r.out.shared.budget.Acquire(ctx, owner, m.needed)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m.held = granted
+	r.slow = owner.Slow()
+	return err
 }
 
-// Release returns the memory to the budget, if any is held.
-func (r *reservation) Release() { r.out.shared.budget.Release(r.out.output, r.held.Swap(0)) }
+// keep returns all but the given bytes of window k to the budget.
+func (r *reservation) keep(k uint64, bytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m := r.windows[k]; m != nil && m.held > bytes {
+		r.out.shared.budget.Release(r.out.output, m.held-bytes)
+		m.held = bytes
+	}
+}
+
+// Release implements commit.Reservation.
+func (r *reservation) Release(k uint64) {
+	r.keep(k, 0)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.windows, k)
+}
+
+// releaseAll must be called when the pipeline has ended.
+func (r *reservation) releaseAll() {
+	for k := range r.windows {
+		r.Release(k)
+	}
+}
+
+// window returns the memory of window k, which is zero unless it was acquired.
+func (r *reservation) window(k uint64) windowMemory {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if m := r.windows[k]; m != nil {
+		return *m
+	}
+	return windowMemory{}
+}
+
+// revocable reports whether the pipeline holds memory outside of the share of slow sinks.
+func (r *reservation) revocable() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.windows) > 0 && (!r.slow || !r.out.Slow())
+}
+
+// workers returns how many goroutines may encode the next object of a job.
+func (r *reservation) workers(job *stages.Job) int {
+	workers := r.window(job.Intent.K).workers
+	if shared := r.out.shared; shared.pushing() {
+		return min(workers, max(1, shared.cores-1))
+	}
+	return workers
+}
 
 // shrink is called when a window has been encoded into the given number of chunks. If they are few,
 // it keeps only those, one for the manifest, and the listing. A large window keeps its encoder's
 // memory, because the encoder stays in a pool at its full size.
-func (r *reservation) shrink(list *record.Listing, chunks int64) {
+func (r *reservation) shrink(job *stages.Job, chunks int64) {
+	list := &job.Listing
 	if chunks*stages.ChunkBytes > upload.MinPart || len(list.Lost) > 0 { // lost ranges can make a manifest long
 		return
 	}
-	keep := (chunks+1)*stages.ChunkBytes +
-		int64(len(list.Appends))*record.AppendBytes + int64(len(list.Partitions))*record.PartitionBytes
-	surplus := max(0, r.held.Load()-keep)
-	r.held.Add(-surplus)
-	r.out.shared.budget.Release(r.out.output, surplus)
+	listings := r.window(job.Intent.K).listings * listingBytes(int64(len(list.Appends)), int64(len(list.Partitions)))
+	r.keep(job.Intent.K, (chunks+1)*stages.ChunkBytes+listings)
 }
 
 // measure returns the size of a window that was cut earlier.
@@ -210,7 +344,7 @@ func (r *reservation) measure(ctx context.Context, w stages.Window) (appends, we
 type limitedEncoder struct {
 	stages.Stage[*stages.Job, stages.Chunk]
 	permits *semaphore.Weighted
-	encoded func(list *record.Listing, chunks int64) // if set, called before the last chunk is emitted
+	encoded func(job *stages.Job, chunks int64) // if set, called before the last chunk is emitted
 }
 
 // Do relies on the encoder to emit from one goroutine at a time, and not after it has returned.
@@ -227,10 +361,10 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 	}
 	defer release()
 	var chunks int64
-	return e.Stage.Do(ctx, job, func(c stages.Chunk) error {
+	err := e.Stage.Do(ctx, job, func(c stages.Chunk) error {
 		release()
 		if chunks++; c.EndOfJob && e.encoded != nil {
-			e.encoded(&job.Listing, chunks)
+			e.encoded(job, chunks)
 		}
 		if err := emit(c); err != nil || c.EndOfJob {
 			return err
@@ -239,4 +373,11 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 		held = err == nil
 		return err
 	})
+	if err == nil {
+		return nil
+	}
+	// A job that is encoded ahead may have failed only because retention removed its records, and
+	// must not abort the previous window.
+	release()
+	return cmp.Or(job.WaitConfirmed(ctx), err)
 }

@@ -26,11 +26,11 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 		{512, 5, 16, 5}, {65536, 5120, 16, 48},
 	} {
 		for _, readers := range []int{1, 4, 64, 256} {
-			n := newMemoryPlan(c.memory<<20, c.threshold<<20, readers, encode.NewRegistry(nil).Memory())
-			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.readers > readers ||
-				n.readers < min(readers, 4) && c.memory >= 64 {
+			n := newMemoryPlan(c.memory<<20, c.threshold<<20, encode.Formats()[0], readers)
+			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.workers > readers ||
+				n.workers < min(readers, 2) && c.memory >= 64 || n.workers < min(readers, 8) && c.memory >= 512 {
 				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers",
-					c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.readers)
+					c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.workers)
 			}
 			for _, partitions := range []int64{1, 1000, 100_000, 10_000_000} {
 				for _, l := range encode.Layouts() {
@@ -119,7 +119,7 @@ func TestHungQueueDoesNotDelayOthers(t *testing.T) {
 // and status shows that they wait.
 func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		l := w.hungQueue(32 << 20)
+		l := w.hungQueue(8 << 20)
 		start := time.Now()
 		elapse(30 * time.Second)
 		for _, n := range []string{"q1", "q2"} {

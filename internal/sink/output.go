@@ -26,25 +26,25 @@ const (
 	requestDeadline = 120 * time.Second
 )
 
-// output is where and how a sink writes windows. Its fields never change.
+// output is where and how a sink writes windows. Only slow ever changes.
 type output struct {
 	*env
 	client *s3client.Client
 	bucket *bucketMonitor
 	spec   commit.OutputSpec
-	plan   memoryPlan
-	key    string // see Options.Key
-	abort  func() // see Options.Abort
+	format encode.Format
+	plan   memoryPlan  // of a large window in that format
+	key    string      // see Options.Key
+	abort  func()      // see Options.Abort
+	slow   atomic.Bool // see stallWatch
 }
 
 // newOutput creates the S3 client. While contended returns true, a request that times out is not
 // retried, so that its queue gives up its worker and memory.
-func newOutput(env *env, opts Options, reporter *status.Reporter, contended func() bool) (*output, error) {
+func newOutput(
+	env *env, opts Options, format encode.Format, reporter *status.Reporter, contended func() bool,
+) (*output, error) {
 	cfg := env.cfg
-	format, err := encode.Lookup(cfg.Format, cfg.Codec())
-	if err != nil {
-		return nil, err
-	}
 	o := &output{
 		env: env,
 		spec: commit.OutputSpec{
@@ -59,11 +59,12 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 			Writer:      format.Writer(),
 			Encoder:     format.Encoder(),
 		},
-		plan: newMemoryPlan(env.shared.budget.Limit(), cfg.MultipartThreshold, cfg.FetchConcurrency,
-			env.shared.formats.Memory()),
-		key:   opts.Key,
-		abort: opts.Abort,
+		format: format,
+		plan:   env.shared.planFor(cfg, format, cfg.FetchConcurrency),
+		key:    opts.Key,
+		abort:  opts.Abort,
 	}
+	var err error
 	o.client, err = s3client.New(s3client.Options{
 		Endpoint:              cfg.Endpoint,
 		Region:                cfg.Region,
@@ -92,11 +93,18 @@ func newOutput(env *env, opts Options, reporter *status.Reporter, contended func
 // abortTimeout limits aborting a failed multipart upload. In a drain, two aborts (an object and its
 // manifest) fit into half of the last tenth of the grace period; the other half is for the leases.
 func (o *output) abortTimeout() time.Duration {
-	if o.lifecycle.isStopping() {
-		return min(s3client.MaxAbortTimeout, o.cfg.ShutdownGrace/40)
+	timeout := s3client.MaxAbortTimeout
+	if o.Slow() { // others may be waiting for the window's memory
+		timeout = stallTimeout / 4
 	}
-	return s3client.MaxAbortTimeout
+	if o.lifecycle.isStopping() {
+		return min(timeout, o.cfg.ShutdownGrace/40)
+	}
+	return timeout
 }
+
+// Slow implements stages.SlowOwner.
+func (o *output) Slow() bool { return o.slow.Load() }
 
 // rules returns the rules that close the windows of a queue with the given number of partitions.
 func (o *output) rules(partitions int) window.Rules {
@@ -119,11 +127,11 @@ func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if _, err := upload.DataPattern(in, o.cfg.Tenant, "q"); err != nil {
 		return in, err
 	}
-	_, err := encode.Check(encode.Lookup, in)
+	_, err := o.shared.formats.Check(in)
 	if other, ok := errors.AsType[*encode.EncoderError](err); !ok || other == nil {
 		return in, err
 	}
-	format, err := encode.Lookup(in.Format, in.Compression)
+	format, err := o.shared.formats.Lookup(in.Format, in.Compression, in.Level)
 	if err != nil {
 		return in, err
 	}
@@ -166,8 +174,7 @@ type queueOutput struct {
 func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
 
 func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, stages.Chunk] {
-	readers := o.shared.cpu.Readers(o.plan.readers)
-	encoder := encode.New(o.shared.formats.Lookup, o.readBodies, readers, &o.shared.chunks, o.cfg.Tenant)
+	encoder := encode.New(o.shared.formats, o.readBodies, memory.workers, &o.shared.chunks, o.cfg.Tenant)
 	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: memory.shrink}
 }
 
@@ -191,7 +198,7 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		Threshold: o.plan.threshold,
 		Hook:      o.crashPoint,
 		Describe: func(format, compression string) (ext, contentType string, err error) {
-			f, err := encode.Lookup(format, compression)
+			f, err := o.shared.formats.Lookup(format, compression, 0)
 			if err != nil {
 				return "", "", err
 			}
@@ -200,7 +207,7 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 	}
 }
 
-func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Options {
+func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *stallWatch) commit.Options {
 	return commit.Options{
 		Ledger:             cur.ledger,
 		WindowLock:         commit.NewWindowLock(),
@@ -210,11 +217,17 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation) commit.Opt
 		ResolveIntent:      o.adaptIntent,
 		Crash:              o.crashPoint,
 		Memory:             memory,
-		BeforeWindow:       o.beforeWindow,
+		BeforeWindow: func(ctx context.Context, w stages.Window) error {
+			return o.beforeWindow(ctx, w, memory.window(w.K).held > 0)
+		},
 		BeforeIntent: func(context.Context, stages.Window) (sinkapi.QueueInfo, error) {
 			return o.checkBeforeIntent(cur)
 		},
-		AfterCommit: checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit,
+		AfterIntent: func() { o.status.Enter(status.Upload) },
+		AfterCommit: func(ctx context.Context, w commit.CommittedWindow) {
+			stalls.committed()
+			checkpointer{out: o, queue: cur.queue.ID, memory: memory}.afterCommit(ctx, w)
+		},
 	}
 }
 
@@ -255,11 +268,13 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	return nil
 }
 
-// beforeWindow does what may have to wait for the bucket, while the window holds no memory.
-func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window) error {
+// beforeWindow checks the bucket. Only a window that holds no memory waits for it to respond.
+func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
-	if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
-		return err
+	if !holdsMemory {
+		if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
+			return err
+		}
 	}
 	return o.checkUnwritten(ctx, w.K)
 }

@@ -8,11 +8,13 @@ import (
 	"queen/source"
 	"queen/stages"
 	"queen/upload"
+	"queen/upload/s3client"
 	"queen/window"
 )
 
 // pipeline is one run of a queue's stages. It reads the log from the cursor up to the watermark,
-// and writes and commits every window that is due.
+// and writes and commits every window that is due. While one window is uploaded, the next may be
+// encoded ahead into the upload's input channel (see commit.IntentStage).
 type pipeline struct {
 	*queueOutput
 	cursor *cursor
@@ -24,9 +26,11 @@ type pipeline struct {
 
 // run returns nil when every due window is committed, and otherwise the first error of any stage.
 func (p *pipeline) run(ctx context.Context) error {
-	memory := &reservation{out: p.queueOutput, cursor: p.cursor}
-	defer memory.Release()
-	opts := p.commitOptions(p.cursor, memory)
+	memory := newReservation(p.queueOutput, p.cursor)
+	defer memory.releaseAll()
+	stalls := &stallWatch{out: p.output, memory: memory, cancel: p.cancel}
+	ctx = s3client.WithWatch(ctx, stalls.watch)
+	opts := p.commitOptions(p.cursor, memory, stalls)
 
 	headers := source.Headers{
 		Log:   p.log,
@@ -37,7 +41,7 @@ func (p *pipeline) run(ctx context.Context) error {
 	}
 	cutter := observe(p.cursor.cutter, p.cursor.observeBatch)
 	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
-	encoder := observe(p.newEncoder(memory), func(*stages.Job) { p.status.Enter(status.Upload) })
+	encoder := p.newEncoder(memory)
 	uploader := upload.NewStage(p.uploadOptions())
 	defer uploader.Close(ctx)
 	committer := func(ctx context.Context, up *stages.Uploaded) error {
@@ -47,12 +51,12 @@ func (p *pipeline) run(ctx context.Context) error {
 
 	run := stages.NewPipeline(ctx)
 	stages.Source(run, "source", headers.Generate).
-		Via(stages.Via(run, "window", cutter, 1)).           // decide where each window ends
-		Via(stages.Via(run, "intent", intent, 0)).           // fix its bounds and list its appends
-		Via(stages.Via(run, "sort", window.SortStage{}, 0)). // by partition, timestamp and offset
-		Via(stages.Via(run, "encode", encoder, 0)).          // read the records, emit chunks of bytes
-		Via(stages.Via(run, "upload", uploader, 1)).         // the objects, then the manifest
-		To(stages.Sink(run, "commit", committer))            // move the commit pointer, fenced by the lease
+		Via(stages.Via(run, "window", cutter, 1)).               // decide where each window ends
+		Via(stages.Via(run, "intent", intent, 0)).               // fix its bounds and list its appends
+		Via(stages.Via(run, "sort", window.SortStage{}, 0)).     // by partition, timestamp and offset
+		Via(stages.Via(run, "encode", encoder, 0)).              // read the records, emit chunks of bytes
+		Via(stages.Via(run, "upload", uploader, p.plan.queued)). // the objects, then the manifest
+		To(stages.Sink(run, "commit", committer))                // move the commit pointer, fenced by the lease
 	return run.Wait()
 }
 

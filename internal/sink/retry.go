@@ -111,6 +111,9 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		return retryDecision{delay: max(q.backoff.Delay(failures), s3Err.RetryAfter)}
 	}
 	q.status.Retrying("pipeline", err)
+	if errors.Is(err, errStalled) {
+		q.out.bucket.requestProbe()
+	}
 	if errors.Is(err, record.ErrStaleRef) && failures == 0 {
 		return retryDecision{delay: 0}
 	}

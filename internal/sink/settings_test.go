@@ -237,6 +237,8 @@ func objectCases() map[string][]settingCase {
 		"QUEEN_S3_COMPRESSION": {{nil, "", `"(\xb5/\xfd" zst`, stored(magicAndExtension)},
 			{nil, "gzip", `"\x1f\x8b\b\x00" gz`, stored(magicAndExtension)},
 			{nil, "none", `"{\"pa" jsonl`, stored(magicAndExtension)}},
+		"QUEEN_S3_COMPRESSION_LEVEL": {{nil, "", "1 fastest", stored(level)}, {nil, "4", "3 default", stored(level)},
+			{parquet, "9", "6 better", stored(level)}},
 		"QUEEN_S3_PARQUET_CODEC": {{parquet, "", "zstd, zstd", codec}, {parquet, "snappy", "snappy, no zstd", codec}},
 		"QUEEN_S3_LAYOUT":        {{nil, "", "1", objects}, {nil, "per-partition", "2", objects}},
 		"QUEEN_S3_ALIGN": {{nil, "", "2000-01-01/hour=00", stored(datePath)},
@@ -244,6 +246,13 @@ func objectCases() map[string][]settingCase {
 		"QUEEN_S3_SINK": {{nil, "", "default default", stored(sinkName)},
 			{nil, "archive", "archive archive", stored(sinkName)}},
 	}
+}
+
+// level returns the compression level of the intent, and its name in the encoder's id.
+func level(r *settingsFixture, _ upload.Manifest, _ []byte) string {
+	in, _ := sinkapi.ParseIntent(r.broker.kv.Get(intentKey).Value)
+	_, options, _ := strings.Cut(in.Encoder, " zstd ")
+	return fmt.Sprint(in.Level, " ", strings.Fields(options)[0])
 }
 
 // sinkName returns the sink's name in KV and in the manifest.

@@ -62,6 +62,7 @@ func shapes() (block, sink, bucket, placement, memory, st shape) {
 		"tenant": "text", "source": "env/cp", "cluster": "text|null", "phase": "starting/running/backoff/stopped/error",
 		"error":    "short|null",
 		"restarts": "int", "lastExit": "short|null", "uptimeMs": "int", "backoffMs": "int", "ok": "bool",
+		"compressionLevel": "int", "fetchConcurrency": "int",
 		"sink": "text", "instance": "text",
 		"version": "2.0.0", "running": "bool", "bucket": "object", "format": "jsonl/parquet",
 		"compression": "zstd/gzip/none/snappy",

@@ -30,8 +30,9 @@ import (
 // Version is shown in the status, the startup log line and the writer field of manifests.
 const Version = "2.0.0"
 
-// maxWorkers is how many queues may run at once. More would only wait for memory.
-const maxWorkers = 32
+// maxWorkers is how many queues may run at once. A small window spends most of its time waiting for
+// the bucket, and holds about 2 MiB meanwhile.
+const maxWorkers = 128
 
 // Options configure a sink.
 type Options struct {
@@ -129,6 +130,10 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		done:   make(chan struct{}),
 		stuck:  make(chan struct{}),
 	}
+	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
+	if err != nil {
+		return nil, err
+	}
 	s.reporter = status.NewReporter(status.Options{
 		Config:   cfg,
 		Version:  Version,
@@ -138,8 +143,10 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		Budget:   s.shared.budget,
 		Queues:   s.queues.statuses,
 		History:  previous.history,
+		Level:    format.Level(),
+		Workers:  s.shared.planFor(cfg, format, cfg.FetchConcurrency).workers,
 	})
-	if s.output, err = newOutput(s.env, opts, s.reporter, s.contended); err != nil {
+	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err
 	}
 	store := &commit.Store{

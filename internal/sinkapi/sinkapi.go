@@ -80,6 +80,11 @@ type Log interface {
 	// the open one; it fails with ErrNoIntent when this node has not applied that intent, or has
 	// applied its pointer.
 	Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error)
+	// Preview returns what Listing would if the intent of window k, from start to end, were open
+	// now. Until it is, retention may remove the listed appends, so that Bodies fails.
+	Preview(
+		ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
+	) (record.Listing, error)
 	// Positions returns the partitions of a queue that had a record with TS < at, sorted bytewise
 	// by name. Each has the offset of its first record with TS >= at, which may not exist yet. The
 	// result is the same on every node and at any time, provided that the safe time has reached at

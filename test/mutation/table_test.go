@@ -134,19 +134,29 @@ var table = []mutation{
 		pkg: "internal/sink", test: "TestRedoKeepsTheIntent", wantMessage: "duplicated: record",
 	},
 	{
+		invariant: set, description: "bytes that were encoded ahead are sent although the listing has changed",
+		file: "commit/intentstage.go", from: "listing.Digest() != previewed", to: "listing.Digest() != previewed && false",
+		pkg: "internal/sink", test: "TestBytesEncodedAheadAreDiscardedIfTheListingChanges", wantMessage: "are mirrored",
+	},
+	{
+		invariant: set, description: "a window that was encoded ahead is sent before its intent",
+		file: "upload/stage.go", from: "in.Job.WaitConfirmed(ctx); err != nil", to: "ctx.Err(); err != nil",
+		pkg: "internal/sink", test: "TestWindowEncodedAheadWaitsForItsIntent", wantMessage: "before its intent",
+	},
+	{
 		invariant: set, description: "a read that comes up short is taken for the whole window",
 		file: "encode/rows/worker.go", from: "if err == nil && next != len(t.appends) {", to: "if false {",
 		pkg: "internal/sink", test: "TestShortReadFailsTheWindow", wantMessage: "lost: record",
 	},
 	{
 		invariant: bytes, description: "the number of cores decides how zstd compresses",
-		file: "encode/codec/zstd.go", from: "zstd.WithEncoderConcurrency(zstdConcurrency),", to: "",
+		file: "encode/codec/zstd.go", from: "zstd.WithEncoderConcurrency(concurrency),", to: "",
 		pkg: "internal/sink", test: "TestRedoIsTheSameOnAnyNode", wantMessage: "was put with 2 contents",
 	},
 	{
 		invariant:   bytes,
 		description: "the encoder's concurrency is 1: quietly another stream under the same encoder id",
-		file:        "encode/codec/zstd.go", from: "zstdConcurrency = 2", to: "zstdConcurrency = 1",
+		file:        "encode/codec/zstd.go", from: "concurrency := max(2, workers)", to: "concurrency := max(1, workers)",
 		pkg: "encode", test: "TestOutputMatchesGoldenBytes", wantMessage: "changed bytes need a new Encoder()",
 	},
 	{

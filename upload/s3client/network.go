@@ -49,7 +49,7 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		ResponseHeaderTimeout: o.ResponseTimeout,
 		IdleConnTimeout:       idleTimeout,
 		MaxConnsPerHost:       cmp.Or(o.MaxConns, fdlimit.Current().BucketConns),
-		MaxIdleConnsPerHost:   16,
+		MaxIdleConnsPerHost:   128,  // one for each queue that runs
 		DisableCompression:    true, // objects must be read exactly as stored
 	}
 	if o.Dial != nil {

@@ -33,6 +33,9 @@ var errAttemptTimeout = errors.New("request timed out")
 //
 // It returns nil, the wrapped error of ctx or the permit, or the *Error of the last attempt.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
+	if watch, ok := ctx.Value(watchKey{}).(func() func()); ok {
+		defer watch()()
+	}
 	backoff := retry.Backoff{First: firstRetryDelay, Max: maxRetryDelay, Jitter: retry.Scale(0.1, 1, c.opts.Random)}
 	waits := 0
 	var rejection *Error // the error that used up the one immediate retry
@@ -63,6 +66,14 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		}
 		waits++
 	}
+}
+
+type watchKey struct{}
+
+// WithWatch returns a context in which each call of a Client first calls watch, and calls its result
+// after the last attempt.
+func WithWatch(ctx context.Context, watch func() (done func())) context.Context {
+	return context.WithValue(ctx, watchKey{}, watch)
 }
 
 // attemptOnce makes one attempt, subject to the limiter.

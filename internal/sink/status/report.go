@@ -28,29 +28,31 @@ type ControlPlane struct {
 
 // SinkReport describes one sink on this node.
 type SinkReport struct {
-	Align       string        `json:"align"`
-	BackoffMs   int64         `json:"backoffMs"` // delay before the restart, in PhaseBackoff
-	Bucket      Bucket        `json:"bucket"`
-	Cluster     NullString    `json:"cluster"`
-	Compression string        `json:"compression"`
-	Error       NullString    `json:"error"`
-	Format      string        `json:"format"`
-	Health      Health        `json:"health"`
-	Instance    string        `json:"instance"`
-	LastExit    NullString    `json:"lastExit"` // the last panic, at most 512 characters
-	Layout      string        `json:"layout"`
-	Memory      Memory        `json:"memory"`
-	OK          bool          `json:"ok"` // healthy, and the last probe did not fail
-	Phase       Phase         `json:"phase"`
-	Placement   Placement     `json:"placement"`
-	Queues      []QueueReport `json:"queues"` // sorted by name
-	Restarts    int           `json:"restarts"`
-	Running     bool          `json:"running"`
-	Sink        string        `json:"sink"`
-	Source      string        `json:"source"`
-	Tenant      string        `json:"tenant"`
-	UptimeMs    int64         `json:"uptimeMs"` // 0 unless running
-	Version     string        `json:"version"`
+	Align            string        `json:"align"`
+	BackoffMs        int64         `json:"backoffMs"` // delay before the restart, in PhaseBackoff
+	Bucket           Bucket        `json:"bucket"`
+	Cluster          NullString    `json:"cluster"`
+	Compression      string        `json:"compression"`
+	CompressionLevel int           `json:"compressionLevel"` // 0 if the codec has none
+	Error            NullString    `json:"error"`
+	FetchConcurrency int           `json:"fetchConcurrency"` // as limited by the cores and the memory
+	Format           string        `json:"format"`
+	Health           Health        `json:"health"`
+	Instance         string        `json:"instance"`
+	LastExit         NullString    `json:"lastExit"` // the last panic, at most 512 characters
+	Layout           string        `json:"layout"`
+	Memory           Memory        `json:"memory"`
+	OK               bool          `json:"ok"` // healthy, and the last probe did not fail
+	Phase            Phase         `json:"phase"`
+	Placement        Placement     `json:"placement"`
+	Queues           []QueueReport `json:"queues"` // sorted by name
+	Restarts         int           `json:"restarts"`
+	Running          bool          `json:"running"`
+	Sink             string        `json:"sink"`
+	Source           string        `json:"source"`
+	Tenant           string        `json:"tenant"`
+	UptimeMs         int64         `json:"uptimeMs"` // 0 unless running
+	Version          string        `json:"version"`
 }
 
 // Bucket describes the bucket and the result of its last probe.
@@ -126,23 +128,25 @@ func (r *Reporter) Report(placement Placement) Report {
 	cfg := r.opts.Config
 	r.mu.Lock()
 	sink := SinkReport{
-		Align:       cfg.Align,
-		BackoffMs:   r.restartDelay.Milliseconds(),
-		Bucket:      Bucket{Endpoint: cfg.Endpoint, Name: cfg.Bucket, Prefix: cfg.Prefix, Region: cfg.Region},
-		Compression: cfg.Codec(),
-		Format:      cfg.Format,
-		Instance:    cfg.Instance,
-		LastExit:    NullString(r.lastExit),
-		Layout:      cfg.Layout,
-		Phase:       r.phase,
-		Placement:   placement,
-		Queues:      make([]QueueReport, 0, placement.Queues),
-		Restarts:    r.opts.History.restarts,
-		Running:     r.phase == PhaseRunning,
-		Sink:        cfg.Name,
-		Source:      "env",
-		Tenant:      cfg.Tenant,
-		Version:     r.opts.Version,
+		Align:            cfg.Align,
+		BackoffMs:        r.restartDelay.Milliseconds(),
+		Bucket:           Bucket{Endpoint: cfg.Endpoint, Name: cfg.Bucket, Prefix: cfg.Prefix, Region: cfg.Region},
+		Compression:      cfg.Codec(),
+		CompressionLevel: r.opts.Level,
+		FetchConcurrency: r.opts.Workers,
+		Format:           cfg.Format,
+		Instance:         cfg.Instance,
+		LastExit:         NullString(r.lastExit),
+		Layout:           cfg.Layout,
+		Phase:            r.phase,
+		Placement:        placement,
+		Queues:           make([]QueueReport, 0, placement.Queues),
+		Restarts:         r.opts.History.restarts,
+		Running:          r.phase == PhaseRunning,
+		Sink:             cfg.Name,
+		Source:           "env",
+		Tenant:           cfg.Tenant,
+		Version:          r.opts.Version,
 	}
 	if sink.Running {
 		sink.UptimeMs = r.opts.Now().Sub(r.started).Milliseconds()

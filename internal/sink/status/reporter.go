@@ -46,6 +46,8 @@ type Options struct {
 	Budget   *stages.Budget
 	Queues   iter.Seq[*Queue] // the current queues, sorted by name
 	History  History          // zero for the first sink of a process
+	// Level and Workers are the effective compression level and fetch concurrency.
+	Level, Workers int
 }
 
 // History is what survives the restart of a sink: its counters and last errors.
@@ -161,6 +163,7 @@ func (r *Reporter) Starting() {
 		Int64("multipart_threshold_mb", c.MultipartThreshold>>20).Int("threads", c.Threads).
 		Bool("env_sink", c.Tenant == record.DefaultTenant).
 		Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).Str("crash_at", c.CrashAt).
+		Int("effective_fetch_concurrency", r.opts.Workers).Int("compression_level", r.opts.Level).
 		Msg("starting the S3 sink in-process")
 }
 

@@ -1,0 +1,101 @@
+// Package ordered compresses the pieces of an object in parallel and writes them in order.
+package ordered
+
+import "queen/stages"
+
+// Queue runs tasks in two steps: work, on up to a fixed number of goroutines, and then complete, on
+// the caller's goroutine and in the order in which the tasks were added.
+//
+// Invariants:
+//   - With one worker, Add runs both steps itself. Otherwise at most MaxPending tasks are between
+//     Add and the end of complete.
+//   - The first error of either step, or a panic of work, is returned by all later calls, and
+//     nothing is completed after it.
+//   - After Wait or Abort, no goroutine is running.
+//
+// Its methods must be called from one goroutine.
+type Queue struct {
+	workers chan struct{} // semaphore
+	pending []*task
+	err     error
+}
+
+type task struct {
+	done     chan error // receives the result of work
+	complete []func() error
+}
+
+// MaxPending returns how many tasks a queue with this many workers holds at most. Twice their
+// number keeps them busy while the oldest task is completed.
+func MaxPending(workers int) int {
+	if workers <= 1 {
+		return 1
+	}
+	return 2 * workers
+}
+
+// New returns an empty queue with at least one worker.
+func New(workers int) *Queue { return &Queue{workers: make(chan struct{}, max(1, workers))} }
+
+// Add starts a task. It completes earlier ones until there is capacity for the next.
+func (q *Queue) Add(work, complete func() error) error {
+	if q.err != nil {
+		return q.err
+	}
+	t := &task{done: make(chan error, 1), complete: []func() error{complete}}
+	q.pending = append(q.pending, t)
+	run := func() {
+		q.workers <- struct{}{}
+		defer func() { <-q.workers }()
+		t.done <- stages.CatchPanic(work)
+	}
+	if cap(q.workers) == 1 {
+		run()
+	} else {
+		go run()
+	}
+	for len(q.pending) >= MaxPending(cap(q.workers)) {
+		q.completeOldest()
+	}
+	return q.err
+}
+
+// Then calls fn after all tasks added so far are complete: at once if none is pending.
+func (q *Queue) Then(fn func() error) error {
+	if n := len(q.pending); n > 0 {
+		q.pending[n-1].complete = append(q.pending[n-1].complete, fn)
+	} else if q.err == nil {
+		q.err = fn()
+	}
+	return q.err
+}
+
+// Wait completes all tasks.
+func (q *Queue) Wait() error {
+	for len(q.pending) > 0 {
+		q.completeOldest()
+	}
+	return q.err
+}
+
+// Abort waits for the work in progress, and completes nothing. Later calls return cause.
+func (q *Queue) Abort(cause error) {
+	if q.err == nil {
+		q.err = cause
+	}
+	_ = q.Wait()
+}
+
+func (q *Queue) completeOldest() {
+	t := q.pending[0]
+	q.pending[0] = nil
+	q.pending = q.pending[1:]
+	if err := <-t.done; q.err == nil {
+		q.err = err
+	}
+	for _, complete := range t.complete {
+		if q.err == nil {
+			q.err = complete()
+		}
+	}
+}

@@ -1,0 +1,71 @@
+package sink
+
+import (
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/testutil/fakes3"
+)
+
+// addSink starts a sink with its own broker and bucket, which shares the memory of w. Its windows
+// are not compressed, so one of 6 MB keeps its memory during the upload.
+func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
+	other := &fixture{t: w.t, broker: newFakeBroker(), shared: w.shared, rand: w.rand}
+	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
+	other.s3.Script(rules...)
+	other.broker.push("orders", "p", 1)
+	other.broker.pad = 1 << 20
+	l := other.start(func(c *config.Sink) { c.Compression, c.TargetBytes = "none", 128<<20 })
+	w.t.Cleanup(func() { l.killAndWait(); other.s3.Close() })
+	return other, l
+}
+
+const dataObjects = "w-*"
+
+func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1}) // for four such windows
+		for range 10 {
+			hanging, _ := w.addSink(fakes3.Rule{Op: "put", Key: dataObjects, Hold: make(chan struct{})})
+			hanging.broker.push("orders", "p", 6)
+		}
+		l := w.start(nil)
+		stop := w.pushSteadily("orders")
+		w.waitFor(time.Minute, "the first record", func() bool { _, known := lagOf(l.queue("orders")); return known })
+		worst := 0.0
+		for range 150 { // past the first timeout and retry
+			elapse(time.Second)
+			lag, _ := lagOf(l.queue("orders"))
+			worst = max(worst, lag)
+		}
+		if limit := 2*10.0 + 2; worst > limit {
+			w.t.Errorf("the lag was %.1f s, want at most two windows and the guard, %.0f s", worst, limit)
+		}
+		stop()
+		l.stop()
+	})
+}
+
+func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.shared = NewShared(SharedOptions{Memory: 16 << 20, Threads: 1}) // for one window
+		slow, s := w.addSink(fakes3.Rule{Op: "put", Key: dataObjects, Delay: 15 * time.Second})
+		slow.broker.push("orders", "p", 6)
+		l := w.start(nil)
+		stop := w.pushSteadily("orders")
+		slow.waitFor(time.Minute, "window 1", func() bool { return s.k("orders") == 1 })
+		if n := slow.logged("other sinks waited for memory"); n != 1 || !s.s.output.Slow() {
+			w.t.Errorf("%d attempts were cancelled, want 1; slow: %v", n, s.s.output.Slow())
+		}
+		slow.s3.ClearRules()
+		slow.broker.push("orders", "p", 1)
+		slow.waitFor(time.Minute, "window 2", func() bool { return s.k("orders") == 2 })
+		if s.s.output.Slow() {
+			w.t.Error("the sink still counts as slow")
+		}
+		slow.checkExactlyOnce("orders")
+		stop()
+		l.stop()
+	})
+}

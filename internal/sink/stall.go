@@ -1,0 +1,55 @@
+package sink
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// stallTimeout is how long a request may keep a window's memory from other sinks.
+const stallTimeout = 2 * time.Second
+
+var errStalled = fmt.Errorf("the bucket took more than %v for a request while other sinks waited for memory; "+
+	"retrying with the memory for slow sinks: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
+
+// stallWatch keeps the buckets that hang from delaying the other sinks (contract B10).
+//
+// If a request of a pipeline has taken longer than stallTimeout while another sink waits for
+// memory, the pipeline is cancelled and its sink counts as slow. Slow sinks share half of the
+// budget, and are not cancelled there, so a bucket that is merely slow still gets its windows. A
+// sink is no longer slow once it has committed a window without such a request.
+type stallWatch struct {
+	out     *output
+	memory  *reservation
+	cancel  context.CancelCauseFunc // of the pipeline
+	stalled atomic.Bool             // a request has exceeded stallTimeout since the last commit
+}
+
+// watch is called before each request, and its result afterwards.
+func (s *stallWatch) watch() (done func()) {
+	finished, finish := newLatch()
+	timer := time.AfterFunc(stallTimeout, func() {
+		s.stalled.Store(true)
+		for poll := time.Tick(stallTimeout / 8); !s.memory.revocable() || !s.out.shared.budget.OthersWaiting(s.out); {
+			select {
+			case <-finished:
+				return
+			case <-poll:
+			}
+		}
+		s.out.slow.Store(true)
+		s.cancel(errStalled)
+	})
+	return func() {
+		timer.Stop()
+		finish()
+	}
+}
+
+// committed is called after each commit.
+func (s *stallWatch) committed() {
+	if !s.stalled.Swap(false) {
+		s.out.slow.Store(false)
+	}
+}
