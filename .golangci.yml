@@ -155,12 +155,16 @@ linters:
           allow: [queen/internal/record, queen/internal/pagecodec]
           deny:
             - {pkg: queen/, desc: "utilities do not import their users"}
+        bench:
+          list-mode: lax
+          files: ["${base-path}/bench/**"]
+          deny:
+            - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
         node:
           list-mode: lax
           files:
             - "$all"
             - "!${base-path}/cmd/**"
-            - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/node/**"
           deny:
@@ -169,7 +173,6 @@ linters:
           list-mode: lax
           files:
             - "$all"
-            - "!${base-path}/bench/**"
             - "!${base-path}/test/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"

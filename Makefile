@@ -26,8 +26,8 @@ CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./inte
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
-.PHONY: help build demo generate bench deps vulncheck lint test race-core e2e-core demo-test sim-fixed \
-	static release deploy-test ci-full test-long race e2e minio corruption compat mutation chaos sim fuzz
+.PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
+	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -47,8 +47,14 @@ generate: ## regenerate docs/settings.md
 	$(GO) run ./cmd/queen settings --markdown > docs/settings.md.new
 	mv docs/settings.md.new docs/settings.md
 
-bench: ## run the benchmarks, about 25 minutes (FULL=1 for full size, BENCH="-only push" for flags)
-	$(GO) run ./bench $(if $(FULL),-full) $(BENCH)
+bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
+	$(GO) run ./bench $(BENCH)
+
+tune: build ## find the best QUEEN_S3_FETCH_CONCURRENCY for this machine (docs/tuning.md)
+	$(GO) run ./bench -only tune $(BENCH)
+
+bench-docs: build ## run both, and regenerate the results and plots in bench/results
+	$(GO) run ./bench -only table,tune -time 20m -out bench/results $(BENCH)
 
 deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
 	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done

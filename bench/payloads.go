@@ -1,0 +1,101 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"strconv"
+)
+
+// payloads is an endless sequence of JSON values. Value i is the same in every run.
+type payloads interface {
+	appendPayload(dst []byte, i int) []byte
+	sizes() (mean, largest int)
+}
+
+const eventBytes = 300
+
+// events are orders of a shop: fields that repeat, numbers that do not, and a few words of text.
+type events struct{}
+
+var (
+	statuses   = []string{"created", "paid", "packed", "shipped", "delivered", "returned"}
+	currencies = []string{"EUR", "USD", "GBP", "SEK"}
+	words      = []string{
+		"please", "ring", "twice", "leave", "with", "neighbour", "gift", "wrap", "red", "ribbon", "fragile", "no",
+		"plastic", "before", "noon", "after", "work", "second", "floor", "behind", "gate", "call", "first", "and",
+		"then", "garage", "code", "dog", "invoice", "separate", "thanks", "garden", "blue", "door", "office", "desk",
+		"spare", "parts", "urgent", "sample",
+	}
+)
+
+func (events) sizes() (mean, largest int) { return eventBytes, eventBytes }
+
+func (events) appendPayload(dst []byte, i int) []byte {
+	r := rand.New(rand.NewPCG(uint64(i), 0))
+	end := len(dst) + eventBytes - len(`"}`)
+	dst = fmt.Appendf(dst,
+		`{"order":"o-%010d","customer":%d,"status":"%s","amount":%d.%02d,"currency":"%s","sku":"A-%04d","n":`,
+		i, r.IntN(50_000), statuses[r.IntN(len(statuses))], 1+r.IntN(900), r.IntN(100),
+		currencies[r.IntN(len(currencies))], r.IntN(4000))
+	dst = strconv.AppendInt(dst, 1+r.Int64N(9), 10)
+	dst = append(dst, `,"note":"`...)
+	for end-len(dst) > 12 {
+		dst = append(dst, words[r.IntN(len(words))]...)
+		dst = append(dst, ' ')
+	}
+	for len(dst) < end {
+		dst = append(dst, '.')
+	}
+	return append(dst, `"}`...)
+}
+
+// payloadFile repeats the lines of a file.
+type payloadFile struct {
+	data    []byte
+	offsets []int // line i is data[offsets[i]:offsets[i+1]]
+	largest int
+}
+
+// readPayloads reads a file of JSON lines until it has limit bytes.
+func readPayloads(path string, limit int) (*payloadFile, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, fmt.Errorf("-payloads: %w", err)
+	}
+	defer file.Close()
+	f := &payloadFile{offsets: []int{0}}
+	lines := bufio.NewScanner(file)
+	lines.Buffer(nil, 32<<20) // the default of QUEEN_MAX_BODY_BYTES
+	for n := 1; len(f.data) < limit && lines.Scan(); n++ {
+		line := bytes.TrimSpace(lines.Bytes())
+		if len(line) == 0 {
+			continue
+		}
+		if !json.Valid(line) {
+			return nil, fmt.Errorf("line %d of %s is not JSON: put one JSON value on each line", n, path)
+		}
+		f.data = append(f.data, line...)
+		f.offsets = append(f.offsets, len(f.data))
+		f.largest = max(f.largest, len(line))
+	}
+	if err := lines.Err(); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	if len(f.data) == 0 {
+		return nil, fmt.Errorf("%s has no payloads: put one JSON value on each line", path)
+	}
+	return f, nil
+}
+
+func (f *payloadFile) sizes() (mean, largest int) {
+	return len(f.data) / (len(f.offsets) - 1), f.largest
+}
+
+func (f *payloadFile) appendPayload(dst []byte, i int) []byte {
+	i %= len(f.offsets) - 1
+	return append(dst, f.data[f.offsets[i]:f.offsets[i+1]]...)
+}

@@ -1,0 +1,241 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+)
+
+// report is the result of a run, and the content of results.json.
+type report struct {
+	Date    string             `json:"date"`
+	CPU     string             `json:"cpu"`
+	Cores   int                `json:"cores"`
+	Options options            `json:"options"`
+	Notes   []string           `json:"notes,omitempty"`
+	Rows    []row              `json:"rows,omitempty"`
+	Tuning  *tuning            `json:"tuning,omitempty"`
+	Samples map[string]samples `json:"samples"` // by build
+}
+
+// row is a measured value and its target. Zero fields do not apply.
+type row struct {
+	Name      string  `json:"name"`
+	Baseline  bool    `json:"baseline,omitzero"`
+	Runs      int     `json:"runs,omitzero"`
+	Value     float64 `json:"value"`
+	Unit      string  `json:"unit"`
+	Cores     float64 `json:"cores,omitzero"`
+	MemoryMiB float64 `json:"memoryMiB,omitzero"`
+	BoundMiB  float64 `json:"boundMiB,omitzero"`
+	Against   string  `json:"against,omitzero"` // what the value is compared with
+	Reference float64 `json:"reference,omitzero"`
+	Ratio     float64 `json:"ratio,omitzero"`
+	Min       float64 `json:"min,omitzero"` // of the ratio
+	Max       float64 `json:"max,omitzero"`
+	Skipped   string  `json:"skipped,omitzero"` // what to do to get the comparison
+}
+
+func (r row) compare(reference float64, name string) row {
+	r.Against = name
+	r.Reference = reference
+	r.Ratio = ratio(r.Value, reference)
+	return r
+}
+
+func (r row) atLeast(factor, reference float64, name string) row {
+	r.Min = factor
+	return r.compare(reference, name)
+}
+
+func (r row) atMost(factor, reference float64, name string) row {
+	r.Max = factor
+	return r.compare(reference, name)
+}
+
+func (r row) hasTarget() bool { return r.Ratio > 0 && (r.Min > 0 || r.Max > 0) }
+
+func (r row) missed() bool { return r.hasTarget() && (r.Ratio < r.Min || r.Max > 0 && r.Ratio > r.Max) }
+
+func (r row) verdict() string {
+	var problems []string
+	if r.missed() {
+		problems = append(problems, "MISSED")
+	}
+	if r.BoundMiB > 0 && r.MemoryMiB > r.BoundMiB {
+		problems = append(problems, "OVER MEMORY")
+	}
+	if r.Skipped != "" {
+		problems = append(problems, "skipped: "+r.Skipped)
+	}
+	if len(problems) == 0 && (r.hasTarget() || r.BoundMiB > 0) {
+		return "ok"
+	}
+	return strings.Join(problems, ", ")
+}
+
+// cells returns the columns of the table.
+func (r row) cells() []string {
+	var cores, memory, ratio, target string
+	if r.Cores > 0 {
+		cores = fmt.Sprintf("%.2f", r.Cores)
+	}
+	if r.BoundMiB > 0 {
+		memory = fmt.Sprintf("%.0f/%.0f", r.MemoryMiB, r.BoundMiB)
+	}
+	if r.Ratio > 0 {
+		ratio = fmt.Sprintf("%.2f", r.Ratio)
+	}
+	against := r.Against
+	if r.Reference > 0 {
+		against += " (" + number(r.Reference) + ")"
+	}
+	result := number(r.Value) + " " + r.Unit
+	switch {
+	case r.Baseline:
+		return []string{"  " + baselineBuild, result, cores, memory, ratio, "", "", ""}
+	case r.Min > 0:
+		target = fmt.Sprint(">= ", r.Min)
+	case r.Max > 0:
+		target = fmt.Sprint("<= ", r.Max)
+	}
+	return []string{r.Name, result, cores, memory, ratio, target, against, r.verdict()}
+}
+
+func newReport(o options) report {
+	r := report{
+		Date:    time.Now().UTC().Format(time.DateOnly),
+		CPU:     procValue("/proc/cpuinfo", "model name"),
+		Cores:   runtime.NumCPU(),
+		Options: o,
+		Samples: map[string]samples{measuredBuild: {}, baselineBuild: {}},
+	}
+	if o.bucket == "" {
+		r.notef("Distant: a store that takes %v per request and %.0f MB/s per connection.",
+			distantLatency, distantBandwidth/1e6)
+	} else {
+		r.notef("Distant: your bucket.")
+	}
+	if o.SizeMB < 1000 {
+		r.notef("The targets are stated for 1000 MB or more; a smaller backfill has too few windows.")
+	}
+	loadavg, _ := os.ReadFile("/proc/loadavg") // without it there is no warning
+	if load, _, _ := strings.Cut(string(loadavg), " "); parseFloat(load) > float64(r.Cores)/2 {
+		r.notef("The load average was %s at the start: other work may have distorted the results.", load)
+	}
+	return r
+}
+
+func (r *report) notef(format string, args ...any) {
+	r.Notes = append(r.Notes, fmt.Sprintf(format, args...))
+}
+
+// add appends the rows of the measured build, each followed by the same row of the baseline.
+func (r *report) add(byBuild ...[]row) {
+	baseline := slices.Concat(byBuild[1:]...)
+	for _, measured := range byBuild[0] {
+		r.Rows = append(r.Rows, measured)
+		for _, other := range baseline {
+			if other.Name == measured.Name {
+				other.Baseline = true
+				r.Rows = append(r.Rows, other)
+			}
+		}
+	}
+}
+
+// conditions says on one line what the numbers apply to.
+func (r *report) conditions() string {
+	text := fmt.Sprintf("%s, %s, %d cores, %d MB of payload, %d MiB budget",
+		r.Date, r.CPU, r.Cores, r.Options.SizeMB, r.Options.MemoryMB)
+	return strings.Join(append([]string{text}, r.Options.Settings.list()...), ", ")
+}
+
+func (r *report) text() string {
+	var out strings.Builder
+	fmt.Fprintln(&out, r.conditions())
+	if len(r.Rows) > 0 {
+		table := [][]string{{"case", "result", "cores", "MiB/bound", "ratio", "target", "compared with", ""}}
+		for _, row := range r.Rows {
+			table = append(table, row.cells())
+		}
+		fmt.Fprint(&out, "\n", align(table))
+		if runs := r.Rows[0].Runs; runs > 0 {
+			fmt.Fprintf(&out, "\nRuns per backfill: %d. Memory is their maximum, all else their median.\n", runs)
+		}
+	}
+	if r.Tuning != nil {
+		fmt.Fprint(&out, "\n", r.Tuning.text())
+	}
+	fmt.Fprint(&out, "\n", strings.Join(r.Notes, "\n"), "\n")
+	return out.String()
+}
+
+// save writes the results and their plots into a directory.
+func (r *report) save(dir string) error {
+	results, err := json.MarshalIndent(r, "", "  ")
+	if err != nil {
+		return err
+	}
+	files := r.plots()
+	files["results.json"] = string(results) + "\n"
+	files["results.txt"] = r.text()
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// align formats a table in columns.
+func align(table [][]string) string {
+	var padded, out strings.Builder
+	w := tabwriter.NewWriter(&padded, 0, 0, 2, ' ', 0)
+	for _, cells := range table {
+		fmt.Fprintln(w, strings.Join(cells, "\t"))
+	}
+	w.Flush()
+	for line := range strings.Lines(padded.String()) {
+		fmt.Fprintln(&out, strings.TrimRight(line, " \n"))
+	}
+	return out.String()
+}
+
+// number formats v with three significant digits, or more if it has no fraction then.
+func number(v float64) string {
+	if math.Abs(v) >= 100 {
+		return fmt.Sprintf("%.0f", v)
+	}
+	return fmt.Sprintf("%.3g", v)
+}
+
+// ratio returns a/b, or 0 if b is 0.
+func ratio(a, b float64) float64 {
+	if b == 0 {
+		return 0
+	}
+	return a / b
+}
+
+// percentile interpolates between the two closest ranks. It returns 0 for no values.
+func percentile(values []float64, p float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	sorted := slices.Sorted(slices.Values(values))
+	rank, fraction := math.Modf(p / 100 * float64(len(sorted)-1))
+	below := sorted[int(rank)]
+	above := sorted[min(int(rank)+1, len(sorted)-1)]
+	return below + fraction*(above-below)
+}

@@ -1,0 +1,240 @@
+package main
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	tenantCount    = 100
+	tenantQueues   = 20
+	hangingTenants = 10 // the first ones
+	tenantWindow   = 10 * time.Second
+	tenantRound    = 2 * time.Second // every queue gets one record per round
+	healthyPhase   = 30 * time.Second
+	hangingPhase   = 80 * time.Second // includes the timeout of a hanging request, and its retry
+
+	hangingBucket     = "hangs"
+	controlPlaneToken = "the-control-plane-token-of-the-benchmark"
+
+	// A large window has 16 MiB of noise, which is 12 MiB when compressed.
+	noiseBytes   = 64 << 10
+	largeRecords = 256
+)
+
+// noise are JSON strings of random bytes in base64.
+type noise struct{}
+
+func (noise) sizes() (mean, largest int) { return noiseBytes, noiseBytes }
+
+func (noise) appendPayload(dst []byte, i int) []byte {
+	var seed [32]byte
+	binary.LittleEndian.PutUint64(seed[:], uint64(i))
+	random := make([]byte, noiseBytes/4*3)
+	_, _ = rand.NewChaCha8(seed).Read(random) // never fails
+	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), random), '"')
+}
+
+// hangingStore is a store that can stop responding to the uploads to hangingBucket. Probes still
+// succeed, which is the worst case: the sink keeps starting windows, and they hold memory.
+type hangingStore struct {
+	store
+	hanging atomic.Bool
+	large   atomic.Int64 // uploads of a MiB or more that got no response
+}
+
+func (s *hangingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !s.hanging.Load() || r.Method != http.MethodPut || !strings.HasPrefix(r.URL.Path, "/"+hangingBucket+"/") {
+		s.store.ServeHTTP(w, r)
+		return
+	}
+	// The server notices a disconnect only after it has read the body.
+	if n, _ := io.Copy(io.Discard, r.Body); n >= 1<<20 {
+		s.large.Add(1)
+	}
+	<-r.Context().Done()
+}
+
+// tenantLoad is a broker with many tenants.
+type tenantLoad struct {
+	*process
+	proxyURL string
+	headers  []http.Header // with the API key of each tenant
+}
+
+// tenants measures one process in three phases: without sinks, with a sink per tenant, and while
+// the buckets of some tenants hang with large windows in flight.
+func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
+	if bin.name == baselineBuild {
+		return nil, nil // it may be older than tenants
+	}
+	s3 := &hangingStore{}
+	s3.Server = httptest.NewServer(s3)
+	defer s3.Close()
+	dir, err := os.MkdirTemp(b.work, "tenants-")
+	if err != nil {
+		return nil, err
+	}
+	p, err := start(ctx, bin, dir, settings{
+		"QUEEN_S3_EMBEDDED":        "true",
+		"QUEEN_S3_MEMORY_MB":       strconv.Itoa(b.MemoryMB),
+		"QUEEN_PROXY_EMBEDDED":     "true",
+		"QUEEN_PROXY_PORT":         "0",
+		"QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
+		"QUEEN_PROXY_CP_TOKEN":     controlPlaneToken,
+		"QUEEN_ENCRYPTION_KEY":     strings.Repeat("ab", 32),
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer p.kill()
+	load := &tenantLoad{process: p}
+
+	var phases []usage
+	for i, phase := range []struct {
+		name     string
+		prepare  func() error
+		duration time.Duration
+	}{
+		// The large pushes are also in the first phase, so that their memory does not count as the sinks'.
+		{name: "without sinks", duration: healthyPhase, prepare: func() error {
+			if err := load.provision(ctx); err != nil {
+				return err
+			}
+			return load.pushLarge(ctx)
+		}},
+		{name: "with sinks", duration: healthyPhase, prepare: func() error { return load.startSinks(ctx, s3.URL) }},
+		{name: "with hanging buckets", duration: hangingPhase, prepare: func() error {
+			s3.hanging.Store(true)
+			return load.pushLarge(ctx)
+		}},
+	} {
+		b.logf("%v %s", phase.duration, phase.name)
+		if err := phase.prepare(); err != nil {
+			return nil, err
+		}
+		u, err := load.run(ctx, phase.duration, min(i, 1)*(tenantCount-hangingTenants)*tenantQueues)
+		if err != nil {
+			return nil, err
+		}
+		phases = append(phases, u)
+	}
+	if s3.large.Load() == 0 {
+		return nil, errors.New("no large upload reached the hanging bucket, so the lag would prove nothing")
+	}
+	off, healthy, hanging := phases[0], phases[1], phases[2]
+	lagRow := func(name string, u usage) row {
+		r := row{
+			Name:      name,
+			Value:     u.lag,
+			Unit:      "s lag",
+			Cores:     u.cores - off.cores,
+			MemoryMiB: u.memoryMiB - off.memoryMiB,
+			BoundMiB:  float64(b.MemoryMB+64) + 3.0*noiseBytes/(1<<20),
+		}
+		return r.atMost(1, (2*tenantWindow + defaultGuard).Seconds(), "2 windows + guard")
+	}
+	return []row{
+		lagRow(fmt.Sprintf("%d tenants of %d queues", tenantCount, tenantQueues), healthy),
+		lagRow(fmt.Sprintf("the others while %d buckets hang", hangingTenants), hanging),
+	}, nil
+}
+
+// controlPlane sends a request as the operator.
+func (l *tenantLoad) controlPlane(ctx context.Context, method, path, body string) ([]byte, error) {
+	header := http.Header{"X-Queen-Cp-Token": {controlPlaneToken}}
+	return request(ctx, method, l.proxyURL+"/api/cp"+path, header, []byte(body))
+}
+
+func (l *tenantLoad) provision(ctx context.Context) error {
+	err := l.wait(ctx, "the proxy listens", func() (bool, error) {
+		l.proxyURL = l.observed().proxyURL
+		return l.proxyURL != "", nil
+	})
+	if err != nil {
+		return err
+	}
+	for i := range tenantCount {
+		body, err := l.controlPlane(ctx, http.MethodPost, "/provision", fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))
+		if err != nil {
+			return err
+		}
+		var resp struct {
+			Key struct {
+				APIKey string `json:"api_key"`
+			}
+		}
+		if err := json.Unmarshal(body, &resp); err != nil {
+			return err
+		}
+		l.headers = append(l.headers, http.Header{"Authorization": {"Bearer " + resp.Key.APIKey}})
+	}
+	return nil
+}
+
+func (l *tenantLoad) startSinks(ctx context.Context, endpoint string) error {
+	for i := range tenantCount {
+		bucket := benchBucket
+		if i < hangingTenants {
+			bucket = hangingBucket
+		}
+		body := fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","bucket":%q,"pathStyle":true,"accessKey":"bench",`+
+			`"secretKey":"bench-secret","queues":"*","maxWindowMs":%d}`, endpoint, bucket, tenantWindow.Milliseconds())
+		if _, err := l.controlPlane(ctx, http.MethodPut, fmt.Sprintf("/clusters/t%d/s3", i), body); err != nil {
+			return err
+		}
+	}
+	return l.waitRestored(ctx, tenantCount*tenantQueues)
+}
+
+// push sends n records to the first queues of a tenant, in one request.
+func (l *tenantLoad) push(ctx context.Context, tenant, queues int, source payloads, n int) error {
+	p := newProducer(l.proxyURL, "q", shape{queues: queues, partitions: 1, perAppend: 1}, source)
+	p.header = l.headers[tenant]
+	return p.push(ctx, 0, n)
+}
+
+// pushLarge gives each of the hanging tenants a large window. A push is never split over windows.
+func (l *tenantLoad) pushLarge(ctx context.Context) error {
+	for tenant := range hangingTenants {
+		if err := l.push(ctx, tenant, 1, noise{}, largeRecords); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// run pushes in rounds for some time. The memory that it returns is the peak since the process
+// started, and the lag that of the healthy queues.
+func (l *tenantLoad) run(ctx context.Context, duration time.Duration, healthyQueues int) (usage, error) {
+	var u usage
+	begin := l.now()
+	for round := time.Tick(tenantRound); time.Since(begin.wall) < duration; <-round {
+		for tenant := range tenantCount {
+			if err := l.push(ctx, tenant, tenantQueues, events{}, tenantQueues); err != nil {
+				return u, err
+			}
+		}
+		lag, err := largestLag(ctx, l.process, healthyQueues)
+		if err != nil {
+			return u, err
+		}
+		u.lag = max(u.lag, lag)
+	}
+	u.cores = l.now().coresSince(begin)
+	u.memoryMiB = l.observed().peakMiB
+	return u, nil
+}
