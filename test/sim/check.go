@@ -76,7 +76,7 @@ func (sim *simulation) check() {
 			sim.fail("audit: %v", err)
 		}
 		if all := int(sum.Records + sum.Lost); all != sim.history.total[queue] ||
-			queue != shortRetentionQueue && (sum.Lost != 0 || sum.Compared != sum.Records) {
+			!mayLose(queue) && (sum.Lost != 0 || sum.Compared != sum.Records) {
 			sim.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, sim.history.total[queue])
 		}
 		windows += sum.Windows
@@ -87,7 +87,7 @@ func (sim *simulation) check() {
 	defer sim.countMu.Unlock()
 	sim.counts["windows"] = windows
 	sim.counts["records"] = int(records)
-	sim.counts["lost to retention"] = int(lost)
+	sim.counts["lost"] = int(lost)
 }
 
 // waitForConvergence waits until every node has applied the log, and every acknowledged record is
@@ -163,7 +163,7 @@ func (sim *simulation) checkHistory() {
 				got = append(got, string(rec.Payload))
 			}
 			want := sim.history.acked[at]
-			if queue == shortRetentionQueue && len(got) < len(want) {
+			if mayLose(queue) && len(got) < len(want) {
 				want = want[len(want)-len(got):] // retention has removed the others
 			}
 			if !slices.Equal(got, want) {

@@ -13,15 +13,19 @@ const (
 	clients             = 4
 	queues              = 4 // the last one has a short retention
 	shortRetentionQueue = "q3"
+	targetBytes         = 16 << 10 // of a window
 )
 
 func queueNames() []string {
-	var names []string
+	names := []string{aheadQueue}
 	for q := range queues {
 		names = append(names, fmt.Sprint("q", q))
 	}
 	return names
 }
+
+// mayLose reports whether records of a queue may be removed before they are mirrored.
+func mayLose(queue string) bool { return queue == shortRetentionQueue || queue == aheadQueue }
 
 // history is what was acknowledged to clients.
 type history struct {
@@ -29,6 +33,8 @@ type history struct {
 	mu    sync.Mutex
 	acked map[string][]string // queue/partition -> payloads, in the order of their pushes
 	total map[string]int      // by queue
+
+	aheadPushes int // see pushAheadWindow
 }
 
 func newHistory(sim *simulation) *history {
@@ -63,19 +69,31 @@ func (h *history) runClient(ctx context.Context, id int) {
 // on the log's clock, which follows a leader that is an hour ahead.
 func (h *history) configureQueues() {
 	for _, queue := range queueNames() {
-		keep := ""
+		retentionSeconds := 0
 		if queue == shortRetentionQueue {
-			keep = `,"retentionEnabled":true,"retentionSeconds":10`
+			retentionSeconds = 10
 		}
-		body := fmt.Appendf(nil, `{"queue":"%s","options":{"dedupWindowSeconds":1000000%s}}`, queue, keep)
-		for accepted := false; !accepted; {
-			time.Sleep(100 * time.Millisecond)
-			if proc := h.sim.machines[h.sim.randInt(nodes)].running(); proc != nil && proc.ready.Load() {
-				status, _ := proc.request(context.Background(), "POST", "/api/v1/configure", body)
-				accepted = status == http.StatusOK || status == http.StatusCreated
+		h.configure(queue, retentionSeconds)
+	}
+}
+
+// configure sets the retention of a queue; 0 turns it off.
+func (h *history) configure(queue string, retentionSeconds int) {
+	const options = `{"dedupWindowSeconds":1000000,"retentionEnabled":%t,"retentionSeconds":%d}`
+	body := fmt.Appendf(nil, `{"queue":"%s","options":`+options+`}`, queue, retentionSeconds > 0, retentionSeconds)
+	h.sim.requestUntilAccepted("POST", "/api/v1/configure", body)
+}
+
+func (sim *simulation) requestUntilAccepted(method, path string, body []byte) {
+	for range 6000 {
+		time.Sleep(100 * time.Millisecond)
+		if proc := sim.machines[sim.randInt(nodes)].running(); proc != nil && proc.ready.Load() {
+			if status, _ := proc.request(context.Background(), method, path, body); status/100 == 2 {
+				return
 			}
 		}
 	}
+	sim.fail("%s %s was not accepted within ten minutes", method, path)
 }
 
 // pushFinalBatches pushes a last batch of each client to the queue with a short retention. What
@@ -83,6 +101,7 @@ func (h *history) configureQueues() {
 // new records there is none.
 func (h *history) pushFinalBatches() {
 	time.Sleep(2 * time.Minute) // until retention waits for no sink any more
+	h.pushAheadWindow()
 	for id := range clients {
 		const n = 1_000_000*queues + queues - 1
 		h.pushUntilAcked(h.newBatch(id, n))

@@ -18,7 +18,7 @@ type fault struct {
 }
 
 // faults lists every kind of fault.
-var faults = []fault{
+var faults = append(aheadFaults(), []fault{
 	{name: "crash", inject: func(sim *simulation, _ context.Context, m *machine) {
 		m.withLifecycleLock(func() {
 			m.crash([]int{0, 100, 50, 0}[sim.randInt(4)])
@@ -72,13 +72,14 @@ var faults = []fault{
 		time.Sleep(sim.randDuration(time.Second, 15*time.Second))
 		sim.changeVoters(ctx, []int{1, 2, 3})
 	}},
-}
+}...)
 
 // defaultFaultMix weights the kinds by repetition. Outages are rare because they take up much of a
 // run.
 const defaultFaultMix = "crash,crash,crash,crash,crash,crash,stop,stop,stop,away,away,away," +
 	"partition,partition,partition,clock,clock,clock,stall,stall,stall,bucket,bucket,bucket," +
-	"deaf,deaf,deaf,blackout,blackout,blackout,outage,manifests,voters,voters,voters"
+	"deaf,deaf,deaf,blackout,blackout,blackout,outage,manifests,voters,voters,voters," +
+	"ahead-retention,ahead-delete,ahead-lease"
 
 // parseFaultMix parses a comma-separated list of kinds. A kind listed twice is twice as likely.
 func parseFaultMix(list string) (chosen []fault, err error) {

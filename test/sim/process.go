@@ -150,7 +150,7 @@ func (proc *process) runSink(ctx context.Context) {
 	}
 	s, err := sink.New(sink.Options{
 		Config:  sinkConfig(proc.machine.id),
-		Log:     proc.broker.Log(record.DefaultTenant),
+		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
 		KV:      faultyKV{KV: proc.broker.KV(record.DefaultTenant), proc: proc},
 		Applied: proc.broker.LocalKV(record.DefaultTenant),
 		Queues:  proc.broker.Queues(record.DefaultTenant, "default"),
@@ -189,9 +189,9 @@ func sinkConfig(id int) *config.Sink {
 		Layout:             "merged",
 		Align:              "hour",
 		Start:              "earliest",
-		TargetBytes:        64 << 10,
+		TargetBytes:        targetBytes,
 		MaxWindow:          5 * time.Second,
-		MemoryBytes:        32 << 20,
+		MemoryBytes:        64 << 20,
 		FetchConcurrency:   2,
 		DiscoveryInterval:  200 * time.Millisecond,
 		SafeGuard:          200 * time.Millisecond,

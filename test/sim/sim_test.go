@@ -57,6 +57,16 @@ func TestSim(t *testing.T) {
 	t.Logf("%d seeds from %d in %s: %v", seeds, first, time.Since(start).Round(time.Second), total)
 }
 
+func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
+	for _, f := range aheadFaults() {
+		t.Run(f.name, func(t *testing.T) {
+			if counts := run(t, 2, []fault{f}); counts[f.name] == 0 || f.name != "ahead-lease" && counts["lost"] == 0 {
+				t.Errorf("the fault had no effect: %v", counts)
+			}
+		})
+	}
+}
+
 func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +27,8 @@ type simulation struct {
 	s3       *fakes3.Server
 	machines [nodes]*machine
 	history  *history
+
+	lastPreview atomic.Pointer[process] // the node that last encoded a window of aheadQueue ahead
 
 	owners ownershipChecker
 	states stateChecker

@@ -1,0 +1,94 @@
+package sim
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+)
+
+// aheadQueue gets records only from the faults in this file. They strike while a window is encoded
+// ahead and has no intent yet.
+const aheadQueue = "ahead"
+
+// previewLog reports the previews of aheadQueue.
+type previewLog struct {
+	sinkapi.Log
+	proc *process
+}
+
+func (l previewLog) Preview(
+	ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
+) (record.Listing, error) {
+	listing, err := l.Log.Preview(ctx, queue, sink, k, start, end)
+	if info, _ := l.proc.broker.Queues(record.DefaultTenant, sink).Find(aheadQueue); err == nil && info.ID == queue {
+		l.proc.machine.sim.lastPreview.Store(l.proc)
+	}
+	return listing, err
+}
+
+// aheadFault returns a fault that holds an upload of aheadQueue until the next window is encoded,
+// and then calls strike. strike may end the hold before it returns.
+func aheadFault(name string, strike func(sim *simulation, owner *process, release func())) fault {
+	return fault{name: name, inject: func(sim *simulation, _ context.Context, _ *machine) {
+		defer sim.resetBucket()
+		hold := func() (release func()) {
+			ctx, release := context.WithCancel(context.Background())
+			sim.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
+			return release
+		}
+		// A backlog builds up behind one window, so that the next run of the pipeline cuts several.
+		releaseFirst := hold()
+		for range 4 {
+			sim.history.pushAheadWindow()
+			time.Sleep(time.Second)
+		}
+		sim.resetBucket()
+		sim.lastPreview.Store(nil)
+		release := hold()
+		defer release()
+		releaseFirst()
+		for range 20 {
+			time.Sleep(time.Second)
+			if owner := sim.lastPreview.Load(); owner != nil {
+				strike(sim, owner, release)
+				sim.count(name)
+				break
+			}
+		}
+		sim.history.configure(aheadQueue, 0)
+		sim.history.pushAheadWindow() // its manifest reports what was lost
+	}}
+}
+
+func aheadFaults() []fault {
+	return []fault{
+		aheadFault("ahead-retention", func(sim *simulation, _ *process, _ func()) {
+			sim.history.configure(aheadQueue, 1)
+			time.Sleep(90 * time.Second) // longer than retention waits for a sink
+		}),
+		aheadFault("ahead-delete", func(sim *simulation, _ *process, _ func()) {
+			sim.requestUntilAccepted("DELETE", "/api/v1/resources/queues/"+aheadQueue, nil)
+		}),
+		aheadFault("ahead-lease", func(_ *simulation, owner *process, release func()) {
+			release()
+			owner.stall(9 * time.Second)
+		}),
+	}
+}
+
+// pushAheadWindow pushes one record that closes a window of aheadQueue by its size.
+func (h *history) pushAheadWindow() {
+	h.aheadPushes++
+	h.pushUntilAcked([]pushedRecord{{
+		Queue:         aheadQueue,
+		Partition:     "c0",
+		TransactionID: fmt.Sprintf("ahead-%d-0", h.aheadPushes),
+		Payload:       json.RawMessage(fmt.Sprintf(`"%d%s"`, h.aheadPushes, strings.Repeat("x", targetBytes))),
+	}})
+}
