@@ -166,7 +166,7 @@ func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 	// Sizes are in MiB; objects is the minimum expected concurrency.
 	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
-		{16, 64, putsInFlight}}[:rounds.Of(3, 1)] {
+		{16, 64, maxRequests}}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: time.Second},
@@ -345,7 +345,7 @@ func TestCancelStopsConcurrentPuts(t *testing.T) {
 			errLeaseLost) {
 			t.Error(err)
 		}
-		if n := len(b.s3.Requests()); n > putsInFlight {
+		if n := len(b.s3.Requests()); n > maxRequests {
 			t.Errorf("%d requests", n)
 		}
 	})

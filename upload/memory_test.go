@@ -128,10 +128,9 @@ func TestInvalidPartSizeIsRejected(t *testing.T) {
 func TestPartsAreHashedIncrementally(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		o := newObjectWriter(StageOptions{
-			Client: b.Client, PartSize: 5 * mib, Threshold: 5 * mib, Hook: func(string) {},
-		}, "k",
-			"text/plain", true, func(context.Context) error { return nil })
+		o := newObjectWriter(StageOptions{Client: b.Client, Hook: func(string) {}},
+			objectLimits{partSize: 5 * mib, putLimit: 5 * mib, memory: 15 * mib},
+			"k", "text/plain", true, func(context.Context) error { return nil })
 		var pool stages.ChunkPool
 		for i, d := range chunked(fakes3.Pattern(13*mib), stages.ChunkBytes) {
 			if err := o.write(t.Context(), newChunk(&pool, nil, d)); err != nil {

@@ -67,11 +67,9 @@ func uploadErrors(t *testing.T) []string {
 		nothing := testJob()
 		nothing.Listing.Records = 3
 		collect(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
-		p := newMultipartUpload(t.Context(), b.Client, "queen/k", "id", func(string) {})
-		p.etags = make([]string, maxParts)
+		p := &multipartUpload{client: b.Client, key: "queen/k", etags: make([]string, maxParts)}
 		_, err = p.reservePart()
 		collect(err)
-		p.cancel(nil)
 		collect((&StageOptions{PartSize: 1}).Validate())
 		s := newTestStage(b, 64<<20, nil)
 		var pool stages.ChunkPool

@@ -8,8 +8,6 @@ import (
 	"hash"
 	"sync"
 
-	"golang.org/x/sync/semaphore"
-
 	"queen/stages"
 	"queen/upload/s3client"
 )
@@ -21,8 +19,8 @@ const (
 	// change the object's bytes, only how they are sent.
 	MinPart = 5 << 20
 	MaxPart = 16 << 20
-	// partsInFlight is how many parts of one object are sent at once.
-	partsInFlight = 2
+	// partsInMemory is how many parts of the configured size a stage has memory for.
+	partsInMemory = 3
 	// maxParts is the protocol's limit on parts of one upload.
 	maxParts = 10_000
 )
@@ -79,69 +77,33 @@ func (part *partBuffer) release() {
 
 // multipartUpload sends the parts of one upload in parallel.
 type multipartUpload struct {
-	client *s3client.Client
-	key    string
-	id     string
-	hook   func(point string)
-	ctx    context.Context // cancelled when a part fails
-	cancel context.CancelCauseFunc
-	slots  *semaphore.Weighted // limits the parts in flight
-	group  sync.WaitGroup
+	client   *s3client.Client
+	key      string
+	id       string
+	hook     func(point string)
+	requests *requestGroup
 
 	mu        sync.Mutex
 	etags     []string
 	completed int
 }
 
-func newMultipartUpload(ctx context.Context, c *s3client.Client, key, id string, hook func(string)) *multipartUpload {
-	u := &multipartUpload{client: c, key: key, id: id, hook: hook, slots: semaphore.NewWeighted(partsInFlight)}
-	u.ctx, u.cancel = context.WithCancelCause(ctx)
-	return u
-}
-
-// send waits for a slot and uploads the next part in the background. It takes ownership of the
-// part, even on error.
+// send uploads the next part in the background. It takes ownership of the part, even on error.
 func (u *multipartUpload) send(part *partBuffer) error {
 	n, err := u.reservePart()
+	if err == nil {
+		err = u.requests.start(int64(len(part.chunks)), func(ctx context.Context) error {
+			return u.uploadPart(ctx, n, part)
+		})
+	}
 	if err != nil {
 		part.release()
-		return err
 	}
-	goSafe(&u.group, u.cancel, func() {
-		etag, err := u.client.UploadPart(u.ctx, u.key, u.id, int32(n+1), part.data(), part.sha256())
-		part.release()
-		if err != nil {
-			u.cancel(err)
-			return
-		}
-		u.mu.Lock()
-		u.etags[n] = etag
-		u.completed++
-		midUpload := u.completed < len(u.etags)
-		u.mu.Unlock()
-		if midUpload {
-			u.hook(PointMidUpload)
-		}
-		u.slots.Release(1)
-	})
-	return nil
+	return err
 }
 
-// goSafe runs fn on its own goroutine. A panic there ends the upload and not the process; what fn
-// held is left to the garbage collector.
-func goSafe(group *sync.WaitGroup, fail context.CancelCauseFunc, fn func()) {
-	group.Go(func() {
-		if err := stages.CatchPanic(func() error { fn(); return nil }); err != nil {
-			fail(err)
-		}
-	})
-}
-
-// reservePart waits for a slot and returns the next part's index, counted from 0.
+// reservePart returns the next part's index, counted from 0.
 func (u *multipartUpload) reservePart() (n int, err error) {
-	if u.slots.Acquire(u.ctx, 1) != nil {
-		return 0, context.Cause(u.ctx)
-	}
 	u.mu.Lock()
 	n = len(u.etags)
 	u.etags = append(u.etags, "")
@@ -158,12 +120,29 @@ func (u *multipartUpload) reservePart() (n int, err error) {
 	return n, nil
 }
 
+// uploadPart sends the part with index n and releases it.
+func (u *multipartUpload) uploadPart(ctx context.Context, n int, part *partBuffer) error {
+	etag, err := u.client.UploadPart(ctx, u.key, u.id, int32(n+1), part.data(), part.sha256())
+	part.release()
+	if err != nil {
+		return err
+	}
+	u.mu.Lock()
+	u.etags[n] = etag
+	u.completed++
+	midUpload := u.completed < len(u.etags)
+	u.mu.Unlock()
+	if midUpload {
+		u.hook(PointMidUpload)
+	}
+	return nil
+}
+
 // wait waits for all parts and returns their ETags.
 func (u *multipartUpload) wait() ([]string, error) {
-	u.group.Wait()
-	if u.ctx.Err() != nil {
-		return nil, context.Cause(u.ctx)
+	defer u.requests.stop()
+	if err := u.requests.waitIdle(); err != nil {
+		return nil, err
 	}
-	u.cancel(nil)
 	return u.etags, nil
 }

@@ -23,8 +23,9 @@ import (
 //     the object's hash does not depend on how it is sent. Only a single PUT needs the MD5, so it
 //     is computed speculatively, if the previous object fit in one.
 //   - No request is sent before beforeSend has returned nil.
-//   - At most Memory bytes are held. Chunks are kept, not copied, and are released when the request
-//     that carries them is over and nothing can read them any more, or when the object is aborted.
+//   - At most limits.memory bytes are held, including the chunk that write is called with. Chunks
+//     are kept, not copied, and are released when the request that carries them is over and nothing
+//     can read them any more, or when the object is aborted.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
 //     and no chunk is held then.
 //   - If the store rejects the write (a bucket may forbid overwrites), an existing object counts
@@ -33,18 +34,16 @@ import (
 //
 // Outline:
 //
-//	write   -> buffer the chunk; above putLimit, send each full part
+//	write   -> buffer the chunk; above putLimit, send each full part and wait for memory
 //	finish  -> PUT everything, or send the last part, wait, complete
 //	abort   -> cancel, wait, abort the upload
 type objectWriter struct {
 	client      *s3client.Client
 	key         string
 	contentType string
-	partSize    int64                           // bytes
-	putLimit    int64                           // largest single PUT, in bytes
+	limits      objectLimits
 	beforeSend  func(ctx context.Context) error // called before the first request
 	hook        func(point string)              // the crash point between two parts
-	sequential  bool                            // one part is sent at a time, and write waits for it
 
 	sha     hash.Hash
 	md5     hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
@@ -56,30 +55,36 @@ type objectWriter struct {
 	rejection error
 }
 
+// objectLimits decides how an object is divided into requests. All sizes are in bytes.
+type objectLimits struct {
+	partSize int64
+	putLimit int64 // largest single PUT
+	memory   int64 // as many parts are sent at once as fit in it
+}
+
 // maxSinglePut returns the size limit of a single PUT, which must not need more memory than a
 // multipart upload.
-func maxSinglePut(partSize, threshold int64) int64 { return min(threshold, (partsInFlight+1)*partSize) }
+func maxSinglePut(partSize, threshold int64) int64 { return min(threshold, partsInMemory*partSize) }
 
 // Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and
-// the chunk that exceeds it, or the parts in flight and the one being filled. It does not include
-// what the encoder and the input channel hold, nor the buffers of connections (about 50 KB per
-// request).
+// the chunk that exceeds it, or three parts. It does not include what the encoder and the input
+// channel hold, nor the buffers of connections (about 50 KB per request).
 func Memory(partSize, threshold int64) int64 {
 	single := maxSinglePut(partSize, threshold)/stages.ChunkBytes + 1
-	multipart := (partsInFlight + 1) * partSize / stages.ChunkBytes
+	multipart := partsInMemory * partSize / stages.ChunkBytes
 	return max(single, multipart) * stages.ChunkBytes
 }
 
 // newObjectWriter starts an object. If small is set, it is expected to fit in one PUT.
 func newObjectWriter(
-	opts StageOptions, key, contentType string, small bool, beforeSend func(context.Context) error,
+	opts StageOptions, limits objectLimits, key, contentType string, small bool,
+	beforeSend func(context.Context) error,
 ) *objectWriter {
 	obj := &objectWriter{
 		client:      opts.Client,
 		key:         key,
 		contentType: contentType,
-		partSize:    opts.PartSize,
-		putLimit:    maxSinglePut(opts.PartSize, opts.Threshold),
+		limits:      limits,
 		beforeSend:  beforeSend,
 		hook:        opts.Hook,
 		sha:         sha256.New(),
@@ -90,8 +95,8 @@ func newObjectWriter(
 	return obj
 }
 
-// write takes ownership of a chunk, even on error. It blocks while the maximum number of parts is
-// in flight.
+// write takes ownership of a chunk, even on error. It blocks until there is memory for the next
+// chunk.
 func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
@@ -99,7 +104,7 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	}
 	w.sha.Write(chunk.Data)
 	w.size += int64(len(chunk.Data))
-	if w.md5 != nil && w.size <= w.putLimit {
+	if w.md5 != nil && w.size <= w.limits.putLimit {
 		w.md5.Write(chunk.Data)
 	}
 	if w.rejection != nil {
@@ -120,7 +125,7 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 }
 
 // multipart reports whether the object is too large for a single PUT.
-func (w *objectWriter) multipart() bool { return w.size > w.putLimit }
+func (w *objectWriter) multipart() bool { return w.size > w.limits.putLimit }
 
 func (w *objectWriter) sendFullParts(ctx context.Context) error {
 	if w.upload == nil {
@@ -131,28 +136,25 @@ func (w *objectWriter) sendFullParts(ctx context.Context) error {
 			return err
 		}
 	}
-	for len(w.pending) > 0 && w.pending[0].size >= w.partSize {
+	for len(w.pending) > 0 && w.pending[0].size >= w.limits.partSize {
 		if err := w.upload.send(w.popPart()); err != nil {
 			return err
-		}
-		if w.sequential {
-			w.upload.group.Wait() // the next send, or wait, returns its error
 		}
 	}
 	if len(w.pending) > 0 && !w.pending[0].first {
 		w.pending[0].updateHash()
 	}
-	return nil
+	return w.upload.requests.waitForCapacity(w.pendingChunks() + 1)
 }
 
 // buffer puts a chunk into the part that it belongs to.
 func (w *objectWriter) buffer(chunk stages.Chunk) {
-	if n := len(w.pending); n == 0 || w.pending[n-1].size >= w.partSize {
+	if n := len(w.pending); n == 0 || w.pending[n-1].size >= w.limits.partSize {
 		w.pending = append(w.pending, &partBuffer{first: w.size == int64(len(chunk.Data))})
 	}
 	last := w.pending[len(w.pending)-1]
 	last.add(chunk)
-	if last.first && last.size >= w.partSize {
+	if last.first && last.size >= w.limits.partSize {
 		last.sum = w.sum()
 	}
 }
@@ -175,7 +177,13 @@ func (w *objectWriter) startMultipart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.upload = newMultipartUpload(ctx, w.client, w.key, id, w.hook)
+	w.upload = &multipartUpload{
+		client:   w.client,
+		key:      w.key,
+		id:       id,
+		hook:     w.hook,
+		requests: newRequestGroup(ctx, w.limits.memory),
+	}
 	return nil
 }
 
@@ -290,8 +298,7 @@ func (w *objectWriter) abort(ctx context.Context) {
 	w.releasePending()
 	if u := w.upload; u != nil {
 		w.upload = nil
-		u.cancel(errAborted)
-		u.group.Wait()
+		u.requests.stop()
 		w.client.AbortMultipart(ctx, w.key, u.id)
 	}
 }

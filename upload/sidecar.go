@@ -27,11 +27,9 @@ type Sidecar struct {
 func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 	o.setDefaults()
 	s := &Sidecar{chunks: o.Chunks}
-	o.PartSize = MinPart
-	o.Threshold = MinPart
 	o.Hook = func(string) {}
-	s.out = newObjectWriter(o, key, contentType, true, func(context.Context) error { return nil })
-	s.out.sequential = true
+	limits := objectLimits{partSize: MinPart, putLimit: MinPart, memory: SidecarMemory}
+	s.out = newObjectWriter(o, limits, key, contentType, true, func(context.Context) error { return nil })
 	return s
 }
 

@@ -27,8 +27,11 @@ type StageOptions struct {
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// it is never more than three parts.
 	Threshold int64
+	// KeepThreshold applies Threshold during a backlog too, because the user has chosen it.
+	KeepThreshold bool
 	// PartSize is the size in bytes of every part but the last, a whole number of chunks from
 	// MinPart to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
+	// During a backlog, the same memory is divided into parts of MinPart.
 	PartSize int64
 	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
 	Chunks *stages.ChunkPool
@@ -84,6 +87,26 @@ func (o *StageOptions) Validate() error {
 			o.PartSize, stages.ChunkBytes, MinPart, MaxPart)
 	}
 	return nil
+}
+
+// limits returns how the objects of a window are sent.
+//
+// One connection to a distant store is slower than the encoder, so a backlog is sent in the
+// smallest parts, which puts the most requests in flight. A window with several objects keeps the
+// threshold: its PUTs are sent in parallel, but its multipart uploads one after the other.
+func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
+	l := objectLimits{
+		partSize: o.PartSize,
+		putLimit: maxSinglePut(o.PartSize, o.Threshold),
+		memory:   Memory(o.PartSize, o.Threshold),
+	}
+	if backlog {
+		l.partSize = MinPart
+		if singleObject && !o.KeepThreshold {
+			l.putLimit = min(l.putLimit, MinPart)
+		}
+	}
+	return l
 }
 
 // NewStage returns an upload stage. Invalid options fail its first window.

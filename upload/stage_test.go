@@ -93,7 +93,7 @@ func scripts(name string) []fakes3.Rule {
 		denied := fakes3.Rule{
 			Op: "multipart_part", Part: 2, Delay: time.Second, Status: 403, Code: "AccessDenied", Body: "Access Denied",
 		}
-		return append([]fakes3.Rule{denied}, slowParts(2)...)
+		return append([]fakes3.Rule{denied}, slowParts(2, 3, 4)...)
 	case "put-busy":
 		return []fakes3.Rule{{Op: "put", Times: 2, Status: 503, Code: "SlowDown", Body: "slow down"}}
 	case "manifest-rejected":

@@ -23,10 +23,11 @@ type windowUpload struct {
 	stage            *Stage
 	job              *stages.Job
 	ext, contentType string
-	manifest         *Manifest     // without its objects
-	multiObject      bool          // the layout may make several objects
+	manifest         *Manifest // without its objects
+	multiObject      bool      // the layout may make several objects
+	limits           objectLimits
 	obj              *objectWriter // the object being written, or nil
-	puts             *putGroup     // whole objects in flight
+	puts             *requestGroup // whole objects in flight
 	manifestWriter   *manifestWriter
 	started          bool // beforeSend has succeeded
 	result           *stages.Uploaded
@@ -68,8 +69,9 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	for _, l := range job.Listing.Lost {
 		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
+	w.limits = s.opts.limits(job.Backlog, !w.multiObject || len(job.Listing.Partitions) == 1)
 	// One chunk is reserved for the caller of waitForCapacity.
-	w.puts = newPutGroup(ctx, Memory(s.opts.PartSize, s.opts.Threshold)/stages.ChunkBytes-1, s.opts.Hook)
+	w.puts = newRequestGroup(ctx, w.limits.memory-stages.ChunkBytes)
 	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K),
 		w.manifest)
 	return w, nil
@@ -130,7 +132,7 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if err != nil {
 		return err
 	}
-	w.obj = newObjectWriter(w.stage.opts, key, w.contentType, !w.stage.lastWasMultipart, w.beforeSend)
+	w.obj = newObjectWriter(w.stage.opts, w.limits, key, w.contentType, !w.stage.lastWasMultipart, w.beforeSend)
 	return nil
 }
 
@@ -140,7 +142,7 @@ func (w *windowUpload) waitForCapacity(in stages.Chunk) error {
 	if !w.multiObject {
 		return nil
 	}
-	if w.obj.upload != nil || w.obj.size+int64(len(in.Data)) > w.obj.putLimit {
+	if w.obj.upload != nil || w.obj.size+int64(len(in.Data)) > w.limits.putLimit {
 		return w.puts.waitIdle()
 	}
 	return w.puts.waitForCapacity(w.obj.pendingChunks() + 1)
@@ -181,10 +183,10 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 		if err := w.beforeSend(ctx); err != nil {
 			return err
 		}
-		w.obj = nil
-		if err := w.puts.start(obj); err != nil {
+		if err := w.startPut(obj); err != nil {
 			return err
 		}
+		w.obj = nil
 	} else {
 		parts, err := obj.finish(ctx)
 		if err != nil {
@@ -203,6 +205,17 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 		Records: st.Records,
 		SHA256:  s.sha256,
 		Range:   offsetRange,
+	})
+}
+
+// startPut sends a whole object in the background. It takes ownership of it unless it fails.
+func (w *windowUpload) startPut(obj *objectWriter) error {
+	return w.puts.start(obj.pendingChunks(), func(ctx context.Context) error {
+		if _, err := obj.finish(ctx); err != nil {
+			return err
+		}
+		w.stage.opts.Hook(PointMidUpload)
+		return nil
 	})
 }
 

@@ -97,6 +97,8 @@ type Sink struct {
 	CrashAt            string // never, after_intent, mid_upload, after_upload, before_commit, after_commit
 	Threads            int
 	ShutdownGrace      time.Duration
+
+	MultipartThresholdSet bool // MultipartThreshold is the user's choice, not the default
 }
 
 // HasQueues reports whether s describes a sink. Otherwise it has only the node-wide settings.

@@ -167,7 +167,9 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_S3_SAFE_GUARD_MS": {"0": func(c *Config) { c.Sink.SafeGuard = 0 }},
 		"QUEEN_S3_LEASE_TTL_MS":  {"1000": func(c *Config) { c.Sink.LeaseTTL = time.Second }},
 		"QUEEN_S3_MULTIPART_THRESHOLD_MB": {
-			"5": func(c *Config) { c.Sink.MultipartThreshold = 5 << 20 }},
+			"5":  func(c *Config) { c.Sink.MultipartThreshold, c.Sink.MultipartThresholdSet = 5<<20, true },
+			"64": func(c *Config) { c.Sink.MultipartThresholdSet = true },
+		},
 		"QUEEN_S3_CHECKPOINT_EVERY": {"7": func(c *Config) { c.Sink.CheckpointEvery = 7 }},
 		"QUEEN_S3_INSTANCE": {
 			"a":        func(c *Config) { c.Sink.Instance = "a/node-1" },
@@ -256,7 +258,8 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
-		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca"))
+		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
+		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -445,8 +445,12 @@ func nodeSettings() []Setting {
 			Env: "QUEEN_S3_MULTIPART_THRESHOLD_MB", Scope: Node, Kind: Number, Default: "64", Min: 5,
 			Max: 5120, Unit: mib,
 			Purpose: "the size in MiB above which an object is uploaded in parts; " +
-				"above three parts (each a twelfth of the memory, 5 to 16 MiB) it always is",
-			field: func(c *Config) any { return &c.Sink.MultipartThreshold },
+				"above three parts (each a twelfth of the memory, 5 to 16 MiB) it always is. " +
+				"Unless this is set, a backlog is uploaded in parts above 5 MiB",
+			parse: func(s *Setting, c *Config, env environment, v string) error {
+				_, c.Sink.MultipartThresholdSet = env[s.Env]
+				return s.store(&c.Sink.MultipartThreshold, v)
+			},
 		},
 		{
 			Env: "QUEEN_S3_CHECKPOINT_EVERY", Scope: Node, Kind: Number, Default: "20", Min: 1, Max: 100_000, Unit: 1,

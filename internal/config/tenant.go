@@ -86,6 +86,8 @@ func (s Sink) nodeWide() *Sink {
 		CrashAt:            s.CrashAt,
 		Threads:            s.Threads,
 		ShutdownGrace:      s.ShutdownGrace,
+
+		MultipartThresholdSet: s.MultipartThresholdSet,
 	}
 }
 

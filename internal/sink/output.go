@@ -190,6 +190,8 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		PartSize:  o.plan.part,
 		Threshold: o.plan.threshold,
 		Hook:      o.crashPoint,
+
+		KeepThreshold: o.cfg.MultipartThresholdSet,
 		Describe: func(format, compression string) (ext, contentType string, err error) {
 			f, err := encode.Lookup(format, compression)
 			if err != nil {

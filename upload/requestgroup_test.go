@@ -24,11 +24,11 @@ func (b *hookContext) Err() error {
 // An object that fails while the window checks whether it has to wait must not count as sent: the
 // manifest would name it.
 func TestFailureDuringWaitIsReported(t *testing.T) {
-	for name, wait := range map[string]func(p *putGroup) error{
-		"idle":     (*putGroup).waitIdle,
-		"capacity": func(p *putGroup) error { return p.waitForCapacity(1) },
+	for name, wait := range map[string]func(p *requestGroup) error{
+		"idle":     (*requestGroup).waitIdle,
+		"capacity": func(p *requestGroup) error { return p.waitForCapacity(1) },
 	} {
-		p := newPutGroup(t.Context(), 1, func(string) {})
+		p := newRequestGroup(t.Context(), mib)
 		errDenied := errors.New("rejected")
 		p.addHeld(1)
 		fail := func() { // as start's goroutine does

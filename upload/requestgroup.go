@@ -5,25 +5,28 @@ import (
 	"sync"
 
 	"golang.org/x/sync/semaphore"
+
+	"queen/stages"
 )
 
-// putsInFlight limits the concurrent PUTs of a window. It equals the client's connection pool size.
-const putsInFlight = 16
+// maxRequests limits the concurrent requests of a group. It equals the client's connection pool
+// size.
+const maxRequests = 16
 
-// putGroup sends whole objects of one window in parallel, each in one request.
+// requestGroup sends requests in parallel within a memory limit: the parts of an object, or the
+// objects of a window that fit in one PUT each.
 //
 // Invariants:
 //   - Chunks in flight plus those granted by waitForCapacity never exceed maxChunks.
 //   - The first failure cancels the other requests and is returned by every later call.
-//   - When waitIdle returns nil, the store has confirmed all objects. After stop no goroutine runs
+//   - When waitIdle returns nil, the store has confirmed all requests. After stop no goroutine runs
 //     and no chunk is held.
 //
 // start, waitForCapacity, waitIdle and stop must be called from one goroutine.
-type putGroup struct {
-	ctx       context.Context // cancelled when an object fails
+type requestGroup struct {
+	ctx       context.Context // cancelled when a request fails
 	cancel    context.CancelCauseFunc
 	maxChunks int64
-	hook      func(point string)
 	slots     *semaphore.Weighted // limits the requests in flight
 	finished  chan struct{}       // signalled when a request ends
 	group     sync.WaitGroup
@@ -32,31 +35,29 @@ type putGroup struct {
 	held int64 // chunks in flight
 }
 
-func newPutGroup(ctx context.Context, maxChunks int64, hook func(string)) *putGroup {
-	g := &putGroup{
-		maxChunks: maxChunks,
-		hook:      hook,
-		slots:     semaphore.NewWeighted(putsInFlight),
+func newRequestGroup(ctx context.Context, memory int64) *requestGroup {
+	g := &requestGroup{
+		maxChunks: memory / stages.ChunkBytes,
+		slots:     semaphore.NewWeighted(maxRequests),
 		finished:  make(chan struct{}, 1),
 	}
 	g.ctx, g.cancel = context.WithCancelCause(ctx)
 	return g
 }
 
-// start waits for a slot and uploads an object in the background. It takes ownership of the object,
-// even on error.
-func (g *putGroup) start(o *objectWriter) error {
+// start waits for a slot and calls send in the background. send must release its n chunks before
+// it returns. If start fails, send is not called.
+//
+// A panic in send fails the group and not the process; its chunks are left to the garbage
+// collector.
+func (g *requestGroup) start(n int64, send func(ctx context.Context) error) error {
 	if g.slots.Acquire(g.ctx, 1) != nil {
-		o.releasePending()
 		return context.Cause(g.ctx)
 	}
-	n := o.pendingChunks()
 	g.addHeld(n)
-	goSafe(&g.group, g.cancel, func() {
-		if _, err := o.finish(g.ctx); err != nil {
+	g.group.Go(func() {
+		if err := stages.CatchPanic(func() error { return send(g.ctx) }); err != nil {
 			g.cancel(err)
-		} else {
-			g.hook(PointMidUpload)
 		}
 		g.addHeld(-n)
 		g.slots.Release(1)
@@ -68,26 +69,26 @@ func (g *putGroup) start(o *objectWriter) error {
 	return nil
 }
 
-func (g *putGroup) addHeld(chunks int64) {
+func (g *requestGroup) addHeld(chunks int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.held += chunks
 }
 
 // waitForCapacity waits until this many more chunks can be held in addition to those in flight.
-func (g *putGroup) waitForCapacity(chunks int64) error {
+func (g *requestGroup) waitForCapacity(chunks int64) error {
 	return g.waitUntil(func(held int64) bool { return held+chunks <= g.maxChunks })
 }
 
 // waitIdle waits until nothing is in flight.
-func (g *putGroup) waitIdle() error {
+func (g *requestGroup) waitIdle() error {
 	return g.waitUntil(func(held int64) bool { return held == 0 })
 }
 
 // waitUntil waits until ready returns true or nothing is in flight. It must read held before
 // checking for failure: a failed request cancels ctx before it decrements held. In the opposite
 // order, a request could fail between the two reads and be mistaken for a success.
-func (g *putGroup) waitUntil(ready func(held int64) bool) error {
+func (g *requestGroup) waitUntil(ready func(held int64) bool) error {
 	for {
 		g.mu.Lock()
 		ok := g.held == 0 || ready(g.held)
@@ -106,7 +107,7 @@ func (g *putGroup) waitUntil(ready func(held int64) bool) error {
 }
 
 // stop cancels what is in flight and waits for it. It is safe to call twice.
-func (g *putGroup) stop() {
+func (g *requestGroup) stop() {
 	g.cancel(errAborted)
 	g.group.Wait()
 }
