@@ -197,6 +197,8 @@ func (o *queueOutput) uploadOptions() upload.StageOptions {
 		PartSize:  o.plan.part,
 		Threshold: o.plan.threshold,
 		Hook:      o.crashPoint,
+
+		KeepThreshold: o.cfg.MultipartThresholdSet,
 		Describe: func(format, compression string) (ext, contentType string, err error) {
 			f, err := o.shared.formats.Lookup(format, compression, 0)
 			if err != nil {
