@@ -140,7 +140,7 @@ func (l *tenantLog) listWindow(
 		}
 		view = r.Segments(queue)
 		live = r.Removed(queue).Live(start, end)
-		lost, err = r.LostRanges(l.tenant, sink, meta.Name, start, end)
+		lost, err = r.LostRanges(l.tenant, sink, meta.Name, end)
 		return err
 	})
 	if err != nil {

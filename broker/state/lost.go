@@ -19,8 +19,9 @@ import (
 // a window is open. Ranges are keyed by queue name rather than ID, because the next queue of that
 // name reports the records lost to a delete. For the same reason they store partition names.
 //
-// A range belongs to the window with position <= first < tEnd. The listing of an open window must
-// not change, so a range is extended only while it cannot belong to one; otherwise a new range is
+// A range belongs to the next window with first < tEnd. It starts below the sink's position only
+// after a resume, which moves the pointer without a window. The listing of an open window must not
+// change, so a range is extended only while it cannot belong to one; otherwise a new range is
 // started.
 
 // lostRange is an entry of tableLost.

@@ -2,6 +2,7 @@ package state_test
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"queen/broker/command"
@@ -10,6 +11,61 @@ import (
 	"queen/internal/record"
 )
 
+// mirroredQueueCmds create the queue q, with a retention of one second that does not wait for the
+// sink s.
+func mirroredQueueCmds() []command.Command {
+	return []command.Command{
+		bootstrapCmd([16]byte{1}),
+		putSinkDoc("q", "start", `{"start":"earliest","wait":0}`),
+		configureCmd(command.Configure{Queue: "q", Options: []command.Option{
+			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
+		}}),
+	}
+}
+
+func retainFirstQueueCmd() command.Command {
+	retain := command.Retain{MaxAppends: state.Unbounded, Queues: []record.QueueID{1}}
+	return command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}
+}
+
+func intentCmd(k int, end record.Micros) command.Command {
+	return putSinkDoc("q", "intent", fmt.Sprintf(`{"k":%d,"tStart":0,"tEnd":%d}`, k, end))
+}
+
+func pointerCmd(k int, end record.Micros) command.Command {
+	return putSinkDoc("q", "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k, end))
+}
+
+// A resume moves the pointer without a window, here into the middle of a lost range.
+func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
+	const hour = record.Micros(3600_000_000)
+	n, next := newNode(t), uint32(0)
+	requireLost := func(when string, want ...record.Range) {
+		t.Helper()
+		n.read(func(r *state.Reader) {
+			if got, err := r.LostRanges(tenantOne, "s", "q", 5*hour); err != nil || !slices.Equal(got, want) {
+				t.Errorf("%s: lost %v, want %v (%v)", when, got, want, err)
+			}
+		})
+	}
+	n.apply(1, mirroredQueueCmds()...)
+	for _, at := range []record.Micros{hour, 3 * hour} {
+		n.apply(at, pushCmd(&next, 1, item{queue: "q", partition: "p", messages: []string{"=x"}}))
+	}
+	n.apply(4*hour, tickCmd(), retainFirstQueueCmd())
+	lost := record.Range{Partition: "p", From: 0, To: 1}
+	requireLost("before the resume", lost)
+
+	n.apply(4*hour, pointerCmd(7, 2*hour))
+	requireLost("after the resume", lost)
+	readPointer := kvCmd(kv.Op{Kind: kv.Get, NS: state.SinkNamespace, Key: "s3:s:q:committed"})
+	n.apply(6*hour, intentCmd(8, 5*hour), readPointer)
+	requireLost("while the next window is open", lost)
+	n.apply(6*hour, pointerCmd(8, 5*hour))
+	requireLost("after its commit")
+}
+
 // BenchmarkRetentionAfterReportedLosses measures a retention command, for which every push waits.
 // Losses that a sink has already reported should not slow it down: ns/op should be close to
 // first-ns.
@@ -17,16 +73,7 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 	const partitions = 4000
 	n := newNode(b)
 	at, next := record.Micros(1_000_000), uint32(0)
-	putDoc := func(name, value string) command.Command {
-		return kvCmd(kv.Op{
-			Kind: kv.Put, NS: state.SinkNamespace, Key: "s3:s:q:" + name, Value: []byte(value), Forever: true,
-		})
-	}
-	n.apply(at, bootstrapCmd([16]byte{1}), putDoc("start", `{"start":"earliest","wait":0}`),
-		configureCmd(command.Configure{Queue: "q", Options: []command.Option{
-			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
-			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
-		}}))
+	n.apply(at, mirroredQueueCmds()...)
 	b.StopTimer()
 	b.ResetTimer()
 	for k := range b.N {
@@ -38,11 +85,7 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 		at += 3600_000_000
 		n.apply(at, tickCmd())
 		b.StartTimer()
-		out := n.apply(at, command.Command{
-			Kind: command.KindRetain, Body: command.Retain{
-				MaxAppends: state.Unbounded, Queues: []record.QueueID{1},
-			}.Append(nil),
-		})
+		out := n.apply(at, retainFirstQueueCmd())
 		b.StopTimer()
 		if k == 0 {
 			b.ReportMetric(float64(b.Elapsed()), "first-ns")
@@ -51,6 +94,6 @@ func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 			b.Fatalf("lost %+v, want a record of each partition", r)
 		}
 		at += 1000
-		n.apply(at, putDoc("committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k+1, at)))
+		n.apply(at, intentCmd(k+1, at), pointerCmd(k+1, at))
 	}
 }

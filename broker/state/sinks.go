@@ -105,6 +105,22 @@ func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err
 	return p.End, err == nil, nil
 }
 
+// committedWindowEnd returns the tEnd of a sink's pointer if it commits the window of the intent.
+// The pointer of a resume does not, so no manifest lists the losses below it yet.
+func (r sinkReader) committedWindowEnd(base string) (end record.Micros, ok bool, err error) {
+	pointerValue, err := r.get(base + "committed")
+	if err != nil {
+		return 0, false, err
+	}
+	intentValue, err := r.get(base + "intent")
+	if err != nil {
+		return 0, false, err
+	}
+	pointer, pointerErr := sinkapi.ParsePointer(pointerValue)
+	intent, intentErr := sinkapi.ParseIntent(intentValue)
+	return pointer.End, pointerErr == nil && intentErr == nil && intent.K == pointer.K, nil
+}
+
 // sinkKeyPrefix returns the key prefix of the entries of a sink and a queue.
 func sinkKeyPrefix(sink, queue string) string {
 	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
@@ -123,9 +139,9 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 		if !ok || !hasSink || !hasQueue {
 			continue
 		}
-		if end, known, err := tx.sinkReader(tenant).readPointer(base); err != nil {
+		if end, ok, err := tx.sinkReader(tenant).committedWindowEnd(base); err != nil {
 			return err
-		} else if known {
+		} else if ok {
 			if err := tx.deleteLostRanges(lostPrefix(tenant, sink, queue), end); err != nil {
 				return err
 			}
