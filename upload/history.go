@@ -81,6 +81,25 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	return m, nil
 }
 
+// FirstEndingAfter returns the first manifest, without its objects, of a window that ends after ts.
+// It searches the windows after k up to last, which must end after ts. A window without a valid
+// manifest counts as expired, and so as one that ended earlier.
+func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
+	// This is a binary search that tries the next window first, since that is the usual result.
+	for probe := k + 1; probe > k && probe < last.K; probe = k + (last.K-k)/2 {
+		m, _, err := fetchManifest(ctx, h.Client, h.manifestKey(probe))
+		switch {
+		case ignoreAccessDenied(err) != nil:
+			return nil, err
+		case m != nil && m.K == probe && m.End > ts:
+			last = m
+		default:
+			k = probe
+		}
+	}
+	return last, nil
+}
+
 // manifestsAfter yields numbers above k of windows that have a manifest, ending with the highest.
 func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
 	return func(yield func(uint64, error) bool) {

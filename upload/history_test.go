@@ -42,6 +42,24 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 	}
 }
 
+func TestWindowOfATimestampIsFoundAfterExpiredOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{DenyMissingKeys: true}, nil)
+		var last *Manifest
+		for k := uint64(1000); k <= 1600; k++ {
+			last = &Manifest{K: k, End: record.Micros(10 * k)}
+			b.s3.Put(ManifestKey("queen", "t", "q", k), last.Append(nil))
+		}
+		for ts, want := range map[record.Micros]uint64{5: 1000, 9999: 1000, 10_000: 1001, 12_345: 1235, 15_999: 1600} {
+			before := len(b.s3.Requests())
+			m, err := testHistory(b).FirstEndingAfter(t.Context(), ts, 0, last)
+			if requests := len(b.s3.Requests()) - before; err != nil || m.K != want || requests > 12 {
+				t.Errorf("timestamp %d: %+v, %v, %d requests; want window %d", ts, m, err, requests, want)
+			}
+		}
+	})
+}
+
 func TestDataOfALaterWindowIsFoundInEveryAlignment(t *testing.T) {
 	start := func(k uint64) record.Micros { return record.Micros(0).Add(time.Duration(k) * 12 * time.Hour) }
 	for _, aligns := range [][2]string{{"hour", "hour"}, {"day", "day"}, {"hour", "day"}, {"day", "hour"}} {

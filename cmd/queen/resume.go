@@ -18,7 +18,9 @@ const resumeHelp = `Continue mirroring after the last window of the lake.
 After a restore or a loss of data, the bucket may hold windows that the broker does not know.
 The queue then stops, so that it overwrites nothing. This command moves its commit pointer to
 the lake's last window. Records in the broker that are older than the end of that window are
-skipped, without checking that the lake has them: review them with --dry-run first.
+skipped, and never mirrored. The command compares them with the lake's manifests, and resumes
+a queue only if those account for all of them. Otherwise it lists the records that the lake
+lacks or may lack: save them, then repeat the command with --accept-loss.
 
 Make sure that no other broker writes to the same prefix. Queues that are not behind their
 lake are left alone, and the command can be repeated. See docs/recovery.md.
@@ -54,6 +56,7 @@ func newResumeCommand(environ []string) *cobra.Command {
 	addTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
+	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 	return cmd
 }
 
@@ -79,20 +82,25 @@ func printResume(w io.Writer, resp sinkapi.ResumeResponse) (err error) {
 	if resp.DryRun {
 		resumed, skipped = "would resume", "would skip"
 	}
+	presence := map[sinkapi.Presence]string{
+		sinkapi.Present: "in the lake",
+		sinkapi.Absent:  "NOT in the lake",
+		sinkapi.Unknown: "may not be in the lake",
+	}
 	for _, q := range resp.Queues {
 		if q.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot resume: %s\n", q.Queue, q.Error)
 			err = errors.New("some queues cannot be resumed")
-			continue
+		} else {
+			fmt.Fprintf(w, "queue %q: the broker's last window is %d; %s after the lake's window %d, at %s\n",
+				q.Queue, q.BrokerK, resumed, q.LakeK, q.TEnd)
+			fmt.Fprintf(w, "  %s %d record(s) from before that time\n", skipped, q.SkippedRecords)
 		}
-		fmt.Fprintf(w, "queue %q: the broker's last window is %d; %s after the lake's window %d, at %s\n",
-			q.Queue, q.BrokerK, resumed, q.LakeK, q.TEnd)
-		fmt.Fprintf(w, "  %s %d record(s) from before that time\n", skipped, q.SkippedRecords)
 		for _, r := range q.Skipped {
-			fmt.Fprintf(w, "    partition %q: offsets %d to %d\n", r.Partition, r.From, r.To)
+			fmt.Fprintf(w, "    partition %q: offsets %d to %d: %s\n", r.Partition, r.From, r.To, presence[r.InLake])
 		}
-		if more := q.SkippedPartitions - len(q.Skipped); more > 0 {
-			fmt.Fprintf(w, "    and %d more partition(s)\n", more)
+		if more := q.SkippedRanges - len(q.Skipped); more > 0 {
+			fmt.Fprintf(w, "    and %d more range(s)\n", more)
 		}
 	}
 	switch {

@@ -96,7 +96,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 	for i, name := range names {
 		results[i] = sinkapi.ResumedQueue{Queue: name, Skipped: []sinkapi.SkippedRange{}}
 		group.Go(func() error {
-			if err := s.resumeQueue(ctx, &results[i], req.DryRun); err != nil {
+			if err := s.resumeQueue(ctx, &results[i], req); err != nil {
 				results[i].Error = err.Error()
 			}
 			return nil
@@ -108,7 +108,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 }
 
 // resumeQueue fills in result, unless the queue's position explains its lake.
-func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dryRun bool) error {
+func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
 	if err != nil {
@@ -137,8 +137,16 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dr
 	}
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
-	if err := s.listSkipped(ctx, result, position.At, pointer.End); err != nil || dryRun {
+	if err := s.listSkipped(ctx, result, history, position.At, last); err != nil {
 		return err
+	}
+	if result.AbsentRecords+result.UnknownRecords > 0 && !req.AcceptLoss {
+		return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be: "+
+			"save those that the lake lacks (docs/recovery.md), then resume with --accept-loss",
+			result.AbsentRecords, result.UnknownRecords)
+	}
+	if req.DryRun {
+		return nil
 	}
 	// The marker comes first, so that no resumed lake is without one.
 	if err := history.MarkResumed(ctx, last); err != nil {
@@ -174,35 +182,4 @@ func (s *Sink) findResumePoint(
 			"so new records would be skipped: correct the clock or wait, then resume again", last.End.ISO(), safe.ISO())
 	}
 	return last, nil
-}
-
-// listSkipped adds the records with from <= timestamp < before to result.
-func (s *Sink) listSkipped(ctx context.Context, result *sinkapi.ResumedQueue, from, before record.Micros) error {
-	info, ok := s.catalog.Find(result.Queue)
-	if !ok {
-		return nil
-	}
-	starts, err := s.log.Positions(ctx, info.ID, from)
-	if err != nil {
-		return err
-	}
-	ends, err := s.log.Positions(ctx, info.ID, before)
-	if err != nil {
-		return err
-	}
-	for _, end := range ends { // both are sorted by name, and ends has every partition of starts
-		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1}
-		if len(starts) > 0 && starts[0].Name == end.Name {
-			skipped.From = starts[0].Offset
-			starts = starts[1:]
-		}
-		if skipped.From > skipped.To {
-			continue
-		}
-		result.SkippedRecords += end.Offset - skipped.From
-		if result.SkippedPartitions++; result.SkippedPartitions <= sinkapi.MaxSkippedRanges {
-			result.Skipped = append(result.Skipped, skipped)
-		}
-	}
-	return nil
 }

@@ -64,7 +64,10 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					admin = w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 					defer admin.stop()
 				}
-				want := []sinkapi.SkippedRange{{Partition: "new", From: 0, To: 1}, {Partition: "p", From: 5, To: 9}}
+				want := []sinkapi.SkippedRange{
+					{Partition: "new", From: 0, To: 1, InLake: sinkapi.Present},
+					{Partition: "p", From: 5, To: 9, InLake: sinkapi.Present},
+				}
 				for _, dryRun := range []bool{true, false} {
 					if health := owner.report().Health; health.Reason != "failed" || !maps.Equal(before, w.objects()) {
 						t.Errorf("health %+v, objects %q", health, w.s3.Keys())
@@ -79,6 +82,72 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					t.Errorf("resumed again: %+v; health %+v", again, owner.report().Health)
 				}
 				w.drainAndAudit(owner)
+			})
+		})
+	}
+}
+
+// backupLog returns a function that restores the records of orders and the sink's entries.
+func (w *fixture) backupLog() (restore func()) {
+	restoreEntries := w.backupEntries()
+	q := w.broker.queue("orders")
+	appends, next := slices.Clone(q.appends), maps.Clone(q.next)
+	return func() {
+		restoreEntries()
+		q.appends, q.next = slices.Clone(appends), maps.Clone(next)
+	}
+}
+
+// The lake is continued from an older backup, and then a newer one with a backlog is restored.
+func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
+	for name, c := range map[string]struct {
+		shared, later int // records of the backlog in both backups; pushed after the first restore
+		want          []sinkapi.SkippedRange
+	}{
+		"same offsets, other records": {0, 3, []sinkapi.SkippedRange{
+			{Partition: "p", From: 5, To: 7, InLake: sinkapi.Absent},
+		}},
+		"after the last record of a window": {2, 0, []sinkapi.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: sinkapi.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
+		}},
+		"between the records of a window": {2, 3, []sinkapi.SkippedRange{
+			{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				push := func(n int) {
+					if n > 0 {
+						w.broker.push("orders", "p", n)
+					}
+				}
+				w.crashAt("after_commit")
+				push(c.shared)
+				restoreOlder := w.backupLog()
+				push(3)
+				restoreNewer := w.backupLog()
+				restoreOlder()
+				push(c.later)
+				w.waitAndDrain(w.start(nil))
+				restoreNewer()
+
+				before := w.objects()
+				l := w.start(nil)
+				defer l.stop()
+				for _, dryRun := range []bool{true, false} {
+					got := l.resume(dryRun)
+					elapse(2 * time.Minute)
+					if len(got) != 1 || !strings.Contains(got[0].Error, "--accept-loss") ||
+						!slices.Equal(got[0].Skipped, c.want) || l.report().OK || !maps.Equal(before, w.objects()) {
+						t.Fatalf("dry run %v: %+v", dryRun, got)
+					}
+				}
+				resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+				if err != nil || resp.Queues[0].Error != "" || !slices.Equal(resp.Queues[0].Skipped, c.want) {
+					t.Fatalf("accepted: %+v, %v", resp, err)
+				}
+				w.waitFor(time.Minute, "healthy", func() bool { return l.report().OK })
 			})
 		})
 	}

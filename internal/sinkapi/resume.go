@@ -8,6 +8,8 @@ type ResumeRequest struct {
 	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
 	Queue  string `json:"queue,omitempty"`  // empty means every mirrored queue
 	DryRun bool   `json:"dryRun"`
+	// AcceptLoss allows skipping records that are not known to be in the lake.
+	AcceptLoss bool `json:"acceptLoss,omitempty"`
 }
 
 // ResumeResponse lists the queues whose lake is ahead of the broker or could not be checked, sorted
@@ -25,11 +27,14 @@ type ResumedQueue struct {
 	BrokerK uint64 `json:"brokerK"`        // the last window that the broker had committed, or 0
 	LakeK   uint64 `json:"lakeK"`          // the last window in the lake
 	TEnd    string `json:"tEnd,omitempty"` // mirroring continues at this time; ISO 8601
-	// Skipped has the records that this broker has not committed and that are older than TEnd, for
-	// the first MaxSkippedRanges partitions by name. The two counts cover all partitions.
-	Skipped           []SkippedRange `json:"skipped"`
-	SkippedRecords    int64          `json:"skippedRecords"`
-	SkippedPartitions int            `json:"skippedPartitions"`
+	// Skipped has the first MaxSkippedRanges ranges of the records that this broker has not
+	// committed and that are older than TEnd. Those that are in the lake come last. The counts
+	// cover all ranges.
+	Skipped        []SkippedRange `json:"skipped"`
+	SkippedRanges  int            `json:"skippedRanges"`
+	SkippedRecords int64          `json:"skippedRecords"`
+	AbsentRecords  int64          `json:"absentRecords"`  // the part of SkippedRecords that is Absent
+	UnknownRecords int64          `json:"unknownRecords"` // and the part that is Unknown
 }
 
 // MaxSkippedRanges limits ResumedQueue.Skipped.
@@ -37,7 +42,21 @@ const MaxSkippedRanges = 1000
 
 // SkippedRange is a range of offsets, both ends included.
 type SkippedRange struct {
-	Partition string `json:"partition"`
-	From      int64  `json:"from"`
-	To        int64  `json:"to"`
+	Partition string   `json:"partition"`
+	From      int64    `json:"from"`
+	To        int64    `json:"to"`
+	InLake    Presence `json:"inLake"`
 }
+
+// Presence says whether the lake has some records, according to its manifests.
+type Presence string
+
+// The values of Presence.
+const (
+	// Present records have the count and the first and last timestamp that a manifest states.
+	Present Presence = "yes"
+	// Absent records have timestamps that no manifest covers.
+	Absent Presence = "no"
+	// Unknown records lie within the timestamps of a manifest, which describes more or other ones.
+	Unknown Presence = "unknown"
+)

@@ -136,7 +136,7 @@ func TestOldCopyOfDataDirectoryDoesNotOverwriteLake(t *testing.T) {
 	before := harness.Keys(t, l.dir)
 	b = harness.StartBroker(t, copied, l.env)
 	l.push(b) // repeats the offsets of window 3
-	l.resume(b, before, `partition "p": offsets 3 to 5`)
+	l.resume(b, before, `partition "p": offsets 3 to 5: in the lake`)
 	l.audit(b, before, 0)
 }
 

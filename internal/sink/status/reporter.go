@@ -246,7 +246,8 @@ func (r *Reporter) logRetry(warn func() *zerolog.Event, step string, err error) 
 // Resumed logs that an operator moved a commit pointer to the end of the lake.
 func (r *Reporter) Resumed(q sinkapi.ResumedQueue) {
 	r.log.Warn().Str("queue", q.Queue).Uint64("from_k", q.BrokerK).Uint64("k", q.LakeK).Str("t_end", q.TEnd).
-		Int64("skipped", q.SkippedRecords).Msg("queue resumed after the lake's last window")
+		Int64("skipped", q.SkippedRecords).Int64("not_in_lake", q.AbsentRecords).
+		Int64("maybe_not_in_lake", q.UnknownRecords).Msg("queue resumed after the lake's last window")
 }
 
 // ReleaseFailed logs that some leases could not be released.

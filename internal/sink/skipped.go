@@ -1,0 +1,167 @@
+package sink
+
+import (
+	"context"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/upload"
+)
+
+// This file finds out which of the records that a resume skips are in the lake. Being older than
+// the lake's end proves nothing: the lake may have been continued from another backup, which did
+// not have them. Offsets prove nothing either, because they repeat after a restore. So the records
+// are compared with the count and the timestamps in each manifest.
+
+// skippedSpan is the part of a queue with first <= timestamp <= last. Both bounds are timestamps
+// of records.
+type skippedSpan struct {
+	first, last record.Micros
+	records     int64
+	inLake      sinkapi.Presence
+}
+
+// listSkipped adds the records between from and the end of the lake's last window to result.
+func (s *Sink) listSkipped(
+	ctx context.Context, result *sinkapi.ResumedQueue,
+	history upload.History, from record.Micros, last *upload.Manifest,
+) error {
+	info, ok := s.catalog.Find(result.Queue)
+	if !ok {
+		return nil
+	}
+	spans, err := s.compareWithLake(ctx, info.ID, history, from, last)
+	if err != nil {
+		return err
+	}
+	for _, presence := range []sinkapi.Presence{sinkapi.Absent, sinkapi.Unknown, sinkapi.Present} {
+		for _, span := range spans {
+			if span.inLake != presence {
+				continue
+			}
+			if err := s.addSkipped(ctx, result, info.ID, span); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// compareWithLake divides the records between from and the end of the lake's last window into
+// spans. It reads only the manifests that it needs for them.
+func (s *Sink) compareWithLake(
+	ctx context.Context, queue record.QueueID, history upload.History, from record.Micros, last *upload.Manifest,
+) (spans []skippedSpan, err error) {
+	for k := uint64(0); ; {
+		next, err := s.firstTimestamp(ctx, queue, from, last.End)
+		if err != nil || next == last.End {
+			return spans, err
+		}
+		m, err := history.FirstEndingAfter(ctx, next, k, last)
+		if err != nil {
+			return nil, err
+		}
+		// The window has no record outside of [begin, end).
+		begin, end := m.End, m.End
+		if m.MinTS != nil {
+			begin = max(next, *m.MinTS)
+			end = max(next, *m.MaxTS+1)
+		}
+		for _, bounds := range [][2]record.Micros{{next, begin}, {begin, end}, {end, m.End}} {
+			span, err := s.measureSpan(ctx, queue, bounds[0], bounds[1])
+			if err != nil {
+				return nil, err
+			}
+			span.inLake = span.presenceIn(m)
+			spans = appendSpan(spans, span)
+		}
+		k = m.K
+		from = m.End
+	}
+}
+
+// firstTimestamp returns the first timestamp of a record in [from, before), or else before.
+func (s *Sink) firstTimestamp(
+	ctx context.Context, queue record.QueueID, from, before record.Micros,
+) (record.Micros, error) {
+	for h, err := range s.log.Headers(ctx, queue, from, before) {
+		return h.TS, err
+	}
+	return before, nil
+}
+
+// measureSpan returns the span of the records with from <= timestamp < before.
+func (s *Sink) measureSpan(
+	ctx context.Context, queue record.QueueID, from, before record.Micros,
+) (span skippedSpan, err error) {
+	for h, err := range s.log.Headers(ctx, queue, from, before) {
+		if err != nil {
+			return span, err
+		}
+		if span.records == 0 {
+			span.first = h.TS
+		}
+		span.last = h.TS
+		span.records += int64(h.Count)
+	}
+	return span, nil
+}
+
+func (s skippedSpan) presenceIn(m *upload.Manifest) sinkapi.Presence {
+	switch {
+	case m.MinTS == nil || s.last < *m.MinTS || s.first > *m.MaxTS:
+		return sinkapi.Absent
+	case s.first == *m.MinTS && s.last == *m.MaxTS && s.records == m.Records:
+		return sinkapi.Present
+	}
+	return sinkapi.Unknown
+}
+
+// appendSpan adds a span unless it is empty, and merges it with the previous one if it can.
+func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
+	switch n := len(spans); {
+	case span.records == 0:
+		return spans
+	case n == 0 || spans[n-1].inLake != span.inLake:
+		return append(spans, span)
+	}
+	previous := &spans[len(spans)-1]
+	previous.last = span.last
+	previous.records += span.records
+	return spans
+}
+
+// addSkipped adds the records of a span to result, with one range for each partition.
+func (s *Sink) addSkipped(
+	ctx context.Context, result *sinkapi.ResumedQueue, queue record.QueueID, span skippedSpan,
+) error {
+	result.SkippedRecords += span.records
+	switch span.inLake {
+	case sinkapi.Absent:
+		result.AbsentRecords += span.records
+	case sinkapi.Unknown:
+		result.UnknownRecords += span.records
+	}
+	starts, err := s.log.Positions(ctx, queue, span.first)
+	if err != nil {
+		return err
+	}
+	ends, err := s.log.Positions(ctx, queue, span.last+1)
+	if err != nil {
+		return err
+	}
+	for _, end := range ends { // both are sorted by name, and ends has every partition of starts
+		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
+		if len(starts) > 0 && starts[0].Name == end.Name {
+			skipped.From = starts[0].Offset
+			starts = starts[1:]
+		}
+		if skipped.From > skipped.To {
+			continue
+		}
+		if result.SkippedRanges++; result.SkippedRanges <= sinkapi.MaxSkippedRanges {
+			result.Skipped = append(result.Skipped, skipped)
+		}
+	}
+	return nil
+}
