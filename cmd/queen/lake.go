@@ -146,6 +146,7 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 		summaryOut = stderr
 		summary, err = lake.DDL(ctx, store, options, a.engine, location, stdout)
 	default:
+		options.Warn = func(p lake.Problem) { fmt.Fprintln(stderr, "queen: warning:", p) }
 		summary, err = lake.Verify(ctx, store, options, func(f lake.Problem) { fmt.Fprintln(stdout, f) })
 	}
 	switch {

@@ -2,15 +2,13 @@ package lake
 
 import (
 	"context"
-	"math"
 	"strings"
 	"testing"
-
-	"queen/internal/record"
 )
 
 // longLog is a log with partitions of the same length. It counts the records that it returns.
 type longLog struct {
+	Log      // only Fetch is used
 	rows     int64
 	low      int64 // retention has removed what is below it
 	returned int64
@@ -19,11 +17,6 @@ type longLog struct {
 
 const longPayload = 100
 
-func (l *longLog) Partitions(context.Context, string) ([]string, bool, error) { return nil, true, nil }
-func (l *longLog) SafeTime(context.Context, string) (record.Micros, error)    { return math.MaxInt64, nil }
-func (l *longLog) CreatedAt(context.Context, string) (record.Micros, error) {
-	return record.Beginning, nil
-}
 func (l *longLog) Fetch(
 	_ context.Context, _, partition string, offset, maxBytes int64,
 ) (page []Row, low, high int64, err error) {

@@ -254,10 +254,11 @@ func TestGapIsReported(t *testing.T) {
 	}
 }
 
-// The oldest windows may have expired, or be under another prefix. Anything that is missing later
-// is a hole.
-func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
-	manifest1, manifest2 := manifestDir+"0000000001.json", manifestDir+"0000000002.json"
+const hole = -1
+
+// requireRecords checks that every command finds this many records, or with hole, that it fails.
+func requireRecords(t *testing.T, store Store, what string, want int64) {
+	t.Helper()
 	ctx, opts := t.Context(), Options{Prefix: "queen"}
 	commands := map[string]func(Store) (Summary, error){
 		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
@@ -268,7 +269,21 @@ func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
 			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
 		},
 	}
-	const hole = -1
+	for name, command := range commands {
+		s, err := command(store)
+		if err != nil || s.Problems > 0 {
+			s.Records = hole
+		}
+		if s.Records != want {
+			t.Errorf("%s %s: %d records, want %d (%v)", name, what, s.Records, want, err)
+		}
+	}
+}
+
+// The oldest windows may have expired, or be under another prefix. Anything that is missing later
+// is a hole.
+func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
+	manifest1, manifest2 := manifestDir+"0000000001.json", manifestDir+"0000000002.json"
 	for _, c := range []struct {
 		deleted []string
 		records int64
@@ -287,15 +302,7 @@ func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
 		for _, key := range c.deleted {
 			delete(m, key)
 		}
-		for name, command := range commands {
-			s, err := command(m)
-			if err != nil || s.Problems > 0 {
-				s.Records = hole
-			}
-			if s.Records != c.records {
-				t.Errorf("%s without %q: %d records, want %d (%v)", name, c.deleted, s.Records, c.records, err)
-			}
-		}
+		requireRecords(t, m, fmt.Sprintf("without %q", c.deleted), c.records)
 	}
 }
 

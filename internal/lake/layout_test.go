@@ -4,9 +4,10 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"strings"
 	"testing"
+
+	"queen/internal/record"
 )
 
 // The partitions of the per-partition lake, in order, with their lines in window 1. One name is
@@ -122,8 +123,6 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 		do   func(m memStore)
 		want string
 	}{
-		"object missing": {func(m memStore) { delete(m, stem1+"-p-"+parts[1].key+".jsonl.zst") },
-			"is named by the manifest of window 1 but does not exist"},
 		"object more": {func(m memStore) { m[stem1+"-p-c-000000000000-000000000000.jsonl.zst"] = nil },
 			"is not listed in any manifest"},
 		"extra merged object": {func(m memStore) { m[stem1+".jsonl.zst"] = nil }, "is not listed in any manifest"},
@@ -172,10 +171,46 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 			}
 		})
 	}
-	m := partitioned(t)
-	delete(m, stem1+"-p-"+parts[1].key+".jsonl.zst")
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err == nil {
-		t.Error("cat says nothing of an object that is missing")
+}
+
+// twoPartitionLake returns three windows with one record in each of the partitions a and b, and the
+// keys of the data objects by names such as 1a.
+func twoPartitionLake(t *testing.T) (m memStore, keys map[string]string) {
+	m, keys = memStore{}, map[string]string{}
+	for offset := range int64(3) {
+		start := record.Micros(1791007200000000 + offset)
+		window := Manifest{
+			Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(offset + 1), Start: start, End: start + 1,
+			Format: "jsonl", Compression: "zstd", Layout: "per-partition", Records: 2, Partitions: 2,
+			MinTS: &start, MaxTS: &start, Writer: "queen-s3/2.0.0 jsonl+zstd", CommittedAt: iso(start),
+		}
+		for _, partition := range []string{"a", "b"} {
+			data := packZstd(t, string(appendLine(nil,
+				Row{Partition: partition, Offset: offset, TxID: "t", TS: start, Payload: []byte("1")})))
+			o := DataObject{
+				Bytes: int64(len(data)), Records: 1, SHA256: fmt.Sprintf("%x", sha256.Sum256(data)),
+				Partition: &partition, First: &offset, Last: &offset,
+			}
+			o.Key = window.key("queen", o, true)
+			m[o.Key] = data
+			keys[fmt.Sprint(window.K, partition)] = o.Key
+			window.Objects = append(window.Objects, o)
+			window.Bytes += o.Bytes
+		}
+		m[fmt.Sprintf("%s%010d.json", manifestDir, window.K)] = window.bytes()
+	}
+	return m, keys
+}
+
+func TestOnlyTheOldestWindowMayBePartlyExpired(t *testing.T) {
+	for deleted, want := range map[string]int64{
+		"": 6, "1a": 4, "1b": 4, "1a 1b 2b": 2, "2a": hole, "3b": hole, "1a 3a": hole, "1a 2a 2b": hole,
+	} {
+		m, keys := twoPartitionLake(t)
+		for name := range strings.FieldsSeq(deleted) {
+			delete(m, keys[name])
+		}
+		requireRecords(t, m, "without "+deleted, want)
 	}
 }
 

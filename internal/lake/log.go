@@ -17,6 +17,10 @@ import (
 
 // Log is the broker's log as an audit reads it.
 type Log interface {
+	// Queues returns the names of all queues.
+	Queues(ctx context.Context) ([]string, error)
+	// Pointer returns the commit pointer that a sink has for a queue, or nil.
+	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Partitions returns the names of all partitions of a queue; known is false when the broker has
 	// no such queue. The error wraps ErrNoPartitions where the broker cannot list them.
 	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
@@ -32,12 +36,21 @@ type Log interface {
 	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 
+// Pointer describes the last window that a sink has committed (docs/formats.md section 8).
+type Pointer struct {
+	K        uint64
+	End      record.Micros
+	Manifest string // object key
+}
+
 // ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions
 // that the lake has are compared anyway; one that never reached the lake goes unnoticed.
 var ErrNoPartitions = errors.New("the broker does not list partitions")
 
 // errLog wraps every failure to read the log, so that it is not taken for a problem of the lake.
 var errLog = errors.New("read the broker's log")
+
+var errNotFound = errors.New("404 Not Found")
 
 // HTTPLog reads the log of a broker over its API (the reads by offset). It sees the tenant of the
 // credentials that Client adds, or else the default tenant.
@@ -48,7 +61,42 @@ type HTTPLog struct {
 
 var _ Log = HTTPLog{}
 
-const changedPath = "/api/v1/partitions/changed"
+const (
+	changedPath     = "/api/v1/partitions/changed"
+	queuesPath      = "/api/v1/resources/queues"
+	sinkEntriesPath = "/api/v1/kv/queen-s3/"
+)
+
+// Queues implements Log.
+func (l HTTPLog) Queues(ctx context.Context) (names []string, err error) {
+	var response struct{ Queues []struct{ Name string } }
+	err = l.get(ctx, queuesPath+"?stats=lanes", func(d *json.Decoder) error { return d.Decode(&response) })
+	for _, q := range response.Queues {
+		names = append(names, q.Name)
+	}
+	return names, err
+}
+
+// Pointer implements Log.
+func (l HTTPLog) Pointer(ctx context.Context, sink, queue string) (p *Pointer, err error) {
+	key := "s3:" + sink + ":" + record.EscapeName(queue) + ":committed"
+	err = l.get(ctx, sinkEntriesPath+url.PathEscape(key), func(d *json.Decoder) error {
+		var response struct {
+			Found bool
+			Value struct {
+				K              uint64
+				TEnd, Manifest string
+			}
+		}
+		if err := d.Decode(&response); err != nil || !response.Found {
+			return err
+		}
+		end, err := parseISO(response.Value.TEnd)
+		p = &Pointer{K: response.Value.K, End: end, Manifest: response.Value.Manifest}
+		return err
+	})
+	return p, err
+}
 
 // Partitions implements Log.
 func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, error) {
@@ -110,28 +158,15 @@ func (l HTTPLog) SafeTime(ctx context.Context, queue string) (record.Micros, err
 }
 
 // CreatedAt implements Log.
-func (l HTTPLog) CreatedAt(ctx context.Context, queue string) (record.Micros, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
-		strings.TrimSuffix(l.URL, "/")+"/api/v1/resources/queues/"+url.PathEscape(queue), nil)
-	if err != nil {
-		return 0, fmt.Errorf("%w: %w", errLog, err)
-	}
-	resp, err := l.Client.Do(req)
-	if err != nil {
-		return 0, fmt.Errorf("%w: %w", errLog, err)
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound {
+func (l HTTPLog) CreatedAt(ctx context.Context, queue string) (at record.Micros, err error) {
+	err = l.get(ctx, queuesPath+"/"+url.PathEscape(queue), func(d *json.Decoder) (err error) {
+		at, err = readCreatedAt(d)
+		return err
+	})
+	if errors.Is(err, errNotFound) {
 		return record.Beginning, nil
 	}
-	if resp.StatusCode != http.StatusOK {
-		return 0, statusError(req.URL.Path, resp)
-	}
-	at, err := readCreatedAt(json.NewDecoder(resp.Body))
-	if err != nil {
-		return 0, fmt.Errorf("%w: %s: %w", errLog, req.URL.Path, err)
-	}
-	return at, nil
+	return at, err
 }
 
 // readCreatedAt reads the response up to the time when the queue was created. It does not wait for
@@ -276,6 +311,29 @@ func eachElement(d *json.Decoder, element func() error) error {
 		}
 	}
 	return expectDelim(d, ']')
+}
+
+// get sends a GET request. target is a path with an optional query.
+func (l HTTPLog) get(ctx context.Context, target string, read func(*json.Decoder) error) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(l.URL, "/")+target, nil)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	resp, err := l.Client.Do(req)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errLog, err)
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return fmt.Errorf("%w: %s returned %w", errLog, req.URL.Path, errNotFound)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return statusError(req.URL.Path, resp)
+	}
+	if err := read(json.NewDecoder(resp.Body)); err != nil {
+		return fmt.Errorf("%w: %s: %w", errLog, req.URL.Path, err)
+	}
+	return nil
 }
 
 func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*json.Decoder) error) error {

@@ -16,7 +16,14 @@ func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 type broker map[string][]string // partition -> lines, offset i at i
 
 func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodGet { // of the queue itself, which is older than its records
+	switch {
+	case strings.HasPrefix(r.URL.Path, sinkEntriesPath):
+		fmt.Fprint(w, `{"index":0,"op":"get","found":false}`)
+		return
+	case r.URL.Path == queuesPath:
+		fmt.Fprint(w, `{"queues":[{"name":"orders"}],"stats":"lanes"}`)
+		return
+	case r.Method == http.MethodGet: // of the queue itself, which is older than its records
 		fmt.Fprint(w,
 			`{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
 		return // the response need not be read to its end

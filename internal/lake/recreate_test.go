@@ -67,7 +67,7 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 			}
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch {
-				case r.Method != http.MethodGet:
+				case !strings.HasPrefix(r.URL.Path, queuesPath+"/"):
 					c.log.ServeHTTP(w, r)
 				case c.born == "" || r.URL.EscapedPath() != "/api/v1/resources/queues/orders":
 					http.NotFound(w, r)

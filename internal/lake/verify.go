@@ -29,6 +29,8 @@ type Options struct {
 	Queue  string // only this queue; empty = all
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
+	// Warn, which may be nil, receives what an audit could not verify but is no error.
+	Warn func(Problem)
 }
 
 // maxManifest bounds what is read of a manifest: one that is larger is a problem, not an
@@ -44,9 +46,9 @@ const maxManifest = 512 << 20
 // hashes that it names; every line has the one envelope; lines are in order, inside the window and
 // the path; offsets continue where the window before ended, except over `lost` and after a resume;
 // there is no object that no manifest names; checkpoints can be read and belong to their windows.
-// With a log, every record equals the log's, and what the log has below the last end is in the
-// lake. Records of a queue that was deleted and created again since, or from before a resume, may
-// be only in the lake, and are counted.
+// With a log, the windows reach up to the commit pointer, every record equals the log's, and what
+// the log has below the last end is in the lake. Records of a queue that was deleted and created
+// again since, or from before a resume, may be only in the lake, and are counted.
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	if o.Log != nil && o.Tenant == "" {
 		o.Tenant = record.DefaultTenant
@@ -61,7 +63,8 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 			return a.summary, err
 		}
 	}
-	return a.summary, nil
+	err = a.checkUnlistedQueues(ctx, queues)
+	return a.summary, err
 }
 
 type audit struct {
@@ -77,8 +80,11 @@ type queueKeys struct {
 	manifests     map[uint64]string
 	data          map[string]Object
 	checkpoints   map[uint64]Object
-	resumes       []uint64 // windows after which the lake was resumed
-	expired       uint64   // the last window that has expired, or 0; the maps have only later ones
+	resumes       []uint64      // windows after which the lake was resumed
+	expired       uint64        // the last window that has expired, or 0; the maps have only later ones
+	expiredEnd    record.Micros // its end, if it has a manifest
+	last          uint64        // the last window that has a manifest, expired or not
+	sink          string        // named by the last valid manifest that was read
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -86,6 +92,12 @@ func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + 
 func (a *audit) reportf(where, format string, args ...any) {
 	a.summary.Problems++
 	a.report(Problem{Where: where, What: fmt.Sprintf(format, args...)})
+}
+
+func (a *audit) warnf(where, format string, args ...any) {
+	if a.options.Warn != nil {
+		a.options.Warn(Problem{Where: where, What: fmt.Sprintf(format, args...)})
+	}
 }
 
 func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
@@ -130,6 +142,7 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 				a.reportf(object.Key, "is not the canonical key of manifest %d", p.k)
 			}
 			q.manifests[p.k] = object.Key
+			q.last = max(q.last, p.k)
 		case checkpointKey:
 			if want := fmt.Sprintf("/%010d.json.zst", p.k); !strings.HasSuffix(object.Key, want) {
 				a.reportf(object.Key, "is not the canonical key of checkpoint %d", p.k)
@@ -152,8 +165,8 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 }
 
 // dropExpired removes the keys of the oldest windows if they are incomplete. A lifecycle rule
-// deletes objects by age, and may cover data, manifests or both. The window after an expired one
-// may be partly deleted. Whatever is missing later is a hole.
+// deletes objects by age, and may cover data, manifests or both. The oldest window that has any
+// data left may be partly deleted. Whatever is missing later is a hole.
 func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if i == 0 {
@@ -167,9 +180,11 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 		if err != nil {
 			break // the caller reports it
 		}
+		q.sink = m.Sink
 		missing := q.missingObjects(&m)
-		if missing > 0 && (missing == len(m.Objects) || q.expired > 0) {
+		if missing > 0 {
 			q.expired = k
+			q.expiredEnd = m.End
 		}
 		if missing < len(m.Objects) {
 			break
@@ -240,6 +255,9 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			clear(h.lost)
 		}
 	}
+	if err := a.checkEnd(ctx, q); err != nil {
+		return err
+	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
 		if !named[key] {
 			a.reportf(key,
@@ -273,6 +291,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	if err != nil {
 		return nil
 	}
+	q.sink = m.Sink
 	for _, bad := range m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k}) {
 		a.reportf(key, "%s", bad)
 	}

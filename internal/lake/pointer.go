@@ -1,0 +1,151 @@
+package lake
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"queen/internal/record"
+)
+
+// This file finds windows that are missing at the end of a lake. They leave no gap, so only the
+// broker's commit pointer shows that they existed.
+
+// minExpiryAge is the shortest lifetime that a lifecycle rule can give an object.
+const minExpiryAge = 24 * time.Hour
+
+// checkEnd compares the last window of a queue with the commit pointer.
+func (a *audit) checkEnd(ctx context.Context, q *queueKeys) error {
+	if q.sink == "" { // no manifest is valid, which has been reported
+		return nil
+	}
+	var p *Pointer
+	if log := a.options.Log; log != nil {
+		var err error
+		if p, err = log.Pointer(ctx, q.sink, unescapeName(q.queue)); err != nil {
+			return err
+		}
+		if p == nil {
+			a.warnf(q.String(), "the broker has no commit pointer of sink %q, so missing last windows go unnoticed",
+				q.sink)
+		} else if !a.isUnderPrefix(q, p) {
+			a.warnf(q.String(), "continues under another prefix (%s), so missing last windows go unnoticed", p.Manifest)
+		}
+	}
+	if !a.isUnderPrefix(q, p) {
+		return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, false)
+	}
+	return a.checkPointer(ctx, q, p)
+}
+
+// checkUnlistedQueues checks the commit pointers of the broker's queues that have no manifest at
+// all. It asks for those of the sinks that wrote the other queues.
+func (a *audit) checkUnlistedQueues(ctx context.Context, listed []*queueKeys) error {
+	if a.options.Log == nil || a.options.Queue != "" {
+		return nil
+	}
+	sinks, checked := map[string]bool{}, map[string]bool{}
+	for _, q := range listed {
+		if q.sink != "" {
+			sinks[q.sink] = true
+			checked[q.queue] = true
+		}
+	}
+	names, err := a.options.Log.Queues(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(name)}
+		if checked[q.queue] {
+			continue
+		}
+		for _, sink := range slices.Sorted(maps.Keys(sinks)) {
+			p, err := a.options.Log.Pointer(ctx, sink, name)
+			if err == nil && a.isUnderPrefix(q, p) {
+				err = a.checkPointer(ctx, q, p)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// checkPointer checks that the lake reaches up to a pointer that was read after the listing.
+func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) error {
+	next := q.last + 1
+	if q.last == 0 {
+		next = p.K
+	}
+	if next <= p.K { // the sink may have committed more since the listing
+		now, err := a.listManifests(ctx, q)
+		if err != nil {
+			return err
+		}
+		for now[next] {
+			next++
+		}
+		maps.DeleteFunc(q.data, func(key string, _ Object) bool {
+			k := parseKey(a.options.Prefix+"/", key).k
+			return k > q.last && now[k]
+		})
+	}
+	switch {
+	case next > p.K:
+		return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, true)
+	case len(q.manifests) == 0:
+		return a.checkAllExpired(ctx, q, p.K, p.End, true)
+	}
+	a.reportf(q.String(), "windows %d to %d are committed but have no manifest: "+
+		"they were deleted, or are in another bucket, or this is an outdated copy of the lake", next, p.K)
+	return nil
+}
+
+// checkAllExpired reports a queue that has no complete window up to k, which ended at end. That is
+// normal for a quiet queue. It is an error if the broker's current lake has lost so young a window.
+func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end record.Micros, current bool) error {
+	if k == 0 || len(q.manifests) > 0 && len(q.data) > 0 { // a window may list only losses
+		return nil
+	}
+	if current {
+		now, err := a.options.Log.SafeTime(ctx, unescapeName(q.queue))
+		if err != nil {
+			return err
+		}
+		if now < end.Add(minExpiryAge) {
+			a.reportf(q.String(), "has no complete window, and window %d ended at %s, too recently to have expired: "+
+				"its objects were deleted, or are in another bucket", k, iso(end))
+			return nil
+		}
+	}
+	a.warnf(q.String(), "has no complete window, so no record was verified: "+
+		"all windows up to %d, which ended at %s, have expired or were deleted", k, iso(end))
+	return nil
+}
+
+// isUnderPrefix reports whether p, which may be nil, names a manifest of the audited lake.
+func (a *audit) isUnderPrefix(q *queueKeys, p *Pointer) bool {
+	return p != nil && p.Manifest == fmt.Sprintf("%s%010d.json", a.manifestDir(q), p.K)
+}
+
+func (a *audit) manifestDir(q *queueKeys) string {
+	return a.options.Prefix + "/_queen/" + q.String() + "/windows/"
+}
+
+// listManifests returns the windows of a queue that have a manifest now.
+func (a *audit) listManifests(ctx context.Context, q *queueKeys) (map[uint64]bool, error) {
+	windows := map[uint64]bool{}
+	for object, err := range a.store.List(ctx, a.manifestDir(q)) {
+		if err != nil {
+			return nil, err
+		}
+		if key := parseKey(a.options.Prefix+"/", object.Key); key.kind == manifestKey {
+			windows[key.k] = true
+		}
+	}
+	return windows, nil
+}

@@ -1,0 +1,116 @@
+package lake
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+)
+
+func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
+	const (
+		manifest1, manifest2 = manifestDir + "0000000001.json", manifestDir + "0000000002.json"
+		soon, nextDay        = "2026-10-04T06:59:59.999999Z", "2026-10-04T07:00:00.000000Z"
+	)
+	otherManifest := strings.Replace(manifest2, "orders", "a%2Fb", 1)
+	for name, c := range map[string]struct {
+		deleted          []string
+		duringAudit      bool // the deleted objects appear before the pointer is read
+		pointers         map[string]string
+		now              string
+		problem, warning string
+	}{
+		"complete":                  {},
+		"newest window deleted":     {deleted: []string{key2, manifest2}, problem: "windows 2 to 2 are committed"},
+		"deleted long ago":          {deleted: []string{key2, manifest2}, now: nextDay, problem: "windows 2 to 2"},
+		"committed meanwhile":       {deleted: []string{key2, manifest2}, duringAudit: true},
+		"uploading during the list": {deleted: []string{manifest2}, duringAudit: true},
+		"all data deleted":          {deleted: []string{key1, key2}, problem: "window 2 ended at 2026-10-03T07:00"},
+		"all data expired":          {deleted: []string{key1, key2}, now: nextDay, warning: "all windows up to 2"},
+		"only an old manifest left": {deleted: []string{key1, key2, manifest2}, problem: "window 2 ended at"},
+		"only manifest 1 expired":   {deleted: []string{manifest1}},
+		"no pointer":                {pointers: map[string]string{"orders": ""}, warning: "no commit pointer"},
+		"moved to another prefix": {
+			deleted:  []string{key2, manifest2},
+			pointers: map[string]string{"orders": "new/" + manifest2},
+			warning:  "continues under another prefix",
+		},
+		"whole queue deleted": {
+			pointers: map[string]string{"a%2Fb": otherManifest},
+			problem:  "queue=a%2Fb: has no complete window",
+		},
+		"whole queue expired": {
+			pointers: map[string]string{"a%2Fb": otherManifest},
+			now:      nextDay,
+			warning:  "queue=a%2Fb: has no complete window",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			complete, m := recreatedLake(t, second0, second1), recreatedLake(t, second0, second1)
+			for _, key := range c.deleted {
+				delete(m, key)
+			}
+			log := &pointerLog{
+				HTTPLog:  HTTPLog{URL: "http://broker"},
+				pointers: map[string]string{"orders": manifest2},
+				now:      cmp.Or(c.now, soon),
+			}
+			maps.Copy(log.pointers, c.pointers)
+			log.Client = &http.Client{Transport: log}
+			if c.duringAudit {
+				log.onPointer = func() { maps.Copy(m, complete) }
+			}
+			var warnings []string
+			warn := func(p Problem) { warnings = append(warnings, p.String()) }
+			_, problems := verify(t, m, Options{Log: log, Warn: warn})
+			matches := func(got []string, want string) bool {
+				return want == "" && len(got) == 0 || want != "" && len(got) == 1 && strings.Contains(got[0], want)
+			}
+			if !matches(problems, c.problem) || !matches(warnings, c.warning) {
+				t.Errorf("problems %q, warnings %q", problems, warnings)
+			}
+		})
+	}
+}
+
+// pointerLog is a broker with the queues orders and a/b, whose records retention has removed.
+type pointerLog struct {
+	HTTPLog
+	pointers  map[string]string // escaped name of a queue -> key of the manifest of window 2
+	now       string
+	onPointer func()
+}
+
+func (l *pointerLog) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	key, isEntry := strings.CutPrefix(r.URL.Path, sinkEntriesPath+"s3:default:")
+	switch {
+	case isEntry:
+		if l.onPointer != nil {
+			l.onPointer()
+		}
+		manifest := l.pointers[strings.TrimSuffix(key, ":committed")]
+		fmt.Fprintf(w, `{"found":%t,"value":{"k":2,"tEnd":"2026-10-03T07:00:00.000000Z","manifest":%q}}`,
+			manifest != "", manifest)
+	case r.URL.Path == queuesPath:
+		fmt.Fprint(w, `{"queues":[{"name":"orders"},{"name":"a/b"}]}`)
+	default:
+		fmt.Fprintf(w, `{"safeTime":%q,"entries":[{"logStartOffset":9,"highWatermark":9}]}`, l.now)
+	}
+	return w.Result(), nil
+}
+
+func TestFullyExpiredQueueIsNamedWithoutABroker(t *testing.T) {
+	m := validLake(t)
+	for _, key := range []string{key1, key2, key3} {
+		delete(m, key)
+	}
+	var warnings []Problem
+	_, problems := verify(t, m, Options{Warn: func(p Problem) { warnings = append(warnings, p) }})
+	if len(problems) > 0 || len(warnings) != 1 || !strings.Contains(warnings[0].What, "no record was verified") {
+		t.Errorf("problems %q, warnings %q", problems, warnings)
+	}
+}
