@@ -80,8 +80,9 @@ func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 }
 
 // maxDocument limits the size in bytes of responses other than object bodies, because the SDK reads
-// them into memory. The largest valid one is a list page with 1000 keys of 1 KiB.
-const maxDocument = 16 << 20
+// them into memory, outside the budget. The largest valid one is a list page with 1000 keys of 1
+// KiB, each with a few hundred bytes of metadata.
+const maxDocument = 2 << 20
 
 // limitedBody fails reads beyond maxDocument.
 type limitedBody struct {

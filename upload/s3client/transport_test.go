@@ -69,7 +69,25 @@ func TestVirtualHostAddressing(t *testing.T) {
 	})
 }
 
-// The client reads at most 16 MiB of a document, however much the store sends.
+func TestFullPageOfTheLongestKeysFitsTheLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBucket(t, fakes3.Options{}, nil)
+		entry := "<Contents><Key>" + strings.Repeat("k", 1024) + "</Key><Owner><ID>" + strings.Repeat("0", 600) +
+			"</ID></Owner></Contents>"
+		for _, entries := range []int{1000, 2000} {
+			b.s3.ClearRules()
+			page := "<ListBucketResult>" + strings.Repeat(entry, entries) + "</ListBucketResult>"
+			b.s3.Script(fakes3.Rule{Op: "list", Status: 200, Body: page})
+			for _, err := range b.List(t.Context(), "", "") {
+				if (err == nil) != (entries == 1000) {
+					t.Fatalf("%d entries: %.200v", entries, err)
+				}
+			}
+		}
+	})
+}
+
+// The client reads at most 2 MiB of a document, however much the store sends.
 func TestResponseSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
@@ -77,7 +95,7 @@ func TestResponseSizeIsLimited(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<InitiateMultipartUploadResult>" + long},
 			fakes3.Rule{Op: "put", Status: 403, Body: "<Error><Code>" + long})
 		if _, err := b.CreateMultipart(t.Context(), "k", "text/plain"); err == nil ||
-			!strings.Contains(err.Error(), "longer than 16 MiB") {
+			!strings.Contains(err.Error(), "longer than 2 MiB") {
 			t.Errorf("document: %.200v", err)
 		}
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
