@@ -88,6 +88,24 @@ groups:
           summary: The sink of tenant {{ or $labels.tenant "default" }} is unhealthy.
           description: Read health.reason in /status of each node. See docs/operate.md.
 
+      - alert: QueenQueueMissing
+        expr: max by (job, tenant, queue) (queen_s3_queue_missing) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The sink's settings name the queue {{ $labels.queue }}, which does not exist.
+          description: Check the spelling. This is expected until the first push to a new queue.
+
+      - alert: QueenSinkSettingsNotApplied
+        expr: min by (job, tenant) (queen_s3_settings_applied) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The latest sink settings of tenant {{ $labels.tenant }} are unusable.
+          description: Read error in /status. Earlier settings stay in use only until a restart.
+
       # The series does not exist before the first loss, which increase() would therefore miss.
       # This selects series that are new or have changed, and tolerates gaps between scrapes.
       - alert: QueenRecordsLost

@@ -173,6 +173,42 @@ tests:
               summary: The sink of tenant t1 is unhealthy.
               description: Read health.reason in /status of each node. See docs/operate.md.
 
+  - name: a misspelled queue alerts, and one that is created soon does not
+    interval: 1m
+    input_series:
+      - series: queen_s3_queue_missing{job="queen", instance="n1", queue="ordres"}
+        values: 1x20
+      - series: queen_s3_queue_missing{job="queen", instance="n1", queue="new"}
+        values: 1x10 stale
+    alert_rule_test:
+      - {alertname: QueenQueueMissing, eval_time: 14m, exp_alerts: []}
+      - alertname: QueenQueueMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: ordres}
+            exp_annotations:
+              summary: The sink's settings name the queue ordres, which does not exist.
+              description: Check the spelling. This is expected until the first push to a new queue.
+
+  - name: one node cannot use a tenant's new settings
+    interval: 1m
+    input_series:
+      - series: queen_s3_settings_applied{job="queen", instance="n1", tenant="t1"}
+        values: 0x10
+      - series: queen_s3_settings_applied{job="queen", instance="n2", tenant="t1"}
+        values: 1x10
+      - series: queen_s3_settings_applied{job="queen", instance="n1", tenant="t2"}
+        values: 0 0 1x8
+    alert_rule_test:
+      - {alertname: QueenSinkSettingsNotApplied, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenSinkSettingsNotApplied
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, tenant: t1}
+            exp_annotations:
+              summary: The latest sink settings of tenant t1 are unusable.
+              description: Read error in /status. Earlier settings stay in use only until a restart.
+
   - name: the first loss alerts, and so does the next
     interval: 1m
     input_series:

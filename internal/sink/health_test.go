@@ -8,6 +8,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
 )
 
 func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
@@ -48,6 +49,34 @@ func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMissingQueueShowsInTheReasonAndAMetric(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.Queues = []string{"order", "orders"} })
+		defer l.stop()
+		const series = `queen_s3_queue_missing{queue="order"} 1`
+		elapse(time.Minute)
+		if h := l.report().Health; !h.OK || *h.Queues != 1 || h.Reason != status.ReasonMissing || h.Queue != "order" ||
+			!strings.Contains(metricsText(t, l.s), series) {
+			t.Errorf("health %+v\n%s", h, metricsText(t, l.s))
+		}
+
+		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied"})
+		w.broker.push("orders", "p", 5)
+		w.waitFor(time.Minute, "the failed queue", func() bool {
+			h := l.report().Health
+			return !h.OK && h.Queue == "orders"
+		})
+
+		w.s3.ClearRules()
+		w.broker.push("order", "p", 5)
+		elapse(2 * time.Minute)
+		if h := l.report().Health; !h.OK || h.Reason != "" || strings.Contains(metricsText(t, l.s), series) {
+			t.Errorf("after the queue was created: %+v", h)
+		}
+	})
 }
 
 func TestLostRecordsAreCountedAtOnceAndOnlyOnce(t *testing.T) {

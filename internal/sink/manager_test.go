@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -165,14 +166,46 @@ func TestUnusableSettingsLeaveTheOldSinkRunning(t *testing.T) {
 			n.put("t0", c.key, c.fields)
 			tenant.broker.push("orders", "p", 1)
 			if got := n.after(30*time.Second, "t0"); !got.OK || got.Queues[0].Records != int64(i+1) ||
-				!strings.Contains(string(got.Error), c.want) {
+				!strings.Contains(string(got.Error), c.want) ||
+				!strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 0`) {
 				n.t.Errorf("want %q: %+v", c.want, got)
 			}
 		}
 		tenant.s3.ClearRules()
 		if got := n.after(time.Minute, "t0"); got.Error != "" || got.Bucket.Prefix != "new" ||
-			tenant.s3.OpenUploads() != 0 {
+			tenant.s3.OpenUploads() != 0 || !strings.Contains(n.metrics(), `queen_s3_settings_applied{tenant="t0"} 1`) {
 			n.t.Errorf("after access was granted: %+v", got)
+		}
+	})
+}
+
+func TestUnusableSettingsThatAddAQueueAreUnhealthy(t *testing.T) {
+	withManager(t, 1, func(n *managedNode) {
+		n.tenants["t0"].broker.push("orders", "p", 1)
+		elapse(time.Second)
+		for _, c := range []struct {
+			key     secret.String
+			queues  string
+			healthy int
+		}{
+			{testSecret, "orders", 1},
+			{"wrong", "orders,invoices", 0},
+			{"wrong", "orders", 1},
+			{"wrong", "*", 0},
+			{testSecret, "*", 1},
+		} {
+			n.put("t0", c.key, "")
+			n.change(func() {
+				settings := n.settings["t0"]
+				settings.Config = bytes.Replace(settings.Config, []byte("*"), []byte(c.queues), 1)
+				n.settings["t0"] = settings
+			})
+			got := n.after(30*time.Second, "t0")
+			if got.OK != (c.healthy == 1) || got.OK == (got.Health.Reason == status.ReasonSettings) ||
+				strings.Count(n.metrics(), "\nqueen_s3_healthy{") != 1 ||
+				!strings.Contains(n.metrics(), fmt.Sprintf(`queen_s3_healthy{tenant="t0"} %d`, c.healthy)) {
+				n.t.Errorf("queues %s: %+v", c.queues, got)
+			}
 		}
 	})
 }

@@ -85,7 +85,8 @@ func TestMetricsOfATenant(t *testing.T) {
 			"queen_s3_discovery_partitions gauge", "queen_s3_s3_requests_total counter",
 			"queen_s3_commit_precondition_lost_total counter",
 			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter",
-			"queen_s3_healthy gauge", "queen_s3_queue_healthy gauge",
+			"queen_s3_healthy gauge", "queen_s3_queue_healthy gauge", "queen_s3_queue_missing gauge",
+			"queen_s3_settings_applied gauge",
 		}
 		if d := cmp.Diff(want, names); d != "" {
 			t.Errorf("-want +got:\n%s", d)

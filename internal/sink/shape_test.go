@@ -108,9 +108,12 @@ func checkReport(t *testing.T, status any) {
 		checkShape(t, "placement", placement, s["placement"])
 		checkShape(t, "memory", memory, s["memory"])
 		health := s["health"].(map[string]any)
-		if health["ok"] == true {
+		switch {
+		case health["reason"] == "missing":
+			checkShape(t, "health", shape{"ok": "bool", "queues": "int", "queue": "text", "reason": "text"}, health)
+		case health["ok"] == true:
 			checkShape(t, "health", shape{"ok": "bool", "queues": "int"}, health)
-		} else {
+		default:
 			checkShape(t, "health", shape{
 				"ok": "bool", "queue": "text", "reason": "text", "staleMs": "int", "limitMs": "int",
 			}, health)

@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/semaphore"
 
+	"queen/internal/config"
 	"queen/internal/retry"
 	"queen/internal/secret"
 	"queen/internal/sink/status"
@@ -48,6 +50,7 @@ type tenantSink struct {
 	supersede  context.CancelFunc // tells run that settings or removed has changed; may be nil
 	supervisor *Supervisor        // nil until some settings were valid
 	problem    string             // why the latest settings are not in use
+	uncovered  bool               // those settings select a queue that the running sink does not
 }
 
 func (t *tenantSink) update(settings TenantSettings) {
@@ -94,6 +97,7 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 			t.mu.Lock()
 			t.supervisor = next
 			t.problem = ""
+			t.uncovered = false
 			t.mu.Unlock()
 			drain = next.start(ctx, fail)
 		}
@@ -107,7 +111,7 @@ func (t *tenantSink) ensureSlot(ctx context.Context, slots *semaphore.Weighted) 
 		return true
 	}
 	t.reportProblem(fmt.Errorf("the open file limit of this node allows only %d tenants' sinks: raise it (ulimit -Hn)",
-		t.opts.MaxTenants))
+		t.opts.MaxTenants), nil)
 	return slots.Acquire(ctx, 1) == nil
 }
 
@@ -117,7 +121,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 	previous := t.current()
 	next, err := t.build(settings)
 	if err != nil {
-		t.reportProblem(err)
+		t.reportProblem(err, nil)
 		return nil
 	}
 	if previous == nil || !previous.current().reachedBucket.Load() {
@@ -134,7 +138,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 			break
 		}
 		if ctx.Err() == nil {
-			t.reportProblem(err)
+			t.reportProblem(err, out.cfg)
 		}
 		if retry.Sleep(ctx, backoff.Delay(n)) != nil {
 			return nil
@@ -161,15 +165,24 @@ func (t *tenantSink) build(settings TenantSettings) (*Supervisor, error) {
 	return NewSupervisor(opts)
 }
 
-func (t *tenantSink) reportProblem(err error) {
+// reportProblem records why the latest settings are not in use. wanted has them, or is nil if they
+// are invalid.
+func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.supervisor != nil {
 		err = fmt.Errorf("the new settings are unusable, so the previous ones stay in use: %w", err)
+		t.uncovered = wanted != nil && !coversQueues(t.supervisor.opts.Config, wanted)
 	}
 	t.problem = fmt.Sprintf("%.512s", err.Error())
 	t.opts.Logger.Error().Str("tenant", t.settings.Tenant).Str("cluster", t.settings.Cluster).AnErr("why", err).
 		Msg("cannot apply the settings of a tenant's sink")
+}
+
+// coversQueues reports whether running selects every queue that wanted does.
+func coversQueues(running, wanted *config.Sink) bool {
+	isNew := func(queue string) bool { return !slices.Contains(running.Queues, queue) }
+	return running.All || !wanted.All && !slices.ContainsFunc(wanted.Queues, isNew)
 }
 
 // current returns the sink, or nil.
@@ -181,7 +194,7 @@ func (t *tenantSink) current() *Supervisor {
 
 func (t *tenantSink) report() status.SinkReport {
 	t.mu.Lock()
-	supervisor, settings, problem := t.supervisor, t.settings, t.problem
+	supervisor, settings, problem, uncovered := t.supervisor, t.settings, t.problem, t.uncovered
 	t.mu.Unlock()
 	report := status.SinkReport{Tenant: settings.Tenant, Phase: status.PhaseStarting, Queues: []status.QueueReport{}}
 	if supervisor != nil {
@@ -189,6 +202,10 @@ func (t *tenantSink) report() status.SinkReport {
 	} else if problem != "" {
 		report.Phase = status.PhaseError
 		report.Health.Reason = status.ReasonSettings
+	}
+	if uncovered && report.Health.OK {
+		report.OK = false
+		report.Health = status.Health{Reason: status.ReasonSettings}
 	}
 	if t.opts != nil {
 		report.Source = "cp"
@@ -201,8 +218,12 @@ func (t *tenantSink) report() status.SinkReport {
 func (t *tenantSink) metrics() prometheus.Gatherer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.supervisor == nil {
-		return status.NotRunning(t.settings.Tenant)
+	var sink prometheus.Gatherer
+	if t.supervisor != nil {
+		sink = t.supervisor.Registry()
 	}
-	return t.supervisor.Registry()
+	if t.opts == nil {
+		return sink
+	}
+	return status.TenantMetrics(t.settings.Tenant, sink, t.problem == "", !t.uncovered)
 }

@@ -20,7 +20,7 @@ type family struct {
 // tenant has no such label.
 const tenantLabel = "tenant"
 
-// families are the 15 metrics of contract S12 and the health verdict, in the order in which a
+// families are the 15 metrics of contract S12 and those about health, in the order in which a
 // scrape has them.
 func families() []family {
 	const (
@@ -50,6 +50,8 @@ func families() []family {
 		{"queen_s3_queues_given_back_total", counter, nil, nil, "queues handed to others"},
 		{"queen_s3_healthy", gauge, nil, nil, "1 if the health verdict of the sink is ok"},
 		{"queen_s3_queue_healthy", gauge, queue, nil, "0 if the queue is not being mirrored or lags too far"},
+		{"queen_s3_queue_missing", gauge, queue, nil, "1 if the settings name the queue and it does not exist"},
+		{"queen_s3_settings_applied", gauge, nil, nil, "0 if the latest settings of a tenant's sink are unusable"},
 	}
 }
 
@@ -112,12 +114,24 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	return all, nil
 }
 
-// NotRunning returns the metrics of a tenant whose sink could not be started.
-func NotRunning(tenant string) prometheus.Gatherer {
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{
-		Name:        "queen_s3_healthy",
-		ConstLabels: prometheus.Labels{tenantLabel: tenant},
-	}))
-	return registry
+// TenantMetrics returns the metrics of a sink from the control plane. sink is nil if none could be
+// started. applied says whether the latest settings are usable. If covered is false, they select a
+// queue that sink does not mirror, which overrides its health verdict.
+func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
+	gauge := func(name string, value bool) *dto.MetricFamily {
+		return &dto.MetricFamily{Name: &name, Metric: []*dto.Metric{{
+			Label: []*dto.LabelPair{{Name: new(tenantLabel), Value: &tenant}},
+			Gauge: &dto.Gauge{Value: new(oneIf(value))},
+		}}}
+	}
+	return prometheus.GathererFunc(func() (all []*dto.MetricFamily, err error) {
+		if sink != nil {
+			all, err = sink.Gather()
+		}
+		if sink == nil || !covered {
+			all = slices.DeleteFunc(all, func(f *dto.MetricFamily) bool { return f.GetName() == "queen_s3_healthy" })
+			all = append(all, gauge("queen_s3_healthy", false))
+		}
+		return append(all, gauge("queen_s3_settings_applied", applied)), err
+	})
 }

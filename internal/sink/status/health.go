@@ -8,7 +8,8 @@ import (
 const minLagLimit = 30 * time.Second
 
 // Health is the verdict on a sink. If it is OK, it has the number of owned queues. Otherwise it has
-// the reason and the first affected queue, if there is any queue.
+// the reason and the first affected queue, if there is any queue. ReasonMissing is the exception:
+// it comes with an OK verdict, because a queue may be created at any time (contract S1).
 type Health struct {
 	LimitMs int64  `json:"limitMs,omitempty"`
 	OK      bool   `json:"ok"`
@@ -23,13 +24,14 @@ type Reason string
 
 // The reasons. The first four affect every queue of a sink.
 const (
-	ReasonSettings  Reason = "settings"  // the sink is in PhaseError
+	ReasonSettings  Reason = "settings"  // PhaseError, or unusable settings that add queues
 	ReasonBucket    Reason = "bucket"    // the bucket has not been reachable since the start
 	ReasonCrashed   Reason = "crashed"   // the sink is waiting to restart after a panic
 	ReasonStalled   Reason = "stalled"   // safeTime does not advance on this node
 	ReasonFailed    Reason = "failed"    // an error has stopped the queue
 	ReasonUnclaimed Reason = "unclaimed" // no node has owned the queue for longer than the limit
 	ReasonLag       Reason = "lag"       // the lag exceeds the limit
+	ReasonMissing   Reason = "missing"   // the settings name a queue that does not exist
 )
 
 // healthCheck computes the verdict for one status report or one scrape.
@@ -39,6 +41,7 @@ type healthCheck struct {
 	sinkReason Reason        // "" unless something affects every queue
 	sincePoll  time.Duration // since the last successful poll of discovery
 	pollSlack  time.Duration
+	allQueues  bool   // the settings name no queues, so a missing one was just deleted
 	verdict    Health // on the queues added so far
 }
 
@@ -51,6 +54,7 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 		limit:     max(3*r.opts.Config.MaxWindow, minLagLimit),
 		sincePoll: now.Sub(r.polledAt),
 		pollSlack: 2 * r.opts.Config.DiscoveryInterval,
+		allQueues: r.opts.Config.All,
 		verdict:   Health{OK: true, Queues: new(0)},
 	}
 	r.observeSafeTimeLocked()
@@ -79,7 +83,7 @@ func (r *Reporter) observeSafeTimeLocked() {
 func (c *healthCheck) add(q queueSnapshot) (healthy bool) {
 	reason := c.reason(q)
 	switch {
-	case reason != "" && c.verdict.Queue == "":
+	case reason != "" && (c.verdict.OK || c.verdict.Queue == ""):
 		c.verdict = Health{
 			LimitMs: c.limit.Milliseconds(),
 			Queue:   q.Name,
@@ -88,9 +92,14 @@ func (c *healthCheck) add(q queueSnapshot) (healthy bool) {
 		}
 	case c.verdict.OK && q.owned:
 		*c.verdict.Queues++
+	case c.verdict.Reason == "" && c.isMissing(q):
+		c.verdict.Queue = q.Name
+		c.verdict.Reason = ReasonMissing
 	}
 	return reason == ""
 }
+
+func (c *healthCheck) isMissing(q queueSnapshot) bool { return q.State == Missing && !c.allQueues }
 
 func (c *healthCheck) reason(q queueSnapshot) Reason {
 	switch {

@@ -46,7 +46,7 @@ func newRegistry(r *Reporter) *prometheus.Registry {
 // each scrape, so a series takes no memory and does not outlive its queue.
 type queueMetrics struct {
 	reporter                               *Reporter
-	healthy, queueHealthy                  *prometheus.Desc
+	healthy, queueHealthy, missing         *prometheus.Desc
 	windows, records, bytes, lost, fetches *prometheus.Desc
 	lag, partitions, checkpoint            *prometheus.Desc
 }
@@ -58,6 +58,7 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 		reporter:     r,
 		healthy:      desc("queen_s3_healthy"),
 		queueHealthy: desc("queen_s3_queue_healthy"),
+		missing:      desc("queen_s3_queue_missing"),
 		windows:      desc("queen_s3_windows_committed_total"),
 		records:      desc("queen_s3_records_written_total"),
 		bytes:        desc("queen_s3_bytes_written_total"),
@@ -72,7 +73,8 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 // Describe implements prometheus.Collector.
 func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint, g.healthy, g.queueHealthy,
+		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
+		g.healthy, g.queueHealthy, g.missing,
 	} {
 		ch <- d
 	}
@@ -90,6 +92,9 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		healthy := health.add(q)
 		if q.owned || !healthy {
 			gauge(g.queueHealthy, oneIf(healthy), q.Name)
+		}
+		if health.isMissing(q) {
+			gauge(g.missing, 1, q.Name)
 		}
 		if q.owned && q.LagSeconds != nil {
 			gauge(g.lag, *q.LagSeconds, q.Name)
