@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/record"
+	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
@@ -64,14 +66,17 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
 	}
-	resume := "queen lake resume"
+	resume, setting := "queen lake resume", "QUEEN_S3_SINK"
 	if o.cfg.Tenant != record.DefaultTenant {
 		resume += " --tenant " + o.cfg.Tenant
+		setting = "the setting sink"
 	}
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
 			"run `%s` to continue after the lake's last window; "+
-			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX", o.name, key, position, resume)}
+			"if the sink was renamed to %q, change %s back or run that command; "+
+			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX",
+		o.name, key, position, resume, o.cfg.Name, setting)}
 }
 
 // Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's
@@ -116,8 +121,18 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, re
 	}
 	history := s.output.history(s.output.client, name)
 	key, err := findUnexplained(ctx, history, position.Position)
-	if key == "" || err != nil {
+	if err != nil {
 		return err
+	}
+	if key == "" {
+		if _, exists := s.catalog.Find(name); !exists && position.K == 0 && req.Queue != "" {
+			return errors.New("neither the broker nor the lake has such a queue: check the name and the tenant")
+		}
+		// The operator may have removed the objects that stopped the queue.
+		if q := s.queues.get(name); q != nil && q.status.State() == status.Failed && !req.DryRun {
+			q.onResumed()
+		}
+		return nil
 	}
 	if current, err := position.Current(ctx); !current {
 		return err // the queue is running, and has just written that object
@@ -157,7 +172,7 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, re
 	}
 	s.reporter.Resumed(*result)
 	if q := s.queues.get(name); q != nil {
-		q.onPointerMoved() // on another node, the owner notices when it renews its lease
+		q.onResumed() // on another node, the owner notices when it renews its lease
 	}
 	return nil
 }

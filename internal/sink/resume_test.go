@@ -81,6 +81,9 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 				if again := admin.resume(false); len(again) != 0 || !owner.report().OK || !admin.report().OK {
 					t.Errorf("resumed again: %+v; health %+v", again, owner.report().Health)
 				}
+				if e := owner.queue("orders").LastError; e != nil && owner.queue("orders").OwnedHere {
+					t.Errorf("lastError after the resume: %s", e.Message)
+				}
 				w.drainAndAudit(owner)
 			})
 		})
@@ -205,4 +208,50 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestResumeOfAnUnknownQueueFails(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.All, c.Queues = true, nil })
+		defer l.stop()
+		for queue, failures := range map[string]int{"orders": 0, "ordres": 1} {
+			resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{Queue: queue})
+			if err != nil || len(resp.Queues) != failures ||
+				failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name") {
+				t.Errorf("%s: %+v, %v", queue, resp, err)
+			}
+		}
+	})
+}
+
+func TestResumeRestartsAQueueWhoseUnfinishedWindowWasRemoved(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		restore := w.backupEntries()
+		w.crashAt("mid_upload")
+		restore()
+		l := w.start(nil)
+		w.waitFor(time.Second, "failed", hasState(l, "orders", "failed"))
+		for _, key := range w.s3.Keys() {
+			if strings.Contains(key, "/w-0000000002-") {
+				w.s3.Delete(key)
+			}
+		}
+		l.resume(false)
+		w.waitFor(time.Second, "healthy", func() bool { return l.report().OK })
+		w.drainAndAudit(l)
+	})
+}
+
+func TestRenamedSinkIsNamedAsACause(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		l := w.start(func(c *config.Sink) { c.Name = "renamed" })
+		defer l.stop()
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if message := l.queue("orders").LastError.Message; !strings.Contains(message, `sink was renamed to "renamed"`) {
+			t.Error(message)
+		}
+	})
 }

@@ -86,7 +86,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 		q.status.HeldBy(held.holder)
 		return suspend(scheduler.Forever)
 	case errors.As(err, &blocked):
-		q.status.Failed(blocked)
+		q.status.Blocked(blocked)
 		return suspend(failedDelay)
 	case errors.As(err, &panicked):
 		err = fmt.Errorf("%w: please report this bug with the stack from the log; retrying in %v", err, failedDelay)

@@ -482,8 +482,8 @@ func (q *queueRunner) onLeaseLost(cause error) {
 	q.task.Start()
 }
 
-// onPointerMoved ends the retry delay of a queue that an operator has resumed.
-func (q *queueRunner) onPointerMoved() {
+// onResumed ends the retry delay of a queue that an operator has resumed.
+func (q *queueRunner) onResumed() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.ownership.isOwner() {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -61,18 +62,42 @@ func (l *lakeFixture) run(want string, args ...string) string {
 	return out
 }
 
+// fail is like run, for a command that must exit with code 1.
+func (l *lakeFixture) fail(want string, args ...string) {
+	l.t.Helper()
+	code, out := harness.RunCommand(l.t, append([]string{"lake"}, args...)...)
+	if code != 1 || !strings.Contains(out, want) {
+		l.t.Fatalf("queen lake %q: exit code %d; want 1 and %q in:\n%s", args, code, want, out)
+	}
+}
+
+// remove deletes the objects whose keys contain one of the parts.
+func (l *lakeFixture) remove(parts ...string) {
+	l.t.Helper()
+	for key := range harness.Keys(l.t, l.dir) {
+		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(key, part) }) {
+			if err := os.Remove(filepath.Join(l.dir, key)); err != nil {
+				l.t.Fatal(err)
+			}
+		}
+	}
+}
+
 // resume follows "Resume the lake" of docs/recovery.md on a broker that is behind the lake. before
 // is what the bucket held when that broker started.
-func (l *lakeFixture) resume(b *harness.Broker, before map[string]string, wantSkipped string) {
+func (l *lakeFixture) resume(b *harness.Broker, before map[string]string, wantSkipped string, flags ...string) {
 	l.t.Helper()
 	waitForText(l.t, b, "/status", `"reason":"failed"`, "queen lake resume")
 	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 0")
-	l.run(wantSkipped, "resume", "--broker", b.URL, "--dry-run")
+	command := append([]string{"resume", "--broker", b.URL}, flags...)
+	if out := l.run(wantSkipped, append(command, "--dry-run")...); strings.Contains(out, "NOT in the lake") {
+		l.t.Fatal(out)
+	}
 	if !maps.Equal(before, harness.Keys(l.t, l.dir)) {
 		l.t.Fatal("the bucket has changed before the resume")
 	}
-	l.run("resumed after", "resume", "--broker", b.URL)
-	l.run("nothing to resume", "resume", "--broker", b.URL)
+	l.run("resumed after", command...)
+	l.run("nothing to resume", command...)
 	waitForText(l.t, b, "/metrics/prometheus", "\nqueen_s3_healthy 1")
 }
 
@@ -140,6 +165,45 @@ func TestOldCopyOfDataDirectoryDoesNotOverwriteLake(t *testing.T) {
 	l.audit(b, before, 0)
 }
 
+// The lake is continued from an older copy. A newer copy has records that were never mirrored.
+func TestResumeNamesRecordsThatWereNeverMirrored(t *testing.T) {
+	t.Parallel()
+	l := newLakeFixture(t)
+	newer, older := t.TempDir(), filepath.Join(t.TempDir(), "copy")
+	b := harness.StartBroker(t, newer, l.env)
+	l.commit(b, 1)
+	b.Kill()
+	harness.CopyDir(t, newer, older)
+	b = harness.StartBroker(t, newer, nil)
+	l.push(b)
+	b.Kill()
+	b = harness.StartBroker(t, older, l.env)
+	l.commit(b, 2)
+	b.Kill()
+
+	before := harness.Keys(t, l.dir)
+	b = harness.StartBroker(t, newer, l.env)
+	waitForText(t, b, "/status", `"reason":"failed"`)
+	const named = `partition "p": offsets 3 to 5: NOT in the lake`
+	l.fail(named, "resume", "--broker", b.URL)
+	l.run(named, "resume", "--broker", b.URL, "--accept-loss")
+	l.commit(b, 3)
+	l.audit(b, before, 6)
+}
+
+func TestVerifyReportsDeletedNewestWindows(t *testing.T) {
+	t.Parallel()
+	l := newLakeFixture(t)
+	b := harness.StartBroker(t, t.TempDir(), l.env)
+	l.commit(b, 1)
+	l.commit(b, 2)
+	l.remove("/w-0000000002-", "/0000000002.json")
+	l.fail("windows 2 to 2 are committed but have no manifest", "verify", l.dir, "--broker", b.URL)
+	l.remove("/w-0000000001-")
+	l.fail("too recently to have expired", "verify", l.dir, "--broker", b.URL)
+	l.run("no record was verified", "verify", l.dir)
+}
+
 // It follows "Start again without the data directory" of docs/recovery.md, on a lake whose first
 // window has expired.
 func TestRunbookLostDataDirectory(t *testing.T) {
@@ -161,13 +225,7 @@ func TestRunbookLostDataDirectory(t *testing.T) {
 				l.commit(b, k+1)
 			}
 			b.Kill()
-			for key := range harness.Keys(t, l.dir) {
-				if strings.Contains(key, "/w-0000000001-") || strings.HasSuffix(key, "/0000000001.json") {
-					if err := os.Remove(filepath.Join(l.dir, key)); err != nil {
-						t.Fatal(err)
-					}
-				}
-			}
+			l.remove("/w-0000000001-", "/0000000001.json")
 
 			before := harness.Keys(t, l.dir)
 			b = harness.StartBroker(t, t.TempDir(), l.env)

@@ -71,6 +71,7 @@ type Queue struct {
 	owned      bool // counts for health, also while failed or crashed
 	redo       bool
 	stopped    bool          // from Failed or Crashed until an attempt succeeds or another node takes over
+	blocked    bool          // from Blocked until the position is recovered again
 	since      time.Time     // when it was claimed, or began to wait for an owner
 	k          uint64        // last committed window
 	end        record.Micros // its end, or record.Beginning
@@ -143,6 +144,10 @@ func (q *Queue) Restored(position commit.Position) {
 			q.owned = true
 			q.since = q.reporter.opts.Now()
 		}
+		if q.blocked && position.K > q.k {
+			q.lastError = nil // it is about the lease, which the resume has deleted
+		}
+		q.blocked = false
 		q.state = Filling
 		q.k = position.K
 		q.redo = position.Redo != nil
@@ -290,6 +295,12 @@ func (q *Queue) Retrying(step string, err error) {
 
 // Failed reports an error that suspends the queue. Its lag keeps growing.
 func (q *Queue) Failed(err error) { q.stop(Failed, err).Msg("queue stopped") }
+
+// Blocked is like Failed, for an error that an operator may resolve by resuming the queue.
+func (q *Queue) Blocked(err error) {
+	q.update(func() { q.blocked = true })
+	q.Failed(err)
+}
 
 // Crashed is like Failed, for a panic.
 func (q *Queue) Crashed(err error, stack []byte) {

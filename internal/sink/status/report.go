@@ -100,7 +100,8 @@ type QueueReport struct {
 	WindowsCommitted int64      `json:"windowsCommitted"`
 }
 
-// LastError is the most recent error of a queue. It stays after the queue has recovered.
+// LastError is the most recent error of a queue. It stays after the queue has recovered, unless a
+// resume has moved its commit pointer.
 type LastError struct {
 	At      string `json:"at"`
 	Message string `json:"message"`

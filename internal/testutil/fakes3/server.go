@@ -135,6 +135,13 @@ func (s *Server) Put(key string, data []byte) {
 	s.objects[key] = object{data: data, etag: s.etag(data)}
 }
 
+// Delete removes an object, as an operator would.
+func (s *Server) Delete(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.objects, key)
+}
+
 // Object returns the bytes stored under a key.
 func (s *Server) Object(key string) (data []byte, ok bool) {
 	s.mu.Lock()
