@@ -152,7 +152,7 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, re
 	}
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
-	if err := s.listSkipped(ctx, result, history, position.At, last); err != nil {
+	if err := s.listSkipped(ctx, result, history, position.Position, last); err != nil {
 		return err
 	}
 	if result.AbsentRecords+result.UnknownRecords > 0 && !req.AcceptLoss {

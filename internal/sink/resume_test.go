@@ -156,6 +156,24 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 	}
 }
 
+func TestResumeNamesTheOpenWindowOfADeletedQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		w.crashAt("after_intent")
+		restore := w.backupEntries()
+		w.broker.push("orders", "new", 2)
+		w.waitAndDrain(w.start(nil))
+		restore()
+		w.broker.hidden = true
+		l := w.start(nil)
+		defer l.stop()
+		want := []sinkapi.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown}}
+		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
 func TestResumeLeavesAnOpenWindowAlone(t *testing.T) {
 	for _, point := range []string{"after_intent", "mid_upload", "before_commit"} {
 		withFixture(t, func(w *fixture) {

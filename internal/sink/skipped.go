@@ -3,6 +3,7 @@ package sink
 import (
 	"context"
 
+	"queen/commit"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/upload"
@@ -21,18 +22,29 @@ type skippedSpan struct {
 	inLake      sinkapi.Presence
 }
 
-// listSkipped adds the records between from and the end of the lake's last window to result.
+// listSkipped adds the records between p and the end of the lake's last window to result.
 func (s *Sink) listSkipped(
 	ctx context.Context, result *sinkapi.ResumedQueue,
-	history upload.History, from record.Micros, last *upload.Manifest,
+	history upload.History, p commit.Position, last *upload.Manifest,
 ) error {
 	info, ok := s.catalog.Find(result.Queue)
 	if !ok {
 		return nil
 	}
-	spans, err := s.compareWithLake(ctx, info.ID, history, from, last)
+	spans, err := s.compareWithLake(ctx, info.ID, history, p.At, last)
 	if err != nil {
 		return err
+	}
+	if len(spans) == 0 && p.Redo != nil {
+		// Of a deleted queue, only the open window can be read. The resume discards it.
+		list, err := s.log.Listing(ctx, info.ID, s.cfg.Name, p.Redo.K)
+		if err != nil {
+			return err
+		}
+		if list.MinTS < last.End {
+			spans = appendSpan(spans,
+				skippedSpan{first: list.MinTS, last: list.MaxTS, records: list.Records, inLake: sinkapi.Unknown})
+		}
 	}
 	for _, presence := range []sinkapi.Presence{sinkapi.Absent, sinkapi.Unknown, sinkapi.Present} {
 		for _, span := range spans {
