@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"queen/broker/command"
 	"queen/broker/kv"
@@ -71,16 +72,22 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body
 	if hidden := r.HiddenQueueIDs(tenant); len(hidden) > 0 {
 		return command.KindRetain, command.Retain{MaxAppends: retentionMaxAppends, Queues: hidden[:1]}.Append(nil), nil
 	}
-	// Only a commit pointer that passes lost ranges removes them. The next command deletes it
-	// again.
+	// Only the commit of a window removes lost ranges. The next command deletes its intent and its
+	// pointer again.
 	key, err := r.PointerWithLosses(tenant)
 	if err != nil || key == "" {
 		return 0, nil, err
 	}
-	pointer, err := sinkapi.Pointer{K: 1, End: r.SafeTime() + 1}.Encode()
-	if err != nil {
+	end := r.SafeTime() + 1
+	intent, intentErr := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: end})
+	pointer, pointerErr := sinkapi.Pointer{K: 1, End: end}.Encode()
+	if err := errors.Join(intentErr, pointerErr); err != nil {
 		return 0, nil, err
 	}
-	ops := []kv.Op{{Kind: kv.Put, NS: sinkNamespace, Key: key, Value: pointer, Forever: true}}
+	intentKey := strings.TrimSuffix(key, "committed") + "intent"
+	ops := []kv.Op{
+		{Kind: kv.Put, NS: sinkNamespace, Key: intentKey, Value: intent, Forever: true},
+		{Kind: kv.Put, NS: sinkNamespace, Key: key, Value: pointer, Forever: true},
+	}
 	return command.KindKV, command.KV{Tenant: tenant, Ops: ops}.Append(nil), kv.Validate(ops)
 }
