@@ -3,6 +3,7 @@ package sink
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 
 	"queen/commit"
 	"queen/internal/record"
+	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
@@ -64,14 +66,17 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 	if committed > 0 {
 		position = fmt.Sprintf("has committed only up to window %d", committed)
 	}
-	resume := "queen lake resume"
+	resume, setting := "queen lake resume", "QUEEN_S3_SINK"
 	if o.cfg.Tenant != record.DefaultTenant {
 		resume += " --tenant " + o.cfg.Tenant
+		setting = "the setting sink"
 	}
 	return &blockedError{err: fmt.Errorf(
 		"the bucket already holds windows of queue %q (%s), but this broker %s: after a restore or a loss of data, "+
 			"run `%s` to continue after the lake's last window; "+
-			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX", o.name, key, position, resume)}
+			"if the sink was renamed to %q, change %s back or run that command; "+
+			"if the lake belongs to another broker, use another QUEEN_S3_PREFIX",
+		o.name, key, position, resume, o.cfg.Name, setting)}
 }
 
 // Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's
@@ -96,7 +101,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 	for i, name := range names {
 		results[i] = sinkapi.ResumedQueue{Queue: name, Skipped: []sinkapi.SkippedRange{}}
 		group.Go(func() error {
-			if err := s.resumeQueue(ctx, &results[i], req.DryRun); err != nil {
+			if err := s.resumeQueue(ctx, &results[i], req); err != nil {
 				results[i].Error = err.Error()
 			}
 			return nil
@@ -108,7 +113,7 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 }
 
 // resumeQueue fills in result, unless the queue's position explains its lake.
-func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dryRun bool) error {
+func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
 	if err != nil {
@@ -116,8 +121,18 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dr
 	}
 	history := s.output.history(s.output.client, name)
 	key, err := findUnexplained(ctx, history, position.Position)
-	if key == "" || err != nil {
+	if err != nil {
 		return err
+	}
+	if key == "" {
+		if _, exists := s.catalog.Find(name); !exists && position.K == 0 && req.Queue != "" {
+			return errors.New("neither the broker nor the lake has such a queue: check the name and the tenant")
+		}
+		// The operator may have removed the objects that stopped the queue.
+		if q := s.queues.get(name); q != nil && q.status.State() == status.Failed && !req.DryRun {
+			q.onResumed()
+		}
+		return nil
 	}
 	if current, err := position.Current(ctx); !current {
 		return err // the queue is running, and has just written that object
@@ -137,8 +152,16 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dr
 	}
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
-	if err := s.listSkipped(ctx, result, position.At, pointer.End); err != nil || dryRun {
+	if err := s.listSkipped(ctx, result, history, position.Position, last); err != nil {
 		return err
+	}
+	if result.AbsentRecords+result.UnknownRecords > 0 && !req.AcceptLoss {
+		return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be: "+
+			"save those that the lake lacks (docs/recovery.md), then resume with --accept-loss",
+			result.AbsentRecords, result.UnknownRecords)
+	}
+	if req.DryRun {
+		return nil
 	}
 	// The marker comes first, so that no resumed lake is without one.
 	if err := history.MarkResumed(ctx, last); err != nil {
@@ -149,7 +172,7 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, dr
 	}
 	s.reporter.Resumed(*result)
 	if q := s.queues.get(name); q != nil {
-		q.onPointerMoved() // on another node, the owner notices when it renews its lease
+		q.onResumed() // on another node, the owner notices when it renews its lease
 	}
 	return nil
 }
@@ -174,35 +197,4 @@ func (s *Sink) findResumePoint(
 			"so new records would be skipped: correct the clock or wait, then resume again", last.End.ISO(), safe.ISO())
 	}
 	return last, nil
-}
-
-// listSkipped adds the records with from <= timestamp < before to result.
-func (s *Sink) listSkipped(ctx context.Context, result *sinkapi.ResumedQueue, from, before record.Micros) error {
-	info, ok := s.catalog.Find(result.Queue)
-	if !ok {
-		return nil
-	}
-	starts, err := s.log.Positions(ctx, info.ID, from)
-	if err != nil {
-		return err
-	}
-	ends, err := s.log.Positions(ctx, info.ID, before)
-	if err != nil {
-		return err
-	}
-	for _, end := range ends { // both are sorted by name, and ends has every partition of starts
-		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1}
-		if len(starts) > 0 && starts[0].Name == end.Name {
-			skipped.From = starts[0].Offset
-			starts = starts[1:]
-		}
-		if skipped.From > skipped.To {
-			continue
-		}
-		result.SkippedRecords += end.Offset - skipped.From
-		if result.SkippedPartitions++; result.SkippedPartitions <= sinkapi.MaxSkippedRanges {
-			result.Skipped = append(result.Skipped, skipped)
-		}
-	}
-	return nil
 }

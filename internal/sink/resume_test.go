@@ -64,7 +64,10 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 					admin = w.start(func(c *config.Sink) { c.Instance = "node-2@h" })
 					defer admin.stop()
 				}
-				want := []sinkapi.SkippedRange{{Partition: "new", From: 0, To: 1}, {Partition: "p", From: 5, To: 9}}
+				want := []sinkapi.SkippedRange{
+					{Partition: "new", From: 0, To: 1, InLake: sinkapi.Present},
+					{Partition: "p", From: 5, To: 9, InLake: sinkapi.Present},
+				}
 				for _, dryRun := range []bool{true, false} {
 					if health := owner.report().Health; health.Reason != "failed" || !maps.Equal(before, w.objects()) {
 						t.Errorf("health %+v, objects %q", health, w.s3.Keys())
@@ -78,10 +81,97 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 				if again := admin.resume(false); len(again) != 0 || !owner.report().OK || !admin.report().OK {
 					t.Errorf("resumed again: %+v; health %+v", again, owner.report().Health)
 				}
+				if e := owner.queue("orders").LastError; e != nil && owner.queue("orders").OwnedHere {
+					t.Errorf("lastError after the resume: %s", e.Message)
+				}
 				w.drainAndAudit(owner)
 			})
 		})
 	}
+}
+
+// backupLog returns a function that restores the records of orders and the sink's entries.
+func (w *fixture) backupLog() (restore func()) {
+	restoreEntries := w.backupEntries()
+	q := w.broker.queue("orders")
+	appends, next := slices.Clone(q.appends), maps.Clone(q.next)
+	return func() {
+		restoreEntries()
+		q.appends, q.next = slices.Clone(appends), maps.Clone(next)
+	}
+}
+
+// The lake is continued from an older backup, and then a newer one with a backlog is restored.
+func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
+	for name, c := range map[string]struct {
+		shared, later int // records of the backlog in both backups; pushed after the first restore
+		want          []sinkapi.SkippedRange
+	}{
+		"same offsets, other records": {0, 3, []sinkapi.SkippedRange{
+			{Partition: "p", From: 5, To: 7, InLake: sinkapi.Absent},
+		}},
+		"after the last record of a window": {2, 0, []sinkapi.SkippedRange{
+			{Partition: "p", From: 7, To: 9, InLake: sinkapi.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
+		}},
+		"between the records of a window": {2, 3, []sinkapi.SkippedRange{
+			{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown},
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				push := func(n int) {
+					if n > 0 {
+						w.broker.push("orders", "p", n)
+					}
+				}
+				w.crashAt("after_commit")
+				push(c.shared)
+				restoreOlder := w.backupLog()
+				push(3)
+				restoreNewer := w.backupLog()
+				restoreOlder()
+				push(c.later)
+				w.waitAndDrain(w.start(nil))
+				restoreNewer()
+
+				before := w.objects()
+				l := w.start(nil)
+				defer l.stop()
+				for _, dryRun := range []bool{true, false} {
+					got := l.resume(dryRun)
+					elapse(2 * time.Minute)
+					if len(got) != 1 || !strings.Contains(got[0].Error, "--accept-loss") ||
+						!slices.Equal(got[0].Skipped, c.want) || l.report().OK || !maps.Equal(before, w.objects()) {
+						t.Fatalf("dry run %v: %+v", dryRun, got)
+					}
+				}
+				resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+				if err != nil || resp.Queues[0].Error != "" || !slices.Equal(resp.Queues[0].Skipped, c.want) {
+					t.Fatalf("accepted: %+v, %v", resp, err)
+				}
+				w.waitFor(time.Minute, "healthy", func() bool { return l.report().OK })
+			})
+		})
+	}
+}
+
+func TestResumeNamesTheOpenWindowOfADeletedQueue(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		w.crashAt("after_intent")
+		restore := w.backupEntries()
+		w.broker.push("orders", "new", 2)
+		w.waitAndDrain(w.start(nil))
+		restore()
+		w.broker.hidden = true
+		l := w.start(nil)
+		defer l.stop()
+		want := []sinkapi.SkippedRange{{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown}}
+		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
+			t.Errorf("%+v", got)
+		}
+	})
 }
 
 func TestResumeLeavesAnOpenWindowAlone(t *testing.T) {
@@ -136,4 +226,50 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestResumeOfAnUnknownQueueFails(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.broker.push("orders", "p", 5)
+		l := w.start(func(c *config.Sink) { c.All, c.Queues = true, nil })
+		defer l.stop()
+		for queue, failures := range map[string]int{"orders": 0, "ordres": 1} {
+			resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{Queue: queue})
+			if err != nil || len(resp.Queues) != failures ||
+				failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name") {
+				t.Errorf("%s: %+v, %v", queue, resp, err)
+			}
+		}
+	})
+}
+
+func TestResumeRestartsAQueueWhoseUnfinishedWindowWasRemoved(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		restore := w.backupEntries()
+		w.crashAt("mid_upload")
+		restore()
+		l := w.start(nil)
+		w.waitFor(time.Second, "failed", hasState(l, "orders", "failed"))
+		for _, key := range w.s3.Keys() {
+			if strings.Contains(key, "/w-0000000002-") {
+				w.s3.Delete(key)
+			}
+		}
+		l.resume(false)
+		w.waitFor(time.Second, "healthy", func() bool { return l.report().OK })
+		w.drainAndAudit(l)
+	})
+}
+
+func TestRenamedSinkIsNamedAsACause(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		l := w.start(func(c *config.Sink) { c.Name = "renamed" })
+		defer l.stop()
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		if message := l.queue("orders").LastError.Message; !strings.Contains(message, `sink was renamed to "renamed"`) {
+			t.Error(message)
+		}
+	})
 }
