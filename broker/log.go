@@ -115,7 +115,7 @@ func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink stri
 			return entry.Value, err
 		}, "s3:"+sink+":"+record.EscapeName(name)+":", k)
 	}
-	list, err := l.listWindow(ctx, queue, sink, k, bounds)
+	list, err := l.listWindow(ctx, queue, sink, k, record.Beginning, bounds)
 	if err != nil {
 		return record.Listing{}, fmt.Errorf("list window %d of queue %d: %w", k, queue, err)
 	}
@@ -126,16 +126,15 @@ func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink stri
 func (l *tenantLog) Preview(
 	ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 ) (record.Listing, error) {
-	return l.listWindow(ctx, queue, sink, k, func(*state.Reader, string) (record.Micros, record.Micros, error) {
-		return start, end, nil
-	})
+	bounds := func(*state.Reader, string) (record.Micros, record.Micros, error) { return start, end, nil }
+	return l.listWindow(ctx, queue, sink, k, start, bounds) // the previous window reports earlier losses
 }
 
 // boundsFunc returns the time range of a window of the named queue.
 type boundsFunc func(r *state.Reader, queue string) (start, end record.Micros, err error)
 
 func (l *tenantLog) listWindow(
-	ctx context.Context, queue record.QueueID, sink string, k uint64, bounds boundsFunc,
+	ctx context.Context, queue record.QueueID, sink string, k uint64, lostFrom record.Micros, bounds boundsFunc,
 ) (record.Listing, error) {
 	var view segment.View
 	var start, end record.Micros
@@ -155,7 +154,7 @@ func (l *tenantLog) listWindow(
 		}
 		view = r.Segments(queue)
 		live = r.Removed(queue).Live(start, end)
-		lost, err = r.LostRanges(l.tenant, sink, meta.Name, end)
+		lost, err = r.LostRanges(l.tenant, sink, meta.Name, lostFrom, end)
 		return err
 	})
 	if err != nil {

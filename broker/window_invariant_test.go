@@ -29,6 +29,10 @@ func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if preview, err := f.log.Preview(t.Context(), f.queue.ID, "lake", k, list.Start, end); err != nil ||
+			preview.Digest() != list.Digest() {
+			t.Errorf("window %d: the preview differs from the listing: %v", k, err)
+		}
 		err = f.log.Bodies(t.Context(), &list, list.Appends, func(_ int, body record.Body) error {
 			listed[body.Header().TS]++
 			return nil

@@ -44,7 +44,8 @@ func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 	requireLost := func(when string, want ...record.Range) {
 		t.Helper()
 		n.read(func(r *state.Reader) {
-			if got, err := r.LostRanges(tenantOne, "s", "q", 5*hour); err != nil || !slices.Equal(got, want) {
+			got, err := r.LostRanges(tenantOne, "s", "q", record.Beginning, 5*hour)
+			if err != nil || !slices.Equal(got, want) {
 				t.Errorf("%s: lost %v, want %v (%v)", when, got, want, err)
 			}
 		})

@@ -232,13 +232,13 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 	return q != nil && q.hidden
 }
 
-// LostRanges returns the records of a queue that a sink has lost and reports in its next window,
-// which ends at before. They are sorted by partition name, then by time.
-func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, before record.Micros) ([]record.Range, error) {
+// LostRanges returns the records of a queue that a sink has lost and not reported yet, as ranges
+// that begin at from <= timestamp < before. They are sorted by partition name, then by time.
+func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
 	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
 	var ranges []lostRange
 	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
-		if l.first < before {
+		if l.first >= from && l.first < before {
 			ranges = append(ranges, l)
 		}
 		return nil

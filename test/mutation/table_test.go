@@ -71,7 +71,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "what is lost after a window is reported in it already, and again in its own",
-		file: "broker/state/reader.go", from: "if l.first < before {", to: "if true {",
+		file: "broker/state/reader.go", from: "l.first >= from && l.first < before", to: "l.first >= from",
 		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
