@@ -46,6 +46,7 @@ type Options struct {
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
 	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
+	// The data of responses gets as much again, and their write buffers half as much.
 	BodyMemory int64
 	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
 	// limit.
@@ -109,7 +110,10 @@ type server struct {
 	pushes  sync.Pool // of *pushRequest, cleared
 	metrics []prometheus.Gatherer
 
-	bodies    *bodyBudget
+	bodies       *memoryBudget // request bodies
+	responses    *memoryBudget // data that is held while a response is written
+	writeBuffers *memoryBudget // large buffers of streams
+
 	decoders  chan *decoder
 	creations *creationLimiter
 	longPolls atomic.Int64 // fetches that wait for records
@@ -131,13 +135,15 @@ func New(opts Options) (http.Handler, error) {
 		return nil, err
 	}
 	s := &server{
-		opts:      opts,
-		routes:    compileRoutes(routesFor(opts)),
-		ids:       &idGenerator{now: opts.Now, rand: opts.Rand},
-		bodies:    newBodyBudget(opts),
-		decoders:  newDecoderPool(),
-		creations: newCreationLimiter(opts),
-		started:   opts.Now(),
+		opts:         opts,
+		routes:       compileRoutes(routesFor(opts)),
+		ids:          &idGenerator{now: opts.Now, rand: opts.Rand},
+		bodies:       newMemoryBudget(opts.bodyMemory()),
+		responses:    newMemoryBudget(opts.bodyMemory()),
+		writeBuffers: newMemoryBudget(opts.bodyMemory() / 2),
+		decoders:     newDecoderPool(),
+		creations:    newCreationLimiter(opts),
+		started:      opts.Now(),
 	}
 	metrics, err := s.gatherers()
 	if err != nil {
@@ -158,6 +164,13 @@ func (s *server) ready() bool {
 	default:
 		return false
 	}
+}
+
+// releaseMemory releases the shares of a request in all budgets.
+func (s *server) releaseMemory(r *http.Request) {
+	s.bodies.release(r)
+	s.responses.release(r)
+	s.writeBuffers.release(r)
 }
 
 // ServeHTTP finds the route, authorizes the request and runs its handler. Errors are written in the
@@ -194,7 +207,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
-		defer s.bodies.release(r)
+		defer s.releaseMemory(r)
 		err = route.handle(s, w, r, params)
 	}
 	if err == nil {

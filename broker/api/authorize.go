@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -158,6 +159,9 @@ func isCrossOrigin(r *http.Request) bool {
 	return new(http.CrossOriginProtection).Check(&post) != nil
 }
 
+// deniedDrainTimeout limits how long the body of a denied request is discarded.
+const deniedDrainTimeout = 10 * time.Second
+
 // writeDenial counts, logs and sends a denial.
 func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Route, d *denial) {
 	s.denied.Add(1)
@@ -170,5 +174,6 @@ func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Rout
 		d.format.write(w, r, d.err)
 		return
 	}
+	ConnOf(r.Context()).Drain(deniedDrainTimeout)
 	s.rejectAndDrain(w, r, d.format, d.err)
 }

@@ -15,6 +15,9 @@ const (
 	// smallBody is the size in bytes up to which a body does not count against the budget, so that
 	// small requests work under any load. The connection limit bounds their total.
 	smallBody = 16 << 10
+	// maxWaitingBody is the Content-Length up to which a request waits for its share of the budget,
+	// which it takes in one step. A larger body is rejected as soon as it does not fit.
+	maxWaitingBody = 256 << 10
 )
 
 // bufferPool is a pool of request buffers. A buffer that is not returned is garbage-collected as
@@ -83,24 +86,27 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 }
 
 // readAll reads in to its end, into a buffer that counts against the budget of r. length is the
-// declared number of bytes, or -1. The buffer doubles as it fills, so beyond maxPrealloc a client
-// cannot reserve much more than it has sent. The error is an *Error if a limit is exceeded, or else
-// that of in.
+// declared number of bytes, or -1. The error is an *Error if a limit is exceeded, or else that of
+// in.
+//
+// A large buffer doubles as it fills, and starts small once a quarter of the budget is in use, so
+// that a client cannot fill the budget with bytes that it has not sent.
 func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, error) {
 	size := min(length, maxPrealloc)
-	if length < 0 {
+	reserve := (*memoryBudget).grow
+	switch {
+	case length < 0:
 		length = s.opts.MaxBody
 		size = min(length, smallBody)
+	case length <= maxWaitingBody:
+		reserve = (*memoryBudget).acquire
+	case s.bodies.usedBytes() > s.bodies.capacity/4:
+		size = smallBody
 	}
 	var b []byte
-	for reserved := int64(0); ; size = min(2*size, length) {
-		if size > smallBody {
-			if !s.bodies.tryAcquire(r, size-reserved) {
-				return nil, newError(codeOverloaded, fmt.Sprintf(
-					"the %d MiB for request bodies are in use (QUEEN_BODY_MEMORY_MB): try again",
-					s.bodies.capacity>>20))
-			}
-			reserved = size
+	for held := s.bodies.heldBy(r); ; size = min(2*size, length) {
+		if size > smallBody && !reserve(s.bodies, r, held+size) {
+			return nil, s.bodies.exhausted("request bodies")
 		}
 		// One spare byte, so that the end is detected without growing.
 		grown := append(s.buffers.getBounded(int(size)+1), b...)
@@ -124,7 +130,7 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, e
 // rejectAndDrain sends an error at once, and then discards the rest of the body. Many clients read
 // the response only when they have sent everything, and would otherwise see a connection reset.
 func (s *server) rejectAndDrain(w http.ResponseWriter, r *http.Request, format errorFormat, e *Error) {
-	s.bodies.release(r)
+	s.releaseMemory(r)
 	w.Header().Set("Connection", "close")
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil

@@ -56,23 +56,24 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 		return err
 	}
 	clusterID, _ := st.ClusterID()
-	out := &stream{w: w, status: http.StatusOK}
+	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(appendTimestamp(append(out.buf, `{"safeTime":`...), safe),
 		`,"safeTimeDegraded":false,"entries":[`...)
 	for i := range entries {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		var p changedPage
-		err := r.Context().Err() // the client may have disconnected
-		if err == nil {
+		p, err := loadReserved(s, r, func() (p changedPage, size int, err error) {
+			if err := r.Context().Err(); err != nil { // the client has disconnected
+				return p, 0, err
+			}
 			err = st.Read(func(rd *state.Reader) error { p = readChangedPage(rd, tenant, &entries[i]); return nil })
-		}
+			return p, len(entries)*entryMemory + cap(p.parts)*partitionMemory, err
+		})
 		if err != nil {
 			return s.abort(r, out, err)
 		}
-		out.buf = p.append(out.buf, entries[i].queue, clusterID)
-		if !out.flushIfFull() {
+		if p.write(out, entries[i].queue, clusterID); !out.flushIfFull() {
 			return nil
 		}
 	}
@@ -117,29 +118,30 @@ func (e *changedEntry) readCursor() bool {
 	return true
 }
 
-func (p *changedPage) append(b []byte, queue string, clusterID [16]byte) []byte {
-	b = appendMember(append(b, '{'), "queue", queue)
+func (p *changedPage) write(out *stream, queue string, clusterID [16]byte) {
+	out.buf = appendMember(append(out.buf, '{'), "queue", queue)
 	if p.errCode != "" {
-		return append(appendMember(append(b, ','), "error", p.errCode), '}')
+		out.buf = append(appendMember(append(out.buf, ','), "error", p.errCode), '}')
+		return
 	}
-	b = append(b, `,"partitions":[`...)
+	out.buf = append(out.buf, `,"partitions":[`...)
 	for i, part := range p.parts {
 		if i > 0 {
-			b = append(b, ',')
+			out.buf = append(out.buf, ',')
 		}
-		b = appendMember(append(b, '{'), "name", part.Name)
+		b := appendMember(append(out.buf, '{'), "name", part.Name)
 		b = appendMember(append(b, ','), "id", state.UUID(clusterID, state.KindPartition, uint64(part.ID)))
 		b = appendInt(append(b, `,"lastOffset":`...), part.Next-1)
 		b = appendInt(append(b, `,"logStart":`...), part.Start)
-		b = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
+		out.buf = append(appendTimestamp(append(b, `,"lastWriteAt":`...), part.Last), '}')
+		out.flushIfFull()
 	}
-	b = append(b, `],"next":`...)
-	if !p.full {
-		return append(b, "null}"...)
+	out.buf = append(out.buf, `],"next":`...)
+	if p.full {
+		out.buf = fmt.Appendf(out.buf, `"p|%d"}`, p.parts[len(p.parts)-1].ID)
+	} else {
+		out.buf = append(out.buf, "null}"...)
 	}
-	b = append(b, `"p|`...)
-	b = strconv.AppendUint(b, uint64(p.parts[len(p.parts)-1].ID), 10)
-	return append(b, `"}`...)
 }
 
 // parseChanged parses the body. Every error is an *Error.

@@ -10,6 +10,9 @@
 // Every request is authorized before its handler runs (authorize.go), by the access level and the
 // scope of its route. Handlers take the tenant from callerOf, and from nowhere else.
 //
+// Request bodies and the data of responses count against memory budgets (budget.go), because a slow
+// client keeps them alive.
+//
 // Two rules hold everywhere. A payload is never decoded: internal/jsontext slices it from the
 // request, and it is copied into responses unchanged. A path is matched as it was sent, still
 // escaped, and its segments are percent-decoded exactly once. Nothing is cleaned or redirected, so

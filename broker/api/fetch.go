@@ -47,13 +47,21 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 	if err != nil {
 		return err
 	}
-	out := &stream{w: w, status: http.StatusOK, buf: append(make([]byte, 0, 4096), `{"entries":[`...)}
+	held := len(cursors) * entryMemory
+	if err := s.reserveResponse(r, held); err != nil {
+		return err
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	out.buf = append(make([]byte, 0, 4096), `{"entries":[`...)
 	for i := range cursors {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if err := s.appendEntry(r.Context(), out, &f.entries[i], &cursors[i]); err != nil {
+		if err := s.appendEntry(r, out, &f.entries[i], cursors[i], held); err != nil {
 			return s.abort(r, out, err)
+		}
+		if !out.flushIfFull() {
+			return nil
 		}
 	}
 	out.buf = append(out.buf, "]}"...)
@@ -93,8 +101,8 @@ func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCu
 	}
 }
 
-// maxCachedAppends is how many listed appends of an entry are kept until the entry is written; the
-// rest is listed again.
+// maxCachedAppends is how many listed appends of a fetch are kept until their entries are written,
+// but at least one per entry; the rest is listed again.
 const maxCachedAppends = 100
 
 // openCursors returns a cursor for each entry. size is the approximate number of record bytes
@@ -111,6 +119,7 @@ func (s *server) openCursors(tenant [16]byte, f *fetchRequest) (cursors []fetchC
 		return nil, 0, err
 	}
 	failed := false
+	cached := max(maxCachedAppends/max(len(cursors), 1), 1)
 	for i := range cursors {
 		e := &f.entries[i]
 		cur := &cursors[i]
@@ -125,9 +134,9 @@ func (s *server) openCursors(tenant [16]byte, f *fetchRequest) (cursors []fetchC
 			return nil, 0, fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
 		}
 		size += n
-		if len(cur.appends) > maxCachedAppends { // a high byte limit and tiny records can list millions
-			cur.appends = slices.Clone(cur.appends[:maxCachedAppends])
-			last := cur.appends[maxCachedAppends-1]
+		if len(cur.appends) > cached { // a high byte limit and tiny records can list millions
+			cur.appends = slices.Clone(cur.appends[:cached])
+			last := cur.appends[cached-1]
 			cur.next = last.Base + int64(last.Count)
 		}
 	}
@@ -210,13 +219,32 @@ const recordOverhead = 64
 // errEntryFull stops reading when an entry has reached its limits.
 var errEntryFull = errors.New("entry is full")
 
-// appendEntry writes one entry.
-func (s *server) appendEntry(ctx context.Context, out *stream, e *fetchEntry, cur *fetchCursor) error {
+// readMemory returns the memory in bytes that reading the listed appends takes. An encrypted
+// payload is decrypted as a whole.
+func (cur *fetchCursor) readMemory() int {
+	var total, largest, encrypted int
+	for _, h := range cur.appends {
+		total += int(h.Ref.Len)
+		largest = max(largest, int(h.Ref.Len))
+		if h.Flags&record.FlagEncrypted != 0 {
+			encrypted = max(encrypted, int(h.Ref.Len))
+		}
+	}
+	return segment.ReadBufferSize(total, largest) + encrypted + len(cur.appends)*appendMemory
+}
+
+// appendEntry writes one entry. held is the memory in bytes that the fetch holds for all entries.
+// cur is a copy, so that the appends that it lists are not kept after the entry.
+func (s *server) appendEntry(r *http.Request, out *stream, e *fetchEntry, cur fetchCursor, held int) error {
+	ctx := r.Context()
 	out.buf = appendMember(append(out.buf, '{'), "queue", e.queue)
 	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
 	rw := recordWriter{out: out, entry: e}
 	for len(cur.appends) > 0 {
+		if err := s.reserveResponse(r, held+cur.readMemory()); err != nil {
+			return err
+		}
 		list := segment.NewListing(cur.queue, cur.appends)
 		err := s.opts.Broker.Log(callerOf(ctx).Tenant).Bodies(ctx, &list, list.Appends, rw.append)
 		if errors.Is(err, errEntryFull) {

@@ -216,7 +216,7 @@ func TestFetchMemoryIsBounded(t *testing.T) {
 	payload := []byte(`"` + strings.Repeat("x", 8<<20) + `"`)
 	sent := 0
 	hostile.Bounded(t, 3*flushThreshold, 1, func() {
-		out := &stream{w: countingWriter{&sent}, status: http.StatusOK}
+		out := &stream{w: countingWriter{&sent}, status: http.StatusOK, threshold: flushThreshold}
 		out.writeRecord(record.Record{Payload: payload}, nil)
 		out.finish()
 	})

@@ -74,19 +74,31 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
+	body, err := loadReserved(s, r, func() ([]byte, int, error) {
+		body, err := s.encodeStatus(callerOf(r.Context()))
+		return body, cap(body), err
+	})
+	if err != nil {
+		return err
+	}
+	writeRawJSON(w, http.StatusOK, body)
+	return nil
+}
+
+func (s *server) encodeStatus(c *caller) ([]byte, error) {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
 	if s.opts.Status != nil {
 		tenant := "" // the operator sees all sinks
-		if caller := callerOf(r.Context()); !caller.operator {
-			tenant = caller.Tenant
+		if !c.operator {
+			tenant = c.Tenant
 		}
 		if block := s.opts.Status(tenant); block != nil {
 			text, err := json.Marshal(block)
 			if err != nil {
-				return fmt.Errorf("status of the sink: %w", err)
+				return nil, fmt.Errorf("status of the sink: %w", err)
 			}
 			resp.S3 = text
 		}
 	}
-	return writeJSON(w, http.StatusOK, resp)
+	return appendJSON(nil, resp)
 }

@@ -33,25 +33,61 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return fromKVError(err)
 	}
-	b := []byte(`{"results":[`)
+	outcome := &kv.Outcome{}
 	if len(ops) > 0 {
-		out, err := s.runKV(r.Context(), ops)
-		if err != nil {
+		if outcome, err = s.runKV(r, ops); err != nil {
 			return err
 		}
-		if out.Conflict != nil {
-			writeRawJSON(w, http.StatusOK, appendConflict(nil, out.Conflict))
+	}
+	if outcome.Conflict != nil {
+		writeRawJSON(w, http.StatusOK, appendConflict(nil, outcome.Conflict))
+		return nil
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	out.buf = append(out.buf, `{"results":[`...)
+	for i := range outcome.Results {
+		if i > 0 {
+			out.buf = append(out.buf, ',')
+		}
+		if out.writeResult(i, &outcome.Results[i]); !out.flushIfFull() {
 			return nil
 		}
-		for i := range out.Results {
-			if i > 0 {
-				b = append(b, ',')
-			}
-			b = appendResult(b, i, &out.Results[i])
+	}
+	out.buf = append(out.buf, "]}"...)
+	out.finish()
+	return nil
+}
+
+// maxOutcomeMemory returns an upper bound in bytes for the memory of a batch's outcome.
+func maxOutcomeMemory(ops []kv.Op) (size int) {
+	const maxDocument = kv.MaxKey + kv.MaxValue
+	entries := 0
+	for i := range ops {
+		switch op := &ops[i]; {
+		case op.Kind.MultiKey():
+			entries += op.Limit + len(op.Keys)
+		case op.Kind == kv.Put && op.Expect == nil: // it cannot fail, so it returns its own value
+			size += len(op.Value)
+		default:
+			size += kv.MaxValue
 		}
 	}
-	writeRawJSON(w, http.StatusOK, append(b, "]}"...))
-	return nil
+	return size + min(entries*maxDocument, kv.MaxRead+maxDocument) + (len(ops)+entries)*documentMemory
+}
+
+// outcomeMemory returns the memory of an outcome in bytes.
+func outcomeMemory(outcome *kv.Outcome) (size int) {
+	if outcome.Conflict != nil {
+		return len(outcome.Conflict.Value)
+	}
+	for i := range outcome.Results {
+		r := &outcome.Results[i]
+		size += documentMemory + len(r.Value) + len(r.Entry.Value)
+		for _, entry := range r.Entries {
+			size += documentMemory + len(entry.Key) + len(entry.Value)
+		}
+	}
+	return size
 }
 
 // runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes
@@ -60,7 +96,7 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 // Clients can read the sink's leases, intents and pointers but never write them, even while the
 // sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
 // lake.
-func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
+func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
 	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
 	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
@@ -73,7 +109,11 @@ func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 			return nil, e
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, kvTimeout)
+	// Once the batch is applied, it is too late to reject it.
+	if err := s.reserveResponse(r, maxOutcomeMemory(ops)); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
 	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
 	applied, err := s.opts.Broker.Propose(ctx, command.KindKV, cmd.Append(nil))
@@ -84,6 +124,7 @@ func (s *server) runKV(ctx context.Context, ops []kv.Op) (*kv.Outcome, error) {
 	if !ok || out.Conflict == nil && len(out.Results) != len(ops) {
 		return nil, fmt.Errorf("kv: unexpected result type %T", applied)
 	}
+	s.responses.shrink(r, s.responseShare(outcomeMemory(out)))
 	return out, nil
 }
 
@@ -135,7 +176,7 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string
 	if err != nil {
 		return fromKVError(err)
 	}
-	out, err := s.runKV(r.Context(), ops)
+	out, err := s.runKV(r, ops)
 	if err != nil {
 		return err
 	}
@@ -146,7 +187,9 @@ func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string
 	if res := &out.Results[0]; res.Found {
 		w.Header().Set("ETag", `"`+strconv.FormatUint(res.Entry.Version, 10)+`"`)
 	}
-	writeRawJSON(w, http.StatusOK, appendResult(nil, 0, &out.Results[0]))
+	resp := s.newStream(w, r, http.StatusOK)
+	resp.writeResult(0, &out.Results[0])
+	resp.finish()
 	return nil
 }
 

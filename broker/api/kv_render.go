@@ -7,25 +7,29 @@ import (
 	"queen/internal/jsontext"
 )
 
-// appendResult appends the response to one operation. Values are copied unchanged.
-func appendResult(b []byte, index int, r *kv.Result) []byte {
-	b = appendInt(append(b, `{"index":`...), int64(index))
-	b = appendMember(append(b, ','), "op", r.Kind.String())
+// writeResult writes the response to one operation. Values are copied unchanged.
+func (s *stream) writeResult(index int, r *kv.Result) {
+	s.buf = appendInt(append(s.buf, `{"index":`...), int64(index))
+	s.buf = appendMember(append(s.buf, ','), "op", r.Kind.String())
 	switch r.Kind {
 	case kv.Get:
-		b = appendGet(b, r)
+		s.buf = appendGet(s.buf, r)
 	case kv.GetMany, kv.GetPrefix:
-		b = appendKVEntries(b, r)
+		s.writeKVEntries(r)
 	default:
-		b = appendBool(append(b, `,"applied":`...), r.Applied)
-		if !r.Applied {
-			b = appendMember(append(b, ','), "reason", r.Reason)
-		}
-		b = appendMember(append(b, ','), "key", r.Key)
-		b = appendValue(append(b, `,"value":`...), r.Value)
-		b = strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
+		s.buf = appendWrite(s.buf, r)
 	}
-	return append(b, '}')
+	s.buf = append(s.buf, '}')
+}
+
+func appendWrite(b []byte, r *kv.Result) []byte {
+	b = appendBool(append(b, `,"applied":`...), r.Applied)
+	if !r.Applied {
+		b = appendMember(append(b, ','), "reason", r.Reason)
+	}
+	b = appendMember(append(b, ','), "key", r.Key)
+	b = appendValue(append(b, `,"value":`...), r.Value)
+	return strconv.AppendUint(append(b, `,"version":`...), r.Version, 10)
 }
 
 func appendGet(b []byte, r *kv.Result) []byte {
@@ -37,15 +41,16 @@ func appendGet(b []byte, r *kv.Result) []byte {
 	return appendKVEntry(b, &r.Entry)
 }
 
-func appendKVEntries(b []byte, r *kv.Result) []byte {
-	b = append(b, `,"rows":[`...)
+func (s *stream) writeKVEntries(r *kv.Result) {
+	s.buf = append(s.buf, `,"rows":[`...)
 	for i := range r.Entries {
 		if i > 0 {
-			b = append(b, ',')
+			s.buf = append(s.buf, ',')
 		}
-		b = append(appendKVEntry(append(b, '{'), &r.Entries[i]), '}')
+		s.buf = append(appendKVEntry(append(s.buf, '{'), &r.Entries[i]), '}')
+		s.flushIfFull()
 	}
-	b = append(b, ']')
+	b := append(s.buf, ']')
 	if r.Kind == kv.GetMany {
 		b = append(b, `,"missing":[`...)
 		for i, key := range r.Missing {
@@ -65,7 +70,7 @@ func appendKVEntries(b []byte, r *kv.Result) []byte {
 			b = append(b, "null"...)
 		}
 	}
-	return b
+	s.buf = b
 }
 
 // appendKVEntry appends the members of a KV entry, without braces. The value is omitted if it was

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/klauspost/compress/zstd"
 
@@ -47,7 +48,9 @@ func compress(t *testing.T, encoding string, body []byte) []byte {
 	return out.Bytes()
 }
 
-func TestBodyBudget(t *testing.T) {
+func TestBodyBudget(t *testing.T) { synctest.Test(t, testBodyBudget) }
+
+func testBodyBudget(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.BodyMemory = 1 << 20 })
 	stalled, client := io.Pipe()
 	done := make(chan int)
@@ -162,13 +165,13 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 }
 
 func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
-	budget := newBodyBudget(Options{BodyMemory: 100})
+	budget := newMemoryBudget(100)
 	var held []*http.Request
 	acquireAll := func(tenant byte) (n int) {
 		ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
 		for ; ; n++ {
 			r := new(http.Request).WithContext(ctx)
-			if held = append(held, r); !budget.tryAcquire(r, 5) {
+			if held = append(held, r); !budget.tryGrow(r, 5) {
 				return n
 			}
 		}

@@ -130,13 +130,17 @@ func (s *server) gatherers() ([]prometheus.Gatherer, error) {
 
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
-func (s *server) handlePrometheus(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	var text bytes.Buffer
-	if err := exposition.Write(&text, s.metrics); err != nil {
+func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []string) error {
+	text, err := loadReserved(s, r, func() ([]byte, int, error) {
+		var text bytes.Buffer
+		err := exposition.Write(&text, s.metrics)
+		return text.Bytes(), text.Cap(), err
+	})
+	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
 	w.Header().Set("Content-Type", exposition.ContentType)
-	w.Write(text.Bytes())
+	w.Write(text)
 	return nil
 }
 

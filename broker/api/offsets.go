@@ -30,6 +30,9 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
+	if err := s.reserveResponse(r, len(entries)*entryMemory); err != nil {
+		return err
+	}
 	tenant := callerOf(r.Context()).tenantID
 	cursors := make([]fetchCursor, len(entries))
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -44,16 +47,21 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
-	b := []byte(`{"entries":[`)
+	out := s.newStream(w, r, http.StatusOK)
+	out.buf = append(out.buf, `{"entries":[`...)
 	for i := range entries {
 		if i > 0 {
-			b = append(b, ',')
+			out.buf = append(out.buf, ',')
 		}
-		if b, err = entries[i].append(b, &cursors[i]); err != nil {
-			return err
+		if out.buf, err = entries[i].append(out.buf, &cursors[i]); err != nil {
+			return s.abort(r, out, err)
+		}
+		if !out.flushIfFull() {
+			return nil
 		}
 	}
-	writeRawJSON(w, http.StatusOK, append(b, "]}"...))
+	out.buf = append(out.buf, "]}"...)
+	out.finish()
 	return nil
 }
 

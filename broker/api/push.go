@@ -40,7 +40,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	if err := p.parse(body); err != nil {
 		return err
 	}
-	out := &stream{w: w, status: http.StatusCreated}
+	out := s.newStream(w, r, http.StatusCreated)
 	if len(p.items) == 0 {
 		out.buf = append(out.buf, "[]"...)
 		out.finish()
@@ -227,7 +227,11 @@ func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, resu
 	for i, q := range p.queues {
 		names[i] = jsontext.AppendQuoted(nil, q)
 	}
-	out.buf = append(buffers.get(min(len(p.items)*220, flushThreshold+1024)), '[')
+	size := len(p.items) * 220
+	if size > out.threshold {
+		out.tryEnlarge()
+	}
+	out.buf = append(buffers.getBounded(min(size, out.threshold+1024)), '[')
 	defer func() { buffers.put(out.buf) }()
 	for i := range p.items {
 		it := &p.items[i]

@@ -18,15 +18,18 @@ const countPageSize = 4096
 // ?stats=lanes only partitions are counted.
 func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
-	var queues []*state.QueueConfig
-	var counts []int
-	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		queues = rd.Queues(callerOf(r.Context()).tenantID)
-		counts = make([]int, len(queues))
-		for i, meta := range queues {
-			counts[i] = rd.PartitionCount(meta.ID)
-		}
-		return nil
+	type listedQueue struct {
+		meta       *state.QueueConfig
+		partitions int
+	}
+	queues, err := loadReserved(s, r, func() (queues []listedQueue, size int, err error) {
+		err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+			for _, meta := range rd.Queues(callerOf(r.Context()).tenantID) {
+				queues = append(queues, listedQueue{meta: meta, partitions: rd.PartitionCount(meta.ID)})
+			}
+			return nil
+		})
+		return queues, len(queues) * queueMemory, err
 	})
 	if err != nil {
 		return err
@@ -35,15 +38,15 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []st
 	if summaryOnly {
 		resp = QueueSummaryResponse{Stats: "lanes"}
 	}
-	list, err := newListStream(w, resp, "queues")
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "queues")
 	if err != nil {
 		return err
 	}
-	for i, meta := range queues {
+	for _, q := range queues {
 		var element any
 		if summaryOnly {
-			element = s.queueSummary(meta, counts[i])
-		} else if element, err = s.queueInfo(meta, counts[i]); err != nil {
+			element = s.queueSummary(q.meta, q.partitions)
+		} else if element, err = s.queueInfo(q.meta, q.partitions); err != nil {
 			return s.abort(r, list.out, err)
 		}
 		if err := list.add(element); err != nil {
@@ -107,8 +110,8 @@ func (s *server) queueInfo(meta *state.QueueConfig, partitions int) (QueueInfo, 
 }
 
 // detailPageSize is how many partitions are read per lock of the state. They are looked up and
-// written after the lock is released.
-const detailPageSize = 1024
+// written after the lock is released. A page is a small response, which needs no reservation.
+const detailPageSize = smallResponse / partitionMemory
 
 // handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
 // in creation order.
@@ -134,7 +137,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		CreatedAt: meta.Created.ISO(),
 		Options:   encodeOptions(meta),
 	}
-	list, err := newListStream(w, &resp, "partitions")
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), &resp, "partitions")
 	if err != nil {
 		return err
 	}

@@ -7,35 +7,58 @@ import (
 	"strconv"
 )
 
-// flushThreshold is how many bytes of a response are buffered before they are sent.
-const flushThreshold = 256 << 10
+// A stream buffers flushThreshold bytes of a response before it sends them, or minFlushThreshold if
+// the budget for write buffers is in use.
+const (
+	flushThreshold    = 256 << 10
+	minFlushThreshold = 32 << 10
+)
 
-// stream writes a JSON response of any length. A response below flushThreshold is sent in one write
+// stream writes a JSON response of any length. A response below the threshold is sent in one write
 // with a Content-Length, a longer one in pieces. The handler appends to buf and calls flushIfFull
 // between elements.
 type stream struct {
 	w          http.ResponseWriter
+	request    *http.Request
+	budget     *memoryBudget
 	status     int
 	buf        []byte
+	threshold  int
 	headerSent bool // the status is sent: a later error can only end the connection
 	err        error
 }
 
-// flushIfFull sends the buffer if it has reached flushThreshold. It returns false if the client has
+func (s *server) newStream(w http.ResponseWriter, r *http.Request, status int) *stream {
+	return &stream{w: w, request: r, budget: s.writeBuffers, status: status, threshold: minFlushThreshold}
+}
+
+// tryEnlarge raises the threshold if the budget allows it. The buffer's capacity can exceed the
+// threshold, so twice as much is reserved.
+func (s *stream) tryEnlarge() {
+	if s.threshold < flushThreshold && s.budget.tryGrow(s.request, 2*flushThreshold) {
+		s.threshold = flushThreshold
+	}
+}
+
+// flushIfFull sends the buffer if it has reached the threshold. It returns false if the client has
 // disconnected.
 func (s *stream) flushIfFull() bool {
-	if len(s.buf) < flushThreshold {
-		return s.err == nil
+	if len(s.buf) >= s.threshold {
+		s.tryEnlarge()
 	}
-	s.flush()
+	if len(s.buf) >= s.threshold {
+		s.flush()
+	}
 	return s.err == nil
 }
 
 // writeChunked appends any number of bytes, sending them in pieces so that the buffer stays small.
 func (s *stream) writeChunked(b []byte) {
-	for len(b) > flushThreshold {
-		s.buf = append(s.buf, b[:flushThreshold]...)
-		b = b[flushThreshold:]
+	for len(s.buf)+len(b) > s.threshold {
+		s.tryEnlarge()
+		n := min(max(s.threshold-len(s.buf), 0), len(b))
+		s.buf = append(s.buf, b[:n]...)
+		b = b[n:]
 		s.flushIfFull()
 	}
 	s.buf = append(s.buf, b...)
@@ -85,13 +108,13 @@ type listStream struct {
 
 // newListStream writes the fields of resp that precede the list with the given JSON name. The
 // remaining fields are read by finish, so they can hold totals.
-func newListStream(w http.ResponseWriter, resp any, name string) (*listStream, error) {
-	l := &listStream{resp: resp, key: `"` + name + `":`}
+func newListStream(out *stream, resp any, name string) (*listStream, error) {
+	l := &listStream{out: out, resp: resp, key: `"` + name + `":`}
 	head, _, err := l.encodeEnvelope()
 	if err != nil {
 		return nil, err
 	}
-	l.out = &stream{w: w, status: http.StatusOK, buf: append(head, l.key+"["...)}
+	out.buf = append(head, l.key+"["...)
 	return l, nil
 }
 

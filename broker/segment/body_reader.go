@@ -16,6 +16,9 @@ import (
 // maxCoalescedRead limits the total size of adjacent frames that are read with one call.
 const maxCoalescedRead = 1 << 20
 
+// minReadBuffer is the smallest capacity of a read buffer in bytes.
+const minReadBuffer = 64 << 10
+
 // bufferPool is a pool of read buffers.
 type bufferPool struct{ pool sync.Pool }
 
@@ -23,7 +26,25 @@ func (p *bufferPool) get(n int) []byte {
 	if b, ok := p.pool.Get().(*[]byte); ok && cap(*b) >= n {
 		return (*b)[:n]
 	}
-	return make([]byte, n, max(n, 64<<10))
+	return make([]byte, n, max(n, minReadBuffer))
+}
+
+// getBounded is get for a buffer that a slow client can hold for long: it is not much larger than n.
+func (p *bufferPool) getBounded(n int) []byte {
+	b := p.get(n)
+	if size := max(n, minReadBuffer); cap(b) > 2*size {
+		return make([]byte, n, size)
+	}
+	return b
+}
+
+// ReadBufferSize returns about how many bytes of memory Bodies holds for frames of this total size,
+// given the size of the largest.
+func ReadBufferSize(total, largest int) int {
+	if largest > maxPooledBuffer {
+		return 0 // mapped
+	}
+	return max(min(total, maxCoalescedRead), largest)
 }
 
 func (p *bufferPool) put(b []byte) {
@@ -190,7 +211,7 @@ func (r *bodyReader) readAdjacent(src *segmentSource, appends []record.Append, f
 		if r.buf != nil {
 			r.store.buffers.put(r.buf)
 		}
-		r.buf = r.store.buffers.get(int(size))
+		r.buf = r.store.buffers.getBounded(int(size))
 	}
 	buf := r.buf[:size]
 	if err := readFull(src.file, src.path, buf, off); err != nil {

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -212,23 +213,71 @@ func TestStalledBodiesShareOneBudget(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	before := rssAnon(t, b)
 	request := rawPost("/api/v1/push", "", make([]byte, 1_000_000))
-	stalled := openConns(t, b.URL, 500, request[:len(request)-1])
+	openConns(t, b.URL, 500, request[:len(request)-1])
 	pushWithin(t, b, 5*time.Second, itemOfSize(100_000))
 	if held := (rssAnon(t, b) - before) >> 20; held > 200 {
 		t.Errorf("the bodies hold %d MiB", held)
 	}
-	expectResponse(t, stalled[len(stalled)-1], 5*time.Second, 429)
+	_, metrics, err := b.Do("GET", "/metrics/prometheus", nil)
+	if err != nil || bytes.Contains(metrics, []byte("queen_http_overloaded_total 0\n")) {
+		t.Errorf("no body was rejected: %v", err)
+	}
+}
+
+func TestUnreadResponsesShareOneBudget(t *testing.T) {
+	const list = `{"operations":[{"op":"getPrefix","ns":"n","prefix":"k","limit":1000}]}`
+	for name, request := range map[string]string{
+		"kv":              rawPost("/api/v1/kv", "", []byte(list)),
+		"encrypted fetch": rawPost("/api/v1/fetch", "", []byte(`{"entries":[{"queue":"q","partition":"p"}]}`)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32)})
+			expectReply(t, b, "POST", "/api/v1/configure",
+				[]byte(`{"queue":"q","options":{"encryptionEnabled":true}}`), 200, "")
+			pushWithin(t, b, time.Minute, itemOfSize(8<<20))
+			for i := range 70 {
+				put := fmt.Appendf(nil, `{"value":"%s","forever":true}`, strings.Repeat("x", 60_000))
+				expectReply(t, b, "PUT", fmt.Sprint("/api/v1/kv/n/k", i), put, 200, `"applied":true`)
+			}
+			before := rssAnon(t, b)
+			// The second response blocks if the socket buffers take all of the first.
+			for _, c := range openConns(t, b.URL, 100, request+request) {
+				_, _ = c.Read(make([]byte, 1)) // until it is served or rejected
+			}
+			expectResponse(t, openConns(t, b.URL, 1, request)[0], 10*time.Second, 200)
+			if held := (rssAnon(t, b) - before) >> 20; held > 300 {
+				t.Errorf("the responses hold %d MiB", held)
+			}
+		})
+	}
+}
+
+func TestSlowSendersDoNotDenySmallPushes(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_BODY_MEMORY_MB": "8"})
+	for size := 1 << 20; size > 16<<10; size /= 2 {
+		request := rawPost("/api/v1/push", "", make([]byte, size))
+		openConns(t, b.URL, 10, request[:len(request)-100])
+	}
+	for range 10 {
+		pushWithin(t, b, 8*time.Second, itemOfSize(40_000))
+	}
 }
 
 // The client sends its whole body before it reads the response, as most do.
 func TestRejectedClientReceivesRetryAfter(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_BODY_MEMORY_MB": "8"})
 	request := rawPost("/api/v1/push", "", harness.PushBody([]harness.Item{itemOfSize(20 << 20)}))
-	first := openConns(t, b.URL, 1, request[:len(request)-1])[0]
+	const head = 17 << 20
+	first := openConns(t, b.URL, 1, request[:head])[0]
+	go func() { // fast enough not to be evicted
+		for piece := range slices.Chunk([]byte(request[head:]), 64<<10) {
+			time.Sleep(100 * time.Millisecond)
+			_, _ = first.Write(piece)
+		}
+	}()
 	if h := expectResponse(t, openConns(t, b.URL, 1, request)[0], 5*time.Second, 429); h.Get("Retry-After") == "" {
 		t.Errorf("no Retry-After in %v", h)
 	}
-	fmt.Fprint(first, request[len(request)-1:])
 	expectResponse(t, first, time.Minute, 201)
 }
 

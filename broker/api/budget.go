@@ -1,0 +1,283 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// By default, request bodies may take a 32nd of the process's memory, within these bounds in bytes.
+// Until it is stored, a push of a million records takes ten times the size of its body, and Go's
+// heap may be twice the size of its live data.
+const (
+	bodyMemoryDivisor    = 32
+	minDefaultBodyMemory = 64 << 20
+	maxDefaultBodyMemory = 128 << 20
+)
+
+const (
+	// maxLag is the Conn.Lag beyond which a request is evicted if another one needs its memory.
+	maxLag = time.Second
+	// maxBudgetWait is how long a request waits for memory. It exceeds maxLag, so that the request
+	// outlasts clients that have only just stalled.
+	maxBudgetWait = 3 * time.Second
+	// evictionInterval is how often the lags are checked while requests wait.
+	evictionInterval = 100 * time.Millisecond
+	// smallResponse is the memory in bytes up to which a response does not count against the budget.
+	// The connection limit bounds their total.
+	smallResponse = 64 << 10
+)
+
+// Approximate memory in bytes of the elements that handlers hold while they write a response.
+const (
+	entryMemory     = 256 // an entry of a request, with its cursor
+	appendMemory    = 128 // a listed append
+	partitionMemory = 64
+	queueMemory     = 32
+	documentMemory  = 128 // a KV entry or result, without its key and value
+)
+
+// bodyMemory returns the budget for request bodies in bytes.
+func (o Options) bodyMemory() int64 {
+	return cmp.Or(o.BodyMemory, int64(min(max(o.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory)))
+}
+
+// memoryBudget limits the memory that all requests together hold for one purpose. A request's share
+// is held until its response is sent.
+//
+//   - A request may not hold more than it leaves free, so large requests cannot lock out smaller
+//     ones. Nor may all requests of one tenant together, so a tenant cannot lock out another.
+//   - A request that is alone always fits, so no budget makes a valid request impossible.
+//   - A request that does not fit evicts those whose clients lag, so slow clients cannot lock out
+//     prompt ones. Eviction closes the connection, which ends the handler's read or write at once.
+//   - Only a request without a share waits, so requests cannot deadlock. The newest is admitted
+//     first, so a burst of slow clients does not delay those that arrive after it.
+type memoryBudget struct {
+	capacity int64
+
+	mu       sync.Mutex
+	used     int64
+	shares   map[*http.Request]*share
+	byTenant map[[16]byte]int64
+	waiters  []*waiter // oldest first
+	polling  bool      // a call of poll is scheduled
+}
+
+// share is what one request holds of a budget.
+type share struct {
+	request *http.Request
+	caller  *caller
+	conn    Conn
+	bytes   int64
+}
+
+// waiter is a request that waits for its share.
+type waiter struct {
+	share    *share
+	bytes    int64
+	admitted chan struct{}
+}
+
+func newMemoryBudget(capacity int64) *memoryBudget {
+	return &memoryBudget{capacity: capacity, shares: map[*http.Request]*share{}, byTenant: map[[16]byte]int64{}}
+}
+
+// tryGrow raises the share of a request to size if that much is free, and reports whether it is.
+func (b *memoryBudget) tryGrow(r *http.Request, size int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.admit(b.shareOf(r), size, nil)
+}
+
+// grow is tryGrow, but evicts lagging requests if necessary.
+func (b *memoryBudget) grow(r *http.Request, size int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	s := b.shareOf(r)
+	return b.admit(s, size, nil) || b.admit(s, size, b.lagging())
+}
+
+// acquire is grow, but gives up the current share and waits for up to maxBudgetWait if necessary.
+func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
+	if b.grow(r, size) {
+		return true
+	}
+	b.mu.Lock()
+	w := &waiter{share: b.shareOf(r), bytes: size, admitted: make(chan struct{})}
+	b.resize(w.share, 0)
+	b.waiters = append(b.waiters, w)
+	b.admitWaiters(nil)
+	b.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(r.Context(), maxBudgetWait)
+	defer cancel()
+	select {
+	case <-w.admitted:
+		return true
+	case <-ctx.Done():
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.waiters = slices.DeleteFunc(b.waiters, func(other *waiter) bool { return other == w })
+	return w.share.bytes > 0
+}
+
+// shrink lowers the share of a request to size, if it is larger.
+func (b *memoryBudget) shrink(r *http.Request, size int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if s := b.shares[r]; s != nil && s.bytes > size {
+		b.resize(s, size)
+		b.admitWaiters(nil)
+	}
+}
+
+// release releases the share of a request, if it has one.
+func (b *memoryBudget) release(r *http.Request) { b.shrink(r, 0) }
+
+// heldBy returns the share of a request in bytes.
+func (b *memoryBudget) heldBy(r *http.Request) int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if s := b.shares[r]; s != nil {
+		return s.bytes
+	}
+	return 0
+}
+
+// usedBytes returns the sum of all shares.
+func (b *memoryBudget) usedBytes() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// poll evicts for the waiters. Nothing signals that a client has begun to lag.
+func (b *memoryBudget) poll() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.polling = false
+	b.admitWaiters(b.lagging())
+}
+
+// shareOf returns the share of a request, which may be empty. The caller holds mu.
+func (b *memoryBudget) shareOf(r *http.Request) *share {
+	if s := b.shares[r]; s != nil {
+		return s
+	}
+	return &share{request: r, caller: callerOf(r.Context()), conn: ConnOf(r.Context())}
+}
+
+// admitWaiters admits the waiters that fit, and schedules a poll for the rest. The caller holds mu.
+func (b *memoryBudget) admitWaiters(evictable []*share) {
+	for _, w := range slices.Backward(b.waiters) {
+		if b.admit(w.share, w.bytes, evictable) {
+			close(w.admitted)
+		}
+	}
+	b.waiters = slices.DeleteFunc(b.waiters, func(w *waiter) bool { return w.share.bytes > 0 })
+	if len(b.waiters) > 0 && !b.polling {
+		b.polling = true
+		time.AfterFunc(evictionInterval, b.poll)
+	}
+}
+
+// admit raises a share to size if it fits, after evicting as many of evictable as that takes. A
+// tenant does not evict the requests of one that holds less. The caller holds mu.
+func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
+	if s.bytes >= size {
+		return true
+	}
+	for _, victim := range evictable {
+		if b.fits(s, size) {
+			break
+		}
+		holdsLess := b.byTenant[victim.caller.tenantID] < b.byTenant[s.caller.tenantID]
+		if victim.bytes > 0 && (s.caller.operator || !holdsLess) {
+			_ = victim.conn.Close() // it is unusable even if this fails
+			b.resize(victim, 0)
+		}
+	}
+	if !b.fits(s, size) {
+		return false
+	}
+	b.resize(s, size)
+	return true
+}
+
+// fits reports whether a share may grow to size. The caller holds mu.
+func (b *memoryBudget) fits(s *share, size int64) bool {
+	claimed := size
+	if !s.caller.operator {
+		claimed += b.byTenant[s.caller.tenantID] - s.bytes
+	}
+	others := b.used - s.bytes
+	return others == 0 || claimed <= b.capacity-others-size
+}
+
+// resize sets the size of a share. The caller holds mu.
+func (b *memoryBudget) resize(s *share, size int64) {
+	tenant := s.caller.tenantID
+	if b.byTenant[tenant] += size - s.bytes; b.byTenant[tenant] == 0 {
+		delete(b.byTenant, tenant)
+	}
+	b.used += size - s.bytes
+	if s.bytes = size; size == 0 {
+		delete(b.shares, s.request)
+	} else {
+		b.shares[s.request] = s
+	}
+}
+
+// lagging returns the shares that may be evicted, the largest first. The caller holds mu.
+func (b *memoryBudget) lagging() (shares []*share) {
+	for _, s := range b.shares {
+		if s.conn.Lag() > maxLag {
+			shares = append(shares, s)
+		}
+	}
+	slices.SortFunc(shares, func(x, y *share) int { return cmp.Compare(y.bytes, x.bytes) })
+	return shares
+}
+
+// exhausted returns the error for a request that does not fit.
+func (b *memoryBudget) exhausted(purpose string) error {
+	return newError(codeOverloaded,
+		fmt.Sprintf("the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose))
+}
+
+// responseShare returns how much of the budget a response with size bytes of memory takes. It is at
+// most a quarter, because a steady load of smaller responses would otherwise starve it.
+func (s *server) responseShare(size int) int64 {
+	if size <= smallResponse {
+		return 0
+	}
+	return min(int64(size), s.responses.capacity/4)
+}
+
+// reserveResponse makes sure that size bytes are reserved for the response to r. A handler calls it
+// before it loads data that it holds while it writes, other than the buffer of a stream.
+func (s *server) reserveResponse(r *http.Request, size int) error {
+	if share := s.responseShare(size); share > 0 && !s.responses.acquire(r, share) {
+		return s.responses.exhausted("responses")
+	}
+	return nil
+}
+
+// loadReserved is reserveResponse for data whose size is only known once it is loaded. If the data
+// does not fit, it is dropped, and loaded again after the wait.
+func loadReserved[T any](s *server, r *http.Request, load func() (data T, size int, err error)) (none T, _ error) {
+	data, size, err := load()
+	if err != nil || s.responses.grow(r, s.responseShare(size)) {
+		return data, err
+	}
+	if err := s.reserveResponse(r, size); err != nil {
+		return none, err
+	}
+	data, _, err = load()
+	return data, err
+}

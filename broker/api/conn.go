@@ -1,0 +1,40 @@
+package api
+
+import (
+	"context"
+	"time"
+)
+
+// Conn is the connection of a request. The handler uses it to take resources back from clients that
+// misuse them.
+type Conn interface {
+	// Lag returns how far the client is behind a prompt one in sending the current request or in
+	// reading its response. It is 0 unless the server is waiting for the client.
+	Lag() time.Duration
+	// Drain says that the rest of the request body is only discarded. Reading it fails after
+	// timeout, and the connection may be closed earlier if another client needs its slot.
+	Drain(timeout time.Duration)
+	Close() error
+}
+
+type connKey struct{}
+
+// WithConn returns the context for the requests on a connection.
+func WithConn(ctx context.Context, c Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// ConnOf returns the connection of a request, given its context. Without WithConn, it is one that
+// never lags.
+func ConnOf(ctx context.Context) Conn {
+	if c, ok := ctx.Value(connKey{}).(Conn); ok {
+		return c
+	}
+	return untrackedConn{}
+}
+
+type untrackedConn struct{}
+
+func (untrackedConn) Lag() time.Duration  { return 0 }
+func (untrackedConn) Drain(time.Duration) {}
+func (untrackedConn) Close() error        { return nil }
