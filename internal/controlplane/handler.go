@@ -102,14 +102,18 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	// Comparing hashes does not reveal the token's length.
 	got := sha256.Sum256([]byte(r.Header.Get(TokenHeader)))
 	want := sha256.Sum256([]byte(h.token.Reveal()))
+	var err error
 	switch {
 	case !h.token.Set():
-		WriteError(w, h.log, CodeNotFound.Errorf("not found"))
+		err = CodeNotFound.Errorf("not found")
 	case subtle.ConstantTimeCompare(got[:], want[:]) != 1:
-		WriteError(w, h.log, CodeUnauthorized.Errorf("bad control-plane token"))
+		err = CodeUnauthorized.Errorf("bad control-plane token")
 	default:
 		h.mux.ServeHTTP(w, r)
+		return
 	}
+	w.Header().Set("Connection", "close")
+	WriteError(w, h.log, err)
 }
 
 // serveRoute runs a route after a barrier, so that it sees all earlier requests to any node.

@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"queen/broker/api"
 )
 
 const (
@@ -21,11 +23,16 @@ const (
 	// when a large part of the socket buffer is free, which would hide the progress of a slow
 	// client.
 	writeRetryInterval = 500 * time.Millisecond
+	// promptRate is the bytes per second that a client must send or read in order not to lag.
+	promptRate = 256 << 10
 
 	// At the connection limit, a connection may be closed when it has had no request for
 	// idleEvictionAge, or has transferred less than minRate bytes in stalledEvictionAge.
 	idleEvictionAge    = 250 * time.Millisecond
 	stalledEvictionAge = time.Second
+	// floodEvictionAge replaces idleEvictionAge for useless connections while they flood the port.
+	// A client waits until all connections before it in the kernel's queue have had their turn.
+	floodEvictionAge = 25 * time.Millisecond
 )
 
 // socketNow returns the time that socket deadlines refer to.
@@ -41,6 +48,7 @@ const (
 	phaseIdle                   // waiting for the header of another request
 	phaseReceiving              // the body has not been read to its end
 	phaseHandling               // the request is complete
+	phaseDraining               // the request was answered, and the rest of it is discarded
 )
 
 // clientConn is a connection to the HTTP API. It renews its deadlines while the client makes
@@ -51,17 +59,23 @@ type clientConn struct {
 
 	mu               sync.Mutex
 	phase            phase
-	reading, writing bool      // a call is in progress
-	aborted          bool      // abortRead was called: the read deadline is not renewed
-	started          time.Time // of the current request
-	transferred      int64     // bytes in both directions since started
-	lastProgress     time.Time // when a phase or a write began, or another minRate bytes were transferred
+	reading, writing bool          // a call is in progress
+	aborted          bool          // abortRead was called: the read deadline is not renewed
+	started          time.Time     // of the current request
+	transferred      int64         // bytes in both directions since started
+	lastProgress     time.Time     // when a phase or a write began, or another minRate bytes were transferred
+	answered         bool          // something was written
+	lag              time.Duration // in the current phase, up to waitingSince
+	waitingSince     time.Time     // when the read or write in progress began
 }
+
+var _ api.Conn = (*clientConn)(nil)
 
 func (c *clientConn) setPhase(p phase) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.phase = p
+	c.lag = 0
 	c.lastProgress = socketNow()
 	if p != phaseHandling {
 		c.started = c.lastProgress
@@ -75,6 +89,41 @@ func (c *clientConn) addProgress(n int) {
 		c.lastProgress = socketNow()
 	}
 	c.transferred += int64(n)
+}
+
+// addLag records a read or write that has transferred n bytes since waitingSince. Speed reduces the
+// lag, but earns no credit for later. The caller holds mu.
+func (c *clientConn) addLag(n int) {
+	now := socketNow()
+	c.lag = max(c.lag+now.Sub(c.waitingSince)-time.Duration(n)*time.Second/promptRate, 0)
+	c.waitingSince = now
+}
+
+// waitsForClient reports whether a request's read or write is in progress. In phaseHandling,
+// net/http reads only to notice a disconnect. The caller holds mu.
+func (c *clientConn) waitsForClient() bool {
+	return c.writing || c.reading && c.phase == phaseReceiving
+}
+
+// Lag implements api.Conn.
+func (c *clientConn) Lag() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.waitsForClient() {
+		return 0
+	}
+	return c.lag + socketNow().Sub(c.waitingSince)
+}
+
+// Drain implements api.Conn. It does nothing if the body has been read, or is being drained.
+func (c *clientConn) Drain(timeout time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.phase == phaseReceiving && !c.aborted {
+		c.phase = phaseDraining
+		c.started = socketNow()
+		_ = c.SetReadDeadline(c.started.Add(timeout)) // if this fails, so does the read
+	}
 }
 
 // tooSlow reports whether the current request has used up its time. The caller holds mu.
@@ -96,6 +145,9 @@ func (c *clientConn) renewReadDeadline() {
 func (c *clientConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	c.reading = true
+	if c.phase == phaseReceiving {
+		c.waitingSince = socketNow()
+	}
 	c.mu.Unlock()
 	n, err := c.Conn.Read(p)
 	if n > 0 {
@@ -104,6 +156,9 @@ func (c *clientConn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reading = false
+	if c.phase == phaseReceiving {
+		c.addLag(n)
+	}
 	c.addProgress(n)
 	return n, err
 }
@@ -114,7 +169,9 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	lastByte := socketNow()
 	c.mu.Lock()
 	c.writing = true
+	c.answered = true
 	c.lastProgress = lastByte
+	c.waitingSince = lastByte
 	c.mu.Unlock()
 	for {
 		_ = c.SetWriteDeadline(socketNow().Add(writeRetryInterval)) // if this fails, so does the write
@@ -124,6 +181,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 		}
 		c.mu.Lock()
 		c.addProgress(n)
+		c.addLag(n)
 		retry := errors.Is(err, os.ErrDeadlineExceeded) && socketNow().Sub(lastByte) < writeStallTimeout && !c.tooSlow()
 		c.writing = retry
 		c.mu.Unlock()
@@ -133,16 +191,25 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	}
 }
 
-// evictableAt returns the time from which the connection may be evicted.
-// ok is false if the server is not waiting for the client.
-func (c *clientConn) evictableAt() (at time.Time, ok bool) {
+// evictableAt returns the time from which the connection may be evicted. ok is false if the server
+// is not waiting for the client. A connection is useless if it has not sent a request or begun a TLS
+// handshake, or if its request was rejected.
+func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.phase == phaseNew || c.phase == phaseIdle {
-		return c.lastProgress.Add(idleEvictionAge), c.reading
+	useless = c.phase == phaseDraining || c.phase == phaseNew && !c.answered
+	age := idleEvictionAge
+	if useless && flooded {
+		age = floodEvictionAge
 	}
-	// In phaseHandling, net/http reads only to notice a disconnect.
-	return c.lastProgress.Add(stalledEvictionAge), c.writing || c.reading && c.phase == phaseReceiving
+	switch c.phase {
+	case phaseNew, phaseIdle:
+		return c.lastProgress.Add(age), useless, c.reading
+	case phaseDraining:
+		return c.started.Add(age), useless, true
+	default:
+		return c.lastProgress.Add(stalledEvictionAge), useless, c.waitsForClient()
+	}
 }
 
 // abortRead interrupts a request that has not been fully received, and reports whether there was
@@ -154,7 +221,7 @@ func (c *clientConn) abortRead() bool {
 	switch c.phase {
 	case phaseNew:
 		return c.Conn.Close() == nil // the server's read fails, and it calls Close
-	case phaseReceiving:
+	case phaseReceiving, phaseDraining:
 		return c.SetReadDeadline(time.Unix(1, 0)) == nil
 	default:
 		return false
@@ -164,6 +231,7 @@ func (c *clientConn) abortRead() bool {
 // CloseWrite shuts down the sending side. net/http uses it so that a client that is still sending
 // receives the response before the connection is reset.
 func (c *clientConn) CloseWrite() error {
+	c.setPhase(phaseDraining)
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
 		return tcp.CloseWrite()
 	}

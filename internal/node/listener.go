@@ -9,8 +9,12 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// limitLogInterval is the minimum time between two warnings about the connection limit.
-const limitLogInterval = time.Minute
+const (
+	// limitLogInterval is the minimum time between two warnings about the connection limit.
+	limitLogInterval = time.Minute
+	// floodDuration is how long the port counts as flooded after a useless connection was evicted.
+	floodDuration = time.Second
+)
 
 // limitListener limits the number of client connections. Unlike netutil.LimitListener, it does not
 // let existing connections lock out new ones. At the limit, it closes a connection that is idle or
@@ -20,11 +24,12 @@ type limitListener struct {
 	limit int
 	log   zerolog.Logger
 
-	waiting    atomic.Bool   // a new connection waits for a slot
-	freed      chan struct{} // signals that a connection was closed
-	closed     chan struct{}
-	closeOnce  sync.Once
-	lastLogged time.Time // only used by Accept
+	waiting      atomic.Bool   // a new connection waits for a slot
+	freed        chan struct{} // signals that a connection was closed
+	closed       chan struct{}
+	closeOnce    sync.Once
+	lastLogged   time.Time // only used by Accept
+	floodedUntil time.Time // only used by Accept
 
 	mu    sync.Mutex
 	conns map[*clientConn]struct{}
@@ -51,14 +56,17 @@ func (l *limitListener) Accept() (net.Conn, error) {
 	defer l.waiting.Store(false)
 	for l.count() >= l.limit {
 		l.logLimit()
-		if c := l.findEvictable(); c != nil {
+		if c, useless := l.findEvictable(); c != nil {
+			if useless {
+				l.floodedUntil = socketNow().Add(floodDuration)
+			}
 			_ = c.Close() // frees the slot even if it fails
 			continue
 		}
 		l.waiting.Store(true)
 		select {
 		case <-l.freed:
-		case <-time.After(idleEvictionAge / 10):
+		case <-time.After(floodEvictionAge):
 		case <-l.closed:
 			_ = raw.Close()
 			return nil, net.ErrClosed
@@ -97,17 +105,19 @@ func (l *limitListener) remove(c *clientConn) {
 }
 
 // findEvictable returns the connection that has been evictable for the longest time, or nil.
-func (l *limitListener) findEvictable() (found *clientConn) {
+func (l *limitListener) findEvictable() (found *clientConn, useless bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	earliest := socketNow()
+	flooded := earliest.Before(l.floodedUntil)
 	for c := range l.conns {
-		if at, ok := c.evictableAt(); ok && at.Before(earliest) {
+		if at, isUseless, ok := c.evictableAt(flooded); ok && !at.After(earliest) {
 			found = c
+			useless = isUseless
 			earliest = at
 		}
 	}
-	return found
+	return found, useless
 }
 
 func (l *limitListener) logLimit() {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"queen/broker/api"
 )
 
 // Limits outside of bodies and responses, which clientConn limits.
@@ -18,10 +20,9 @@ const (
 	readHeaderTimeout = 10 * time.Second
 	idleTimeout       = 2 * time.Minute
 	maxHeaderBytes    = 64 << 10
+	// drainTimeout limits how long net/http discards a body that the handler has not read.
+	drainTimeout = time.Second
 )
-
-// connKey is the context key of a request's *clientConn.
-type connKey struct{}
 
 // clientConnOf returns the clientConn of an accepted connection, which TLS may have wrapped.
 func clientConnOf(c net.Conn) *clientConn {
@@ -34,7 +35,7 @@ func clientConnOf(c net.Conn) *clientConn {
 // trackRequests reports the progress of each request to its connection.
 func trackRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		conn := r.Context().Value(connKey{}).(*clientConn)
+		conn := api.ConnOf(r.Context()).(*clientConn)
 		if conn.listener.waiting.Load() {
 			w.Header().Set("Connection", "close")
 		}
@@ -48,6 +49,7 @@ func trackRequests(next http.Handler) http.Handler {
 		clone := *r // a handler may not change the request
 		clone.Body = trackedBody{ReadCloser: r.Body, conn: conn}
 		next.ServeHTTP(w, &clone)
+		conn.Drain(drainTimeout)
 	})
 }
 
@@ -81,7 +83,7 @@ func newServer(handler http.Handler, logger zerolog.Logger) *http.Server {
 	return &http.Server{
 		Handler: trackRequests(handler),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
-			return context.WithValue(ctx, connKey{}, clientConnOf(c))
+			return api.WithConn(ctx, clientConnOf(c))
 		},
 		ConnState:                    trackConnState,
 		Protocols:                    &protocols,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/api"
 	"queen/internal/testutil/pipenet"
 )
 
@@ -42,12 +43,7 @@ func countPhases(l *limitListener) map[phase]int {
 // startPipeServer starts a server with a limit of one connection. It returns a function that opens
 // a connection, sends text and waits until the server is blocked. Call it inside synctest.Test.
 func startPipeServer(t *testing.T) (send func(text string) net.Conn) {
-	var network pipenet.Net
-	l, err := network.Listen("server")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := newServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return startPipeServerFor(t, 1, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, err := io.Copy(io.Discard, r.Body)
 		if r.URL.Path == "/slow" {
 			time.Sleep(time.Minute)
@@ -57,8 +53,17 @@ func startPipeServer(t *testing.T) (send func(text string) net.Conn) {
 		} else if r.URL.Path == "/large" {
 			w.Write(make([]byte, largeSize))
 		}
-	}), zerolog.Nop())
-	go func() { _ = server.Serve(newLimitListener(l, 1, zerolog.Nop())) }()
+	}))
+}
+
+func startPipeServerFor(t *testing.T, limit int, handler http.Handler) (send func(text string) net.Conn) {
+	var network pipenet.Net
+	l, err := network.Listen("server")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := newServer(handler, zerolog.Nop())
+	go func() { _ = server.Serve(newLimitListener(l, limit, zerolog.Nop())) }()
 	t.Cleanup(func() {
 		server.Close()
 		time.Sleep(time.Hour) // until sleeping clients and handlers have ended
@@ -163,4 +168,35 @@ func TestBusyConnectionIsAskedToClose(t *testing.T) {
 		}
 		expectStatus(t, waiting, 200)
 	})
+}
+
+func TestLagGrowsOnlyForSlowClients(t *testing.T) {
+	for _, direction := range []string{"send", "read"} {
+		for rate, lags := range map[int]bool{0: true, promptRate / 4: true, 2 * promptRate: false} {
+			synctest.Test(t, func(t *testing.T) {
+				const size = 16 * promptRate
+				conns := make(chan api.Conn, 1)
+				send := startPipeServerFor(t, 1, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					time.Sleep(5 * time.Second) // the server's own delays do not count
+					conns <- api.ConnOf(r.Context())
+					_, _ = io.Copy(io.Discard, r.Body)
+					w.Write(make([]byte, size))
+				}))
+				client := send(map[string]string{"send": postHeader(size), "read": plainRequest}[direction])
+				transfer := map[string]func([]byte) (int, error){
+					"send": client.Write,
+					"read": func(b []byte) (int, error) { return io.ReadFull(client, b) },
+				}[direction]
+				conn := <-conns
+				_, _ = transfer(make([]byte, size/2)) // earlier speed does not count either
+				for range 20 {
+					_, _ = transfer(make([]byte, rate/10))
+					time.Sleep(100 * time.Millisecond)
+				}
+				if lag := conn.Lag(); (lag > time.Second) != lags {
+					t.Errorf("%s %d bytes per second: the lag is %s", direction, rate, lag)
+				}
+			})
+		}
+	}
 }

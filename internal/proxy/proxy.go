@@ -4,7 +4,6 @@
 package proxy
 
 import (
-	"context"
 	"io"
 	"net/http"
 	"net/url"
@@ -72,16 +71,16 @@ func (p *proxy) reject(w http.ResponseWriter, r *http.Request, reason error) {
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil
 	controlplane.WriteError(w, p.opts.Log, reason)
-	ctx, cancel := context.WithTimeout(r.Context(), drainTimeout)
-	defer cancel()
-	for err := conn.Flush(); duplex && err == nil && ctx.Err() == nil; {
-		_, err = io.CopyN(io.Discard, r.Body, 16<<10)
+	if conn.Flush() == nil && duplex {
+		api.ConnOf(r.Context()).Drain(drainTimeout)
+		_, _ = io.Copy(io.Discard, r.Body) // the connection is closed in any case
 	}
 }
 
 func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 	route := p.router.Find(r)
 	if route != nil && route.Access == api.AccessPublic { // health checks have no key and no host name
+		w.Header().Set("Connection", "close") // the port's connections are for clients with a key
 		p.forward(w, r, api.Principal{Tenant: record.DefaultTenant})
 		return nil
 	}
