@@ -149,7 +149,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 				time.Sleep(maxLag / 2)
 				start := time.Now()
 				got := f.expect(t, 200, c.method, c.target, c.body)
-				if len(got) != len(want) || time.Since(start) > maxLag {
+				if len(got) != len(want) || time.Since(start) > 2*maxLag { // it may wait for both budgets
 					t.Errorf("%d of %d bytes after %s", len(got), len(want), time.Since(start))
 				}
 			})

@@ -221,7 +221,7 @@ var errEntryFull = errors.New("entry is full")
 
 // readMemory returns the memory in bytes that reading the listed appends takes. An encrypted
 // payload is decrypted as a whole.
-func (cur *fetchCursor) readMemory() int {
+func (cur *fetchCursor) readMemory(maxBytes int) int {
 	var total, largest, encrypted int
 	for _, h := range cur.appends {
 		total += int(h.Ref.Len)
@@ -230,6 +230,10 @@ func (cur *fetchCursor) readMemory() int {
 			encrypted = max(encrypted, int(h.Ref.Len))
 		}
 	}
+	// Allow for the appends that are listed next, so that the fetch rarely waits a second time.
+	first := cur.appends[0].Base
+	batches := int(min((cur.high-first)/(cur.next-first), maxFetchRecords))
+	total = max(total, min(batches*total, maxBytes))
 	return segment.ReadBufferSize(total, largest) + encrypted + len(cur.appends)*appendMemory
 }
 
@@ -242,7 +246,7 @@ func (s *server) appendEntry(r *http.Request, out *stream, e *fetchEntry, cur fe
 	out.buf = append(out.buf, `,"records":[`...)
 	rw := recordWriter{out: out, entry: e}
 	for len(cur.appends) > 0 {
-		if err := s.reserveResponse(r, held+cur.readMemory()); err != nil {
+		if err := s.reserveResponse(r, held+cur.readMemory(e.maxBytes)); err != nil {
 			return err
 		}
 		list := segment.NewListing(cur.queue, cur.appends)

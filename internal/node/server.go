@@ -60,7 +60,7 @@ func trackConnState(c net.Conn, state http.ConnState) {
 	}
 }
 
-// trackedBody is a request body that reports its end to the connection.
+// trackedBody is a request body that reports its end or failure to the connection.
 type trackedBody struct {
 	io.ReadCloser
 	conn *clientConn
@@ -69,7 +69,7 @@ type trackedBody struct {
 // Read implements io.Reader.
 func (b trackedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err == io.EOF {
+	if err != nil {
 		b.conn.setPhase(phaseHandling)
 	}
 	return n, err
