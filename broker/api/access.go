@@ -38,6 +38,9 @@ type Principal struct {
 	Subject string
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
+	// PushBlocked denies the KV operations that store data. Only the handler can tell them from
+	// reads and deletes; the proxy itself rejects pushes.
+	PushBlocked bool
 }
 
 // Allows reports whether p has an access level, or one that includes it.

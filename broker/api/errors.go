@@ -30,6 +30,7 @@ const (
 	codeUnauthorized   Code = "unauthorized"
 	codeForbidden      Code = "forbidden"
 	codeReservedTenant Code = "reserved_tenant"
+	codePushBlocked    Code = "push_blocked"
 	codeNoRoute        Code = "no_such_route"
 	codeNotFound       Code = "not_found"
 	codeMethod         Code = "method_not_allowed"
@@ -70,6 +71,7 @@ func errorTable() []errorSpec {
 		{codeUnauthorized, http.StatusUnauthorized, 0, "Authentication required"},
 		{codeForbidden, http.StatusForbidden, 0, "Insufficient permissions"},
 		{codeReservedTenant, http.StatusForbidden, 0, "this tenant is reserved for internal use"},
+		{codePushBlocked, http.StatusForbidden, 0, "pushes and KV writes to this cluster are blocked"},
 		{codeNoRoute, http.StatusNotFound, 0, "not found"},
 		{codeNotFound, http.StatusNotFound, 0, "not found"},
 		{codeMethod, http.StatusMethodNotAllowed, 0, "method not allowed"},
@@ -174,6 +176,9 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		w.WriteHeader(e.Status)
 		w.Write([]byte(e.Text + "\n"))
 		return
+	}
+	if e.Code == codePushBlocked { // clients know it in the format of the proxy
+		f = formatStandard
 	}
 	var resp any
 	switch f {

@@ -98,6 +98,9 @@ func outcomeMemory(outcome *kv.Outcome) (size int) {
 // lake.
 func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
+	if slices.ContainsFunc(ops, stores) && callerOf(r.Context()).PushBlocked {
+		return nil, newError(codePushBlocked, "")
+	}
 	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
 	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
 		return nil, newError(codeStorageFull, "")

@@ -1,6 +1,9 @@
 package state
 
 import (
+	"cmp"
+	"context"
+
 	"queen/broker/kv"
 	"queen/internal/record"
 )
@@ -33,6 +36,20 @@ func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reade
 		}
 	}
 	return nil
+}
+
+// DocumentUsage counts the documents of a tenant. Commands are applied between pages.
+func (s *State) DocumentUsage(ctx context.Context, tenant [16]byte) (usage kv.Usage, err error) {
+	var cursor []byte
+	for {
+		err := s.Read(func(*Reader) (err error) {
+			cursor, err = usage.AddPage(dbReader{s: s}, tenant, cursor)
+			return cmp.Or(err, ctx.Err())
+		})
+		if err != nil || cursor == nil {
+			return usage, err
+		}
+	}
 }
 
 // DocumentNames returns the names of up to limit documents of a tenant, live or expired.

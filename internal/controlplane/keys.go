@@ -119,9 +119,10 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 			return err
 		}
 		principal := api.Principal{
-			Tenant:  s.brokerTenant(&c.Cluster).String(),
-			Subject: key.ID,
-			Levels:  accessLevels(key.Scopes),
+			Tenant:      s.brokerTenant(&c.Cluster).String(),
+			Subject:     key.ID,
+			Levels:      accessLevels(key.Scopes),
+			PushBlocked: c.EffectiveStatus == StatusPushBlocked,
 		}
 		caller = &Caller{Principal: principal, Cluster: c.Slug, Status: c.EffectiveStatus}
 		return nil

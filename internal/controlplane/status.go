@@ -9,7 +9,7 @@ type Status string
 const (
 	StatusActive      Status = "active"
 	StatusGrace       Status = "grace"        // tenants only: their clusters count as push_blocked
-	StatusPushBlocked Status = "push_blocked" // clusters only: everything but pushes works
+	StatusPushBlocked Status = "push_blocked" // clusters only: nothing can be stored
 	StatusSuspended   Status = "suspended"    // no requests and no sink
 	StatusDeleting    Status = "deleting"     // like suspended, and nothing can be added
 )

@@ -11,7 +11,8 @@ import (
 // usagePageSize is how many partitions are counted per view.
 const usagePageSize = 4096
 
-// Usage is the response to GET clusters/{slug}/usage. It covers the queues that exist now.
+// Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that
+// exist now.
 type Usage struct {
 	Cluster        string `json:"cluster"`
 	Queues         int    `json:"queues"`
@@ -19,17 +20,21 @@ type Usage struct {
 	Messages       int64  `json:"messages"`        // retained
 	MessagesPushed int64  `json:"messages_pushed"` // including those that retention has removed
 	Bytes          int64  `json:"bytes"`           // of the segment files on this node
+	KVRows         int64  `json:"kv_rows"`
+	KVBytes        int64  `json:"kv_bytes"` // of their namespaces, keys and values
 }
 
 func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	var usage Usage
+	var tenant [16]byte
 	var queues []*state.QueueConfig
 	err := h.store.view(func(tx *transaction) error {
 		c, err := tx.cluster(r.ref)
 		if err != nil {
 			return err
 		}
-		queues = tx.reader.Queues(h.store.brokerTenant(&c.Cluster))
+		tenant = h.store.brokerTenant(&c.Cluster)
+		queues = tx.reader.Queues(tenant)
 		usage = Usage{Cluster: c.Slug, Queues: len(queues)}
 		return nil
 	})
@@ -41,6 +46,12 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 			return err
 		}
 	}
+	documents, err := h.store.opts.Broker.State().DocumentUsage(r.Context(), tenant)
+	if err != nil {
+		return err
+	}
+	usage.KVRows = documents.Documents
+	usage.KVBytes = documents.Bytes
 	return writeJSON(w, http.StatusOK, usage)
 }
 

@@ -281,6 +281,33 @@ func TestStatusesApplyToRequestsAndSinks(t *testing.T) {
 	}
 }
 
+func TestKVEntriesCountAsUsageAndCanBeBlocked(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	key, _ := f.provision("acme")
+	f.provision("globex")
+	batch := func(ops ...string) proxyResponse {
+		return f.withKey(key, "POST", "/api/v1/kv", "["+strings.Join(ops, ",")+"]")
+	}
+	var puts []string
+	for i := range 1250 { // more than one page
+		puts = append(puts, fmt.Sprintf(`{"op":"put","ns":"n%d","key":"%04d","value":1234,"forever":true}`, i%2, i))
+	}
+	for ops := range slices.Chunk(puts, 250) {
+		batch(ops...).expect("200")
+	}
+	f.control("GET", "clusters/acme/usage", "").expect("200", `"kv_rows":1250,"kv_bytes":12500}`)
+	f.control("GET", "clusters/globex/usage", "").expect("200", `"kv_rows":0,"kv_bytes":0}`)
+
+	f.setStatus("clusters/acme", "push_blocked")
+	const get, blocked = `{"op":"get","ns":"n0","key":"0000"}`, "403 push_blocked"
+	f.withKey(key, "PUT", "/api/v1/kv/n/k", `{"value":1,"forever":true}`).expect(blocked)
+	batch(get, `{"op":"putIfAbsent","ns":"n","key":"k","value":1,"forever":true}`).expect(blocked)
+	batch(`{"op":"incr","ns":"n","key":"k","delta":1,"forever":true}`).expect(blocked)
+	batch(get).expect("200", "1234")
+	f.withKey(key, "DELETE", "/api/v1/kv/n0/0000", "").expect("200")
+	f.control("GET", "clusters/acme/usage", "").expect("200", `"kv_rows":1249,`)
+}
+
 func TestFloodOfLongPollsLeavesRoomForOthers(t *testing.T) {
 	const share = 12 // half of three quarters of the connections
 	f := openProxy(t, t.TempDir(), "QUEEN_MAX_CONNECTIONS=32")
