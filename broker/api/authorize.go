@@ -29,6 +29,8 @@ type Security struct {
 	Loopback bool
 	// AllowedHosts are the names, without a port, that the Host check accepts besides local ones.
 	AllowedHosts []string
+	// OnlyAllowedHosts says that AllowedHosts has all names of the node.
+	OnlyAllowedHosts bool
 }
 
 // caller is the Principal of a request, with its tenant resolved.
@@ -140,13 +142,18 @@ func (c *caller) resolveTenant() *denial {
 }
 
 // acceptsHost prevents DNS rebinding, in which a web page points its own name at an unauthenticated
-// node and so becomes same-origin. A node that other machines can reach does not know its names, so
-// it only checks requests that have a browser's Origin header.
+// node and so becomes same-origin. A browser's GET may look like that of any other client. But a
+// node that other machines can reach may not know its names, and then only checks requests with an
+// Origin header.
 func (sec *Security) acceptsHost(r *http.Request) bool {
-	if sec.Verify != nil || !sec.Loopback && r.Header.Get("Origin") == "" {
+	if sec.Verify != nil {
 		return true
 	}
 	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
+	// Probes and scrapers use an IP address, which cannot be rebound.
+	if !sec.Loopback && r.Header.Get("Origin") == "" && (!sec.OnlyAllowedHosts || net.ParseIP(host) != nil) {
+		return true
+	}
 	return host == "" || // HTTP/1.0, which health checks use and browsers do not
 		host == "localhost" || strings.HasSuffix(host, ".localhost") || net.ParseIP(host).IsLoopback() ||
 		slices.ContainsFunc(sec.AllowedHosts, func(allowed string) bool { return strings.EqualFold(allowed, host) })

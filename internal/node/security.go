@@ -18,6 +18,7 @@ func (n *Node) apiSecurity() api.Security {
 		TrustTenantHeader: c.TenancyHeader,
 		Loopback:          n.client.isLoopback(),
 		AllowedHosts:      c.AllowedHosts,
+		OnlyAllowedHosts:  len(c.AllowedHosts) > 0,
 	}
 	if bind := n.opts.Config.Bind; net.ParseIP(bind) == nil { // a name of this machine
 		sec.AllowedHosts = append([]string{bind}, c.AllowedHosts...)

@@ -331,3 +331,22 @@ func TestCertificateIsReloaded(t *testing.T) {
 		t.Errorf("log:\n%s", text)
 	}
 }
+
+// A rebound page's GET has no Origin header.
+func TestAllowedHostsAreEnforcedOnAllAddresses(t *testing.T) {
+	for allowed, foreign := range map[string]int{"": 200, "queen.example": 403} {
+		n, _ := openNode(t, t.TempDir(), "QUEEN_BIND_ADDR=0.0.0.0", "QUEEN_ALLOWED_HOSTS="+allowed)
+		for host, want := range map[string]int{"evil.example": foreign, "queen.example:1": 200, "10.0.0.7:1": 200} {
+			r, _ := http.NewRequest("GET", n.client.url()+api.BackupPath, nil)
+			r.Host = host
+			resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = io.Copy(io.Discard, resp.Body)
+			if resp.Body.Close(); resp.StatusCode != want {
+				t.Errorf("allowed %q, host %s: status %d, want %d", allowed, host, resp.StatusCode, want)
+			}
+		}
+	}
+}
