@@ -95,7 +95,7 @@ func fromEnv(env environment) (Config, error) {
 	if err := cmp.Or(c.checkCluster(), c.checkSecurity()); err != nil {
 		return Config{}, &Error{Message: err.Error()}
 	}
-	c.Warnings = append(warnings(env, c.Sink != nil), c.Security.JWT.warnings()...)
+	c.Warnings = append(warnings(env, c.Sink != nil), c.securityWarnings()...)
 	if c.Sink == nil {
 		return c, nil
 	}

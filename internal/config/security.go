@@ -59,6 +59,9 @@ const (
 	minRSABits     = 2048
 )
 
+// minTokenBytes is the length below which a shared token gets a warning.
+const minTokenBytes = 16
+
 func securitySettings() []Setting {
 	return []Setting{
 		{
@@ -75,7 +78,7 @@ func securitySettings() []Setting {
 		{
 			Env: "QUEEN_ALLOWED_HOSTS", Scope: Broker,
 			Purpose: "the comma-separated host names, besides localhost, that a node without authentication " +
-				"accepts on a loopback address or from a browser",
+				"accepts; if unset, any is accepted, except on a loopback address or with an Origin header",
 			parse: parseAllowedHosts,
 		},
 		{
@@ -285,7 +288,27 @@ func (j JWT) checkKeys() error {
 	return nil
 }
 
-// warnings describes settings that protect less than they appear to.
+// securityWarnings describes settings that protect less than they appear to.
+func (c *Config) securityWarnings() []string {
+	out := c.Security.JWT.warnings()
+	if c.Cluster != nil {
+		out = append(out, shortSecretWarning("QUEEN_RAFT_TOKEN", c.Cluster.Token, minTokenBytes)...)
+	}
+	if c.Proxy != nil {
+		out = append(out, shortSecretWarning("QUEEN_PROXY_CP_TOKEN", c.Proxy.Token, minTokenBytes)...)
+	}
+	return out
+}
+
+// shortSecretWarning returns a warning if a secret is set and has fewer than minBytes.
+func shortSecretWarning(env string, value secret.String, minBytes int) []string {
+	if !value.Set() || len(value) >= minBytes {
+		return nil
+	}
+	return []string{env + " is short enough to be guessed: generate one with `openssl rand -hex 32`"}
+}
+
+// warnings describes JWT settings that protect less than they appear to.
 func (j JWT) warnings() (out []string) {
 	if !j.Enabled {
 		if j.Secret.Set() || j.PublicKey != nil || j.JWKSURL != "" {
@@ -293,9 +316,7 @@ func (j JWT) warnings() (out []string) {
 		}
 		return out
 	}
-	if j.Secret.Set() && len(j.Secret) < minSecretBytes {
-		out = append(out, "JWT_SECRET is short enough to be guessed: generate one with `openssl rand -hex 32`")
-	}
+	out = shortSecretWarning("JWT_SECRET", j.Secret, minSecretBytes)
 	if strings.HasPrefix(strings.ToLower(j.JWKSURL), "http:") {
 		out = append(out, "JWT_JWKS_URL does not use https: whoever can alter its response can forge tokens")
 	}

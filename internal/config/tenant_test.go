@@ -38,6 +38,7 @@ func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
 		`"targetMb":true`:     "targetMb is not a whole number",
 		`"pathStyle":1`:       "pathStyle is not a boolean",
 		`"bucket":{}`:         "bucket is not a string",
+		`"bucket":".."`:       "is not a bucket name",
 		`"bucket":"a/b"`:      "goes into prefix",
 		`"sseKmsKeyId":"k"`:   "sseKmsKeyId is set but sse is not aws:kms",
 		`"queues":[]`:         "queues names no queue",

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -152,11 +153,19 @@ func parseRegion(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
+// bucketName matches what any store accepts, and leaves stricter rules to the store. S3's legacy
+// names have capitals and underscores, and Ceph puts a tenant and a colon before the name.
+var bucketName = regexp.MustCompile(`^(\w*:)?[\w.-]{1,255}$`)
+
 func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 	if strings.ContainsFunc(v, func(r rune) bool { return r == '/' || r == '\\' || r <= ' ' || r == 0x7f }) {
 		return fmt.Errorf(
 			"%s=%s is not a bucket name: it has no slash or space. A path inside the bucket goes into QUEEN_S3_PREFIX",
 			s.Env, oneLine(v))
+	}
+	if !bucketName.MatchString(v) || strings.Trim(v, ".") == "" {
+		return fmt.Errorf("%s=%s is not a bucket name: it has up to 255 letters, digits, hyphens, underscores "+
+			"and dots, and not only dots", s.Env, oneLine(v))
 	}
 	c.Sink.Bucket = v
 	return nil

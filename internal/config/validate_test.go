@@ -210,6 +210,33 @@ func TestIncompleteCredentialsAreRejected(t *testing.T) {
 	}
 }
 
+func TestBucketNames(t *testing.T) {
+	for name, valid := range map[string]bool{
+		"lake": true, "my.lake-1": true, "Legacy_Bucket.": true, "tenant:lake": true, strings.Repeat("a", 255): true,
+		".": false, "..": false, "a?b": false, "a#b": false, "%2e%2e": false, "a@b": false, "läke": false,
+		strings.Repeat("a", 256): false,
+	} {
+		if _, err := FromEnv(sinkEnv("QUEEN_S3_BUCKET=" + name)); (err == nil) != valid {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestShortTokensGetAWarning(t *testing.T) {
+	for _, env := range []string{"QUEEN_RAFT_TOKEN", "QUEEN_PROXY_CP_TOKEN"} {
+		for length, want := range map[int]bool{1: true, minTokenBytes - 1: true, minTokenBytes: false} {
+			vars := []string{"QUEEN_PROXY_EMBEDDED=true", env + "=" + strings.Repeat("x", length)}
+			if env == "QUEEN_RAFT_TOKEN" {
+				vars = append(vars, "QUEEN_RAFT_LISTEN=a:1")
+			}
+			c, err := FromEnv(vars)
+			if got := fmt.Sprint(c.Warnings); err != nil || strings.Contains(got, env+" is short") != want {
+				t.Errorf("%s of %d bytes: %s, %v", env, length, got, err)
+			}
+		}
+	}
+}
+
 func TestWarnings(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_S3_LISTEN=0.0.0.0:1", "QUEEN_S3_LOG_FORMAT=json", "QUEEN_S3_BUKET=x",
 		"QUEEN_RAFT_ELECTION_MS=9",
