@@ -20,41 +20,51 @@ const (
 	maxWaitingBody = 256 << 10
 )
 
-// bufferPool is a pool of request buffers. A buffer that is not returned is garbage-collected as
-// usual.
-type bufferPool struct{ pool sync.Pool }
+// bufferPool is a pool of buffers in size classes, each about twice as large as the one before. A
+// buffer that is not returned is garbage-collected as usual.
+type bufferPool struct{ classes [bufferClasses]sync.Pool }
 
-// Sizes of buffers, in bytes. Most requests fit the smallest, so that the pool's buffers are
-// interchangeable. Buffers larger than maxPooledBuffer are not kept.
+// Sizes of buffers, in bytes. A class has room for a power of two and a little more, such as the
+// spare byte of readAll. Buffers larger than maxPooledBuffer are not kept.
 const (
+	bufferClasses   = 5
 	minBufferSize   = 64 << 10
-	maxPooledBuffer = 1 << 20
+	bufferSlack     = 8 << 10
+	maxPooledBuffer = minBufferSize<<(bufferClasses-1) + bufferSlack
 )
+
+// sizeClass returns the smallest class for n bytes and its capacity. n is at most maxPooledBuffer.
+func sizeClass(n int) (class, capacity int) {
+	for minBufferSize<<class+bufferSlack < n {
+		class++
+	}
+	return class, minBufferSize<<class + bufferSlack
+}
 
 // get returns an empty buffer with a capacity of at least n bytes.
 func (p *bufferPool) get(n int) []byte {
-	if b, ok := p.pool.Get().(*[]byte); ok && cap(*b) >= n {
+	if n > maxPooledBuffer {
+		return make([]byte, 0, n)
+	}
+	class, capacity := sizeClass(n)
+	if b, ok := p.classes[class].Get().(*[]byte); ok {
 		return (*b)[:0]
 	}
-	return make([]byte, 0, max(n, minBufferSize))
+	return make([]byte, 0, capacity)
 }
 
-// getBounded is get for a buffer that a client can hold for long: its capacity is at most 2n.
+// getBounded is get for a buffer that a client can hold for long: its capacity is at most about 2n.
 func (p *bufferPool) getBounded(n int) []byte {
-	if n > minBufferSize/2 && n <= maxPooledBuffer {
-		b := p.get(n)
-		if cap(b) <= 2*n {
-			return b
-		}
-		p.put(b)
+	if n <= minBufferSize/2 {
+		return make([]byte, 0, n)
 	}
-	return make([]byte, 0, n)
+	return p.get(n)
 }
 
 // put returns a buffer that is no longer used.
 func (p *bufferPool) put(b []byte) {
-	if cap(b) >= minBufferSize && cap(b) <= maxPooledBuffer {
-		p.pool.Put(&b)
+	if class, capacity := sizeClass(min(cap(b), maxPooledBuffer)); cap(b) == capacity {
+		p.classes[class].Put(&b)
 	}
 }
 
@@ -91,7 +101,7 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 //
 // A large buffer doubles as it fills, and starts small once a quarter of the budget is in use, so
 // that a client cannot fill the budget with bytes that it has not sent.
-func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, error) {
+func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte, err error) {
 	size := min(length, maxPrealloc)
 	reserve := (*memoryBudget).grow
 	switch {
@@ -104,6 +114,11 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) ([]byte, e
 		size = smallBody
 	}
 	var b []byte
+	defer func() {
+		if err != nil { // under overload, most buffers end here
+			s.buffers.put(b)
+		}
+	}()
 	for held := s.bodies.heldBy(r); ; size = min(2*size, length) {
 		if size > smallBody && !reserve(s.bodies, r, held+size) {
 			return nil, s.bodies.exhausted("request bodies")

@@ -62,7 +62,7 @@ func TestDefaults(t *testing.T) {
 }
 
 func withTLS(t TLS) func(*Config) {
-	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "a-long-raft-secret", TLS: t} }
+	return func(c *Config) { c.Cluster = &Cluster{Listen: "a:1", Token: "long-raft-secret", TLS: t} }
 }
 
 // TestEverySetting checks that each variable of the table changes exactly its part of the
@@ -74,19 +74,21 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_RAFT_PEERS": {"1=a:7401/a:80, 2=b:7402/b:80": func(c *Config) {
 			a := Peer{1, "a:7401", "a:80"}
 			c.Cluster = &Cluster{
-				Self: a, Peers: []Peer{a, {2, "b:7402", "b:80"}}, Listen: "0.0.0.0:7401", Token: "a-long-raft-secret",
+				Self: a, Peers: []Peer{a, {2, "b:7402", "b:80"}}, Listen: "0.0.0.0:7401", Token: "long-raft-secret",
 			}
 		}},
 		"QUEEN_RAFT_JOIN": {
-			"yes": func(c *Config) { c.Cluster = &Cluster{Join: true, Listen: "0.0.0.0:7400", Token: "a-long-raft-secret"} },
-			"no":  func(*Config) {},
+			"yes": func(c *Config) {
+				c.Cluster = &Cluster{Join: true, Listen: "0.0.0.0:7400", Token: "long-raft-secret"}
+			},
+			"no": func(*Config) {},
 		},
 		"QUEEN_RAFT_FORCE_RECOVER":      {"2": func(c *Config) { c.ForceRecover = 2 }},
 		"QUEEN_RAFT_CLUSTER_VERSION_MS": {"0": func(c *Config) { c.UpgradeInterval = 0 }},
 		"QUEEN_RAFT_LISTEN": {"127.0.0.1:9": func(c *Config) {
-			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "a-long-raft-secret"}
+			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "long-raft-secret"}
 		}},
-		"QUEEN_RAFT_TOKEN":      {"a-long-raft-secret": func(*Config) {}},
+		"QUEEN_RAFT_TOKEN":      {"long-raft-secret": func(*Config) {}},
 		"QUEEN_RAFT_TLS_CERT":   {"/a/c.pem": withTLS(TLS{"/a/c.pem", "f", "f"})},
 		"QUEEN_RAFT_TLS_KEY":    {"k": withTLS(TLS{"f", "k", "f"})},
 		"QUEEN_RAFT_TLS_CA":     {"ca": withTLS(TLS{"f", "f", "ca"})},
@@ -191,7 +193,7 @@ func TestEverySetting(t *testing.T) {
 					env = append(env, "QUEEN_S3_SSE=aws:kms")
 				}
 				if strings.HasPrefix(s.Env, "QUEEN_RAFT_") {
-					env = append(env, "QUEEN_RAFT_TOKEN=a-long-raft-secret")
+					env = append(env, "QUEEN_RAFT_TOKEN=long-raft-secret")
 				}
 				if strings.HasPrefix(s.Env, "QUEEN_RAFT_TLS_") {
 					env = append(env, "QUEEN_RAFT_LISTEN=a:1", "QUEEN_RAFT_TLS_CERT=f", "QUEEN_RAFT_TLS_KEY=f",

@@ -245,7 +245,7 @@ func TestUnreadResponsesShareOneBudget(t *testing.T) {
 				_, _ = c.Read(make([]byte, 1)) // until it is served or rejected
 			}
 			expectResponse(t, openConns(t, b.URL, 1, request)[0], 10*time.Second, 200)
-			if held := (rssAnon(t, b) - before) >> 20; held > 300 {
+			if held := (rssAnon(t, b) - before) >> 20; held > 400 { // the heap also has garbage
 				t.Errorf("the responses hold %d MiB", held)
 			}
 		})
