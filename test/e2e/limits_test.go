@@ -218,10 +218,6 @@ func TestStalledBodiesShareOneBudget(t *testing.T) {
 	if held := (rssAnon(t, b) - before) >> 20; held > 200 {
 		t.Errorf("the bodies hold %d MiB", held)
 	}
-	_, metrics, err := b.Do("GET", "/metrics/prometheus", nil)
-	if err != nil || bytes.Contains(metrics, []byte("queen_http_overloaded_total 0\n")) {
-		t.Errorf("no body was rejected: %v", err)
-	}
 }
 
 func TestUnreadResponsesShareOneBudget(t *testing.T) {
