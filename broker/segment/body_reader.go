@@ -29,7 +29,7 @@ func (p *bufferPool) get(n int) []byte {
 	return make([]byte, n, max(n, minReadBuffer))
 }
 
-// getBounded is get for a buffer that a slow client can hold for long: it is not much larger than n.
+// getBounded is get for a buffer that a slow client can hold for long: it is not much too large.
 func (p *bufferPool) getBounded(n int) []byte {
 	b := p.get(n)
 	if size := max(n, minReadBuffer); cap(b) > 2*size {

@@ -192,8 +192,8 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 }
 
 // evictableAt returns the time from which the connection may be evicted. ok is false if the server
-// is not waiting for the client. A connection is useless if it has not sent a request or begun a TLS
-// handshake, or if its request was rejected.
+// is not waiting for the client. A connection is useless if it has not sent a request or begun a
+// TLS handshake, or if its request was rejected.
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
