@@ -27,6 +27,9 @@ type IntentStage struct {
 
 var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 
+// ErrWindowChanged means that a window which was encoded ahead has to be redone.
+var ErrWindowChanged = errors.New("retention or a delete changed the window before its intent; encoding it again")
+
 // NewIntentStage returns the stage.
 func NewIntentStage(opts Options) *IntentStage { return &IntentStage{opts: opts, ledger: opts.Ledger} }
 
@@ -108,7 +111,7 @@ func (s *IntentStage) emitAhead(
 		listing, err = s.listWindow(ctx, job.Intent)
 	}
 	if err == nil && listing.Digest() != previewed {
-		err = fmt.Errorf("records were removed while it was encoded ahead; encoding it again: %w", record.ErrStaleRef)
+		err = ErrWindowChanged
 	}
 	if err != nil {
 		return fmt.Errorf("begin window %d of %s: %w", w.K, s.ledger.queue.Name, err)

@@ -189,8 +189,17 @@ func (b *Budget) grant() {
 // admitted. The caller holds the lock.
 func (b *Budget) nextOwner() (next any, ok bool) {
 	slowBytes := b.slowBytes()
+	var nextSlow any // slow owners do not overtake each other
 	for _, owner := range b.owners {
-		if b.admits(owner, b.waiting[owner][0].bytes, slowBytes) && (!ok || b.lastGrant[owner] < b.lastGrant[next]) {
+		if isSlow(owner) && (nextSlow == nil || b.lastGrant[owner] < b.lastGrant[nextSlow]) {
+			nextSlow = owner
+		}
+	}
+	for _, owner := range b.owners {
+		if isSlow(owner) && owner != nextSlow || !b.admits(owner, b.waiting[owner][0].bytes, slowBytes) {
+			continue
+		}
+		if !ok || b.lastGrant[owner] < b.lastGrant[next] {
 			next, ok = owner, true
 		}
 	}

@@ -173,3 +173,27 @@ func TestHalfOfTheBudgetIsKeptForOwnersThatHoldNothing(t *testing.T) {
 		}
 	})
 }
+
+type slowOwner struct{ name string }
+
+func (slowOwner) Slow() bool { return true }
+
+func TestSlowOwnersShareHalfOfTheBudgetInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := stages.NewBudget(100, nil)
+		acquire := func(owner any, bytes int64) {
+			go func() { _, _ = b.Acquire(t.Context(), owner, bytes) }()
+			synctest.Wait()
+		}
+		small, large := slowOwner{"small"}, slowOwner{"large"}
+		acquire(small, 20)
+		acquire(large, 60)
+		acquire(small, 20) // it would fit, but must not overtake
+		if b.Used() != 20 || b.OthersWaiting("fast") || !b.TryAcquire("fast", 30) || b.TryAcquire(small, 1) {
+			t.Errorf("%d bytes are used: slow owners must wait, and must not delay a fast one", b.Used())
+		}
+		if b.Release(small, 20); b.Used() != 90 {
+			t.Errorf("%d bytes are used, want 30 of the fast owner and 60 of the large one", b.Used())
+		}
+	})
+}

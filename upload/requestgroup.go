@@ -9,8 +9,7 @@ import (
 	"queen/stages"
 )
 
-// maxRequests limits the concurrent requests of a group. It equals the client's connection pool
-// size.
+// maxRequests limits the concurrent requests of a group.
 const maxRequests = 16
 
 // requestGroup sends requests in parallel within a memory limit: the parts of an object, or the

@@ -105,7 +105,7 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 			"restore the directory from a backup",
 			errs[0], len(errs))
 	default:
-		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).AnErr("fault", errs[0]).
+		log.Warn().Str("file", m.path).Uint64("index", m.index.Load()).Err(errs[0]).
 			Msg("one slot of the raft log tail marker is corrupt, repairing it from the other")
 	}
 	m.next = (newest + 1) % markerSlots

@@ -64,9 +64,9 @@ func (n *Node) beginTerm() error {
 	}
 	n.wg.Go(n.tryUpdateAddress)
 	select {
-	case <-n.firstLed:
+	case <-n.becameLeader:
 	default:
-		close(n.firstLed)
+		close(n.becameLeader)
 	}
 	return nil
 }

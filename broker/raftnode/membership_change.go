@@ -61,11 +61,11 @@ func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, erro
 	}
 	ctx, cancel := withDefaultTimeout(ctx)
 	defer cancel()
-	if n.changing.Acquire(ctx, 1) != nil {
+	if n.membershipLock.Acquire(ctx, 1) != nil {
 		return n.Membership(), changeErrorf("in_flight",
 			"timed out waiting for another membership change; nothing was changed, retry")
 	}
-	defer n.changing.Release(1)
+	defer n.membershipLock.Release(1)
 	err := n.applyChange(ctx, c)
 	return n.Membership(), err
 }

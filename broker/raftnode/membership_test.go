@@ -17,7 +17,7 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 		defer c.stopAll()
 		leader := c.waitForLeader(c.ids()...)
 		c.waitCaughtUp(c.others(leader)[0])
-		if !c.nodes[leader].changing.TryAcquire(1) { // simulate a change in progress
+		if !c.nodes[leader].membershipLock.TryAcquire(1) { // simulate a change in progress
 			t.Fatal("a change is already in progress")
 		}
 		req := Change{Op: OpAdd, IDs: []int{4}, Raft: "raft-4:1", HTTP: "http-4:1"}
@@ -39,7 +39,7 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second) // let the forwarded requests expire on the leader
-		c.nodes[leader].changing.Release(1)
+		c.nodes[leader].membershipLock.Release(1)
 		for _, id := range []string{c.others(leader)[0], leader} {
 			if m, err := c.nodes[id].ChangeMembership(t.Context(), req); err != nil || len(m.Learners) != 1 {
 				t.Errorf("node %s: %+v, %v", id, m, err)

@@ -117,20 +117,20 @@ type Node struct {
 	voteGate  voteGate
 	forwards  pendingForwards
 
-	changing  *semaphore.Weighted // serializes membership changes
-	membersMu sync.Mutex
-	members   configEntry // latest applied configuration
+	membershipLock *semaphore.Weighted // serializes membership changes
+	membersMu      sync.Mutex
+	members        configEntry // latest applied configuration
 
 	clockMu sync.Mutex
 	clock   Clock
 
-	leading  atomic.Bool   // leader, and the barrier of this term is applied
-	firstLed chan struct{} // closed when leading becomes true for the first time
-	caughtUp chan struct{} // closed when the state machine has applied what was in the log at startup
-	closed   chan struct{} // closed by Close
-	failed   chan struct{} // closed by the first fatal error
-	cause    error         // that error; readable once failed is closed
-	failOnce sync.Once
+	leading      atomic.Bool   // leader, and the barrier of this term is applied
+	becameLeader chan struct{} // closed when leading becomes true for the first time
+	caughtUp     chan struct{} // closed when the state machine has applied what was in the log at startup
+	closed       chan struct{} // closed by Close
+	failed       chan struct{} // closed by the first fatal error
+	cause        error         // that error; readable once failed is closed
+	failOnce     sync.Once
 
 	leaderLostAt atomic.Pointer[time.Duration] // in Options.Elapsed; nil unless a known leader was lost
 
@@ -152,12 +152,12 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	}
 	o = o.withDefaults()
 	n := &Node{
-		opts:     o,
-		firstLed: make(chan struct{}),
-		failed:   make(chan struct{}),
-		caughtUp: make(chan struct{}),
-		closed:   make(chan struct{}),
-		changing: semaphore.NewWeighted(1),
+		opts:           o,
+		becameLeader:   make(chan struct{}),
+		failed:         make(chan struct{}),
+		caughtUp:       make(chan struct{}),
+		closed:         make(chan struct{}),
+		membershipLock: semaphore.NewWeighted(1),
 	}
 	store, err := o.OpenStore(o.Dir)
 	if err != nil {
@@ -186,7 +186,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 		return n, nil
 	}
 	select {
-	case <-n.firstLed:
+	case <-n.becameLeader:
 		return n, nil
 	case <-n.failed:
 		return nil, errors.Join(n.cause, n.Close())
@@ -377,7 +377,7 @@ func (n *Node) Close() error {
 		case <-drained: // raft is still running, so callers get definite results
 		case <-timeout.C:
 		}
-		n.handOver()
+		n.transferLeadership()
 		shutdown := n.raft.Shutdown()
 		var err error
 		if n.forwarder != nil { // raft waits for streams that it reads and writes: end them first

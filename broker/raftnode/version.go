@@ -23,10 +23,10 @@ func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 		}
 	}
 	// Acquired after the probes, so that an unreachable member does not delay its own removal.
-	if err := n.changing.Acquire(ctx, 1); err != nil {
+	if err := n.membershipLock.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer n.changing.Release(1)
+	defer n.membershipLock.Release(1)
 	if !slices.Equal(members, n.Members()) {
 		return errors.New("the membership changed")
 	}

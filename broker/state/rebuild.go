@@ -8,8 +8,9 @@ import (
 )
 
 // Startup reads at most maxStartupIDs transaction IDs, and a goroutine then rebuilds the missing
-// filters. It scans without the lock, since concurrent pushes are already slowed by disk lookups.
-// Filters that did not fit in memory are rebuilt the same way once a bucket has expired.
+// Bloom filters of package dedup. It scans without the lock, since concurrent pushes are already
+// slowed by disk lookups. Filters that did not fit in memory are rebuilt the same way once an hour
+// of IDs (a time bucket) has expired.
 
 // rebuildCheckBytes is how many bytes of entries are read between two checks whether the filter is
 // still needed.

@@ -46,7 +46,7 @@ type Writer interface {
 func List() []Codec {
 	var all []Codec
 	for _, level := range ZstdLevels() {
-		all = append(all, zstdCodec{level: level, encoders: &sync.Pool{}})
+		all = append(all, zstdCodec{level: level, encoders: &sync.Map{}})
 	}
 	for _, level := range gzipLevels() {
 		all = append(all, gzipCodec{level: level, encoders: &sync.Pool{}, blocks: &sync.Pool{}})

@@ -21,15 +21,10 @@ func ZstdLevels() []int { return []int{1, 3, 6} }
 
 type zstdCodec struct {
 	level int
-	// encoders reuses *zstdEncoder across objects, because a new one allocates tens of megabytes.
-	// Only an encoder that was closed without an error returns to it. It writes the same bytes as a
-	// new one (TestReusedEncoders).
-	encoders *sync.Pool
-}
-
-type zstdEncoder struct {
-	*zstd.Encoder
-	concurrency int
+	// encoders has a *sync.Pool of *zstd.Encoder for each concurrency, because a new encoder
+	// allocates tens of megabytes. Only one that was closed without an error is reused. It writes
+	// the same bytes as a new one (TestReusedEncoders).
+	encoders *sync.Map
 }
 
 var _ Codec = zstdCodec{}
@@ -69,9 +64,12 @@ func ZstdTables(level int) int64 {
 func (c zstdCodec) Writer(w io.Writer, workers int) (Writer, error) {
 	// With a concurrency of 1, the library switches to a mode that writes different bytes.
 	concurrency := max(2, workers)
-	z, ok := c.encoders.Get().(*zstdEncoder)
-	if !ok || z.concurrency != concurrency {
-		encoder, err := zstd.NewWriter(nil,
+	entry, _ := c.encoders.LoadOrStore(concurrency, &sync.Pool{})
+	pool := entry.(*sync.Pool)
+	z, ok := pool.Get().(*zstd.Encoder)
+	if !ok {
+		var err error
+		z, err = zstd.NewWriter(nil,
 			zstd.WithEncoderLevel(zstd.EncoderLevelFromZstd(c.level)),
 			zstd.WithEncoderConcurrency(concurrency),
 			zstd.WithConcurrentBlocks(true),
@@ -82,16 +80,15 @@ func (c zstdCodec) Writer(w io.Writer, workers int) (Writer, error) {
 		if err != nil {
 			return nil, fmt.Errorf("zstd encoder: %w", err)
 		}
-		z = &zstdEncoder{Encoder: encoder, concurrency: concurrency}
 	}
 	out := &abortableWriter{w: w}
 	z.Reset(out)
-	return &zstdWriter{z: z, out: out, pool: c.encoders, serial: workers <= 1}, nil
+	return &zstdWriter{z: z, out: out, pool: pool, serial: workers <= 1}, nil
 }
 
 // zstdWriter compresses one object.
 type zstdWriter struct {
-	z        *zstdEncoder // nil once the object has ended
+	z        *zstd.Encoder // nil once the object has ended
 	out      *abortableWriter
 	pool     *sync.Pool
 	serial   bool // wait for each job before filling the next

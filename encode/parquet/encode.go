@@ -79,11 +79,11 @@ func encode(ctx context.Context, f Format, w io.Writer, r rows.Rows) error {
 	}
 }
 
-// startStream starts reading the window at append index from, with at least one reader.
-func (e *encoder) startStream(ctx context.Context, from, readers int, f func(rows.ReserveFunc) rows.Formatter) *stream {
+// startStream starts reading the window at append index from, with at least one worker.
+func (e *encoder) startStream(ctx context.Context, from, workers int, f func(rows.ReserveFunc) rows.Formatter) *stream {
 	r := e.rows
 	r.Appends = r.Appends[from:]
-	r.Workers = readers
+	r.Workers = workers
 	return openStream(ctx, r, f)
 }
 

@@ -163,7 +163,7 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_BODY_MEMORY_MB", Scope: Broker, Kind: Number, Min: 1, Max: 1 << 20, Unit: mib,
 			DefaultDoc: "1/32 of the memory, from 64 to 128",
-			Purpose: "the memory for all request bodies together, and again for all responses; " +
+			Purpose: "the memory for all request bodies together, and separately for all responses; " +
 				"requests that do not fit are rejected with 429",
 			field: func(c *Config) any { return &c.Limits.BodyMemory },
 		},
@@ -452,7 +452,7 @@ func nodeSettings() []Setting {
 			Env: "QUEEN_S3_MULTIPART_THRESHOLD_MB", Scope: Node, Kind: Number, Default: "64", Min: 5,
 			Max: 5120, Unit: mib,
 			Purpose: "the size in MiB above which an object is uploaded in parts; " +
-				"above three parts (each a twelfth of the memory, 5 to 16 MiB) it always is. " +
+				"it is capped at three parts (each a twelfth of the memory, 5 to 16 MiB). " +
 				"Unless this is set, a backlog is uploaded in parts above 5 MiB",
 			parse: func(s *Setting, c *Config, env environment, v string) error {
 				_, c.Sink.MultipartThresholdSet = env[s.Env]

@@ -164,8 +164,8 @@ func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 			s.Env, oneLine(v))
 	}
 	if !bucketName.MatchString(v) || strings.Trim(v, ".") == "" {
-		return fmt.Errorf("%s=%s is not a bucket name: it has up to 255 letters, digits, hyphens, underscores "+
-			"and dots, and not only dots", s.Env, oneLine(v))
+		return fmt.Errorf("%s=%s is not a bucket name: it must have up to 255 letters, digits, hyphens, "+
+			"underscores and dots, and not only dots", s.Env, oneLine(v))
 	}
 	c.Sink.Bucket = v
 	return nil

@@ -28,10 +28,11 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys) error {
 			return err
 		}
 		if p == nil {
-			a.warnf(q.String(), "the broker has no commit pointer of sink %q, so missing last windows go unnoticed",
-				q.sink)
+			a.warnf(q.String(),
+				"the broker has no commit pointer of sink %q, so missing last windows cannot be detected", q.sink)
 		} else if !a.isUnderPrefix(q, p) {
-			a.warnf(q.String(), "continues under another prefix (%s), so missing last windows go unnoticed", p.Manifest)
+			a.warnf(q.String(),
+				"continues under another prefix (%s), so missing last windows cannot be detected", p.Manifest)
 		}
 	}
 	if !a.isUnderPrefix(q, p) {

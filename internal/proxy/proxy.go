@@ -110,7 +110,7 @@ func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Pr
 }
 
 // authenticate returns the holder of the request's API key, or nil if it has no valid key. It fails
-// if the host names no cluster, or another one than the key.
+// if the host names no cluster, or a cluster other than the key's.
 func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	caller, err := p.opts.Store.Authenticate(api.BearerToken(r))
 	if err != nil {

@@ -133,7 +133,9 @@ type Partition struct {
 const PartitionBytes = 24 + 48
 
 // Listing is the content of window K, read from one view of this node's applied state in which the
-// intent of K is open (design invariant 2). All timestamps satisfy Start <= TS < End. Until they
+// intent of K is open (design invariant 2), or a preview of that.
+//
+// All timestamps satisfy Start <= TS < End. Until they
 // are sorted, Appends are in log order, (Seg, Off), which is also timestamp order.
 //
 // A Listing with K = 0 is not a window but an arbitrary selection of appends.

@@ -2,6 +2,7 @@ package sink
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -42,14 +43,14 @@ func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow)
 		c.memory.keep(w.Pointer.K, 0)
 		c.out.bucket.requestProbe()
 		if c.out.backoff.Wait(ctx, backoff.Delay(n)) != nil {
-			return // the runner reports why the pipeline was cancelled
+			break
 		}
 		positions, err = c.write(ctx, w)
 	}
 	switch {
 	case err == nil:
 		c.out.status.CheckpointWritten(w.Pointer.K, positions)
-	case ctx.Err() == nil:
+	case ctx.Err() == nil || errors.Is(context.Cause(ctx), errStalled): // the runner reports other causes
 		c.out.status.CheckpointFailed(w.Pointer.K, err)
 	}
 }

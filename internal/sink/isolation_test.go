@@ -16,18 +16,18 @@ func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other.s3.Script(rules...)
 	other.broker.push("orders", "p", 1)
 	other.broker.pad = 1 << 20
-	l := other.start(func(c *config.Sink) { c.Compression, c.TargetBytes = "none", 128<<20 })
+	l := other.start(func(c *config.Sink) {
+		c.Queues, c.Compression, c.TargetBytes = []string{"orders", "quick"}, "none", 128<<20
+	})
 	w.t.Cleanup(func() { l.killAndWait(); other.s3.Close() })
 	return other, l
 }
-
-const dataObjects = "w-*"
 
 func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1}) // for four such windows
 		for range 10 {
-			hanging, _ := w.addSink(fakes3.Rule{Op: "put", Key: dataObjects, Hold: make(chan struct{})})
+			hanging, _ := w.addSink(fakes3.Rule{Op: "put", Key: "w-*", Hold: make(chan struct{})})
 			hanging.broker.push("orders", "p", 6)
 		}
 		l := w.start(nil)
@@ -50,8 +50,11 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.shared = NewShared(SharedOptions{Memory: 16 << 20, Threads: 1}) // for one window
-		slow, s := w.addSink(fakes3.Rule{Op: "put", Key: dataObjects, Delay: 15 * time.Second})
+		slow, s := w.addSink(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Delay: 15 * time.Second})
 		slow.broker.push("orders", "p", 6)
+		slow.broker.pad = 0
+		stopQuick := slow.pushSteadily("quick") // its windows do not end the slow state
+		defer stopQuick()
 		l := w.start(nil)
 		stop := w.pushSteadily("orders")
 		slow.waitFor(time.Minute, "window 1", func() bool { return s.k("orders") == 1 })

@@ -27,6 +27,7 @@ type Shared struct {
 	formats  encode.Registry
 	load     atomic.Int64 // queues held by all sinks
 	cores    int
+	threads  int // the size of encoders
 	pushing  func() bool
 }
 
@@ -39,8 +40,8 @@ type SharedOptions struct {
 	Held func(bytes int64)
 	// Cores, if set, limits QUEEN_S3_FETCH_CONCURRENCY.
 	Cores int
-	// Pushing, if set, reports whether the broker is receiving pushes. An object that is begun
-	// meanwhile leaves one core to them.
+	// Pushing, if set, reports whether the broker is receiving pushes. Objects that are begun
+	// meanwhile leave one core to them.
 	Pushing func() bool
 }
 
@@ -57,6 +58,7 @@ func NewShared(opts SharedOptions) *Shared {
 		encoders: semaphore.NewWeighted(int64(max(1, opts.Threads))),
 		formats:  encode.NewRegistry(),
 		cores:    opts.Cores,
+		threads:  max(1, opts.Threads),
 		pushing:  opts.Pushing,
 	}
 }
@@ -167,7 +169,6 @@ type reservation struct {
 	// exclusive is set if the last window may release its memory and wait for it again, as a redo
 	// and a checkpoint do. The next one is then not encoded ahead.
 	exclusive bool
-	slow      bool // the last window was granted its memory as that of a slow sink
 }
 
 // windowMemory is the memory of one window, in bytes.
@@ -175,6 +176,7 @@ type windowMemory struct {
 	needed, held int64
 	listings     int64 // 2 if it is encoded ahead, otherwise 1
 	workers      int
+	slow         bool // it was granted to a slow sink
 }
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
@@ -259,7 +261,7 @@ func (r *reservation) reacquire(ctx context.Context, k uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.held = granted
-	r.slow = owner.Slow()
+	m.slow = owner.Slow()
 	return err
 }
 
@@ -302,14 +304,19 @@ func (r *reservation) window(k uint64) windowMemory {
 func (r *reservation) revocable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.windows) > 0 && (!r.slow || !r.out.Slow())
+	for _, m := range r.windows {
+		if m.held > 0 && (!m.slow || !r.out.Slow()) {
+			return true
+		}
+	}
+	return false
 }
 
 // workers returns how many goroutines may encode the next object of a job.
 func (r *reservation) workers(job *stages.Job) int {
 	workers := r.window(job.Intent.K).workers
 	if shared := r.out.shared; shared.pushing() {
-		return min(workers, max(1, shared.cores-1))
+		return min(workers, max(1, (shared.cores-1)/shared.threads))
 	}
 	return workers
 }

@@ -26,17 +26,18 @@ const (
 	requestDeadline = 120 * time.Second
 )
 
-// output is where and how a sink writes windows. Only slow ever changes.
+// output is where and how a sink writes windows. Only slowQueues ever changes.
 type output struct {
 	*env
 	client *s3client.Client
 	bucket *bucketMonitor
 	spec   commit.OutputSpec
 	format encode.Format
-	plan   memoryPlan  // of a large window in that format
-	key    string      // see Options.Key
-	abort  func()      // see Options.Abort
-	slow   atomic.Bool // see stallWatch
+	plan   memoryPlan // of a large window in that format
+	key    string     // see Options.Key
+	abort  func()     // see Options.Abort
+
+	slowQueues atomic.Int32 // see stallWatch
 }
 
 // newOutput creates the S3 client. While contended returns true, a request that times out is not
@@ -103,9 +104,6 @@ func (o *output) abortTimeout() time.Duration {
 	return timeout
 }
 
-// Slow implements stages.SlowOwner.
-func (o *output) Slow() bool { return o.slow.Load() }
-
 // rules returns the rules that close the windows of a queue with the given number of partitions.
 func (o *output) rules(partitions int) window.Rules {
 	return window.Rules{
@@ -168,6 +166,7 @@ type queueOutput struct {
 	lease      *commit.Lease
 	status     *status.Queue
 	partitions atomic.Int64 // at the last count
+	slow       atomic.Bool  // see stallWatch
 }
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.

@@ -28,7 +28,7 @@ type pipeline struct {
 func (p *pipeline) run(ctx context.Context) error {
 	memory := newReservation(p.queueOutput, p.cursor)
 	defer memory.releaseAll()
-	stalls := &stallWatch{out: p.output, memory: memory, cancel: p.cancel}
+	stalls := &stallWatch{out: p.queueOutput, memory: memory, cancel: p.cancel}
 	ctx = s3client.WithWatch(ctx, stalls.watch)
 	opts := p.commitOptions(p.cursor, memory, stalls)
 

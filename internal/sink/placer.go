@@ -248,7 +248,7 @@ func (p *placer) applyPlan(now placement.Instant) time.Duration {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.planner.Next(now, p.counts, placementInterval)
+	return p.planner.NextWakeup(now, p.counts, placementInterval)
 }
 
 // recount updates p.counts, and this sink's part of the process's load.

@@ -114,7 +114,7 @@ func (q *queueRunner) handleError(ctx context.Context, err error) retryDecision 
 	if errors.Is(err, errStalled) {
 		q.out.bucket.requestProbe()
 	}
-	if errors.Is(err, record.ErrStaleRef) && failures == 0 {
+	if failures == 0 && (errors.Is(err, record.ErrStaleRef) || errors.Is(err, commit.ErrWindowChanged)) {
 		return retryDecision{delay: 0}
 	}
 	return retryDecision{delay: q.backoff.Delay(failures)}

@@ -365,6 +365,9 @@ func (q *queueRunner) transition(event ownershipEvent) {
 func (q *queueRunner) transitionLocked(event ownershipEvent) {
 	placerExpectsHandoff := q.ownership.inHandoff() || event == handoffRequested
 	q.ownership = q.ownership.next(event)
+	if !q.ownership.isOwner() {
+		q.out.setSlow(false)
+	}
 	if placerExpectsHandoff && !q.ownership.inHandoff() && event != handoffFinished {
 		q.placer.cancelHandoff(q.name)
 	}

@@ -11,16 +11,17 @@ import (
 const stallTimeout = 2 * time.Second
 
 var errStalled = fmt.Errorf("the bucket took more than %v for a request while other sinks waited for memory; "+
-	"retrying with the memory for slow sinks: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
+	"retrying with a smaller share of the memory: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
 
 // stallWatch keeps the buckets that hang from delaying the other sinks (contract B10).
 //
 // If a request of a pipeline has taken longer than stallTimeout while another sink waits for
 // memory, the pipeline is cancelled and its sink counts as slow. Slow sinks share half of the
 // budget, and are not cancelled there, so a bucket that is merely slow still gets its windows. A
-// sink is no longer slow once it has committed a window without such a request.
+// sink is no longer slow once each of its cancelled queues has committed a window without such a
+// request, or has left this node.
 type stallWatch struct {
-	out     *output
+	out     *queueOutput
 	memory  *reservation
 	cancel  context.CancelCauseFunc // of the pipeline
 	stalled atomic.Bool             // a request has exceeded stallTimeout since the last commit
@@ -31,14 +32,15 @@ func (s *stallWatch) watch() (done func()) {
 	finished, finish := newLatch()
 	timer := time.AfterFunc(stallTimeout, func() {
 		s.stalled.Store(true)
-		for poll := time.Tick(stallTimeout / 8); !s.memory.revocable() || !s.out.shared.budget.OthersWaiting(s.out); {
+		poll := time.Tick(stallTimeout / 8)
+		for !s.memory.revocable() || !s.out.shared.budget.OthersWaiting(s.out.output) {
 			select {
 			case <-finished:
 				return
 			case <-poll:
 			}
 		}
-		s.out.slow.Store(true)
+		s.out.setSlow(true)
 		s.cancel(errStalled)
 	})
 	return func() {
@@ -50,6 +52,19 @@ func (s *stallWatch) watch() (done func()) {
 // committed is called after each commit.
 func (s *stallWatch) committed() {
 	if !s.stalled.Swap(false) {
-		s.out.slow.Store(false)
+		s.out.setSlow(false)
 	}
 }
+
+// setSlow records whether the queue makes its sink a slow one.
+func (o *queueOutput) setSlow(slow bool) {
+	switch was := o.slow.Swap(slow); {
+	case slow && !was:
+		o.slowQueues.Add(1)
+	case was && !slow:
+		o.slowQueues.Add(-1)
+	}
+}
+
+// Slow implements stages.SlowOwner.
+func (o *output) Slow() bool { return o.slowQueues.Load() > 0 }

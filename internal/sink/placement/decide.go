@@ -12,8 +12,8 @@ const (
 	maxClaimDelay      = 1500 * time.Millisecond // the limit for these and the jitter together
 )
 
-// Intervals between two polls of a lease. With pollIntervalPerLease, ten thousand entries cost no
-// more than a few.
+// Intervals between two polls of a lease. With pollIntervalPerLease, the rate of reads has a limit, however
+// many leases there are.
 const (
 	minPollInterval      = 500 * time.Millisecond
 	pollIntervalPerLease = 2 * time.Millisecond
@@ -30,7 +30,7 @@ func (p *Planner) pollInterval() time.Duration {
 
 // Due returns the queues whose leases have to be polled now, sorted: each one after a
 // period, and before that those that may have expired and the one that was handed off. If any is
-// due, entries that are due soon come along, because entries are read together.
+// due, entries that are due soon are included, because entries are read together.
 func (p *Planner) Due(now Instant) []string {
 	var due, soon []string
 	period := p.pollInterval()
@@ -60,8 +60,8 @@ func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	return min(w.polledAt+period, max(w.expires, w.polledAt+overduePollInterval))
 }
 
-// Claims returns the queues to claim now, in this order, and marks them as claimed. Drop, ClaimLost
-// or Want has to follow for each.
+// Claims returns the queues to claim now, in this order, and marks them as claimed. The caller must
+// report the outcome of each with Drop, ClaimLost or Want.
 func (p *Planner) Claims(now Instant, counts Counts) []string {
 	if p.announcedAt == never {
 		return nil
@@ -117,8 +117,8 @@ func (p *Planner) claimTime(w *wantedQueue, counts Counts, ahead int) Instant {
 	return max(max(w.freeSince, p.announcedAt)+wait, w.notBefore)
 }
 
-// Next returns when Claims or Due may have something new, at most limit from now.
-func (p *Planner) Next(now Instant, counts Counts, limit time.Duration) time.Duration {
+// NextWakeup returns when Claims or Due may have something new, at most limit from now.
+func (p *Planner) NextWakeup(now Instant, counts Counts, limit time.Duration) time.Duration {
 	next := now + limit
 	ahead := p.pendingClaims()
 	period := p.pollInterval()
@@ -177,7 +177,7 @@ func (p *Planner) rebalanceDelay() Instant {
 	return min(p.opts.TTL<<min(p.failedHandoffs, 16), max(p.opts.TTL, time.Hour))
 }
 
-// allNodesAlive reports whether all nodes that count have been heard from lately. One that has
+// allNodesAlive reports whether all live nodes have sent a recent heartbeat. One that has
 // missed two heartbeats is probably gone, and a queue handed off for it would have no owner.
 func (p *Planner) allNodesAlive(now Instant) bool {
 	for _, n := range p.nodes {
@@ -229,9 +229,9 @@ func (p *Planner) CancelHandoff(queue string) {
 	}
 }
 
-// Handoff is the queue that is being handed off, "" when there is none, and how long it has not
-// been released.
-func (p *Planner) Handoff(now Instant) (queue string, unreleased time.Duration) {
+// Handoff returns the queue that is being handed off, or "", and the time since that began if it
+// is not released yet.
+func (p *Planner) Handoff(now Instant) (queue string, elapsed time.Duration) {
 	if g := p.handoff; g.queue != "" && g.released == never {
 		return g.queue, now - g.started
 	}

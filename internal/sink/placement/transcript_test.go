@@ -44,7 +44,7 @@ func (w *testCluster) command(t *testing.T, d *datadriven.TestData) {
 		w.printf("looks at %s", strings.Join(m.poll(), " "))
 	case "step":
 		m.step()
-		next := m.planner.Next(w.now, m.size(), time.Minute)
+		next := m.planner.NextWakeup(w.now, m.size(), time.Minute)
 		w.printf("holds [%s] of %d nodes, share %d; next in %v",
 			strings.Join(m.holds(), " "), m.planner.NodeCount(), m.planner.Share(len(w.names)), next)
 	case "buffered":
