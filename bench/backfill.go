@@ -114,6 +114,9 @@ func (b *bench) repeat(ctx context.Context, trials []trial, builds []build) erro
 			break
 		}
 	}
+	if b.profile == "" || builds[0].name != measuredBuild {
+		return nil
+	}
 	return b.saveProfiles(ctx, trials)
 }
 
@@ -250,9 +253,6 @@ func (b *bench) noSinkTrial(name string) trial {
 // saveProfiles runs each backfill once more for -profile, since the length of a CPU profile must be
 // known in advance.
 func (b *bench) saveProfiles(ctx context.Context, trials []trial) error {
-	if b.profile == "" {
-		return nil
-	}
 	if err := os.MkdirAll(b.profile, 0o755); err != nil {
 		return err
 	}

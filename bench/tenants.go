@@ -14,7 +14,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 )
 
@@ -27,7 +27,6 @@ const (
 	healthyPhase   = 30 * time.Second
 	hangingPhase   = 80 * time.Second // includes the timeout of a hanging request, and its retry
 
-	hangingBucket     = "hangs"
 	controlPlaneToken = "the-control-plane-token-of-the-benchmark"
 
 	// A large window has 16 MiB of noise, which is 12 MiB when compressed.
@@ -48,24 +47,40 @@ func (noise) appendPayload(dst []byte, i int) []byte {
 	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), random), '"')
 }
 
-// hangingStore is a store that can stop responding to the uploads to hangingBucket. Probes still
+// hangingStore is a store in which a bucket stops responding to uploads at its first large one. If
+// it stopped earlier, small windows would hang and keep the large one from starting. Probes still
 // succeed, which is the worst case: the sink keeps starting windows, and they hold memory.
 type hangingStore struct {
 	store
-	hanging atomic.Bool
-	large   atomic.Int64 // uploads of a MiB or more that got no response
+	mu      sync.Mutex
+	hanging map[string]bool // by bucket
 }
 
 func (s *hangingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !s.hanging.Load() || r.Method != http.MethodPut || !strings.HasPrefix(r.URL.Path, "/"+hangingBucket+"/") {
-		s.store.ServeHTTP(w, r)
-		return
+	if r.Method == http.MethodPut {
+		bucket, _, _ := strings.Cut(r.URL.Path[1:], "/")
+		size, _ := io.Copy(io.Discard, r.Body) // a broken upload just counts as smaller
+		if s.hangs(bucket, size) {
+			<-r.Context().Done()
+			return
+		}
 	}
-	// The server notices a disconnect only after it has read the body.
-	if n, _ := io.Copy(io.Discard, r.Body); n >= 1<<20 {
-		s.large.Add(1)
+	s.store.ServeHTTP(w, r)
+}
+
+func (s *hangingStore) hangs(bucket string, uploadSize int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if bucket != benchBucket && uploadSize >= 1<<20 {
+		s.hanging[bucket] = true
 	}
-	<-r.Context().Done()
+	return s.hanging[bucket]
+}
+
+func (s *hangingStore) hangingBuckets() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.hanging)
 }
 
 // tenantLoad is a broker with many tenants.
@@ -81,7 +96,7 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 	if bin.name == baselineBuild {
 		return nil, nil // it may be older than tenants
 	}
-	s3 := &hangingStore{}
+	s3 := &hangingStore{hanging: map[string]bool{}}
 	s3.Server = httptest.NewServer(s3)
 	defer s3.Close()
 	dir, err := os.MkdirTemp(b.work, "tenants-")
@@ -102,40 +117,44 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 	}
 	defer p.kill()
 	load := &tenantLoad{process: p}
+	const healthyQueues = (tenantCount - hangingTenants) * tenantQueues
 
-	var phases []usage
-	for i, phase := range []struct {
-		name     string
-		prepare  func() error
-		duration time.Duration
-	}{
-		// The large pushes are also in the first phase, so that their memory does not count as the sinks'.
-		{name: "without sinks", duration: healthyPhase, prepare: func() error {
-			if err := load.provision(ctx); err != nil {
-				return err
-			}
-			return load.pushLarge(ctx)
-		}},
-		{name: "with sinks", duration: healthyPhase, prepare: func() error { return load.startSinks(ctx, s3.URL) }},
-		{name: "with hanging buckets", duration: hangingPhase, prepare: func() error {
-			s3.hanging.Store(true)
-			return load.pushLarge(ctx)
-		}},
-	} {
-		b.logf("%v %s", phase.duration, phase.name)
-		if err := phase.prepare(); err != nil {
-			return nil, err
-		}
-		u, err := load.run(ctx, phase.duration, min(i, 1)*(tenantCount-hangingTenants)*tenantQueues)
-		if err != nil {
-			return nil, err
-		}
-		phases = append(phases, u)
+	b.logf("%v without sinks", healthyPhase)
+	if err := load.provision(ctx); err != nil {
+		return nil, err
 	}
-	if s3.large.Load() == 0 {
-		return nil, errors.New("no large upload reached the hanging bucket, so the lag would prove nothing")
+	// The sinks start after these records. They keep the memory of large pushes out of the result.
+	if err := load.pushLarge(ctx); err != nil {
+		return nil, err
 	}
-	off, healthy, hanging := phases[0], phases[1], phases[2]
+	off, err := load.run(ctx, healthyPhase, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	b.logf("%v with sinks", healthyPhase)
+	if err := load.startSinks(ctx, s3.URL); err != nil {
+		return nil, err
+	}
+	healthy, err := load.run(ctx, healthyPhase, healthyQueues)
+	if err != nil {
+		return nil, err
+	}
+
+	b.logf("%v with hanging buckets", hangingPhase)
+	if err := load.pushLarge(ctx); err != nil {
+		return nil, err
+	}
+	hanging, err := load.run(ctx, hangingPhase, healthyQueues)
+	if err != nil {
+		return nil, err
+	}
+	if s3.hangingBuckets() == 0 {
+		return nil, errors.New("no large upload reached a bucket, so the lag would prove nothing")
+	}
+	b.report.notef("Large uploads hung in %d of %d buckets; any others were still waiting to start theirs.",
+		s3.hangingBuckets(), hangingTenants)
+
 	lagRow := func(name string, u usage) row {
 		r := row{
 			Name:      name,
@@ -189,7 +208,7 @@ func (l *tenantLoad) startSinks(ctx context.Context, endpoint string) error {
 	for i := range tenantCount {
 		bucket := benchBucket
 		if i < hangingTenants {
-			bucket = hangingBucket
+			bucket = fmt.Sprint("hangs-", i)
 		}
 		body := fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","bucket":%q,"pathStyle":true,"accessKey":"bench",`+
 			`"secretKey":"bench-secret","queues":"*","maxWindowMs":%d}`, endpoint, bucket, tenantWindow.Milliseconds())
