@@ -12,8 +12,8 @@ import (
 //
 //  1. The leader rejects new commands with ErrNoLeader, and finishes those in flight (Close). raft
 //     would fail them with an unknown outcome when it steps down.
-//  2. It transfers its leadership, and keeps rejecting commands until no more arrive (transferLeadership). If
-//     it closed a stream instead, the sender could not know whether its command was applied.
+//  2. It transfers its leadership, and keeps rejecting commands until no more arrive. If it closed
+//     a stream instead, the sender could not know whether its command was applied.
 //  3. The other nodes send rejected commands again, until the new leader accepts them (Propose).
 const (
 	// leaderWait is how long a command waits for a leader. It also covers the election after a
@@ -59,8 +59,8 @@ func (n *Node) knowsLeader() bool {
 	return leader != ""
 }
 
-// transferLeadership transfers the leadership of a stopping node. It then waits, for up to transferTimeout,
-// until there is a new leader and the other nodes have stopped sending commands here.
+// transferLeadership transfers the leadership of a stopping node. It then waits, for up to
+// transferTimeout, until there is a new leader and no more commands arrive from other nodes.
 func (n *Node) transferLeadership() {
 	if !n.tryTransferLeadership() {
 		return
