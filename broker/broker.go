@@ -188,6 +188,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.checkDiskSpace()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
+	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	if b.opts.UpgradeInterval > 0 {
 		b.loops.Go(func() { b.upgradeLoop(loopCtx) })
 	}
@@ -252,7 +253,8 @@ func (b *Broker) Close() error {
 // (raftnode.Node.Propose). While the disk has less than its reserve free, a push fails with
 // raftlog.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	if err := b.admit(kind); err != nil {
+	b.awaitClusterVersion(ctx, kind)
+	if err := b.admit(kind, body); err != nil {
 		return nil, err
 	}
 	select {
@@ -267,10 +269,34 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 	return response, err
 }
 
+// CatchUp waits until this node has applied every command whose result any node has returned so far
+// (raftnode.Node.LeaderApplied).
+func (b *Broker) CatchUp(ctx context.Context) error {
+	index, err := b.node.LeaderApplied(ctx)
+	if err != nil {
+		return err
+	}
+	return b.awaitState(ctx, func() bool { return b.state.Applied() >= index })
+}
+
+// awaitState waits until done reports true. It checks after each raft entry.
+func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
+	for !done() {
+		if changed := b.state.Changed(); !done() {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+	}
+	return nil
+}
+
 // admitForwarded checks a command forwarded by another node. In addition to admit, it rejects
 // commands that this node cannot decode.
 func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
-	if err := b.admit(kind); err != nil {
+	if err := b.admit(kind, body); err != nil {
 		return err
 	}
 	if err := state.Check(kind, body); err != nil {
@@ -280,11 +306,11 @@ func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
 }
 
 // admit rejects commands that this node may not propose now.
-func (b *Broker) admit(kind command.Kind) error {
+func (b *Broker) admit(kind command.Kind, body []byte) error {
 	switch {
 	case b.failure.Load() != nil:
 		return raftnode.ErrNoLeader
-	case kind == command.KindPush && b.space.full.Load():
+	case b.space.full.Load() && command.StoresMessages(kind, body):
 		return raftlog.ErrDiskFull
 	}
 	return b.checkClusterVersion(kind)

@@ -12,33 +12,47 @@ import (
 // upgradeLogInterval is how often a leader logs why it cannot raise the cluster version.
 const upgradeLogInterval = time.Minute
 
+// maxUpgradeWait limits how long a command waits for its cluster version.
+const maxUpgradeWait = 3 * time.Second
+
 // upgradeLoop raises the cluster version, one step at a time, whenever this node leads and all
 // members support the next one. It returns once the cluster has the highest version of this build.
 func (b *Broker) upgradeLoop(ctx context.Context) {
 	tick := time.NewTicker(b.opts.UpgradeInterval)
 	defer tick.Stop()
 	var logged time.Time
-	for {
+	for b.state.ClusterVersion() < command.MaxClusterVersion {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		next := b.state.ClusterVersion() + 1
-		if next > command.MaxClusterVersion {
-			return
-		}
-		if !b.node.IsLeader() {
-			continue
-		}
-		if err := b.node.RaiseClusterVersion(ctx, next); err == nil {
-			b.opts.Log.Info().Int("version", next).Msg("cluster version raised")
-		} else if now := b.opts.Now(); ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {
-			logged = now
-			b.opts.Log.Info().Int("version", next).AnErr("why", err).
-				Msg("waiting for all members to support the next cluster version")
+		for next := b.state.ClusterVersion() + 1; next <= command.MaxClusterVersion && b.node.IsLeader(); next++ {
+			err := b.node.RaiseClusterVersion(ctx, next)
+			if err == nil {
+				b.opts.Log.Info().Int("version", next).Msg("cluster version raised")
+				continue
+			}
+			if now := b.opts.Now(); ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {
+				logged = now
+				b.opts.Log.Info().Int("version", next).AnErr("why", err).
+					Msg("waiting for all members to support the next cluster version")
+			}
+			break
 		}
 	}
+}
+
+// awaitClusterVersion gives a cluster that has just started the time to reach the version that a
+// kind of command needs.
+func (b *Broker) awaitClusterVersion(ctx context.Context, kind command.Kind) {
+	supported := func() bool { return b.state.ClusterVersion() >= kind.ClusterVersion() }
+	if supported() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(3*b.opts.UpgradeInterval, maxUpgradeWait))
+	defer cancel()
+	_ = b.awaitState(ctx, supported) // checkClusterVersion reports the failure
 }
 
 // checkClusterVersion rejects a kind of command that some member may not be able to apply.

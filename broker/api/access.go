@@ -13,7 +13,8 @@ const (
 	AccessPublic    Access = "public" // needs no credentials
 	AccessReadOnly  Access = "read-only"
 	AccessWriteOnly Access = "write-only"
-	AccessReadWrite Access = "read-write" // includes read-only and write-only
+	AccessConsume   Access = "consume"    // pop, ack and extend
+	AccessReadWrite Access = "read-write" // includes the three above
 	AccessAdmin     Access = "admin"      // includes all levels
 )
 
@@ -38,8 +39,8 @@ type Principal struct {
 	Subject string
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
-	// PushBlocked denies the KV operations that store data. Only the handler can tell them from
-	// reads and deletes; the proxy itself rejects pushes.
+	// PushBlocked denies the KV operations and transactions that store data. Only the handler can
+	// tell them from others; the proxy itself rejects pushes.
 	PushBlocked bool
 }
 
@@ -48,7 +49,7 @@ func (p Principal) Allows(level Access) bool {
 	switch level {
 	case AccessPublic:
 		return true
-	case AccessReadOnly, AccessWriteOnly:
+	case AccessReadOnly, AccessWriteOnly, AccessConsume:
 		return slices.Contains(p.Levels, level) || p.Allows(AccessReadWrite)
 	case AccessReadWrite:
 		return slices.Contains(p.Levels, level) || p.Allows(AccessAdmin)

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"sync"
@@ -26,6 +27,8 @@ type Broker interface {
 	// wraps sinkapi.ErrOutcomeUnknown means that the command may have been applied; any other error
 	// means that it was not.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
+	// CatchUp waits until this node has applied every command whose result any node has returned.
+	CatchUp(ctx context.Context) error
 	// State returns this node's applied state.
 	State() *state.State
 	// Log reads bodies for one tenant.
@@ -51,7 +54,7 @@ type Options struct {
 	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
 	// limit.
 	MaxQueues, MaxPartitions int
-	// MaxLongPolls is how many fetches may wait for records at once; 0 means no limit.
+	// MaxLongPolls is how many fetches and pops may wait for records at once; 0 means no limit.
 	MaxLongPolls int
 	// Memory is the memory limit of the process in bytes, or 0 if unknown.
 	Memory uint64
@@ -116,13 +119,17 @@ type server struct {
 
 	decoders  chan *decoder
 	creations *creationLimiter
-	longPolls atomic.Int64 // fetches that wait for records
+	leased    *leaseCache
+
+	longPolls   atomic.Int64  // fetches and pops that wait for records
+	discoveries atomic.Uint64 // makes pops by namespace or task take the queues in turn
 
 	started    time.Time
 	requests   atomic.Int64 // received requests
 	overloaded atomic.Int64 // requests rejected with 429
 	denied     atomic.Int64 // requests that were not authorized
 	messages   atomic.Int64 // stored messages
+	delivered  atomic.Int64 // messages in responses to pops
 
 	lastPlaintextWarning atomic.Int64 // Unix time in nanoseconds; 0: never
 }
@@ -143,6 +150,7 @@ func New(opts Options) (http.Handler, error) {
 		writeBuffers: newMemoryBudget(opts.bodyMemory() / 2),
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
+		leased:       newLeaseCache(),
 		started:      opts.Now(),
 	}
 	metrics, err := s.gatherers()
@@ -164,6 +172,16 @@ func (s *server) ready() bool {
 	default:
 		return false
 	}
+}
+
+// propose proposes a command whose result has the type T.
+func propose[T any](ctx context.Context, s *server, kind command.Kind, body []byte) (T, error) {
+	applied, err := s.opts.Broker.Propose(ctx, kind, body)
+	result, ok := applied.(T)
+	if err == nil && !ok {
+		err = fmt.Errorf("%v: unexpected result type %T", kind, applied)
+	}
+	return result, err
 }
 
 // releaseMemory releases the shares of a request in all budgets.

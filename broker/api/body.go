@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 )
 
@@ -74,6 +75,10 @@ func (p *bufferPool) put(b []byte) {
 func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.ContentLength > s.opts.MaxBody {
 		return nil, s.bodyTooLarge()
+	}
+	if strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-queen-push") {
+		return nil, newError(codeEncoding,
+			"binary pushes and transactions are not supported: turn off the client options binary_push and push_compression")
 	}
 	encoding, err := contentEncoding(r)
 	if err != nil {

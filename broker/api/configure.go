@@ -29,14 +29,10 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 		return err
 	}
 	cmd.Tenant = callerOf(r.Context()).tenantID
-	applied, err := s.proposeConfigure(r.Context(), cmd)
+	meta, err := s.proposeConfigure(r.Context(), cmd)
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, cmd.Queue, "queue may have been configured")
 		return err
-	}
-	meta, ok := applied.(*state.QueueConfig)
-	if !ok {
-		return fmt.Errorf("configure: unexpected result type %T", applied)
 	}
 	s.logChange(r).Str("queue", meta.Name).Dict("options", nonDefaultOptions(meta)).Msg("queue configured")
 	if s.opts.Configured != nil {
@@ -59,20 +55,24 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 }
 
 // proposeConfigure proposes cmd, unless it would create a queue beyond the limit.
-func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (applied any, err error) {
-	missing := func(rd *state.Reader) state.Counts {
-		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
+func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (meta *state.QueueConfig, err error) {
+	err = s.creations.admit(ctx, missingQueue(cmd.Tenant, cmd.Queue), func(ctx context.Context) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
+		defer cancel()
+		meta, err = propose[*state.QueueConfig](ctx, s, command.KindConfigure, cmd.Append(nil))
+		return err
+	})
+	return meta, err
+}
+
+// missingQueue counts for a command that creates a queue if it does not exist.
+func missingQueue(tenant [16]byte, name string) func(*state.Reader) state.Counts {
+	return func(rd *state.Reader) state.Counts {
+		if _, ok := rd.Queue(tenant, name); ok {
 			return state.Counts{}
 		}
 		return state.Counts{Queues: 1}
 	}
-	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
-		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
-		defer cancel()
-		applied, err = s.opts.Broker.Propose(ctx, command.KindConfigure, cmd.Append(nil))
-		return err
-	})
-	return applied, err
 }
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or
@@ -87,6 +87,8 @@ func (s *server) warnIneffectiveOptions(r *http.Request, meta *state.QueueConfig
 			continue
 		case o.Number == command.OptEncryptionEnabled && s.opts.Key == nil:
 			text = plaintextWarning
+		case o.Number == command.OptCompletedRetentionSeconds && !meta.Bool(command.OptRetentionEnabled):
+			text = "stored; has no effect until retentionEnabled is set"
 		case spec.Implemented:
 			continue
 		}

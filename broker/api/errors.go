@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -41,6 +42,7 @@ const (
 	codeNoLeader       Code = "no_leader"
 	codeTimeout        Code = "timeout"
 	codeOutcomeUnknown Code = "outcome_unknown"
+	codeClusterVersion Code = "cluster_version"
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
 	codeBackupRunning  Code = "backup_running"
@@ -83,6 +85,7 @@ func errorTable() []errorSpec {
 		{codeTimeout, http.StatusServiceUnavailable, 1, "request timed out: try again"},
 		{codeOutcomeUnknown, http.StatusServiceUnavailable, 1,
 			"the outcome is unknown, it may have been stored: try again"},
+		{codeClusterVersion, http.StatusServiceUnavailable, 1, "not all nodes support this yet: upgrade them"},
 		{codeStorageFull, http.StatusInsufficientStorage, 0,
 			"disk full, nothing was stored: free up space in this node's data directory, then try again"},
 		{codeEncryption, http.StatusConflict, 0,
@@ -98,7 +101,7 @@ type Error struct {
 	Status     int
 	Text       string // human-readable message
 	RetryAfter int    // seconds; 0: no header
-	Reason     string // more specific code, only for KV routes
+	Reason     string // more specific code, for the routes of KV and timers
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
@@ -145,7 +148,7 @@ func asError(err error) *Error {
 	case errors.Is(err, raftnode.ErrNoLeader):
 		return newError(codeNoLeader, "")
 	case errors.Is(err, raftnode.ErrUnknownCommand):
-		return newError(codeInternal, err.Error())
+		return newError(codeClusterVersion, err.Error())
 	case errors.Is(err, raftnode.ErrTooLarge):
 		return newError(codeTooLarge, err.Error())
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
@@ -158,11 +161,15 @@ func asError(err error) *Error {
 type errorFormat uint8
 
 const (
-	formatStandard errorFormat = iota // {"error":text,"code":code}
-	formatKV                          // {"error":code,"reason":finer code,"detail":text}
-	formatPlain                       // {"error":text}
-	formatSystem                      // {"ok":false,"code":code,"error":text}
-	formatNoRoute                     // {"code":code,"error":text,"path":path}: 404 for an unknown path
+	formatStandard    errorFormat = iota // {"error":text,"code":code}
+	formatKV                             // {"error":code,"reason":finer code,"detail":text}
+	formatPlain                          // {"error":text}
+	formatSystem                         // {"ok":false,"code":code,"error":text}
+	formatNoRoute                        // {"code":code,"error":text,"path":path}: 404 for an unknown path
+	formatPop                            // formatStandard; a 400 also has "success":false,"messages":[]
+	formatTransaction                    // {"success":false,"reason":code,"error":text}
+	formatTimers                         // formatKV, with timers_bad_request for a 400
+	formatLocks                          // formatKV, with locks_bad_request for a 400
 )
 
 // write sends e in this format.
@@ -180,7 +187,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.Code == codePushBlocked { // clients know it in the format of the proxy
 		f = formatStandard
 	}
-	var resp any
+	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}
 	switch f {
 	case formatKV:
 		if e.Code != codeKVBadRequest && e.Code != codeKVError && e.Code != codeReadOnly && e.Code != codeTooLarge {
@@ -193,8 +200,18 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		resp = MembershipErrorResponse{Code: string(e.Code), Error: Text(e.Text)}
 	case formatNoRoute:
 		resp = NoRouteResponse{Code: e.Code, Error: Text(e.Text), Path: Text(rawPath(r.URL))}
-	default:
-		resp = ErrorResponse{Error: Text(e.Text), Code: e.Code}
+	case formatPop:
+		if e.Status == http.StatusBadRequest {
+			resp = PopErrorResponse{Error: Text(e.Text), Code: e.Code, Messages: []any{}}
+		}
+	case formatTransaction:
+		resp = RollbackResponse{Reason: cmp.Or(e.Reason, string(e.Code)), Error: Text(e.Text)}
+	case formatTimers, formatLocks:
+		code := e.Code
+		if e.Status == http.StatusBadRequest {
+			code = map[errorFormat]Code{formatTimers: "timers_bad_request", formatLocks: "locks_bad_request"}[f]
+		}
+		resp = KVErrorResponse{Error: code, Reason: cmp.Or(e.Reason, string(e.Code)), Detail: Text(e.Text)}
 	}
 	_ = writeJSON(w, e.Status, resp) // encoding strings cannot fail
 }

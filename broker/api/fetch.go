@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +9,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/broker/watch"
 	"queen/internal/jsontext"
 	"queen/internal/record"
 )
@@ -29,6 +29,7 @@ type fetchCursor struct {
 	low, high int64           // lowest readable offset; offset of the next write
 	appends   []record.Header // listed but not read yet
 	next      int64           // offset after them
+	ts        record.Micros   // of the last append that was listed; 0 if there was none
 	errCode   string          // error code of the entry
 }
 
@@ -43,7 +44,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 	if err != nil {
 		return err
 	}
-	cursors, err := s.waitForRecords(r.Context(), f)
+	cursors, err := s.waitForRecords(r, f)
 	if err != nil {
 		return err
 	}
@@ -53,11 +54,12 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 	}
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(make([]byte, 0, 4096), `{"entries":[`...)
+	call := &fetchBudget{left: f.maxBytes}
 	for i := range cursors {
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if err := s.appendEntry(r, out, &f.entries[i], cursors[i], held); err != nil {
+		if err := s.appendEntry(r, out, &f.entries[i], cursors[i], held, call); err != nil {
 			return s.abort(r, out, err)
 		}
 		if !out.flushIfFull() {
@@ -71,34 +73,33 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 
 // waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
 // up.
-func (s *server) waitForRecords(ctx context.Context, f *fetchRequest) ([]fetchCursor, error) {
-	timeout := time.NewTimer(time.Duration(f.waitMs) * time.Millisecond)
-	defer timeout.Stop()
-	for first := true; ; first = false {
-		changed := s.opts.Broker.State().Changed() // before the look-up, so that no change is missed
-		cursors, size, err := s.openCursors(callerOf(ctx).tenantID, f)
-		if err != nil || f.waitMs == 0 || size < 0 || size >= f.minBytes {
+func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor, error) {
+	tenant := callerOf(r.Context()).tenantID
+	poll := s.newLongPoll(r, time.Duration(f.waitMs)*time.Millisecond)
+	defer poll.close()
+	for {
+		cursors, size, err := s.openCursors(tenant, f)
+		if err != nil || size < 0 || size >= f.minBytes || poll.isOver() {
 			return cursors, err
 		}
-		// A waiting fetch occupies a connection, and some must remain for other requests. The
-		// embedded proxy has its own connections and its own limit.
-		if first && ctx.Value(principalKey{}) == nil {
-			defer s.longPolls.Add(-1)
-			if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
-				return nil, newError(codeOverloaded, fmt.Sprintf(
-					"%d fetches are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
-			}
-		}
-		select {
-		case <-changed:
-		case <-timeout.C:
-			return cursors, nil
-		case <-s.opts.Stop:
-			return cursors, nil
-		case <-ctx.Done():
-			return cursors, nil
+		if poll.waiter == nil { // then look again, so that no change is missed
+			poll.waiter = s.opts.Broker.State().Watches().Watch(f.watchKeys(tenant)...)
+			defer poll.waiter.Stop()
+		} else if woken, err := poll.wait(); !woken {
+			return cursors, err
 		}
 	}
+}
+
+// watchKeys returns what a fetch waits for: appends to its partitions, and deletes of their queues.
+func (f *fetchRequest) watchKeys(tenant [16]byte) (keys []watch.Key) {
+	for i, e := range f.entries {
+		keys = append(keys, watch.Key{Tenant: tenant, Queue: e.queue, Partition: e.partition})
+		if i == 0 || e.queue != f.entries[i-1].queue {
+			keys = append(keys, watch.Key{Tenant: tenant, Queue: e.queue})
+		}
+	}
+	return keys
 }
 
 // maxCachedAppends is how many listed appends of a fetch are kept until their entries are written,
@@ -138,6 +139,7 @@ func (s *server) openCursors(tenant [16]byte, f *fetchRequest) (cursors []fetchC
 			cur.appends = slices.Clone(cur.appends[:cached])
 			last := cur.appends[cached-1]
 			cur.next = last.Base + int64(last.Count)
+			cur.ts = last.TS
 		}
 	}
 	if failed {
@@ -195,22 +197,36 @@ func (cur *fetchCursor) appendBounds(b []byte) []byte {
 // approximate size: each record counts its weight without the fixed part.
 func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error) {
 	cur.appends = cur.appends[:0]
-	for cur.next < cur.high && size < bytes && records > 0 {
-		h, ok, err := cur.view.Find(cur.part, cur.next)
+	isDone := func() bool { return cur.next >= cur.high || size >= bytes || records <= 0 }
+	if isDone() {
+		return 0, nil
+	}
+	if cur.ts == 0 {
+		h, _, err := cur.view.Find(cur.part, cur.next)
 		if err != nil {
 			return 0, err
 		}
-		if !ok { // offsets have no gaps below the high watermark
-			return 0, fmt.Errorf("offset %d of partition %d: %w", cur.next, cur.part, record.ErrCorrupt)
+		cur.ts = h.TS
+	}
+	for h, err := range cur.view.Appends(cur.part, cur.ts, cur.next) {
+		if err != nil {
+			return 0, err
+		}
+		if h.Base > cur.next {
+			break
 		}
 		wanted := h.Base + int64(h.Count) - cur.next
 		recordBytes := int64(h.Weight)/int64(h.Count) - recordOverhead
 		size += max(recordBytes, 1) * wanted
 		records -= wanted
 		cur.next += wanted
-		cur.appends = append(cur.appends, h)
+		cur.ts = h.TS
+		if cur.appends = append(cur.appends, h); isDone() {
+			return size, nil
+		}
 	}
-	return size, nil
+	// Offsets have no gaps below the high watermark.
+	return 0, fmt.Errorf("offset %d of partition %d: %w", cur.next, cur.part, record.ErrCorrupt)
 }
 
 // recordOverhead is the fixed part that record.Weight adds to every record.
@@ -219,33 +235,44 @@ const recordOverhead = 64
 // errEntryFull stops reading when an entry has reached its limits.
 var errEntryFull = errors.New("entry is full")
 
-// readMemory returns the memory in bytes that reading the listed appends takes. An encrypted
-// payload is decrypted as a whole.
+// readMemory returns the memory in bytes that reading the listed appends takes. It allows for the
+// appends that are listed next, so that the fetch rarely waits a second time.
 func (cur *fetchCursor) readMemory(maxBytes int) int {
-	var total, largest, encrypted int
+	total := 0
 	for _, h := range cur.appends {
 		total += int(h.Ref.Len)
-		largest = max(largest, int(h.Ref.Len))
-		if h.Flags&record.FlagEncrypted != 0 {
-			encrypted = max(encrypted, int(h.Ref.Len))
-		}
 	}
-	// Allow for the appends that are listed next, so that the fetch rarely waits a second time.
 	first := cur.appends[0].Base
 	batches := int(min((cur.high-first)/(cur.next-first), maxFetchRecords))
-	total = max(total, min(batches*total, maxBytes))
-	return segment.ReadBufferSize(total, largest) + encrypted + len(cur.appends)*appendMemory
+	return appendsMemory(cur.appends, min(batches*total, maxBytes))
+}
+
+// fetchBudget is what remains of the maxBytes of a whole fetch. Its first record is returned
+// whatever its size.
+type fetchBudget struct {
+	left    int64
+	started bool
+}
+
+// take reports whether a payload fits. After one that does not, none does.
+func (b *fetchBudget) take(size int) bool {
+	fits := !b.started || int64(size) <= b.left
+	b.started = true
+	b.left -= int64(size)
+	return fits
 }
 
 // appendEntry writes one entry. held is the memory in bytes that the fetch holds for all entries.
 // cur is a copy, so that the appends that it lists are not kept after the entry.
-func (s *server) appendEntry(r *http.Request, out *stream, e *fetchEntry, cur fetchCursor, held int) error {
+func (s *server) appendEntry(
+	r *http.Request, out *stream, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
+) error {
 	ctx := r.Context()
 	out.buf = appendMember(append(out.buf, '{'), "queue", e.queue)
 	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
-	rw := recordWriter{out: out, entry: e}
-	for len(cur.appends) > 0 {
+	rw := recordWriter{out: out, entry: e, call: call}
+	for len(cur.appends) > 0 && call.left > 0 {
 		if err := s.reserveResponse(r, held+cur.readMemory(e.maxBytes)); err != nil {
 			return err
 		}
@@ -255,7 +282,7 @@ func (s *server) appendEntry(r *http.Request, out *stream, e *fetchEntry, cur fe
 			break
 		}
 		if err == nil {
-			_, err = cur.listAppends(int64(e.maxBytes-rw.size), int64(maxFetchRecords-rw.n))
+			_, err = cur.listAppends(min(int64(e.maxBytes-rw.size), call.left), int64(maxFetchRecords-rw.n))
 		}
 		if err != nil {
 			return fmt.Errorf("fetch %s/%s at %d: %w", e.queue, e.partition, e.offset, err)
@@ -269,6 +296,7 @@ func (s *server) appendEntry(r *http.Request, out *stream, e *fetchEntry, cur fe
 type recordWriter struct {
 	out   *stream
 	entry *fetchEntry
+	call  *fetchBudget
 	n     int // records written
 	size  int // payload bytes written
 }
@@ -282,7 +310,8 @@ func (rw *recordWriter) append(_ int, body record.Body) error {
 			return err
 		case rec.Offset < rw.entry.offset:
 			continue
-		case rw.n == maxFetchRecords || rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes:
+		case rw.n == maxFetchRecords || rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes,
+			!rw.call.take(len(rec.Payload)):
 			return errEntryFull
 		}
 		if rw.n > 0 {

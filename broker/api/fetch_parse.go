@@ -3,6 +3,7 @@ package api
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"queen/internal/jsontext"
@@ -29,17 +30,19 @@ type fetchRequest struct {
 	entries  []fetchEntry
 	waitMs   int64
 	minBytes int64
+	maxBytes int64 // for the payloads of all entries
 }
 
 // parseFetch parses the body of a fetch. Every error is an *Error.
 func parseFetch(body []byte) (*fetchRequest, error) {
-	f := &fetchRequest{minBytes: 1}
-	fields := map[string]*int64{"maxWaitMs": &f.waitMs, "minBytes": &f.minBytes}
+	f := &fetchRequest{minBytes: 1, maxBytes: math.MaxInt64}
+	fields := map[string]*int64{"maxWaitMs": &f.waitMs, "minBytes": &f.minBytes, "maxBytes": &f.maxBytes}
 	if err := parseEntries(body, fields, f.parseEntry); err != nil {
 		return nil, err
 	}
 	f.waitMs = min(max(f.waitMs, 0), maxWaitMillis)
-	f.minBytes = min(f.minBytes, maxFetchBytes)
+	f.maxBytes = max(f.maxBytes, 1)
+	f.minBytes = min(f.minBytes, maxFetchBytes, f.maxBytes)
 	return f, nil
 }
 
@@ -73,14 +76,7 @@ func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.
 	if err == nil && !seen {
 		err = &jsontext.Error{Offset: 0, Reason: "entries is missing"}
 	}
-	if err == nil {
-		return nil
-	}
-	var e *Error
-	if errors.As(err, &e) {
-		return e
-	}
-	return badBody(err)
+	return asBadBody(err)
 }
 
 func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {

@@ -76,6 +76,8 @@ func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 	return results[0], nil
 }
 
+func (d *fakeBroker) CatchUp(context.Context) error { return nil }
+
 func (d *fakeBroker) State() *state.State     { return d.st }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
@@ -92,43 +91,42 @@ func outcomeMemory(outcome *kv.Outcome) (size int) {
 
 // runKV proposes a batch and waits until it is applied. Reads go through the log too, which makes
 // them linearizable.
-//
-// Clients can read the sink's leases, intents and pointers but never write them, even while the
-// sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
-// lake.
 func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
-	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
-	if slices.ContainsFunc(ops, stores) && callerOf(r.Context()).PushBlocked {
-		return nil, newError(codePushBlocked, "")
-	}
-	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
-	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
-		return nil, newError(codeStorageFull, "")
-	}
-	for i := range ops {
-		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
-			e := newError(codeReadOnly, "")
-			e.Reason = "kv_sink_namespace"
-			return nil, e
-		}
-	}
-	// Once the batch is applied, it is too late to reject it.
-	if err := s.reserveResponse(r, maxOutcomeMemory(ops)); err != nil {
+	if err := s.admitKV(r, ops); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
 	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
-	applied, err := s.opts.Broker.Propose(ctx, command.KindKV, cmd.Append(nil))
-	if err != nil {
-		return nil, err
+	out, err := propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
+	if err == nil {
+		s.responses.shrink(r, s.responseShare(outcomeMemory(out)))
 	}
-	out, ok := applied.(*kv.Outcome)
-	if !ok || out.Conflict == nil && len(out.Results) != len(ops) {
-		return nil, fmt.Errorf("kv: unexpected result type %T", applied)
+	return out, err
+}
+
+// admitKV checks that the caller may run a batch, and reserves the memory for its outcome.
+//
+// Clients can read the sink's leases, intents and pointers but never write them, even while the
+// sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
+// lake.
+func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
+	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
+	if slices.ContainsFunc(ops, stores) && callerOf(r.Context()).PushBlocked {
+		return newError(codePushBlocked, "")
 	}
-	s.responses.shrink(r, s.responseShare(outcomeMemory(out)))
-	return out, nil
+	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
+	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
+		return newError(codeStorageFull, "")
+	}
+	for i := range ops {
+		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {
+			e := newError(codeReadOnly, "")
+			e.Reason = "kv_sink_namespace"
+			return e
+		}
+	}
+	return s.reserveResponse(r, maxOutcomeMemory(ops)) // once the batch is applied, it is too late
 }
 
 func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {

@@ -10,6 +10,11 @@ import (
 // writeResult writes the response to one operation. Values are copied unchanged.
 func (s *stream) writeResult(index int, r *kv.Result) {
 	s.buf = appendInt(append(s.buf, `{"index":`...), int64(index))
+	s.writeResultMembers(r)
+}
+
+// writeResultMembers writes the rest of a result after its index, up to the closing brace.
+func (s *stream) writeResultMembers(r *kv.Result) {
 	s.buf = appendMember(append(s.buf, ','), "op", r.Kind.String())
 	switch r.Kind {
 	case kv.Get:

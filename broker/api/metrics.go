@@ -67,6 +67,9 @@ func (s *server) lastMetrics() collector {
 		newMetric(prometheus.CounterValue, "queen_messages_pushed_total",
 			"Messages stored by pushes to this node, without duplicates.",
 			func(raftnode.Status) float64 { return float64(s.messages.Load()) }),
+		newMetric(prometheus.CounterValue, "queen_messages_popped_total",
+			"Messages that this node has delivered to consumers, including redeliveries.",
+			func(raftnode.Status) float64 { return float64(s.delivered.Load()) }),
 		newMetric(prometheus.GaugeValue, "queen_raft_leader", "1 while this node leads the cluster.",
 			func(st raftnode.Status) float64 { return boolToFloat(st.Role == "leader") }),
 		newMetric(prometheus.GaugeValue, "queen_raft_safe_lag_seconds",
@@ -122,7 +125,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 func (s *server) gatherers() ([]prometheus.Gatherer, error) {
 	first := prometheus.NewRegistry()
 	last := prometheus.NewRegistry()
-	if err := errors.Join(first.Register(s.firstMetrics()), last.Register(s.lastMetrics())); err != nil {
+	err := errors.Join(
+		first.Register(s.firstMetrics()), last.Register(s.lastMetrics()), last.Register(groupCollector{server: s}))
+	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
 	return slices.Concat([]prometheus.Gatherer{first}, s.opts.Gatherers, []prometheus.Gatherer{last}), nil

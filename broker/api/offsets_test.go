@@ -63,7 +63,7 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 // the listing.
 func TestDetailPages(t *testing.T) {
 	f := newFixture(t, nil)
-	n := detailPageSize*2 + 7
+	n := 512*2 + 7
 	var items []string
 	for i := range n {
 		items = append(items, fmt.Sprintf(`{"queue":"q","partition":"p%d","payload":1}`, i))

@@ -58,12 +58,16 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	if err != nil {
 		return err
 	}
+	s.countPushed(p, result)
+	return p.render(out, &s.buffers, ids, result)
+}
+
+func (s *server) countPushed(p *pushRequest, result *state.PushResult) {
 	stored := len(p.items)
 	for _, a := range result.Appends {
 		stored -= len(a.Duplicates)
 	}
 	s.messages.Add(int64(stored)) // a single update: Prometheus treats any decrease as a reset
-	return p.render(out, &s.buffers, ids, result)
 }
 
 // countMissing returns how many queues and partitions the push would create.
@@ -84,52 +88,51 @@ func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	return missing
 }
 
-// proposePush stores a push. If the push is stale, because it was prepared for settings that have
-// changed, nothing was stored, and propose prepares it again. Before that it waits until this node
-// has applied something new: that is what made the push stale.
+// proposePush stores a push.
+func (s *server) proposePush(
+	ctx, request context.Context, p *pushRequest, ids idBatch,
+) (result *state.PushResult, err error) {
+	err = s.retryStale(ctx, request, func(ctx context.Context) (stale bool, err error) {
+		cmd, err := s.pushCommand(p, ids)
+		if err == nil {
+			result, err = s.submitPush(ctx, cmd)
+		}
+		return err == nil && result.Stale, err
+	})
+	return result, err
+}
+
+// retryStale calls attempt to prepare and propose a command with messages. If that is stale, because
+// it was prepared for settings that have changed, nothing was stored, and attempt is called again.
+// Before that it waits until this node has applied something new: that is what made it stale.
 //
 // ctx may outlast the request, but nothing is proposed again once the request has ended.
-func (s *server) proposePush(ctx, request context.Context, p *pushRequest, ids idBatch) (*state.PushResult, error) {
+func (s *server) retryStale(ctx, request context.Context, attempt func(context.Context) (stale bool, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
 		changed := s.opts.Broker.State().Changed()
-		cmd, err := s.pushCommand(p, ids)
-		if err != nil {
-			return nil, err
+		if stale, err := attempt(ctx); !stale {
+			return err
 		}
-		applied, err := s.submitPush(ctx, cmd)
-		if err != nil {
-			return nil, err
+		select {
+		case <-changed:
+		case <-request.Done():
+			return request.Err()
+		case <-ctx.Done():
+			return ctx.Err()
 		}
-		result, ok := applied.(*state.PushResult)
-		switch {
-		case ok && result.Stale:
-			select {
-			case <-changed:
-				continue
-			case <-request.Done():
-				return nil, request.Err()
-			case <-ctx.Done():
-				return nil, ctx.Err()
-			}
-		case !ok || len(result.Appends) != len(p.groups):
-			return nil, fmt.Errorf("push: unexpected result type %T", applied)
-		}
-		return result, nil
 	}
 }
 
 // submitPush proposes a command from a pooled buffer and then releases the buffer. If the buffer is
 // too large for the pool, submit keeps no reference to it, so that it can be garbage-collected as
 // soon as the log has its own copy: storing and applying such a push is slow.
-func (s *server) submitPush(ctx context.Context, cmd []byte) (any, error) {
-	if cap(cmd) > maxPooledBuffer {
-		return s.opts.Broker.Propose(ctx, command.KindPush, cmd)
+func (s *server) submitPush(ctx context.Context, cmd []byte) (*state.PushResult, error) {
+	if cap(cmd) <= maxPooledBuffer {
+		defer s.buffers.put(cmd)
 	}
-	applied, err := s.opts.Broker.Propose(ctx, command.KindPush, cmd)
-	s.buffers.put(cmd)
-	return applied, err
+	return propose[*state.PushResult](ctx, s, command.KindPush, cmd)
 }
 
 // pushCommand encodes the push into a buffer of the pool.
@@ -216,13 +219,44 @@ type appendProgress struct {
 	next  int64 // offset of the next stored record
 }
 
-// render writes one element per item, in input order. A duplicate gets the id and offset of the
-// message that was stored first.
-func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, result *state.PushResult) error {
-	progress := make([]appendProgress, len(p.groups))
+// pushOutcomes yields what became of each item of a push, in input order.
+type pushOutcomes struct {
+	request  *pushRequest
+	ids      idBatch
+	progress []appendProgress
+	index    int
+}
+
+func newPushOutcomes(p *pushRequest, ids idBatch, result *state.PushResult) *pushOutcomes {
+	o := &pushOutcomes{request: p, ids: ids, progress: make([]appendProgress, len(p.groups))}
 	for i, a := range result.Appends {
-		progress[i] = appendProgress{dups: a.Duplicates, next: a.Base}
+		o.progress[i] = appendProgress{dups: a.Duplicates, next: a.Base}
 	}
+	return o
+}
+
+// next returns the next item. A duplicate gets the id and offset of the message that was stored
+// first.
+func (o *pushOutcomes) next() (it *pushItem, id [16]byte, offset int64, duplicate bool) {
+	it = &o.request.items[o.index]
+	t := &o.progress[it.group]
+	if duplicate = len(t.dups) > 0 && t.dups[0].Index == t.index; duplicate {
+		id = t.dups[0].ID
+		offset = t.dups[0].Offset
+		t.dups = t.dups[1:]
+	} else {
+		id = o.ids.at(o.index)
+		offset = t.next
+		t.next++
+	}
+	t.index++
+	o.index++
+	return it, id, offset, duplicate
+}
+
+// render writes one element per item, in input order.
+func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, result *state.PushResult) error {
+	outcomes := newPushOutcomes(p, ids, result)
 	names := make([][]byte, len(p.queues))
 	for i, q := range p.queues {
 		names[i] = jsontext.AppendQuoted(nil, q)
@@ -234,24 +268,11 @@ func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, resu
 	out.buf = append(buffers.getBounded(min(size, out.threshold+1024)), '[')
 	defer func() { buffers.put(out.buf) }()
 	for i := range p.items {
-		it := &p.items[i]
-		t := &progress[it.group]
-		id := ids.at(i)
-		offset := t.next
-		status := "queued"
-		if len(t.dups) > 0 && t.dups[0].Index == t.index {
-			id = t.dups[0].ID
-			offset = t.dups[0].Offset
-			status = "duplicate"
-			t.dups = t.dups[1:]
-		} else {
-			t.next++
-		}
-		t.index++
+		it, id, offset, duplicate := outcomes.next()
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		out.buf = p.appendItemResult(out.buf, i, id, it, names[p.groups[it.group].queue], status, offset)
+		out.buf = p.appendItemResult(out.buf, i, id, it, names[p.groups[it.group].queue], duplicate, offset)
 		if !out.flushIfFull() {
 			return nil // the client has disconnected; the push is stored
 		}
@@ -262,21 +283,27 @@ func (p *pushRequest) render(out *stream, buffers *bufferPool, ids idBatch, resu
 }
 
 func (p *pushRequest) appendItemResult(
-	b []byte, index int, id [16]byte, it *pushItem, queue []byte, status string, offset int64,
+	b []byte, index int, id [16]byte, it *pushItem, queue []byte, duplicate bool, offset int64,
 ) []byte {
 	b = appendInt(append(b, `{"index":`...), int64(index))
 	b = appendUUID(append(b, `,"message_id":"`...), id)
-	b = append(b, `","transaction_id":`...)
+	b = p.appendTransactionID(append(b, `","transaction_id":`...), it, id)
+	b = append(append(b, `,"queueName":`...), queue...)
+	if duplicate {
+		b = append(b, `,"status":"duplicate","offset":`...)
+	} else {
+		b = append(b, `,"status":"queued","offset":`...)
+	}
+	return append(appendInt(b, offset), '}')
+}
+
+// appendTransactionID appends the transaction id of an item with this message id, as a string.
+func (p *pushRequest) appendTransactionID(b []byte, it *pushItem, id [16]byte) []byte {
 	switch {
 	case it.tx.size == 0:
-		b = append(appendUUID(append(b, '"'), id), '"')
+		return append(appendUUID(append(b, '"'), id), '"')
 	case int(it.tx.offset) < len(p.body): // still as in the request, without escapes, so nothing needs to be escaped
-		b = append(append(append(b, '"'), p.bytes(it.tx)...), '"')
-	default:
-		b = jsontext.AppendQuoted(b, p.bytes(it.tx))
+		return append(append(append(b, '"'), p.bytes(it.tx)...), '"')
 	}
-	b = append(append(b, `,"queueName":`...), queue...)
-	b = append(append(append(b, `,"status":"`...), status...), '"')
-	b = appendInt(append(b, `,"offset":`...), offset)
-	return append(b, '}')
+	return jsontext.AppendQuoted(b, p.bytes(it.tx))
 }

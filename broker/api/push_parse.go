@@ -2,12 +2,12 @@ package api
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 
 	"queen/broker/command"
+	"queen/broker/segment"
 	"queen/internal/jsontext"
 	"queen/internal/record"
 )
@@ -121,14 +121,7 @@ func (p *pushRequest) parse(body []byte) error {
 	if err == nil && !seen {
 		err = &jsontext.Error{Offset: 0, Reason: "items is missing"}
 	}
-	if err != nil {
-		var e *Error
-		if errors.As(err, &e) {
-			return e
-		}
-		return badBody(err)
-	}
-	return nil
+	return asBadBody(err)
 }
 
 // A request that had more items or groups than this is not reused for the next push.
@@ -235,6 +228,10 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	}
 	p.queueText = f.queue.Text
 	p.partitionText = f.partition.Text
+	// Grow to the estimated total: repeated doubling would allocate several times as much.
+	if done := c.Offset(); len(p.items) == cap(p.items) {
+		p.items = slices.Grow(p.items, len(p.items)*(len(p.body)-done)/done+1)
+	}
 	p.addItem(&it, f.payload.HasLineBreaks)
 	return nil
 }
@@ -266,13 +263,19 @@ func (p *pushRequest) addItem(it *pushItem, hasLineBreaks bool) {
 	if hasLineBreaks {
 		g.flags |= record.FlagLineBreaks
 	}
-	// Grow to the estimated total: repeated doubling would allocate several times as much.
-	if len(p.items) == cap(p.items) {
-		all := len(p.body)
-		done := p.cursor.Offset()
-		p.items = slices.Grow(p.items, len(p.items)*(all-done)/done+1)
-	}
 	p.items = append(p.items, *it)
+}
+
+// addMessage adds a message that is not in a request body, with the transaction id and trace of m.
+// It returns the index of its group.
+func (p *pushRequest) addMessage(queue, partition string, m segment.Message, payload jsontext.Value) (int, error) {
+	group, err := p.groupOf([]byte(queue), []byte(partition))
+	if err != nil {
+		return 0, err
+	}
+	it := pushItem{payload: p.storeExtra(payload.Text), tx: p.storeExtra(m.TxID), trace: p.storeExtra(m.Trace), group: group}
+	p.addItem(&it, payload.HasLineBreaks)
+	return int(group), nil
 }
 
 func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {

@@ -6,13 +6,11 @@ import (
 	"net/http"
 
 	"queen/broker/command"
+	"queen/broker/consume"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/record"
 )
-
-// countPageSize is how many partitions are counted per lock of the state.
-const countPageSize = 4096
 
 // handleListQueues serves GET /api/v1/resources/queues: all queues in creation order. With
 // ?stats=lanes only partitions are counted.
@@ -46,37 +44,38 @@ func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []st
 		var element any
 		if summaryOnly {
 			element = s.queueSummary(q.meta, q.partitions)
-		} else if element, err = s.queueInfo(q.meta, q.partitions); err != nil {
+		} else if element, err = s.queueInfo(r.Context(), q.meta, q.partitions); err != nil {
 			return s.abort(r, list.out, err)
 		}
 		if err := list.add(element); err != nil {
 			return s.abort(r, list.out, err)
 		}
 	}
-	if err := list.finish(); err != nil {
-		return s.abort(r, list.out, err)
-	}
-	return nil
+	return s.finishList(r, list, nil)
 }
 
-// countMessages returns how many messages and segments a queue has. It reads one page of partitions
-// at a time.
-func (s *server) countMessages(id record.QueueID) (messages, segments int64, err error) {
-	after := record.PartitionID(0)
-	more := true
-	for more && err == nil {
-		err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-			var page []state.Partition
-			page, more = rd.Partitions(id, after, record.Beginning, countPageSize)
-			for _, p := range page {
-				messages += p.Next - p.Start
-				after = p.ID
-			}
-			segments = int64(rd.Segments(id).NumSegments())
-			return nil
-		})
-	}
-	return messages, segments, err
+// queueSnapshot is what the queue routes show besides the partitions.
+type queueSnapshot struct {
+	view        segment.View
+	slowest     string // the group that is furthest behind
+	oldest      *Backlog
+	deadLetters int64
+}
+
+func (s *server) snapshotQueue(id record.QueueID) (q queueSnapshot, err error) {
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if _, ok := rd.QueueByID(id); ok {
+			q.view = rd.Segments(id)
+			q.slowest, q.oldest = slowestGroup(rd, id)
+			q.deadLetters = rd.Consumers(id).NumDeadLetters()
+		}
+		return nil
+	})
+	return q, err
+}
+
+func (l *lag) stats() MessageStats {
+	return MessageStats{Total: l.total, Pending: l.open - l.leased, Processing: l.leased, Completed: l.total - l.open}
 }
 
 func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSummary {
@@ -89,11 +88,16 @@ func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSumm
 	}
 }
 
-func (s *server) queueInfo(meta *state.QueueConfig, partitions int) (QueueInfo, error) {
-	messages, segments, err := s.countMessages(meta.ID)
+func (s *server) queueInfo(ctx context.Context, meta *state.QueueConfig, partitions int) (QueueInfo, error) {
+	q, err := s.snapshotQueue(meta.ID)
 	if err != nil {
 		return QueueInfo{}, err
 	}
+	l, err := s.measureLag(ctx, meta.ID, q.slowest)
+	if err != nil {
+		return QueueInfo{}, err
+	}
+	stats := l.stats()
 	return QueueInfo{
 		ID:         s.queueUUID(meta),
 		Name:       Text(meta.Name),
@@ -102,116 +106,95 @@ func (s *server) queueInfo(meta *state.QueueConfig, partitions int) (QueueInfo, 
 		Task:       Text(meta.Task),
 		Storage:    "segments",
 		Partitions: partitions,
-		Segments:   SegmentCounts{Segments: segments, Messages: messages},
-		Messages:   MessageCounts{Total: messages, Pending: messages},
-		Options:    encodeOptions(meta),
-		CreatedAt:  meta.Created.ISO(),
+		Segments:   SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: l.total},
+		Messages: MessageCounts{
+			Total:      stats.Total,
+			Pending:    stats.Pending,
+			Processing: stats.Processing,
+			Completed:  stats.Completed,
+			DeadLetter: q.deadLetters,
+		},
+		Options:   encodeOptions(meta),
+		CreatedAt: meta.Created.ISO(),
 	}, nil
 }
-
-// detailPageSize is how many partitions are read per lock of the state. They are looked up and
-// written after the lock is released. A page is a small response, which needs no reservation.
-const detailPageSize = smallResponse / partitionMemory
 
 // handleQueueDetail serves GET /api/v1/resources/queues/:queue: one queue with all its partitions,
 // in creation order.
 func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, params []string) error {
 	var meta *state.QueueConfig
-	var segments int64
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
 		if meta, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0]); !ok {
 			return newError(codeNotFound, "Queue not found")
 		}
-		segments = int64(rd.Segments(meta.ID).NumSegments())
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+	q, err := s.snapshotQueue(meta.ID)
+	if err != nil {
+		return err
+	}
 	resp := QueueDetailResponse{
-		ID:        s.queueUUID(meta),
-		Name:      Text(meta.Name),
-		Namespace: Text(meta.Namespace),
-		Task:      Text(meta.Task),
-		CreatedAt: meta.Created.ISO(),
-		Options:   encodeOptions(meta),
+		ID:                s.queueUUID(meta),
+		Name:              Text(meta.Name),
+		Namespace:         Text(meta.Namespace),
+		Task:              Text(meta.Task),
+		CreatedAt:         meta.Created.ISO(),
+		Options:           encodeOptions(meta),
+		OldestUncompleted: q.oldest,
 	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), &resp, "partitions")
 	if err != nil {
 		return err
 	}
-	messages, err := s.writePartitions(r.Context(), list, meta.ID)
-	if err != nil {
-		return s.abort(r, list.out, fmt.Errorf("partitions of queue %s: %w", meta.Name, err))
-	}
-	resp.Segments = SegmentCounts{Segments: segments, Messages: messages}
-	resp.Totals = MessageStats{Total: messages, Pending: messages}
-	if err := list.finish(); err != nil {
-		return s.abort(r, list.out, err)
-	}
-	return nil
-}
-
-// writePartitions writes the partitions of a queue and returns how many messages they hold.
-func (s *server) writePartitions(ctx context.Context, list *listStream, id record.QueueID) (messages int64, err error) {
-	clusterID, _ := s.opts.Broker.State().ClusterID()
-	after := record.PartitionID(0)
-	more := true
-	for more {
-		if err := ctx.Err(); err != nil { // the client has disconnected
-			return 0, err
-		}
-		var page []state.Partition
-		var view segment.View
-		err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-			page, more = rd.Partitions(id, after, record.Beginning, detailPageSize)
-			view = rd.Segments(id)
-			return nil
-		})
+	st := s.opts.Broker.State()
+	clusterID, _ := st.ClusterID()
+	var sum lag
+	err = st.ScanProgress(r.Context(), meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+		sum.add(p, progress)
+		info, err := newPartitionInfo(clusterID, p, progress, q.view)
 		if err != nil {
-			return 0, err
+			return fmt.Errorf("partition %q of queue %q: %w", p.Name, meta.Name, err)
 		}
-		for _, p := range page {
-			after = p.ID
-			info, err := newPartitionInfo(clusterID, p, view)
-			if err != nil {
-				return 0, fmt.Errorf("%s: %w", p.Name, err)
-			}
-			messages += info.Messages
-			if err := list.add(info); err != nil {
-				return 0, err
-			}
-		}
-	}
-	return messages, nil
+		return list.add(info)
+	})
+	resp.Segments = SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: sum.total}
+	resp.Totals = sum.stats()
+	resp.Totals.DeadLetter = q.deadLetters
+	return s.finishList(r, list, err)
 }
 
 // newPartitionInfo describes one partition. The search for its oldest message starts at the
 // partition's creation time, because no append has an earlier timestamp.
-func newPartitionInfo(clusterID [16]byte, p state.Partition, view segment.View) (PartitionInfo, error) {
-	messages := p.Next - p.Start
+func newPartitionInfo(
+	clusterID [16]byte, p state.Partition, progress consume.Progress, view segment.View,
+) (PartitionInfo, error) {
+	var l lag
+	l.add(p, progress)
 	info := PartitionInfo{
 		ID:        state.UUID(clusterID, state.KindPartition, uint64(p.ID)),
 		Name:      Text(p.Name),
 		CreatedAt: p.Created.ISO(),
-		Messages:  messages,
-		Stats:     MessageStats{Total: messages, Pending: messages},
+		Messages:  l.total,
+		Stats:     l.stats(),
+		Cursor:    CursorStats{TotalConsumed: l.total - l.open},
 	}
 	newest := p.Last.ISO()
 	if p.Last != 0 {
 		info.LastActivity = &newest
 	}
-	if messages > 0 {
+	if l.total > 0 {
 		h, ok, err := view.First(p.ID, p.Created, p.Start)
 		if err != nil {
 			return PartitionInfo{}, err
 		}
-		if !ok {
-			return PartitionInfo{}, fmt.Errorf("offset %d: %w", p.Start, record.ErrCorrupt)
+		info.OldestMessage = &newest // if it was pushed after the view was taken
+		if ok {
+			info.OldestMessage = new(h.TS.ISO())
 		}
-		oldest := h.TS.ISO()
-		info.OldestMessage = &oldest
 		info.NewestMessage = &newest
 	}
 	return info, nil
@@ -222,15 +205,11 @@ func newPartitionInfo(clusterID [16]byte, p state.Partition, view segment.View) 
 func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
-	applied, err := s.opts.Broker.Propose(ctx, command.KindDelete,
+	out, err := propose[*state.DeleteResult](ctx, s, command.KindDelete,
 		command.Delete{Tenant: callerOf(r.Context()).tenantID, Queue: params[0]}.Append(nil))
 	if err != nil {
 		s.logIfOutcomeUnknown(r, err, params[0], "queue may have been deleted")
 		return err
-	}
-	out, ok := applied.(*state.DeleteResult)
-	if !ok {
-		return fmt.Errorf("delete queue: unexpected result type %T", applied)
 	}
 	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(params[0])}
 	if out.Existed {

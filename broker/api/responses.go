@@ -18,6 +18,9 @@ type Text string
 // MarshalJSON implements json.Marshaler.
 func (t Text) MarshalJSON() ([]byte, error) { return jsontext.AppendQuoted(nil, string(t)), nil }
 
+// RawJSON is valid JSON text. nil is null.
+type RawJSON = json.RawMessage
+
 // Decimal is a number that is encoded with exactly three decimal places.
 type Decimal float64
 
@@ -117,10 +120,10 @@ type ConfigureResponse struct {
 // QueueListResponse is the body of GET /api/v1/resources/queues.
 type QueueListResponse struct {
 	Queues     []QueueInfo `json:"queues"`
-	KVRows     *int64      `json:"kvRows"`  // not tracked
-	KVBytes    *int64      `json:"kvBytes"` // not tracked
-	TimerRows  int64       `json:"timerRows"`
-	TimerBytes int64       `json:"timerBytes"`
+	KVRows     *int64      `json:"kvRows"`     // not tracked
+	KVBytes    *int64      `json:"kvBytes"`    // not tracked
+	TimerRows  *int64      `json:"timerRows"`  // not tracked
+	TimerBytes *int64      `json:"timerBytes"` // not tracked
 }
 
 // QueueInfo is one queue of a QueueListResponse.
@@ -145,7 +148,8 @@ type SegmentCounts struct {
 	Messages int64 `json:"messages"`
 }
 
-// MessageCounts counts messages by state. There are no consumers yet, so all are pending.
+// MessageCounts counts messages by their state for the group that is furthest behind. Without a
+// group, all are pending. Dead letters are those of all groups, and also count as completed.
 type MessageCounts struct {
 	Total      int64 `json:"total"`
 	Pending    int64 `json:"pending"`
@@ -181,6 +185,8 @@ type QueueDetailResponse struct {
 	Segments      SegmentCounts   `json:"segments"`
 	Totals        MessageStats    `json:"totals"`
 	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
+
+	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if there is none
 }
 
 // PartitionInfo is one partition of a QueueDetailResponse.
@@ -240,7 +246,15 @@ type ErrorResponse struct {
 	Code  Code `json:"code,omitempty"`
 }
 
-// KVErrorResponse is the error body of the KV routes.
+// PopErrorResponse is the body of a pop with invalid parameters.
+type PopErrorResponse struct {
+	Success  bool  `json:"success"` // always false
+	Error    Text  `json:"error"`
+	Code     Code  `json:"code"`
+	Messages []any `json:"messages"` // always empty
+}
+
+// KVErrorResponse is the error body of the routes of KV, timers and locks.
 type KVErrorResponse struct {
 	Error  Code   `json:"error"`
 	Reason string `json:"reason"` // a more specific code

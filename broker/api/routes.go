@@ -22,13 +22,44 @@ type Route struct {
 	handle      func(*server, http.ResponseWriter, *http.Request, []string) error
 }
 
-// Routes is the complete list of routes. HEAD is served wherever GET is.
+// Routes is the complete list of routes. HEAD is served wherever GET is, except for pops.
 func Routes() []Route {
 	return []Route{
 		{"POST", "/api/v1/push", AccessWriteOnly, ScopeTenant, formatStandard, (*server).handlePush},
 		{"POST", "/api/v1/fetch", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleFetch},
 		{"POST", "/api/v1/fetch/offsets", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleOffsets},
 		{"POST", "/api/v1/partitions/changed", AccessReadOnly, ScopeTenant, formatPlain, (*server).handleChanged},
+		{"GET", "/api/v1/pop", AccessConsume, ScopeTenant, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue", AccessConsume, ScopeTenant, formatPop, (*server).handlePop},
+		{"GET", "/api/v1/pop/queue/:queue/partition/:partition", AccessConsume, ScopeTenant, formatPop,
+			(*server).handlePop},
+		{"POST", "/api/v1/ack", AccessConsume, ScopeTenant, formatStandard, (*server).handleAck},
+		{"POST", "/api/v1/ack/batch", AccessConsume, ScopeTenant, formatStandard, (*server).handleAckBatch},
+		{"POST", "/api/v1/lease/:leaseId/extend", AccessConsume, ScopeTenant, formatStandard, (*server).handleExtend},
+		{"POST", "/api/v1/transaction", AccessReadWrite, ScopeTenant, formatTransaction, (*server).handleTransaction},
+		{"POST", "/api/v1/locks", AccessReadWrite, ScopeTenant, formatLocks, (*server).handleLocks},
+		{"POST", "/api/v1/timers", AccessWriteOnly, ScopeTenant, formatTimers, (*server).handleTimers},
+		{"GET", "/api/v1/timers/:queue", AccessReadOnly, ScopeTenant, formatTimers, (*server).handleListTimers},
+		{"GET", "/api/v1/timers/:queue/*key", AccessReadOnly, ScopeTenant, formatTimers, (*server).handleGetTimer},
+		{"DELETE", "/api/v1/timers/:queue/*key", AccessReadWrite, ScopeTenant, formatTimers,
+			(*server).handleCancelTimer},
+		{"GET", "/api/v1/dlq", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListLetters},
+		{"DELETE", "/api/v1/dlq", AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteLetters},
+		{"POST", "/api/v1/dlq/:id/replay", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleReplay},
+		{"GET", "/api/v1/messages", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListMessages},
+		{"GET", messagePath, AccessReadOnly, ScopeTenant, formatStandard, (*server).handleGetMessage},
+		{"DELETE", messagePath, AccessReadWrite, ScopeTenant, formatStandard, (*server).handleDeleteMessage},
+		{"POST", messagePath + "/retry", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleRetryMessage},
+		{"GET", "/api/v1/consumer-groups", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleListGroups},
+		{"GET", "/api/v1/consumer-groups/lagging", AccessReadOnly, ScopeTenant, formatStandard,
+			(*server).handleLagging},
+		{"GET", groupPath, AccessReadOnly, ScopeTenant, formatStandard, (*server).handleGetGroup},
+		{"DELETE", groupPath, AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
+		{"DELETE", groupPath + "/queues/:queue", AccessAdmin, ScopeTenant, formatStandard, (*server).handleDeleteGroup},
+		{"POST", groupPath + "/subscription", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleSeek},
+		{"POST", groupPath + "/queues/:queue/seek", AccessReadWrite, ScopeTenant, formatStandard, (*server).handleSeek},
+		{"POST", groupPath + "/queues/:queue/partitions/:partition/seek", AccessReadWrite, ScopeTenant, formatStandard,
+			(*server).handleSeek},
 		{"POST", "/api/v1/kv", AccessReadWrite, ScopeTenant, formatKV, (*server).handleKVBatch},
 		{"GET", "/api/v1/kv/:ns/*key", AccessReadOnly, ScopeTenant, formatKV, (*server).handleKVGet},
 		{"PUT", "/api/v1/kv/:ns/*key", AccessReadWrite, ScopeTenant, formatKV, (*server).handleKVPut},
@@ -39,6 +70,8 @@ func Routes() []Route {
 			(*server).handleQueueDetail},
 		{"DELETE", "/api/v1/resources/queues/:queue", AccessAdmin, ScopeTenant, formatPlain,
 			(*server).handleDeleteQueue},
+		{"GET", "/api/v1/resources/queues/:queue/depth", AccessReadOnly, ScopeTenant, formatPlain,
+			(*server).handleDepth},
 		{"GET", BackupPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleBackup},
 		{"GET", membershipPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMembership},
 		{"POST", membershipPath + "/learners", AccessAdmin, ScopeNode, formatStandard, (*server).handleAddLearner},
@@ -55,6 +88,11 @@ func Routes() []Route {
 		{"GET", "/", AccessPublic, ScopeTenant, formatStandard, (*server).handleRoot},
 	}
 }
+
+const (
+	groupPath   = "/api/v1/consumer-groups/:group"
+	messagePath = "/api/v1/messages/:partitionId/:transactionId"
+)
 
 // membershipPath is the prefix of the routes that manage nodes, not data.
 const membershipPath = "/api/v1/system/raft/membership"
@@ -132,7 +170,7 @@ func findRoute(routes []compiledRoute, method, path string) (*compiledRoute, []s
 		allow = append(allow, http.MethodHead)
 	}
 	slices.Sort(allow)
-	return nil, nil, allow
+	return nil, nil, slices.Compact(allow)
 }
 
 // matchPattern compares a pattern with an escaped path. It returns the parameters, still escaped.

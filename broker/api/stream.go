@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -114,13 +115,22 @@ func newListStream(out *stream, resp any, name string) (*listStream, error) {
 	if err != nil {
 		return nil, err
 	}
-	out.buf = append(head, l.key+"["...)
+	out.buf = append(append(out.buf, head...), l.key+"["...)
 	return l, nil
+}
+
+// newArrayStream returns a listStream for a response that is only a list.
+func newArrayStream(out *stream) *listStream {
+	out.buf = append(out.buf, '[')
+	return &listStream{out: out}
 }
 
 // encodeEnvelope returns the JSON text before and after the list. The key cannot match inside a
 // string, where its quotes would be escaped.
 func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
+	if l.resp == nil {
+		return nil, nil, nil
+	}
 	body, err := appendJSON(nil, l.resp)
 	if err != nil {
 		return nil, nil, err
@@ -132,26 +142,38 @@ func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
 	return head, tail, nil
 }
 
-// add writes one element. It fails if the client has disconnected.
-func (l *listStream) add(element any) (err error) {
-	if l.count > 0 {
+// next begins an element, which the caller writes to the returned stream.
+func (l *listStream) next() *stream {
+	if l.count++; l.count > 1 {
 		l.out.buf = append(l.out.buf, ',')
 	}
-	l.count++
-	if l.out.buf, err = appendJSON(l.out.buf, element); err != nil {
-		return err
-	}
 	l.out.flushIfFull()
-	return l.out.err
+	return l.out
 }
 
-// finish closes the list and writes the remaining fields.
-func (l *listStream) finish() error {
+// add writes one element. It fails if the client has disconnected.
+func (l *listStream) add(element any) (err error) {
+	out := l.next()
+	out.buf, err = appendJSON(out.buf, element)
+	return cmp.Or(err, out.err)
+}
+
+// close ends the list and writes the remaining fields.
+func (l *listStream) close() error {
 	_, tail, err := l.encodeEnvelope()
-	if err != nil {
+	l.out.buf = append(append(l.out.buf, ']'), tail...)
+	return err
+}
+
+// finishList completes a response, or aborts it if err is not nil. list is nil if it could not be
+// created.
+func (s *server) finishList(r *http.Request, list *listStream, err error) error {
+	if list == nil {
 		return err
 	}
-	l.out.buf = append(append(l.out.buf, ']'), tail...)
-	l.out.finish()
+	if err := cmp.Or(err, list.close()); err != nil {
+		return s.abort(r, list.out, err)
+	}
+	list.out.finish()
 	return nil
 }

@@ -30,6 +30,13 @@ const (
 	KindDelete    Kind = 7 // body: Delete
 	KindUpgrade   Kind = 8 // body: u32 cluster version
 	KindRecover   Kind = 9 // body: 16 bytes recovery ID
+
+	KindPop         Kind = 10 // body: Pop
+	KindAck         Kind = 11 // body: Ack
+	KindLease       Kind = 12 // body: Lease
+	KindGroup       Kind = 13 // body: Group
+	KindTransaction Kind = 14 // body: Transaction
+	KindFire        Kind = 15 // no body: pushes the messages of timers that are due
 )
 
 // Sizes, in bytes.
@@ -81,6 +88,18 @@ func (k Kind) String() string {
 		return "upgrade"
 	case KindRecover:
 		return "recover"
+	case KindPop:
+		return "pop"
+	case KindAck:
+		return "ack"
+	case KindLease:
+		return "lease"
+	case KindGroup:
+		return "group"
+	case KindTransaction:
+		return "transaction"
+	case KindFire:
+		return "fire"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

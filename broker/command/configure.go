@@ -80,7 +80,7 @@ func AppendOptions(dst []byte, options []Option) []byte {
 		case TypeInt:
 			dst = binary.BigEndian.AppendUint64(dst, uint64(o.Int))
 		case TypeBool:
-			dst = append(dst, boolByte(o.Bool))
+			dst = wire.AppendBool(dst, o.Bool)
 		case TypeString:
 			dst = wire.AppendString(dst, o.Str)
 		}
@@ -110,7 +110,7 @@ func ReadOptions(r *wire.Reader) []Option {
 		case TypeInt:
 			o.Int = r.I64()
 		case TypeBool:
-			o.Bool = readBool(r)
+			o.Bool = r.Bool()
 		case TypeString:
 			o.Str = r.String()
 		}
@@ -145,7 +145,7 @@ func (c Configure) Append(dst []byte) []byte {
 	dst = wire.AppendString(dst, c.Queue)
 	dst = append(dst, byte(c.Mode))
 	for _, s := range []*string{c.Namespace, c.Task} {
-		dst = append(dst, boolByte(s != nil))
+		dst = wire.AppendBool(dst, s != nil)
 		if s != nil {
 			dst = wire.AppendString(dst, *s)
 		}
@@ -161,7 +161,7 @@ func DecodeConfigure(body []byte) (Configure, error) {
 		r.Failf("unknown mode %d", c.Mode)
 	}
 	for _, s := range []**string{&c.Namespace, &c.Task} {
-		if readBool(r) {
+		if r.Bool() {
 			name := r.String()
 			*s = &name
 		}
@@ -171,20 +171,4 @@ func DecodeConfigure(body []byte) (Configure, error) {
 		return Configure{}, fmt.Errorf("configure body: %w", err)
 	}
 	return c, nil
-}
-
-func boolByte(b bool) byte {
-	if b {
-		return 1
-	}
-	return 0
-}
-
-// readBool reads a byte that must be 0 or 1.
-func readBool(r *wire.Reader) bool {
-	b := r.U8()
-	if b > 1 {
-		r.Failf("%d is neither 0 nor 1", b)
-	}
-	return b == 1
 }

@@ -15,7 +15,7 @@ const (
 	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 2
+	MaxClusterVersion = 3
 )
 
 // ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not
@@ -26,6 +26,8 @@ func (k Kind) ClusterVersion() int {
 		return 1
 	case KindUpgrade, KindRecover:
 		return 2
+	case KindPop, KindAck, KindLease, KindGroup, KindTransaction, KindFire:
+		return 3
 	}
 	return 0
 }

@@ -84,6 +84,7 @@ func newForwarder(n *Node) *forwarder {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+proposePath, f.handlePropose)
 	mux.HandleFunc("POST "+changePath, f.handleChange)
+	mux.HandleFunc("GET "+appliedPath, f.handleApplied)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f
 }

@@ -21,12 +21,17 @@ const (
 type Rules struct {
 	Seconds int64  // records older than this are removed; 0 means never
 	MaxWait int64  // the same, but without regard to the hold; 0 means never
-	Hold    string // name of the sink that Seconds waits for; "" means none
+	Hold    string // name of the sink that Seconds and Completed wait for; "" means none
 	HoldMax int64  // how long it waits at most, in seconds
+
+	// Records older than Completed seconds are removed if they are also below CompletedBelow, up to
+	// which all consumer groups have completed everything. 0 means never.
+	Completed      int64
+	CompletedBelow record.Micros
 }
 
 // Enabled reports whether the rules ever remove anything.
-func (r Rules) Enabled() bool { return r.Seconds > 0 || r.MaxWait > 0 }
+func (r Rules) Enabled() bool { return r.Seconds > 0 || r.MaxWait > 0 || r.Completed > 0 }
 
 // Sink is the progress of a sink on one queue, as recorded in the KV store.
 type Sink struct {
@@ -42,13 +47,16 @@ func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known 
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
 		cutoff = secondsBefore(now, r.Seconds)
-		if r.Hold != "" {
-			floor := secondsBefore(now, r.HoldMax)
-			if known {
-				floor = max(floor, end-holdSlack)
-			}
-			cutoff = min(cutoff, floor)
+	}
+	if r.Completed > 0 {
+		cutoff = max(cutoff, min(secondsBefore(now, r.Completed), r.CompletedBelow))
+	}
+	if r.Hold != "" {
+		floor := secondsBefore(now, r.HoldMax)
+		if known {
+			floor = max(floor, end-holdSlack)
 		}
+		cutoff = min(cutoff, floor)
 	}
 	if r.MaxWait > 0 {
 		cutoff = max(cutoff, secondsBefore(now, r.MaxWait))

@@ -13,7 +13,7 @@ import (
 // find a chunk of the index file by timestamp or position. The other has 24 bytes per runEntries
 // sorted positions, to find a run by (partition, offset). Each element includes the CRC of its part
 // of the file. That is 1.25 bytes per frame: 200 KB for a segment of 400-byte frames. Larger chunks
-// would slow down Find, which reads and verifies one chunk per step of its search in a run.
+// would slow down Appends, which reads and verifies one chunk per step of its search in a run.
 const (
 	chunkEntries = 32
 	runEntries   = 32
@@ -41,6 +41,7 @@ type sealedSegment struct {
 	firstTS, lastTS record.Micros
 	chunks          []indexChunk
 	runs            []sortedRun
+	partitions      partitionFilter
 }
 
 // encodeIndex returns the content of the index file for these entries (docs/formats.md 4.3).
@@ -82,6 +83,18 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 		e := entryAt(entries, int(binary.BigEndian.Uint32(part)))
 		s.runs = append(s.runs, sortedRun{partition: entryPartition(e), base: entryBase(e), crc: checksum(part)})
 	}
+	var partitions []record.PartitionID
+	for i := range n {
+		// Between two runs that begin with the same partition there is no other.
+		if r := i / runEntries; i%runEntries != 0 && r+1 < len(s.runs) && s.runs[r].partition == s.runs[r+1].partition {
+			continue
+		}
+		p := entryPartition(entryAt(entries, int(binary.BigEndian.Uint32(positions[i*4:]))))
+		if len(partitions) == 0 || p != partitions[len(partitions)-1] {
+			partitions = append(partitions, p)
+		}
+	}
+	s.partitions = newPartitionFilter(partitions)
 	return s
 }
 

@@ -59,7 +59,7 @@ func appendString(dst, s []byte) []byte {
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
-			m, after, err := nextMessage(rest)
+			m, after, err := NextMessage(rest)
 			if err != nil {
 				yield(Message{}, fmt.Errorf("record block at byte %d: %w: %w",
 					len(block)-len(rest), err, record.ErrCorrupt))
@@ -83,7 +83,8 @@ var (
 	errNotCanonical    = errors.New("record is not canonically encoded")
 )
 
-func nextMessage(b []byte) (m Message, rest []byte, err error) {
+// NextMessage decodes the first record of a block and returns the rest of the block.
+func NextMessage(b []byte) (m Message, rest []byte, err error) {
 	if len(b) < 17 {
 		return m, nil, errTruncatedRecord
 	}
@@ -178,7 +179,7 @@ func (b *frameBody) iterate(yield func(record.Record, error) bool) {
 	offset := b.header.Base
 	end := b.header.Base + int64(b.header.Count)
 	for rest := b.block; len(rest) > 0; offset++ {
-		m, after, err := nextMessage(rest)
+		m, after, err := NextMessage(rest)
 		if err == nil && offset == end {
 			err = errTooManyRecords
 		}
@@ -211,7 +212,7 @@ func (b *frameBody) recordError(offset int64, err error) error {
 func countMessages(block []byte) (int, error) {
 	n := 0
 	for len(block) > 0 {
-		_, rest, err := nextMessage(block)
+		_, rest, err := NextMessage(block)
 		if err != nil {
 			return n, fmt.Errorf("record %d: %w", n, err)
 		}

@@ -75,34 +75,6 @@ func compareKey(p record.PartitionID, base int64, q record.PartitionID, offset i
 	return cmp.Or(cmp.Compare(p, q), cmp.Compare(base, offset))
 }
 
-// countAtOrBelow returns how many of n sorted items have a key at or below the given one. key(i)
-// may fail.
-func countAtOrBelow(
-	n int, p record.PartitionID, offset int64, key func(i int) (record.PartitionID, int64, error),
-) (int, error) {
-	low := 0
-	high := n
-	for low < high {
-		mid := int(uint(low+high) >> 1)
-		kp, kb, err := key(mid)
-		if err != nil {
-			return 0, err
-		}
-		if compareKey(kp, kb, p, offset) <= 0 {
-			low = mid + 1
-		} else {
-			high = mid
-		}
-	}
-	return low, nil
-}
-
-// containsOffset reports whether the append of this entry contains the record with this offset.
-func containsOffset(e []byte, p record.PartitionID, offset int64) bool {
-	base := entryBase(e)
-	return entryPartition(e) == p && base <= offset && offset-base < int64(entryCount(e))
-}
-
 func appendPositions(dst []byte, positions []uint32) []byte {
 	for _, p := range positions {
 		dst = binary.BigEndian.AppendUint32(dst, p)

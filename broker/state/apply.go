@@ -27,10 +27,10 @@ type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry with the given index and returns one result per command:
-// *PushResult, *kv.Outcome, *QueueConfig, RetainResult, *DeleteResult, or nil for kinds without a
-// result. An entry that was applied before a restart is skipped and has no results. Only one
-// goroutine may call Apply, with increasing indexes. Any error is fatal: the node must stop.
+// Apply applies the raft entry with the given index and returns one result per command, of the type
+// that its effect documents, or nil. An entry that was applied before a restart is skipped and has
+// no results. Only one goroutine may call Apply, with increasing indexes. Any error is fatal: the
+// node must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil
@@ -74,6 +74,11 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	s.meta.applied = index
 	if err := tx.sweepExpired(); err != nil {
 		return nil, err
+	}
+	if s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow) {
+		if err := s.coordinator.Expire(tx.consumers()); err != nil {
+			return nil, err
+		}
 	}
 	if err := tx.appendFrames(); err != nil {
 		return nil, err
@@ -131,10 +136,9 @@ func decodeEffect(c command.Command) (effect, error) {
 		clusterID, err := command.DecodeBootstrap(c.Body)
 		return bootstrapEffect{clusterID: clusterID}, err
 	case command.KindTick:
-		if len(c.Body) > 0 {
-			return nil, fmt.Errorf("tick with a body of %d bytes", len(c.Body))
-		}
-		return tickEffect{}, nil
+		return tickEffect{}, checkNoBody(c)
+	case command.KindFire:
+		return fireEffect{}, checkNoBody(c)
 	case command.KindPush:
 		return decodePush(c.Body)
 	case command.KindKV:
@@ -155,8 +159,29 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindRecover:
 		id, err := command.DecodeRecover(c.Body)
 		return recoverEffect{id: id}, err
+	case command.KindPop:
+		body, err := command.DecodePop(c.Body)
+		return popEffect{Pop: body}, err
+	case command.KindAck:
+		body, err := command.DecodeAck(c.Body)
+		return ackEffect{Ack: body}, err
+	case command.KindLease:
+		body, err := command.DecodeLease(c.Body)
+		return leaseEffect{Lease: body}, err
+	case command.KindGroup:
+		body, err := command.DecodeGroup(c.Body)
+		return groupEffect{Group: body}, err
+	case command.KindTransaction:
+		return decodeTransaction(c.Body)
 	}
 	return nil, fmt.Errorf("%v: %w", c.Kind, command.ErrVersion)
+}
+
+func checkNoBody(c command.Command) error {
+	if len(c.Body) > 0 {
+		return fmt.Errorf("%v with a body of %d bytes", c.Kind, len(c.Body))
+	}
+	return nil
 }
 
 // tickEffect only moves the clock, so that safeTime increases while nothing is pushed.
@@ -175,16 +200,3 @@ func (f bootstrapEffect) apply(tx *transaction) (any, error) {
 	}
 	return nil, nil
 }
-
-// Static assertions: the effects of commands.
-var (
-	_ effect = tickEffect{}
-	_ effect = bootstrapEffect{}
-	_ effect = (*pushEffect)(nil)
-	_ effect = kvEffect{}
-	_ effect = configureEffect{}
-	_ effect = retainEffect{}
-	_ effect = deleteEffect{}
-	_ effect = upgradeEffect{}
-	_ effect = recoverEffect{}
-)

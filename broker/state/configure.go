@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/broker/watch"
 )
 
 // configureEffect changes the options of a queue, and creates the queue if it does not exist.
@@ -26,7 +27,15 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	}
 	c.applyTo(&config)
 	config.Version++
+	old := q.config
 	q.config = &config
+	tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant})
+	changed := func(option uint64) bool { return old.Int(option) != config.Int(option) }
+	if changed(command.OptDelayedProcessing) || changed(command.OptWindowBuffer) {
+		if err := q.consumers.EndDelays(tx.consumers()); err != nil {
+			return nil, err
+		}
+	}
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 

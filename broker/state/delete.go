@@ -1,10 +1,12 @@
 package state
 
 import (
+	"errors"
 	"slices"
 
 	"queen/broker/command"
 	"queen/broker/retention"
+	"queen/broker/watch"
 	"queen/internal/record"
 )
 
@@ -14,9 +16,9 @@ type DeleteResult struct {
 	RetainResult
 }
 
-// deleteEffect removes a queue. Its name is free at once. Records that a sink had not read are
-// lost; the next queue of that name reports them. Records in an open window stay readable under the
-// queue's ID until the window is committed (design invariant 2).
+// deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
+// Records that a sink had not read are lost; the next queue of that name reports them. Records in an
+// open window stay readable under the queue's ID until the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -34,6 +36,10 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err := tx.appendFrames(); err != nil { // frames of this raft entry are deleted like the others
 		return nil, err
 	}
+	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q)); err != nil {
+		return nil, err
+	}
+	tx.s.watches.NotifyAll(watch.Key{Tenant: d.Tenant, Queue: d.Queue})
 	out := &DeleteResult{Existed: true}
 	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
 	if err != nil {
@@ -124,6 +130,9 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
 	s.partitions -= len(q.partitions)
+	for _, p := range q.partitions {
+		s.owners[p.ID] = nil
+	}
 	delete(s.queues, id)
 	s.purged = append(s.purged, id)
 	return nil

@@ -11,7 +11,9 @@ import (
 type kvEffect struct{ command.KV }
 
 // apply returns a *kv.Outcome.
-func (d kvEffect) apply(tx *transaction) (any, error) {
+func (d kvEffect) apply(tx *transaction) (any, error) { return d.run(tx) }
+
+func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	m := &tx.s.meta
 	docs := tx.documents()
 	docs.ordered = true

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -13,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/internal/fdlimit"
@@ -79,7 +81,11 @@ func Load(opts Options) (*State, error) {
 		skipHeads:      make(map[record.QueueID]bool),
 		syncFailed:     make(chan struct{}),
 		closing:        make(chan struct{}),
+		coordinator:    consume.NewCoordinator(),
+		timerQueues:    make(map[*queue]struct{}),
+		timerScheduled: make(chan struct{}, 1),
 	}
+	s.nextTimer.Store(math.MaxInt64)
 	if err := s.openDB(true); err != nil {
 		return nil, err
 	}
@@ -319,7 +325,7 @@ func (s *State) loadLogs() error {
 		}
 	}
 	s.startRebuild(ids)
-	return nil
+	return s.loadConsumers()
 }
 
 // recoverHeads updates the heads of a queue from the frames after its heads marker.

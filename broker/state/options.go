@@ -6,7 +6,9 @@ import (
 	"regexp"
 
 	"queen/broker/command"
+	"queen/broker/dedup"
 	"queen/broker/retention"
+	"queen/internal/record"
 )
 
 // OptionSpec describes one option of a queue. It is the only place that defines its name, type,
@@ -59,7 +61,9 @@ func allSpecs() []OptionSpec {
 	}
 	for _, number := range []uint64{
 		command.OptRetentionEnabled, command.OptRetentionSeconds, command.OptMaxWaitTimeSeconds,
-		command.OptDedupWindowSeconds,
+		command.OptDedupWindowSeconds, command.OptCompletedRetentionSeconds,
+		command.OptLeaseTime, command.OptRetryLimit, command.OptDeadLetterQueue, command.OptDLQAfterMaxRetries,
+		command.OptDelayedProcessing, command.OptWindowBuffer,
 		command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptRetentionSinkHoldMaxSeconds,
 	} {
 		all[number-1].Implemented = true
@@ -144,11 +148,17 @@ func (q *QueueConfig) Int(number uint64) int64 { return q.Option(number).Int }
 // Bool returns the value of a boolean option.
 func (q *QueueConfig) Bool(number uint64) bool { return q.Option(number).Bool }
 
+// dedupHorizon returns how long the transaction IDs of the queue are kept at least.
+func (q *QueueConfig) dedupHorizon() record.Micros {
+	return dedup.Horizon(q.Int(command.OptDedupWindowSeconds), q.Int(command.OptCompletedRetentionSeconds))
+}
+
 // retentionRules returns the retention rules in a queue's options.
 func (q *QueueConfig) retentionRules() retention.Rules {
 	r := retention.Rules{MaxWait: q.Int(command.OptMaxWaitTimeSeconds)}
 	if q.Bool(command.OptRetentionEnabled) {
 		r.Seconds = q.Int(command.OptRetentionSeconds)
+		r.Completed = q.Int(command.OptCompletedRetentionSeconds)
 		r.Hold = q.Option(command.OptRetentionSinkHold).Str
 		r.HoldMax = q.Int(command.OptRetentionSinkHoldMaxSeconds)
 	}

@@ -9,6 +9,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/encryption"
 	"queen/broker/segment"
+	"queen/broker/watch"
 	"queen/internal/record"
 )
 
@@ -124,7 +125,9 @@ func payloadLen(a *command.PushAppend, stored []byte) int {
 
 // apply stores a push and returns a *PushResult. It creates queues and partitions that do not exist
 // yet.
-func (p *pushEffect) apply(tx *transaction) (any, error) {
+func (p *pushEffect) apply(tx *transaction) (any, error) { return p.run(tx) }
+
+func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 	tx.s.pushes.Add(1)
 	result := &PushResult{TS: tx.now()}
 	if p.isStale(tx.s) {
@@ -214,7 +217,11 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 		Weight: int32(min(weight, math.MaxInt32)), Flags: a.Flags, Body: body,
 	})
 	tx.s.advanceHead(q, p, base+kept, tx.now())
-	return AppendResult{Base: base, Duplicates: dups}, nil
+	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name, Partition: p.Name})
+	if len(q.consumers.Groups()) > 0 {
+		err = q.consumers.Appended(tx.consumers(), p.ID, base)
+	}
+	return AppendResult{Base: base, Duplicates: dups}, err
 }
 
 // deduplicate finds the records of an append that are duplicates. It records the others with the

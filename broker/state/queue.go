@@ -4,9 +4,11 @@ import (
 	"slices"
 
 	"queen/broker/command"
+	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/watch"
 	"queen/internal/record"
 )
 
@@ -38,6 +40,9 @@ type queue struct {
 	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
 	unstored    bool         // in State.unstored
 	recentBytes int64        // bytes of the frames whose IDs are only in memory
+
+	consumers *consume.Queue
+	nextTimer record.Micros // due time of its earliest timer; 0 if it has none
 }
 
 // dedupTimes caches the deduplication window and horizon of one queue configuration.
@@ -53,7 +58,7 @@ func (q *queue) dedupTimes() dedupTimes {
 		q.times = dedupTimes{
 			config:  q.config,
 			window:  dedup.Seconds(window),
-			horizon: dedup.Horizon(window, q.config.Int(command.OptCompletedRetentionSeconds)),
+			horizon: q.config.dedupHorizon(),
 		}
 	}
 	return q.times
@@ -71,6 +76,10 @@ func (s *State) addPartition(q *queue, info Partition) *partition {
 	p := &partition{Partition: info}
 	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)
+	if missing := int(info.ID) + 1 - len(s.owners); missing > 0 {
+		s.owners = append(s.owners, make([]*queue, missing)...)
+	}
+	s.owners[info.ID] = q
 	return p
 }
 
@@ -134,6 +143,7 @@ func (s *State) newQueueConfig(tenant [16]byte, name string) *QueueConfig {
 func (tx *transaction) createQueue(config *QueueConfig) (*queue, error) {
 	tx.s.meta.nextQueue++
 	q := tx.s.addQueue(config)
+	tx.s.watches.NotifyAll(watch.Key{Tenant: config.Tenant})
 	if err := tx.set(queueNameKey(config.Tenant, config.Name), appendID(uint64(config.ID))); err != nil {
 		return nil, err
 	}
@@ -157,6 +167,7 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 // addQueue adds a queue to memory. Queues must be added in ID order.
 func (s *State) addQueue(config *QueueConfig) *queue {
 	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
+	q.consumers = s.coordinator.NewQueue(config.ID, config.Tenant, consumerSource{queue: q, watches: &s.watches})
 	t := s.tenants[config.Tenant]
 	if t == nil {
 		t = &tenant{byName: make(map[string]*queue)}

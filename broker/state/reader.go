@@ -321,7 +321,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 {
 		return true, nil
 	}
-	rules := q.config.retentionRules()
+	rules := q.retentionRules()
 	if !rules.Enabled() || q.last < q.removed.Below {
 		return false, nil
 	}

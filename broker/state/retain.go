@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/retention"
@@ -61,18 +62,36 @@ type removalPlan struct {
 	frozen []retention.Span // except these open windows
 }
 
-// planRemoval determines what may be removed. It ignores completedRetentionSeconds, because there
-// are no consumers yet.
+// discoveryTime is how long a running sink may need to find a new queue, with a wide margin.
+const discoveryTime = time.Minute
+
+// retentionRules returns the rules of a queue, with the progress of its groups.
+func (q *queue) retentionRules() retention.Rules {
+	rules := q.config.retentionRules()
+	if rules.Completed > 0 && len(q.consumers.Groups()) > 0 {
+		rules.CompletedBelow = retention.Forever
+		if oldest, ok := q.consumers.OldestBacklog(); ok {
+			rules.CompletedBelow = oldest.Since
+		}
+	}
+	return rules
+}
+
+// planRemoval determines what may be removed.
 func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if q.hidden {
 		return q.planHidden(reader)
 	}
-	rules := q.config.retentionRules()
+	rules := q.retentionRules()
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
-	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
+	var others bool
+	if p.sinks, others, err = reader.scanSinks(q.config.Name); err != nil {
 		return p, err
+	}
+	if others && reader.now.Sub(q.config.Created) < discoveryTime { // consumers can be faster than a sink
+		rules.CompletedBelow = 0
 	}
 	var end record.Micros
 	var known bool

@@ -38,13 +38,19 @@ func (r sinkReader) get(key string) ([]byte, error) {
 	return doc.Value, nil
 }
 
-// sinksOf returns the sinks that have a start entry for the named queue, sorted by name. Sink names
-// contain no colon, so the scan takes one or two seeks per sink, however many queues it has.
-func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
+// sinksOf returns the sinks that have a start entry for the named queue, sorted by name.
+func (r sinkReader) sinksOf(queue string) ([]retention.Sink, error) {
+	sinks, _, err := r.scanSinks(queue)
+	return sinks, err
+}
+
+// scanSinks is sinksOf, and also reports whether the tenant has other sinks. Sink names contain no
+// colon, so the scan takes one or two seeks per sink, however many queues it has.
+func (r sinkReader) scanSinks(queue string) (sinks []retention.Sink, others bool, err error) {
 	for from := sinkPrefix; ; {
 		key, ok, err := kv.NextKey(r.tx, r.tenant, SinkNamespace, from)
 		if err != nil || !ok || !strings.HasPrefix(key, sinkPrefix) {
-			return sinks, err
+			return sinks, others, err
 		}
 		sink, _, ok := strings.Cut(key[len(sinkPrefix):], ":")
 		if !ok {
@@ -53,9 +59,11 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 		}
 		from = sinkPrefix + sink + ";" // greater than all keys of this sink
 		if s, registered, err := r.readSink(sink, queue); err != nil {
-			return nil, err
+			return nil, false, err
 		} else if registered {
 			sinks = append(sinks, s)
+		} else {
+			others = true
 		}
 	}
 }

@@ -8,8 +8,10 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"queen/broker/consume"
 	"queen/broker/dedup"
 	"queen/broker/segment"
+	"queen/broker/watch"
 	"queen/internal/record"
 )
 
@@ -50,7 +52,8 @@ type Options struct {
 //  2. Decode all commands and their records, before taking the lock.
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
-//  4. Remove documents that have expired on the TTL clock, at most 512.
+//  4. Remove documents that have expired on the TTL clock, and end leases and delays that are over, at
+//     most 512 of each.
 //  5. Append the frames to the segments, queue by queue, and put each new tail into the batch.
 //  6. Move transaction IDs from memory to pebble where that is due (dedup.go).
 //  7. Put the meta entry into the batch and commit it without a sync: the raft log is the
@@ -73,6 +76,14 @@ type State struct {
 	purged     []record.QueueID // deleted since the last Reclaim: their files may be removed once that is durable
 	nextExpiry record.Micros    // no document expires before this time on the TTL clock; 0 means not known yet
 	failed     error            // the first fatal error; never cleared
+
+	coordinator *consume.Coordinator
+	owners      []*queue // by partition ID; nil once the queue is purged
+	watches     watch.Registry
+
+	timerQueues    map[*queue]struct{} // queues that have timers
+	nextTimer      atomic.Int64        // see NextTimer
+	timerScheduled chan struct{}
 
 	unstored    []*queue // queues that may have IDs only in memory (dedup.go)
 	recentBytes int64    // bytes of the frames that hold those IDs

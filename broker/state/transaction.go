@@ -18,11 +18,14 @@ import (
 type transaction struct {
 	s      *State
 	batch  *pebble.Batch
-	docs   *pebble.Batch              // document entries; indexed, so that they can be read back; nil until needed
+	docs   *pebble.Batch              // entries of documents, consumers and timers; indexed; nil until needed
 	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
 	order  []*queue                   // keys of frames, in order of first use
 
 	touched []*queue // queues whose IDs may have to be moved to pebble
+
+	lastFrame copiedFrame // for dead letters
+	readBytes int         // of all such frames
 }
 
 func (s *State) begin() *transaction {

@@ -42,6 +42,9 @@ func accessLevels(scopes []Scope) (levels []api.Access) {
 	if has(ScopeRead) || has(ScopeConsume) {
 		levels = append(levels, api.AccessReadOnly)
 	}
+	if has(ScopeConsume) {
+		levels = append(levels, api.AccessConsume)
+	}
 	if has(ScopeProduce) && has(ScopeConsume) {
 		levels = append(levels, api.AccessReadWrite)
 	}

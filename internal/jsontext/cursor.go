@@ -83,6 +83,12 @@ func (c *Cursor) Reset(b []byte) {
 	c.pos = 0
 }
 
+// Text returns the whole text.
+func (c *Cursor) Text() []byte { return c.b }
+
+// Seek moves to an offset in the text, such as that of a Value that should be read again.
+func (c *Cursor) Seek(offset int) { c.pos = offset }
+
 // Offset returns the position of the first byte that has not been consumed.
 func (c *Cursor) Offset() int { return c.pos }
 

@@ -28,6 +28,14 @@ func AppendBytes(dst, b []byte) []byte {
 	return append(dst, b...)
 }
 
+// AppendBool appends a byte that is 0 or 1.
+func AppendBool(dst []byte, v bool) []byte {
+	if v {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
 // Reader reads fields from the front of a byte slice. After the first error, every read returns a
 // zero value, and Err and End return that error. The zero Reader reads an empty slice.
 type Reader struct {
@@ -79,6 +87,19 @@ func (r *Reader) U8() uint8 {
 		return b[0]
 	}
 	return 0
+}
+
+// Bool returns the next byte, which must be 0 or 1.
+func (r *Reader) Bool() bool { return r.Bounded(0, 1) == 1 }
+
+// Bounded returns the next uvarint, which must be between low and high. Neither is negative.
+func (r *Reader) Bounded(low, high int64) int64 {
+	n := r.Uvarint()
+	if n < uint64(low) || n > uint64(high) {
+		r.Failf("%d is not between %d and %d", n, low, high)
+		return 0
+	}
+	return int64(n)
 }
 
 // U32 returns the next four bytes as a number.

@@ -1,0 +1,250 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/state"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// Limits of acks and leases.
+const (
+	maxAcks                 = 50_000
+	maxAckCursors           = 1024 // groups times partitions of a call
+	defaultExtensionSeconds = 60
+	maxLeaseSeconds         = 366 * 24 * 3600
+)
+
+// ackItem is one ack of a request.
+type ackItem struct {
+	txID  []byte
+	group string
+	// partition is 0 if partitionId is not a partition ID.
+	partition record.PartitionID
+	ack       consume.Ack // resolveAcks sets the offset
+
+	failure       string // why it could not be resolved; empty if it was
+	cursor, index int    // its place in the command, if it was
+}
+
+// ackFields are the known members of an ack.
+type ackFields struct {
+	txID, partition, lease, status, text, group jsontext.Value
+}
+
+func (f *ackFields) members() []member {
+	return []member{
+		{name: "transactionId", to: &f.txID},
+		{name: "partitionId", to: &f.partition},
+		{name: "leaseId", to: &f.lease},
+		{name: "status", to: &f.status},
+		{name: "error", to: &f.text},
+		{name: "consumerGroup", to: &f.group},
+	}
+}
+
+// unknownLease stands for a lease ID that is not a UUID. No lease has it.
+var unknownLease = consume.LeaseID{15: 1}
+
+func parseLeaseID(text []byte) consume.LeaseID {
+	if len(text) == 0 {
+		return consume.LeaseID{}
+	}
+	id, _ := parseUUID(text)
+	return cmp.Or(id, unknownLease)
+}
+
+// item validates the fields. group applies unless the ack names one.
+func (f *ackFields) item(index int, group string) (ackItem, error) {
+	txID, txErr := parseString(f.txID, "transactionId")
+	lease, leaseErr := parseString(f.lease, "leaseId")
+	status, statusErr := parseString(f.status, "status")
+	if err := cmp.Or(txErr, leaseErr, statusErr, setText(&group, f.group, "consumerGroup")); err != nil {
+		return ackItem{}, err
+	}
+	if len(txID) == 0 || f.partition.Absent() {
+		return ackItem{}, badRequestf("ack %d needs the transactionId and partitionId of a popped message", index)
+	}
+	it := ackItem{txID: txID, group: cmp.Or(group, consume.DefaultGroup), ack: consume.Ack{Lease: parseLeaseID(lease)}}
+	if id, err := strconv.ParseUint(strings.Trim(string(f.partition.Text), `"`), 10, 64); err == nil {
+		it.partition = record.PartitionID(id)
+	}
+	switch strings.ToLower(string(status)) {
+	case "", "completed":
+		return it, checkGroupName("", it.group)
+	case "retry":
+		it.ack.Status = consume.Retry
+	case "failed":
+		it.ack.Status = consume.Failed
+	case "dlq":
+		it.ack.Status = consume.DeadLetter
+	default:
+		return it, badRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
+	}
+	text, err := parseString(f.text, "error")
+	if err != nil { // it is only shown to people, so any JSON will do
+		text = f.text.Text
+	}
+	it.ack.Error = strings.ToValidUTF8(string(text[:min(len(text), consume.MaxErrorText)]), "")
+	return it, checkGroupName("", it.group)
+}
+
+// handleAck serves POST /api/v1/ack.
+func (s *server) handleAck(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var f ackFields
+	if _, err := s.decodeBody(w, r, f.members()...); err != nil {
+		return err
+	}
+	it, err := f.item(0, "")
+	if err != nil {
+		return asBadBody(err)
+	}
+	return s.serveAcks(w, r, []ackItem{it})
+}
+
+// handleAckBatch serves POST /api/v1/ack/batch.
+func (s *server) handleAckBatch(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var list jsontext.Value
+	var group string
+	c, err := s.decodeBody(w, r, member{name: "acknowledgments", to: &list}, member{name: "consumerGroup", to: &group})
+	if err != nil {
+		return err
+	}
+	if list.Absent() {
+		return badBodyAt(0, "acknowledgments is missing")
+	}
+	items := make([]ackItem, 0, min(len(list.Text)/128, maxAcks))
+	var f ackFields
+	members := f.members()
+	err = decodeList(c, list, "acknowledgments", maxAcks, func() error {
+		f = ackFields{}
+		if err := decodeObject(c, members...); err != nil {
+			return err
+		}
+		it, err := f.item(len(items), group)
+		items = append(items, it)
+		return err
+	})
+	if err != nil {
+		return asBadBody(err)
+	}
+	return s.serveAcks(w, r, items)
+}
+
+// serveAcks applies acks and writes one result for each. A rejected ack is a 200, too.
+func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackItem) error {
+	cursors, err := s.resolveAcks(r, items)
+	if err != nil {
+		return err
+	}
+	var results state.AckResults
+	if len(cursors) > 0 {
+		ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
+		defer cancel()
+		cmd := command.Ack{Tenant: callerOf(ctx).tenantID, Cursors: cursors}
+		if results, err = propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil)); err != nil {
+			return err
+		}
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	out.buf = append(make([]byte, 0, min(160*len(items), minFlushThreshold)), '[')
+	for i := range items {
+		result, failure := items[i].outcome(results)
+		if i > 0 {
+			out.buf = append(out.buf, ',')
+		}
+		b := appendInt(append(out.buf, `{"index":`...), int64(i))
+		b = jsontext.AppendQuoted(append(b, `,"transactionId":`...), items[i].txID)
+		if failure == "" {
+			b = append(b, `,"success":true,"error":null`...)
+		} else {
+			b = appendMember(append(b, `,"success":false,`...), "error", failure)
+		}
+		b = appendBool(append(b, `,"leaseReleased":`...), result.Released)
+		b = appendBool(append(b, `,"dlq":`...), result.DeadLettered)
+		if out.buf = append(appendBool(append(b, `,"noop":`...), result.Noop), '}'); !out.flushIfFull() {
+			return nil
+		}
+	}
+	out.buf = append(out.buf, ']')
+	out.finish()
+	return nil
+}
+
+// outcome returns the result of the ack, and why it failed if it did. Clients look for the words
+// "lease", "committed" and "unresolv".
+func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, failure string) {
+	if it.failure != "" {
+		return result, it.failure
+	}
+	switch result = results[it.cursor][it.index]; result.Rejection {
+	case consume.InvalidLease:
+		failure = "invalid or expired lease"
+	case consume.AlreadyCommitted:
+		failure = "the message is already committed, so it cannot be failed or retried"
+	case consume.NotDelivered:
+		failure = fmt.Sprintf("the message is not leased to consumer group %q", it.group)
+	case consume.Superseded:
+		failure = "an earlier message of the partition failed in the same call, so this one will be delivered again"
+	case consume.Overloaded:
+		failure = "too many bytes of dead letters at once: the message will be delivered again"
+	}
+	return result, failure
+}
+
+// handleExtend serves POST /api/v1/lease/:leaseId/extend. A lease that is over is a 200, too.
+func (s *server) handleExtend(w http.ResponseWriter, r *http.Request, params []string) error {
+	seconds := int64(defaultExtensionSeconds)
+	if _, err := s.decodeBody(w, r, member{name: "seconds", to: &seconds}); err != nil {
+		return err
+	}
+	if seconds < 1 || seconds > maxLeaseSeconds {
+		return badRequestf("seconds is %d, but must be between 1 and %d", seconds, maxLeaseSeconds)
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
+	defer cancel()
+	extension, err := propose[consume.Extension](ctx, s, command.KindLease, command.Lease{
+		Tenant:   callerOf(ctx).tenantID,
+		ID:       parseLeaseID([]byte(params[0])),
+		Duration: record.Micros(seconds) * 1_000_000,
+	}.Append(nil))
+	if err != nil {
+		return err
+	}
+	expires := optionalTime(extension.Expires)
+	return writeJSON(w, http.StatusOK, ExtendResponse{
+		LeaseID:        Text(params[0]),
+		Success:        extension.Partitions > 0,
+		Renewed:        extension.Partitions,
+		NewExpiresAt:   expires,
+		ExpiresAt:      expires,
+		LeaseExpiresAt: expires,
+	})
+}
+
+// optionalTime returns nil for 0.
+func optionalTime(t record.Micros) *string {
+	if t == 0 {
+		return nil
+	}
+	return new(t.ISO())
+}
+
+// ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and
+// null without success.
+type ExtendResponse struct {
+	LeaseID        Text    `json:"leaseId"`
+	Success        bool    `json:"success"`
+	Renewed        int     `json:"renewed"` // partitions
+	NewExpiresAt   *string `json:"newExpiresAt"`
+	ExpiresAt      *string `json:"expiresAt"`
+	LeaseExpiresAt *string `json:"lease_expires_at"`
+}

@@ -1,0 +1,240 @@
+package api
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"net/http"
+	"sync"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/record"
+)
+
+// A client names a message by its transaction ID, and a command by its offset. The node that
+// receives an ack translates it. That needs no lock, because the record at an offset never changes:
+// whether the ack is still valid is decided when the command is applied.
+
+// resolveAcks finds the offsets of acks and groups them for a command. Those that it cannot find get
+// a failure instead.
+func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.CursorAcks, error) {
+	type cursorKey struct {
+		group     string
+		partition record.PartitionID
+	}
+	var byCursor [][]*ackItem
+	indexes := make(map[cursorKey]int)
+	for i := range items {
+		key := cursorKey{group: items[i].group, partition: items[i].partition}
+		index, ok := indexes[key]
+		if !ok {
+			index = len(byCursor)
+			indexes[key] = index
+			byCursor = append(byCursor, nil)
+		}
+		byCursor[index] = append(byCursor[index], &items[i])
+	}
+	if len(byCursor) > maxAckCursors {
+		return nil, newError(codeTooLarge,
+			fmt.Sprintf("a request may acknowledge at most %d partitions: split it", maxAckCursors))
+	}
+	var cursors []command.CursorAcks
+	caughtUp := false
+	for _, items := range byCursor {
+		inLease, err := s.resolveCursor(r, items)
+		if err == nil && !inLease && !caughtUp { // the pop may have gone to a node that is ahead
+			caughtUp = true
+			if err = s.catchUp(r.Context()); err == nil {
+				_, err = s.resolveCursor(r, items)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		c := command.CursorAcks{Group: items[0].group, Partition: items[0].partition}
+		c.Acks = make([]consume.Ack, 0, len(items))
+		for _, it := range items {
+			if it.failure == "" {
+				it.cursor = len(cursors)
+				it.index = len(c.Acks)
+				c.Acks = append(c.Acks, it.ack)
+			}
+		}
+		if len(c.Acks) > 0 {
+			cursors = append(cursors, c)
+		}
+	}
+	return cursors, nil
+}
+
+const unresolvable = "unresolvable transaction: no such message is leased or was pushed to this partition recently"
+
+// resolveCursor resolves acks for one group and partition. inLease reports whether all of them are
+// for the last delivery that this node knows.
+func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool, err error) {
+	tenant := callerOf(r.Context()).tenantID
+	var at state.Location
+	var exists bool
+	var progress consume.Progress
+	var view segment.View
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if at, exists = rd.Locate(tenant, items[0].partition); exists {
+			view = rd.Segments(at.Queue.ID)
+			if g := rd.Consumers(at.Queue.ID).Group(items[0].group); g != nil {
+				progress = g.Progress(at.Index)
+			}
+		}
+		return nil
+	})
+	failure := unresolvable
+	switch {
+	case items[0].partition == 0:
+		failure = "partitionId is not a partition id"
+	case !exists:
+		failure = fmt.Sprintf("no partition %d", items[0].partition)
+	}
+	for _, it := range items {
+		it.failure = failure
+	}
+	if err != nil || !exists {
+		return false, err
+	}
+	hashes, from, err := s.leasedIDs(r, view, at.Partition, progress)
+	if err != nil {
+		return false, err
+	}
+	s.matchIDs(items, hashes, from)
+	inLease = true
+	for _, it := range items {
+		inLease = inLease && it.failure == "" && cmp.Or(it.ack.Lease, progress.Lease) == progress.Lease
+		if it.failure != "" {
+			if err := s.resolveOutsideLease(tenant, it); err != nil {
+				return false, err
+			}
+		}
+	}
+	return inLease, nil
+}
+
+// matchIDs resolves the acks whose transaction IDs are among those of the records from offset from
+// on. If an ID repeats, its nth mention means its nth record, so a repeated call completes no more
+// than the first did.
+func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
+	first := make(map[uint64]int, len(items)) // the first item with this ID that has no record yet
+	following := make([]int, len(items))      // the next item with the same ID, or -1
+	for i := len(items) - 1; i >= 0; i-- {
+		hash := s.leased.hash(items[i].txID)
+		following[i] = -1
+		if next, ok := first[hash]; ok {
+			following[i] = next
+		}
+		first[hash] = i
+	}
+	for n, hash := range hashes {
+		if i, ok := first[hash]; ok && i >= 0 {
+			items[i].ack.Offset = from + int64(n)
+			items[i].failure = ""
+			first[hash] = following[i]
+		}
+	}
+	for i, next := range following { // surplus mentions mean the last record
+		if next >= 0 && items[next].failure != "" {
+			items[next].ack.Offset = items[i].ack.Offset
+			items[next].failure = items[i].failure
+		}
+	}
+}
+
+// resolveOutsideLease looks an ack up in the deduplication index. It will be a repeated or a stale
+// one.
+func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
+	return s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		at, ok := rd.Locate(tenant, it.partition)
+		if !ok {
+			return nil
+		}
+		found, ok, err := rd.FindMessage(at, it.txID)
+		if ok {
+			it.ack.Offset = found.Offset
+			it.failure = ""
+		}
+		return err
+	})
+}
+
+// leasedIDs returns the hashes of the transaction IDs of a group's last delivery, from offset from
+// on. Records that retention has removed are only known to the node that delivered them.
+func (s *server) leasedIDs(
+	r *http.Request, view segment.View, p state.Partition, progress consume.Progress,
+) (hashes []uint64, from int64, err error) {
+	rng := recordRange{partition: p.ID, from: progress.LeaseFrom, end: progress.LeaseEnd}
+	if hashes = s.leased.get(rng); hashes != nil {
+		return hashes, rng.from, nil
+	}
+	rng.from = max(rng.from, p.Start)
+	if hashes = s.leased.get(rng); hashes != nil || rng.from >= rng.end {
+		return hashes, rng.from, nil
+	}
+	ts := progress.Head
+	if progress.Next > rng.from {
+		ts = 0
+	}
+	var text [36]byte
+	err = s.readRange(r, view, rng, ts, func(_ *record.Header, _ int64, m segment.Message) error {
+		hashes = append(hashes, s.leased.hash(segment.TxText(m, text[:])))
+		return nil
+	})
+	s.responses.release(r)
+	if errors.Is(err, record.ErrStaleRef) {
+		return nil, 0, nil
+	}
+	if err == nil {
+		s.leased.put(rng, hashes)
+	}
+	return hashes, rng.from, err
+}
+
+// leaseCacheBytes limits each of the two generations of a leaseCache.
+const leaseCacheBytes = 4 << 20
+
+// leaseCache has the hashed transaction IDs of recent deliveries, so that an ack need not read its
+// lease again. When the current generation is full, it replaces the previous one.
+type leaseCache struct {
+	seed maphash.Seed // random, so a producer cannot make two IDs collide
+
+	mu                sync.Mutex
+	current, previous map[recordRange][]uint64
+	size              int // of current, in bytes
+}
+
+func newLeaseCache() *leaseCache {
+	return &leaseCache{seed: maphash.MakeSeed(), current: make(map[recordRange][]uint64)}
+}
+
+func (c *leaseCache) hash(txID []byte) uint64 { return maphash.Bytes(c.seed, txID) }
+
+func (c *leaseCache) get(rng recordRange) []uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if hashes := c.current[rng]; hashes != nil {
+		return hashes
+	}
+	return c.previous[rng]
+}
+
+func (c *leaseCache) put(rng recordRange, hashes []uint64) {
+	const entryBytes = 96
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.size > leaseCacheBytes {
+		c.previous = c.current
+		c.current = make(map[recordRange][]uint64)
+		c.size = 0
+	}
+	c.current[rng] = hashes
+	c.size += entryBytes + 8*cap(hashes)
+}

@@ -1,0 +1,379 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+
+	"queen/broker/consume"
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// Limits of the lists of dead letters and messages.
+const (
+	maxPageSize   = 1000
+	maxPageOffset = 100_000
+	// letterPageSize is how many dead letters are read per lock of the state, and removed per command.
+	letterPageSize = 512
+)
+
+// Pagination repeats the position of a page.
+type Pagination struct {
+	Limit  int `json:"limit"`
+	Offset int `json:"offset"`
+}
+
+func parsePagination(q *query, defaultLimit int) Pagination {
+	p := Pagination{Limit: q.number("limit", defaultLimit, 1, maxPageSize), Offset: q.number("offset", 0, 0, math.MaxInt)}
+	if p.Offset > maxPageOffset {
+		q.fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
+	}
+	return p
+}
+
+// MessageListResponse is the body of GET /api/v1/dlq and GET /api/v1/messages.
+type MessageListResponse struct {
+	Messages   []any      `json:"messages"` // DeadLetterInfo or MessageInfo
+	Total      int64      `json:"total"`    // all matching dead letters; the messages of this page
+	Pagination Pagination `json:"pagination"`
+}
+
+// DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
+type DeadLetterInfo struct {
+	ID            string `json:"id"`
+	Queue         Text   `json:"queue"`
+	Partition     Text   `json:"partition"`
+	PartitionID   string `json:"partitionId"`
+	CreatedAt     string `json:"createdAt"` // same as FailedAt
+	ConsumerGroup Text   `json:"consumerGroup"`
+	Offset        int64  `json:"offset"`
+	MessageID     string `json:"messageId"`
+	TransactionID Text   `json:"transactionId"`
+	ErrorMessage  Text   `json:"errorMessage"`
+	RetryCount    int    `json:"retryCount"`
+	FailedAt      string `json:"failedAt"`
+}
+
+// formatLetterID returns the ID that clients see. It has the form of a UUID.
+func formatLetterID(id consume.LetterID) string {
+	var b [16]byte
+	binary.BigEndian.PutUint64(b[:], uint64(id.Queue))
+	binary.BigEndian.PutUint64(b[8:], id.Sequence)
+	return string(appendUUID(nil, b))
+}
+
+func parseLetterID(text string) consume.LetterID {
+	b, _ := parseUUID([]byte(text))
+	return consume.LetterID{Queue: record.QueueID(binary.BigEndian.Uint64(b[:])), Sequence: binary.BigEndian.Uint64(b[8:])}
+}
+
+// letterFilter selects dead letters. Empty names match all.
+type letterFilter struct {
+	group, partition string
+	from, before     record.Micros
+}
+
+func parseLetterFilter(q *query) letterFilter {
+	return letterFilter{
+		group:     q.text("consumerGroup"),
+		partition: q.text("partition"),
+		from:      q.timestamp("from", 0),
+		before:    q.timestamp("to", math.MaxInt64),
+	}
+}
+
+// scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest first,
+// until it returns an error. errStopReading is not returned.
+func (s *server) scanLetters(
+	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
+) error {
+	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
+	for {
+		var page []consume.Letter
+		var partition state.Partition
+		err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+			partition, _ = rd.Partition(queue, f.partition)
+			page, err = consume.ListLetters(rd.Entries(), from, letterPageSize)
+			return cmp.Or(err, ctx.Err())
+		})
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		from.Sequence = page[len(page)-1].ID.Sequence - 1
+		err = fn(slices.DeleteFunc(page, func(l consume.Letter) bool {
+			return cmp.Or(f.group, l.Group) != l.Group || f.partition != "" && l.Partition != partition.ID ||
+				l.FailedAt < f.from || l.FailedAt >= f.before
+		}))
+		if errors.Is(err, errStopReading) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// deadLetter is a dead letter with its record.
+type deadLetter struct {
+	consume.Letter
+	at      state.Location
+	record  consume.Record
+	message segment.Message
+}
+
+// loadLetter returns a dead letter of the caller, or nil.
+func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, error) {
+	return loadReserved(s, r, func() (found *deadLetter, size int, err error) {
+		var d deadLetter
+		var ok bool
+		err = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+			if d.Letter, ok, err = consume.FindLetter(rd.Entries(), id); ok {
+				d.at, ok = rd.Locate(callerOf(r.Context()).tenantID, d.Partition)
+			}
+			if ok {
+				d.record, ok, err = consume.FindRecord(rd.Entries(), id)
+			}
+			return err
+		})
+		if !ok {
+			return nil, 0, err
+		}
+		d.message, _, err = segment.NextMessage(d.record.Data)
+		return &d, 2 * len(d.record.Data), err // it may have to be decrypted
+	})
+}
+
+// selectQueues returns the caller's queue with this name, if it exists, or all queues for "".
+func (s *server) selectQueues(r *http.Request, name string) (queues []*state.QueueConfig, err error) {
+	tenant := callerOf(r.Context()).tenantID
+	err = s.readCurrent(r, func(rd *state.Reader) error {
+		if name == "" {
+			queues = rd.Queues(tenant)
+		} else if queue, ok := rd.Queue(tenant, name); ok {
+			queues = append(queues, queue)
+		}
+		return nil
+	})
+	return queues, err
+}
+
+// handleListLetters serves GET /api/v1/dlq, newest first.
+func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []string) error {
+	q := parseQuery(r)
+	name, filter := q.text("queue"), parseLetterFilter(q)
+	resp := MessageListResponse{Pagination: parsePagination(q, 100)}
+	if q.err != nil {
+		return q.err
+	}
+	wanted := resp.Pagination.Offset + resp.Pagination.Limit
+	if err := s.reserveResponse(r, wanted*queueMemory); err != nil {
+		return err
+	}
+	queues, err := s.selectQueues(r, name)
+	if err != nil {
+		return err
+	}
+	var ids []consume.LetterID
+	for _, queue := range queues {
+		newest, total, err := s.newestLetters(r.Context(), queue.ID, filter, wanted)
+		if err != nil {
+			return err
+		}
+		if resp.Total += total; total > 0 {
+			ids = append(ids, newest...)
+			slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })
+			ids = ids[:min(len(ids), wanted)]
+		}
+	}
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
+	for i := resp.Pagination.Offset; i < len(ids) && err == nil; i++ {
+		err = s.writeLetter(r, list, ids[i])
+	}
+	return s.finishList(r, list, err)
+}
+
+// newestLetters returns the IDs of up to limit matching dead letters, and how many there are.
+func (s *server) newestLetters(
+	ctx context.Context, queue record.QueueID, f letterFilter, limit int,
+) (ids []consume.LetterID, total int64, err error) {
+	var all int64
+	if err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if _, ok := rd.QueueByID(queue); ok {
+			all = rd.Consumers(queue).NumDeadLetters()
+		}
+		return nil
+	}); err != nil || all == 0 {
+		return nil, 0, err
+	}
+	err = s.scanLetters(ctx, queue, f, func(page []consume.Letter) error {
+		total += int64(len(page))
+		for _, l := range page[:min(len(page), limit-len(ids))] {
+			ids = append(ids, l.ID)
+		}
+		if len(ids) == limit && f == (letterFilter{before: math.MaxInt64}) {
+			total = max(total, all)
+			return errStopReading
+		}
+		return nil
+	})
+	return ids, total, err
+}
+
+func (s *server) writeLetter(r *http.Request, list *listStream, id consume.LetterID) error {
+	d, err := s.loadLetter(r, id)
+	if d == nil || err != nil { // it may have been removed meanwhile
+		return err
+	}
+	payload, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
+	if err != nil {
+		return err
+	}
+	return list.next().writeWithPayload(DeadLetterInfo{
+		ID:            formatLetterID(id),
+		Queue:         Text(d.at.Queue.Name),
+		Partition:     Text(d.at.Partition.Name),
+		PartitionID:   formatPartitionID(d.Partition),
+		CreatedAt:     d.FailedAt.ISO(),
+		ConsumerGroup: Text(d.Group),
+		Offset:        d.Offset,
+		MessageID:     string(appendUUID(nil, d.message.ID)),
+		TransactionID: Text(segment.TxText(d.message, nil)),
+		ErrorMessage:  Text(d.Error),
+		RetryCount:    d.Retries,
+		FailedAt:      d.FailedAt.ISO(),
+	}, payload, "data", "payload")
+}
+
+// DeleteLettersResponse is the body of the routes that delete dead letters.
+type DeleteLettersResponse struct {
+	Success       bool  `json:"success"`
+	Queue         Text  `json:"queue"`
+	ConsumerGroup *Text `json:"consumerGroup"`
+	Deleted       int   `json:"deleted"`
+}
+
+// handleDeleteLetters serves DELETE /api/v1/dlq. It takes several commands, so after an error some
+// may be deleted.
+func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ []string) error {
+	q := parseQuery(r)
+	name, filter := q.text("queue"), parseLetterFilter(q)
+	if q.err != nil || name == "" {
+		return cmp.Or(q.err, badRequestf("queue is required"))
+	}
+	queues, err := s.selectQueues(r, name)
+	resp := DeleteLettersResponse{Success: true, Queue: Text(name), ConsumerGroup: optionalText([]byte(filter.group))}
+	if len(queues) > 0 {
+		err = s.scanLetters(r.Context(), queues[0].ID, filter, func(page []consume.Letter) error {
+			return s.deleteLetters(r, page, &resp)
+		})
+	}
+	if resp.Deleted > 0 {
+		s.logChange(r).Str("queue", name).Int("deleted", resp.Deleted).Msg("dead letters deleted")
+	}
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+func (s *server) deleteLetters(r *http.Request, letters []consume.Letter, resp *DeleteLettersResponse) error {
+	if len(letters) == 0 {
+		return nil
+	}
+	t := newTransaction(r)
+	for _, l := range letters {
+		t.deadLetters = append(t.deadLetters, l.ID)
+	}
+	result, err := s.runTransaction(r, t)
+	if err == nil {
+		resp.Deleted += result.DeadLetters
+	}
+	return err
+}
+
+// ReplayResponse is the body of the routes that replay a dead letter. With 404, it has only Result
+// and Error.
+type ReplayResponse struct {
+	Success               bool    `json:"success"`
+	Result                string  `json:"result"` // moved, duplicate or gone
+	Error                 string  `json:"error,omitempty"`
+	Queue                 Text    `json:"queue,omitempty"`
+	Partition             Text    `json:"partition,omitempty"`
+	ConsumerGroup         Text    `json:"consumerGroup,omitempty"`
+	DLQID                 string  `json:"dlqId,omitempty"`
+	OriginalTransactionID Text    `json:"originalTransactionId,omitempty"`
+	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // as an element of a push response
+	DLQRowRemoved         bool    `json:"dlqRowRemoved"`
+}
+
+// handleReplay serves POST /api/v1/dlq/:id/replay.
+func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []string) error {
+	if err := s.catchUp(r.Context()); err != nil {
+		return err
+	}
+	return s.replay(w, r, parseLetterID(params[0]))
+}
+
+// replay pushes a dead letter as a new message and removes it, in one transaction.
+func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
+	var queue, partition string
+	if _, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition}); err != nil {
+		return err
+	}
+	gone := ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
+	d, err := s.loadLetter(r, id)
+	if err != nil {
+		return err
+	}
+	if d == nil {
+		return writeJSON(w, http.StatusNotFound, gone)
+	}
+	plain, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
+	if err != nil {
+		return err
+	}
+	payload, err := jsontext.Scan(plain)
+	if err != nil {
+		return err
+	}
+	t := newTransaction(r)
+	t.deadLetters = []consume.LetterID{id}
+	queue = cmp.Or(queue, d.at.Queue.Name)
+	partition = cmp.Or(partition, d.at.Partition.Name)
+	message := segment.Message{TxID: []byte("dlq:" + formatLetterID(id)), Trace: d.message.Trace}
+	if _, err := t.push.addMessage(queue, partition, message, payload); err != nil {
+		return err
+	}
+	result, err := s.runTransaction(r, t)
+	if err != nil {
+		return err
+	}
+	if result.Rollback != 0 {
+		return writeJSON(w, http.StatusNotFound, gone)
+	}
+	it, messageID, offset, duplicate := newPushOutcomes(t.push, t.ids, result.Push).next()
+	resp := ReplayResponse{
+		Success:               true,
+		Result:                "moved",
+		Queue:                 Text(queue),
+		Partition:             Text(partition),
+		ConsumerGroup:         Text(d.Group),
+		DLQID:                 formatLetterID(id),
+		OriginalTransactionID: Text(segment.TxText(d.message, nil)),
+		ReplayedAs:            t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset),
+		DLQRowRemoved:         true,
+	}
+	if duplicate {
+		resp.Result = "duplicate"
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}

@@ -1,0 +1,178 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// member names a member of a JSON object and where its value goes: a *string, *int64, *bool or
+// *jsontext.Value. null leaves the first three unchanged.
+type member struct {
+	name string
+	to   any
+}
+
+// decodeObject reads the next value, which must be an object. It skips other members without
+// decoding them, so a large body takes no extra memory.
+func decodeObject(c *jsontext.Cursor, members ...member) error {
+	return c.Object(func(name jsontext.Name) error {
+		text, _ := name.Text()
+		for _, m := range members {
+			if string(text) == m.name {
+				return m.decode(c)
+			}
+		}
+		_, err := c.Value()
+		return err
+	})
+}
+
+func (m member) decode(c *jsontext.Cursor) error {
+	if to, ok := m.to.(*int64); ok {
+		return parseInteger(c, m.name, to)
+	}
+	v, err := c.Value()
+	if err != nil {
+		return err
+	}
+	switch to := m.to.(type) {
+	case *jsontext.Value:
+		*to = v
+	case *string:
+		return setText(to, v, m.name)
+	case *bool:
+		if v.Kind() == jsontext.Bool {
+			*to = v.Text[0] == 't'
+		} else if !v.Absent() {
+			return &jsontext.Error{Offset: v.Offset, Reason: m.name + " must be true or false"}
+		}
+	}
+	return nil
+}
+
+// decodeList calls element for each element of a list that c has read before, with the cursor in
+// front of it. An absent list is empty.
+func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int, element func() error) error {
+	if list.Absent() {
+		return nil
+	}
+	if list.Kind() != jsontext.Array {
+		return &jsontext.Error{Offset: list.Offset, Reason: name + " must be a list"}
+	}
+	defer c.Seek(c.Offset())
+	c.Seek(list.Offset)
+	return c.Array(func(i int) error {
+		if i == limit {
+			return newError(codeTooLarge, fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
+		}
+		return element()
+	})
+}
+
+// decodeBody reads a body that is one object, and returns a cursor for decodeList. An empty body
+// has no members.
+func (s *server) decodeBody(w http.ResponseWriter, r *http.Request, members ...member) (*jsontext.Cursor, error) {
+	body, err := s.readBody(w, r)
+	if err != nil {
+		return nil, err
+	}
+	c := jsontext.NewCursor(body)
+	if len(body) == 0 {
+		return c, nil
+	}
+	if err = decodeObject(c, members...); err == nil {
+		err = c.End()
+	}
+	return c, asBadBody(err)
+}
+
+// asBadBody converts an error from parsing a body to an *Error, unless it is nil or one already.
+func asBadBody(err error) error {
+	if err == nil || errors.As(err, new(*Error)) {
+		return err
+	}
+	return badBody(err)
+}
+
+func badRequestf(format string, args ...any) error {
+	return newError(codeBadRequest, fmt.Sprintf(format, args...))
+}
+
+// query reads the parameters of a request. An empty one counts as absent. The first error is kept.
+type query struct {
+	values url.Values
+	err    error
+}
+
+func parseQuery(r *http.Request) *query {
+	values, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		err = badRequestf("the query string is not percent-encoded correctly")
+	}
+	return &query{values: values, err: err}
+}
+
+func (q *query) fail(name, want string) {
+	if q.err == nil {
+		q.err = badRequestf("%s is %.64q, but must be %s", name, q.values.Get(name), want)
+	}
+}
+
+func (q *query) has(name string) bool { return q.values.Get(name) != "" }
+
+func (q *query) text(name string) string {
+	if !utf8.ValidString(q.values.Get(name)) {
+		q.fail(name, "UTF-8")
+	}
+	return q.values.Get(name)
+}
+
+func (q *query) flag(name string, fallback bool) bool {
+	switch strings.ToLower(q.values.Get(name)) {
+	case "true":
+		return true
+	case "false":
+		return false
+	case "":
+	default:
+		q.fail(name, "true or false")
+	}
+	return fallback
+}
+
+// number returns an integer of low or more. One above high is lowered to it.
+func (q *query) number(name string, fallback, low, high int) int {
+	if !q.has(name) {
+		return fallback
+	}
+	n, err := strconv.Atoi(q.values.Get(name)) // saturates when out of range
+	if err != nil && !errors.Is(err, strconv.ErrRange) || n < low {
+		q.fail(name, fmt.Sprintf("an integer of %d or more", low))
+	}
+	return min(n, high)
+}
+
+// timestamp returns a time, which is raised to the epoch if it is earlier.
+func (q *query) timestamp(name string, fallback record.Micros) record.Micros {
+	if !q.has(name) {
+		return fallback
+	}
+	// Clients often leave the plus sign of a zone unescaped, which turns it into a space.
+	text := q.values.Get(name)
+	if strings.Contains(text, "T") {
+		text = strings.Replace(text, " ", "+", 1)
+	}
+	ts, ok := parseTimestamp(jsontext.Value{Text: jsontext.AppendQuoted(nil, text)})
+	if !ok {
+		q.fail(name, "a time such as 2026-10-03T06:00:00Z")
+	}
+	return max(ts, 0)
+}

@@ -1,0 +1,458 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/state"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// laggingAfter is the age in seconds of its oldest open message from which a group is Lagging.
+const laggingAfter = 300
+
+// subscription is a consumer group of one queue.
+type subscription struct {
+	queue *state.QueueConfig
+	consume.Subscription
+	cursors int
+}
+
+// listSubscriptions returns the groups of some queues: all, or those with one name.
+func listSubscriptions(rd *state.Reader, queues []*state.QueueConfig, name string) (list []subscription) {
+	for _, queue := range queues {
+		for _, g := range rd.Consumers(queue.ID).Groups() {
+			if cmp.Or(name, g.Name) == g.Name {
+				list = append(list, subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors()})
+			}
+		}
+	}
+	return list
+}
+
+// subscriptions returns the caller's groups: all, or those with one name.
+func (s *server) subscriptions(r *http.Request, name string) ([]subscription, error) {
+	return loadReserved(s, r, func() (list []subscription, size int, err error) {
+		err = s.readCurrent(r, func(rd *state.Reader) error {
+			list = listSubscriptions(rd, rd.Queues(callerOf(r.Context()).tenantID), name)
+			return nil
+		})
+		return list, len(list) * partitionMemory, err
+	})
+}
+
+// lag sums up the positions of a group.
+type lag struct {
+	total, open, leased, ready      int64 // messages; open ones are not completed, and include the others
+	openPartitions, readyPartitions int
+	leases                          map[consume.LeaseID]bool
+	oldest                          record.Micros // timestamp of the oldest open message, or 0
+}
+
+func (l *lag) add(p state.Partition, progress consume.Progress) {
+	l.total += p.Next - p.Start
+	if progress.Head == 0 {
+		return
+	}
+	l.open += p.Next - progress.Next
+	l.openPartitions++
+	l.oldest = min(cmp.Or(l.oldest, progress.Head), progress.Head)
+	if progress.Ready {
+		l.ready += p.Next - progress.Next
+		l.readyPartitions++
+	}
+	if leased := progress.Leased(); leased > 0 {
+		l.leased += leased
+		if l.leases == nil {
+			l.leases = make(map[consume.LeaseID]bool)
+		}
+		l.leases[progress.Lease] = true
+	}
+}
+
+func (s *server) measureLag(ctx context.Context, queue record.QueueID, group string) (l lag, err error) {
+	err = s.opts.Broker.State().ScanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
+		l.add(p, progress)
+		return nil
+	})
+	return l, err
+}
+
+// age returns the seconds since a timestamp on the log clock, or 0 for 0.
+func (s *server) age(ts record.Micros) float64 {
+	if ts == 0 {
+		return 0
+	}
+	return max(s.opts.Broker.State().Now().Sub(ts).Seconds(), 0)
+}
+
+// GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.
+type GroupInfo struct {
+	Name                  Text    `json:"name"`
+	Topics                []Text  `json:"topics"` // only QueueName
+	QueueName             Text    `json:"queueName"`
+	Members               int     `json:"members"` // live leases
+	PartitionCursors      int     `json:"partitionCursors"`
+	PartitionsWithLag     int     `json:"partitionsWithLag"`
+	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
+	MaxTimeLag            int64   `json:"maxTimeLag"` // age of the oldest of them, in seconds
+	State                 string  `json:"state"`      // Stable or Lagging
+	SubscriptionMode      string  `json:"subscriptionMode"`
+	SubscriptionTimestamp *string `json:"subscriptionTimestamp"`
+	SubscriptionCreatedAt string  `json:"subscriptionCreatedAt"`
+	Conflation            bool    `json:"conflation"`
+}
+
+// handleListGroups serves GET /api/v1/consumer-groups.
+func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []string) error {
+	subscriptions, err := s.subscriptions(r, "")
+	if err != nil {
+		return err
+	}
+	list := newArrayStream(s.newStream(w, r, http.StatusOK))
+	for _, sub := range subscriptions {
+		l, err := s.measureLag(r.Context(), sub.queue.ID, sub.Name)
+		info := GroupInfo{
+			Name:                  Text(sub.Name),
+			Topics:                []Text{Text(sub.queue.Name)},
+			QueueName:             Text(sub.queue.Name),
+			Members:               len(l.leases),
+			PartitionCursors:      sub.cursors,
+			PartitionsWithLag:     l.openPartitions,
+			TotalLag:              l.open,
+			MaxTimeLag:            int64(s.age(l.oldest)),
+			State:                 "Stable",
+			SubscriptionMode:      "timestamp",
+			SubscriptionTimestamp: optionalTime(sub.Start),
+			SubscriptionCreatedAt: sub.Created.ISO(),
+			Conflation:            sub.Conflation,
+		}
+		if info.MaxTimeLag >= laggingAfter {
+			info.State = "Lagging"
+		}
+		switch sub.Start {
+		case 0:
+			info.SubscriptionMode = "all"
+		case sub.Created:
+			info.SubscriptionMode = "new"
+		}
+		if err := cmp.Or(err, list.add(info)); err != nil {
+			return s.abort(r, list.out, err)
+		}
+	}
+	return s.finishList(r, list, nil)
+}
+
+// GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
+type GroupDetail struct {
+	Conflation bool             `json:"conflation"`
+	Partitions []GroupPartition `json:"partitions"`
+}
+
+// GroupPartition is the position of a group in a partition.
+type GroupPartition struct {
+	Partition      Text    `json:"partition"`
+	WorkerID       *string `json:"workerId"`       // always null
+	LastConsumedAt *string `json:"lastConsumedAt"` // always null
+	TotalConsumed  int64   `json:"totalConsumed"`  // the next offset
+	OffsetLag      int64   `json:"offsetLag"`
+	TimeLagSeconds int64   `json:"timeLagSeconds"`
+	LeaseActive    bool    `json:"leaseActive"`
+}
+
+func groupNotFound(group string) error {
+	return newError(codeNotFound, fmt.Sprintf("consumer group %.256q not found: its first pop creates it", group))
+}
+
+// handleGetGroup serves GET /api/v1/consumer-groups/:group: an object with a GroupDetail per queue.
+func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params []string) error {
+	subscriptions, err := s.subscriptions(r, params[0])
+	if err != nil || len(subscriptions) == 0 {
+		return cmp.Or(err, groupNotFound(params[0]))
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	separator := byte('{')
+	for _, sub := range subscriptions {
+		out.buf = append(jsontext.AppendQuoted(append(out.buf, separator), sub.queue.Name), ':')
+		separator = ','
+		list, err := newListStream(out, GroupDetail{Conflation: sub.Conflation}, "partitions")
+		if err != nil {
+			return s.abort(r, out, err)
+		}
+		err = s.opts.Broker.State().ScanProgress(r.Context(), sub.queue.ID, sub.Name,
+			func(p state.Partition, progress consume.Progress) error {
+				return list.add(GroupPartition{
+					Partition:      Text(p.Name),
+					TotalConsumed:  progress.Next,
+					OffsetLag:      p.Next - progress.Next,
+					TimeLagSeconds: int64(s.age(progress.Head)),
+					LeaseActive:    progress.Leased() > 0,
+				})
+			})
+		if err := cmp.Or(err, list.close()); err != nil {
+			return s.abort(r, out, err)
+		}
+	}
+	out.buf = append(out.buf, '}')
+	out.finish()
+	return nil
+}
+
+// LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
+type LaggingPartition struct {
+	ConsumerGroup      Text   `json:"consumer_group"`
+	QueueName          Text   `json:"queue_name"`
+	PartitionName      Text   `json:"partition_name"`
+	PartitionID        string `json:"partition_id"`
+	OffsetLag          int64  `json:"offset_lag"`
+	TimeLagSeconds     int64  `json:"time_lag_seconds"`
+	OldestUnconsumedAt string `json:"oldest_unconsumed_at"`
+}
+
+// handleLagging serves GET /api/v1/consumer-groups/lagging.
+func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []string) error {
+	q := parseQuery(r)
+	minLag := float64(q.number("minLagSeconds", 3600, 0, math.MaxInt))
+	subscriptions, err := s.subscriptions(r, "")
+	if err := cmp.Or(q.err, err); err != nil {
+		return err
+	}
+	list := newArrayStream(s.newStream(w, r, http.StatusOK))
+	for i := 0; i < len(subscriptions) && err == nil; i++ {
+		sub := &subscriptions[i]
+		err = s.opts.Broker.State().ScanProgress(r.Context(), sub.queue.ID, sub.Name,
+			func(p state.Partition, progress consume.Progress) error {
+				if progress.Head == 0 || s.age(progress.Head) < minLag {
+					return nil
+				}
+				return list.add(LaggingPartition{
+					ConsumerGroup:      Text(sub.Name),
+					QueueName:          Text(sub.queue.Name),
+					PartitionName:      Text(p.Name),
+					PartitionID:        formatPartitionID(p.ID),
+					OffsetLag:          p.Next - progress.Next,
+					TimeLagSeconds:     int64(s.age(progress.Head)),
+					OldestUnconsumedAt: progress.Head.ISO(),
+				})
+			})
+	}
+	return s.finishList(r, list, err)
+}
+
+// DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not
+// completed; they include those that are processing (leased) or ready (to be claimed now).
+type DepthResponse struct {
+	Queue             Text             `json:"queue"`
+	Group             *Text            `json:"group"` // null if the queue has none
+	Partitions        []PartitionDepth `json:"partitions"`
+	Pending           int64            `json:"pending"`
+	Processing        int64            `json:"processing"`
+	Ready             int64            `json:"ready"`
+	PartitionsPending int              `json:"partitionsPending"`
+	PartitionsReady   int              `json:"partitionsReady"`
+	Conflation        bool             `json:"conflation"`
+	EffectivePending  int64            `json:"effectivePending"` // with conflation, one per partition
+	EffectiveReady    int64            `json:"effectiveReady"`
+	OldestUncompleted *Backlog         `json:"oldestUncompleted"`
+}
+
+// PartitionDepth is one partition of a DepthResponse.
+type PartitionDepth struct {
+	Partition  Text  `json:"partition"`
+	Pending    int64 `json:"pending"`
+	Processing int64 `json:"processing"`
+	Ready      int64 `json:"ready"`
+}
+
+// Backlog is the oldest message of a queue that some group has not completed.
+// completedRetentionSeconds removes nothing from then on.
+type Backlog struct {
+	Group     Text   `json:"group"`
+	Partition Text   `json:"partition"`
+	Since     string `json:"since"`
+}
+
+// slowestGroup returns the group of a queue that is furthest behind, or "" if it has none, and what
+// it is behind with, or nil.
+func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
+	consumers := rd.Consumers(queue)
+	if oldest, ok := consumers.OldestBacklog(); ok {
+		return oldest.Group, &Backlog{
+			Group:     Text(oldest.Group),
+			Partition: Text(rd.PartitionAt(queue, oldest.Partition).Name),
+			Since:     max(oldest.Since, rd.Removed(queue).Below).ISO(),
+		}
+	}
+	if groups := consumers.Groups(); len(groups) > 0 {
+		return groups[0].Name, nil
+	}
+	return "", nil
+}
+
+// handleDepth serves GET /api/v1/resources/queues/:queue/depth, by default for the group that is
+// furthest behind. For a group that does not exist yet, everything is pending.
+func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []string) error {
+	q := parseQuery(r)
+	group := q.text("group")
+	resp := &DepthResponse{Queue: Text(params[0])}
+	var id record.QueueID
+	err := s.readCurrent(r, func(rd *state.Reader) error {
+		queue, ok := rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		if !ok {
+			return newError(codeNotFound, "Queue not found")
+		}
+		id = queue.ID
+		var slowest string
+		slowest, resp.OldestUncompleted = slowestGroup(rd, id)
+		group = cmp.Or(group, slowest)
+		g := rd.Consumers(id).Group(group)
+		resp.Conflation = g != nil && g.Conflation
+		return nil
+	})
+	if err := cmp.Or(q.err, err); err != nil {
+		return err
+	}
+	resp.Group = optionalText([]byte(group))
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "partitions")
+	if err != nil {
+		return err
+	}
+	var sum lag
+	err = s.opts.Broker.State().ScanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
+		before := sum
+		sum.add(p, progress)
+		return list.add(PartitionDepth{
+			Partition:  Text(p.Name),
+			Pending:    sum.open - before.open,
+			Processing: sum.leased - before.leased,
+			Ready:      sum.ready - before.ready,
+		})
+	})
+	resp.Pending, resp.Processing, resp.Ready = sum.open, sum.leased, sum.ready
+	resp.PartitionsPending, resp.PartitionsReady = sum.openPartitions, sum.readyPartitions
+	resp.EffectivePending, resp.EffectiveReady = sum.open, sum.ready
+	if resp.Conflation {
+		resp.EffectivePending, resp.EffectiveReady = int64(sum.openPartitions), int64(sum.readyPartitions)
+	}
+	return s.finishList(r, list, err)
+}
+
+// changeGroup applies a command to each subscription that the path parameters select: group, and
+// optionally queue and partition. It returns the queues concerned and the sum of their partitions.
+func (s *server) changeGroup(
+	r *http.Request, params []string, message string, change func(subscription) command.Group,
+) (queues []Text, partitions int, err error) {
+	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
+	defer cancel()
+	if err := s.catchUp(ctx); err != nil {
+		return nil, 0, err
+	}
+	subscriptions, err := s.subscriptions(r, params[0])
+	if err != nil {
+		return nil, 0, err
+	}
+	params = append(slices.Clone(params), "", "")
+	queues = []Text{}
+	for _, sub := range subscriptions {
+		if cmp.Or(params[1], sub.queue.Name) != sub.queue.Name {
+			continue
+		}
+		cmd := change(sub)
+		cmd.Tenant, cmd.Queue, cmd.Group, cmd.Partition = sub.queue.Tenant, sub.queue.Name, sub.Name, params[2]
+		result, err := propose[state.GroupResult](ctx, s, command.KindGroup, cmd.Append(nil))
+		if err != nil {
+			return nil, 0, err
+		}
+		if result.Found {
+			queues = append(queues, Text(cmd.Queue))
+			partitions += result.Partitions
+			s.logChange(r).Str("queue", cmd.Queue).Str("group", cmd.Group).Msg(message)
+		}
+	}
+	return queues, partitions, nil
+}
+
+// DeleteGroupResponse is the body of the routes that delete a group.
+type DeleteGroupResponse struct {
+	Success           bool   `json:"success"`
+	ConsumerGroup     Text   `json:"consumerGroup"`
+	QueueName         *Text  `json:"queueName"`
+	DeletedPartitions int    `json:"deletedPartitions"`
+	MetadataDeleted   bool   `json:"metadataDeleted"`
+	Queues            []Text `json:"queues"` // empty if there was no such group
+}
+
+// handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or one. With
+// deleteMetadata=false the group stays, and starts again where it first did or was last moved to.
+func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) (err error) {
+	q := parseQuery(r)
+	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0]), MetadataDeleted: q.flag("deleteMetadata", true)}
+	if q.err != nil {
+		return q.err
+	}
+	if len(params) > 1 {
+		resp.QueueName = new(Text(params[1]))
+	}
+	resp.Queues, resp.DeletedPartitions, err = s.changeGroup(r, params, "consumer group deleted",
+		func(sub subscription) command.Group {
+			return command.Group{Delete: resp.MetadataDeleted, To: sub.Start}
+		})
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// SeekResponse is the body of the routes that move a group.
+type SeekResponse struct {
+	Success           bool    `json:"success"`
+	ConsumerGroup     Text    `json:"consumerGroup"`
+	Queues            []Text  `json:"queues"`
+	NewTimestamp      *string `json:"newTimestamp"` // null: the end
+	RowsUpdated       int     `json:"rowsUpdated"`  // queues
+	PartitionsUpdated int     `json:"partitionsUpdated"`
+	Updated           bool    `json:"updated"`
+}
+
+// handleSeek serves the routes that move a group to a time or to the end: in all its queues
+// (subscription), in one queue, or in one partition.
+func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
+	var timestamp jsontext.Value
+	toEnd := len(params) > 1
+	var explicitEnd jsontext.Value
+	if _, err := s.decodeBody(w, r,
+		member{name: "timestamp", to: &timestamp},
+		member{name: "subscriptionTimestamp", to: &timestamp},
+		member{name: "toEnd", to: &explicitEnd}); err != nil {
+		return err
+	}
+	if !explicitEnd.Absent() || !timestamp.Absent() {
+		toEnd = string(explicitEnd.Text) == "true"
+	}
+	to, ok := parseTimestamp(timestamp)
+	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: true}
+	switch {
+	case toEnd && timestamp.Absent():
+		to = consume.FromNow
+	case toEnd || !ok:
+		return badRequestf(`send either "toEnd":true or a timestamp such as "2026-10-03T06:00:00Z"`)
+	default:
+		to = max(to, 0)
+		resp.NewTimestamp = new(to.ISO())
+	}
+	var err error
+	resp.Queues, resp.PartitionsUpdated, err = s.changeGroup(r, params, "consumer group moved",
+		func(subscription) command.Group { return command.Group{To: to} })
+	if resp.RowsUpdated = len(resp.Queues); err != nil || resp.RowsUpdated == 0 {
+		return cmp.Or[error](err, newError(codeNotFound,
+			"no such consumer group, queue or partition: a group is created by its first pop"))
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}

@@ -1,0 +1,313 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"queen/broker/kv"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. Its version is
+// the fencing token. So locks need no command of their own.
+const (
+	lockNamespace = "queen-locks"
+	maxLockOps    = 64
+	maxLockName   = 256 // bytes; also of an owner
+	maxLockSlots  = 1024
+	// maxLockAttempts is how often an operation starts over because another client was faster.
+	maxLockAttempts = 8
+)
+
+// lockOp is one operation of POST /api/v1/locks.
+type lockOp struct {
+	kind, name, owner              string
+	ttlSeconds, limit, slot, token int64
+}
+
+// LockResult is the result of one operation on a lock. Of the four flags, it has the one for its
+// operation.
+type LockResult struct {
+	Index    int    `json:"index"`
+	Op       string `json:"op"`
+	Name     Text   `json:"name"`
+	Acquired *bool  `json:"acquired,omitempty"`
+	Renewed  *bool  `json:"renewed,omitempty"`
+	Released *bool  `json:"released,omitempty"`
+	Held     *bool  `json:"held,omitempty"`
+	*Permit
+	Reason  string       `json:"reason,omitempty"` // held, contended or lost
+	Holders []LockHolder `json:"holders,omitzero"`
+}
+
+// Permit is what the holder of a lock gets.
+type Permit struct {
+	Slot    int64     `json:"slot"`
+	Token   uint64    `json:"token"`
+	Owner   *Text     `json:"owner"`
+	Guard   LockGuard `json:"guard"`
+	Already bool      `json:"already,omitempty"` // the owner had it before this call
+}
+
+// LockGuard is a KV operation that fails its batch or transaction unless the permit is current.
+type LockGuard struct {
+	Op       string `json:"op"`
+	NS       string `json:"ns"`
+	Key      Text   `json:"key"`
+	Expect   uint64 `json:"expect"`
+	Required bool   `json:"required"`
+}
+
+// LockHolder describes a permit that is held.
+type LockHolder struct {
+	Slot      int64   `json:"slot"`
+	Owner     *Text   `json:"owner"`
+	Token     uint64  `json:"token"`
+	Since     string  `json:"since"`
+	ExpiresAt *string `json:"expiresAt"`
+	RenewedAt string  `json:"renewedAt"`
+}
+
+// permitValue is the value of a permit's KV entry.
+type permitValue struct {
+	Owner *Text  `json:"owner"`
+	Since string `json:"since,omitempty"` // absent until the first renewal
+}
+
+// handleLocks serves POST /api/v1/locks. The operations are independent of each other.
+func (s *server) handleLocks(w http.ResponseWriter, r *http.Request, _ []string) error {
+	ops, err := s.parseLockOps(w, r)
+	if err != nil {
+		return asBadBody(err)
+	}
+	results := make([]LockResult, len(ops))
+	for i, op := range ops {
+		result := &results[i]
+		*result = LockResult{Index: i, Op: op.kind, Name: Text(op.name)}
+		switch op.kind {
+		case "acquire":
+			err = s.acquireLock(r, op, result)
+			result.Acquired = new(result.Permit != nil)
+		case "renew":
+			err = s.renewLock(r, op, result)
+			result.Renewed = new(result.Permit != nil)
+		case "release":
+			err = s.releaseLock(r, op, result)
+		case "get":
+			result.Holders, err = s.lockHolders(r, op.name)
+			result.Held = new(len(result.Holders) > 0)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
+}
+
+func (s *server) parseLockOps(w http.ResponseWriter, r *http.Request) (ops []lockOp, err error) {
+	var list jsontext.Value
+	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
+	if err != nil {
+		return nil, err
+	}
+	if list.Absent() {
+		return nil, badBodyAt(0, "operations is missing")
+	}
+	err = decodeList(c, list, "operations", maxLockOps, func() error {
+		op := lockOp{limit: 1}
+		if err := decodeObject(c,
+			member{name: "op", to: &op.kind},
+			member{name: "name", to: &op.name},
+			member{name: "owner", to: &op.owner},
+			member{name: "ttlSeconds", to: &op.ttlSeconds},
+			member{name: "limit", to: &op.limit},
+			member{name: "slot", to: &op.slot},
+			member{name: "token", to: &op.token}); err != nil {
+			return err
+		}
+		if problem := op.problem(); problem != "" {
+			return badRequestf("operation %d: %s", len(ops), problem)
+		}
+		if slices.ContainsFunc(ops, func(other lockOp) bool { return other.name == op.name }) {
+			return badRequestf("lock %q is named twice in one call", op.name)
+		}
+		ops = append(ops, op)
+		return nil
+	})
+	return ops, err
+}
+
+// problem returns what is wrong with the operation, or "".
+func (op lockOp) problem() string {
+	switch {
+	case !slices.Contains([]string{"acquire", "renew", "release", "get"}, op.kind):
+		return fmt.Sprintf("op is %.32q: use acquire, renew, release or get", op.kind)
+	case op.name == "" || len(op.name) > maxLockName || strings.Contains(op.name, "#") ||
+		strings.ContainsFunc(op.name, unicode.IsControl):
+		return fmt.Sprintf("name must have 1 to %d bytes, without # and control characters", maxLockName)
+	case len(op.owner) > maxLockName:
+		return fmt.Sprintf("owner has %d bytes, at most %d are allowed", len(op.owner), maxLockName)
+	case op.limit < 1 || op.limit > maxLockSlots || op.slot < 0 || op.slot >= maxLockSlots:
+		return fmt.Sprintf("limit must be between 1 and %d, and slot below that", maxLockSlots)
+	case (op.kind == "acquire" || op.kind == "renew") && (op.ttlSeconds < 1 || op.ttlSeconds > kv.MaxTTL):
+		return fmt.Sprintf("ttlSeconds must be between 1 and %d", int64(kv.MaxTTL))
+	case (op.kind == "renew" || op.kind == "release") && op.token < 1:
+		return "token must be that of the permit"
+	}
+	return ""
+}
+
+func (op lockOp) kvOp(kind kv.Kind, slot int64) kv.Op {
+	return kv.Op{Kind: kind, NS: lockNamespace, Key: op.name + "#" + strconv.FormatInt(slot, 10)}
+}
+
+func (op lockOp) owns(h LockHolder) bool { return h.Owner != nil && string(*h.Owner) == op.owner }
+
+func (op lockOp) permit(h LockHolder) *Permit {
+	key := Text(op.kvOp(kv.Check, h.Slot).Key)
+	guard := LockGuard{Op: "check", NS: lockNamespace, Key: key, Expect: h.Token, Required: true}
+	return &Permit{Slot: h.Slot, Token: h.Token, Owner: h.Owner, Guard: guard}
+}
+
+// putPermit writes a permit if its slot has this version, and returns whoever holds the slot then.
+func (s *server) putPermit(
+	r *http.Request, op lockOp, slot int64, version uint64, value permitValue,
+) (applied bool, holders []LockHolder, err error) {
+	put := op.kvOp(kv.Put, slot)
+	put.Expect = &version
+	put.TTL = record.Micros(op.ttlSeconds) * 1_000_000
+	if put.Value, err = appendJSON(nil, value); err != nil {
+		return false, nil, err
+	}
+	out, err := s.runKV(r, []kv.Op{put, op.kvOp(kv.Get, slot)})
+	if err != nil {
+		return false, nil, err
+	}
+	return out.Results[0].Applied, appendHolder([]LockHolder{}, out.Results[1].Entry), nil
+}
+
+// appendHolder appends the holder of a KV entry, unless that is not a permit.
+func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
+	_, text, _ := strings.Cut(entry.Key, "#")
+	slot, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		return holders
+	}
+	var value permitValue
+	if len(entry.Value) > 8*maxLockName || json.Unmarshal(entry.Value, &value) != nil { // written through the KV routes
+		value = permitValue{}
+	}
+	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, Since: value.Since, RenewedAt: entry.Updated.ISO()}
+	if h.Since == "" {
+		h.Since = h.RenewedAt
+	}
+	if entry.Expires != kv.Never {
+		h.ExpiresAt = optionalTime(entry.Expires)
+	}
+	return append(holders, h)
+}
+
+// lockHolders returns the holders of all slots of a lock, in slot order.
+func (s *server) lockHolders(r *http.Request, name string) ([]LockHolder, error) {
+	holders := []LockHolder{}
+	op := kv.Op{Kind: kv.GetPrefix, NS: lockNamespace, Key: name + "#", Limit: kv.DefaultLimit}
+	for more := true; more && len(holders) < maxLockSlots; op.Limit = kv.MaxLimit {
+		out, err := s.runKV(r, []kv.Op{op})
+		if err != nil {
+			return nil, err
+		}
+		for _, entry := range out.Results[0].Entries {
+			holders = appendHolder(holders, entry)
+		}
+		op.After = new(string)
+		*op.After, more = out.Results[0].NextAfter()
+	}
+	slices.SortFunc(holders, func(a, b LockHolder) int { return int(a.Slot - b.Slot) })
+	return holders, nil
+}
+
+// acquireLock takes the lowest free slot. An owner that has one gets it again, so a call can be
+// repeated.
+func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (err error) {
+	var holders []LockHolder
+	for range maxLockAttempts {
+		if op.limit > 1 { // a plain lock learns its holder from the failed write
+			if holders, err = s.lockHolders(r, op.name); err != nil {
+				return err
+			}
+		}
+		if i := slices.IndexFunc(holders, op.owns); i >= 0 {
+			result.Permit = op.permit(holders[i])
+			result.Already = true
+			return nil
+		}
+		slot := int64(0)
+		for _, h := range holders {
+			if h.Slot == slot {
+				slot++
+			}
+		}
+		if slot >= op.limit {
+			result.Reason = "held"
+			result.Holders = holders
+			return nil
+		}
+		var applied bool
+		if applied, holders, err = s.putPermit(r, op, slot, 0, permitValue{Owner: optionalText([]byte(op.owner))}); err != nil {
+			return err
+		}
+		if applied {
+			result.Permit = op.permit(holders[0])
+			return nil
+		}
+	}
+	result.Reason = "contended"
+	result.Holders = holders
+	return nil
+}
+
+// renewLock gives a permit a new TTL and a new token. Its owner may send an outdated token, so a
+// call can be repeated.
+func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error {
+	out, err := s.runKV(r, []kv.Op{op.kvOp(kv.Get, op.slot)})
+	if err != nil {
+		return err
+	}
+	holders := appendHolder([]LockHolder{}, out.Results[0].Entry)
+	for range maxLockAttempts {
+		if len(holders) == 0 || holders[0].Token != uint64(op.token) && !op.owns(holders[0]) {
+			break
+		}
+		h := holders[0]
+		var applied bool
+		if applied, holders, err = s.putPermit(r, op, op.slot, h.Token, permitValue{Owner: h.Owner, Since: h.Since}); err != nil {
+			return err
+		}
+		if applied {
+			result.Permit = op.permit(holders[0])
+			return nil
+		}
+	}
+	result.Reason = "lost"
+	result.Holders = holders
+	return nil
+}
+
+func (s *server) releaseLock(r *http.Request, op lockOp, result *LockResult) error {
+	remove := op.kvOp(kv.Delete, op.slot)
+	remove.Expect = new(uint64(op.token))
+	out, err := s.runKV(r, []kv.Op{remove})
+	if err != nil {
+		return err
+	}
+	if result.Released = &out.Results[0].Applied; !*result.Released {
+		result.Reason = "lost"
+	}
+	return nil
+}

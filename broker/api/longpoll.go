@@ -1,0 +1,61 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"time"
+
+	"queen/broker/watch"
+)
+
+// longPoll is the waiting of a fetch or a pop.
+type longPoll struct {
+	server  *server
+	ctx     context.Context // ends with the request or the timeout
+	cancel  context.CancelFunc
+	waiter  *watch.Waiter // set by the caller, before it reads the state
+	counted bool          // in server.longPolls
+}
+
+func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
+	ctx, cancel := context.WithTimeout(r.Context(), timeout)
+	return &longPoll{server: s, ctx: ctx, cancel: cancel}
+}
+
+// wait waits for the waiter. It returns false if the time is up, the client has left or the node
+// stops, and fails if too many requests are waiting.
+func (l *longPoll) wait() (woken bool, err error) {
+	s := l.server
+	// A waiting request occupies a connection, and some must remain for other requests. The embedded
+	// proxy has its own connections and its own limit.
+	if !l.counted && l.ctx.Value(principalKey{}) == nil {
+		l.counted = true
+		if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
+			return false, newError(codeOverloaded, fmt.Sprintf(
+				"%d fetches and pops are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
+		}
+	}
+	select {
+	case <-l.waiter.C:
+	case <-s.opts.Stop:
+	case <-l.ctx.Done():
+	}
+	return !l.isOver(), nil
+}
+
+func (l *longPoll) isOver() bool {
+	select {
+	case <-l.server.opts.Stop:
+		return true
+	default:
+		return l.ctx.Err() != nil
+	}
+}
+
+func (l *longPoll) close() {
+	l.cancel()
+	if l.counted {
+		l.server.longPolls.Add(-1)
+	}
+}

@@ -1,0 +1,366 @@
+package api
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"net/http"
+	"slices"
+	"strconv"
+	"time"
+
+	"queen/broker/consume"
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/record"
+)
+
+// MessageInfo describes a message. Its payload follows as both data and payload.
+type MessageInfo struct {
+	ID            string  `json:"id"`
+	TransactionID Text    `json:"transactionId"`
+	TraceID       *string `json:"traceId"`
+	ProducerSub   *Text   `json:"producerSub"`
+	CreatedAt     string  `json:"createdAt"`
+	Offset        int64   `json:"offset"`
+	Queue         Text    `json:"queue"`
+	Partition     Text    `json:"partition"`
+	PartitionID   string  `json:"partitionId"`
+	Namespace     Text    `json:"namespace"`
+	Task          Text    `json:"task"`
+	IsEncrypted   bool    `json:"isEncrypted"`
+	// Status is processing if a group has leased the message, completed if all have passed it, and
+	// otherwise pending. A lookup also shows dead_letter.
+	Status         string          `json:"status"`
+	ConsumerGroups []MessageStatus `json:"consumerGroups"`
+	ErrorMessage   *Text           `json:"errorMessage"` // of its newest dead letter; only in a lookup
+	RetryCount     int             `json:"retryCount"`   // likewise
+}
+
+// MessageStatus is where one group stands relative to a message.
+type MessageStatus struct {
+	Name           Text    `json:"name"`
+	Committed      int64   `json:"committed"` // the last offset that the group has passed, or -1
+	Consumed       bool    `json:"consumed"`
+	LeaseExpiresAt *string `json:"leaseExpiresAt"` // null unless the message is leased
+}
+
+func formatPartitionID(id record.PartitionID) string { return strconv.FormatUint(uint64(id), 10) }
+
+// groupPosition is the position of a group in one partition.
+type groupPosition struct {
+	name    string
+	expires record.Micros // of its lease, on the log clock
+	consume.Progress
+}
+
+// partitionSnapshot is a partition with the positions of its groups, from one view of the state.
+type partitionSnapshot struct {
+	state.Location
+	view   segment.View
+	groups []groupPosition
+}
+
+// snapshotPartition returns nil if the caller has no such partition.
+func (s *server) snapshotPartition(r *http.Request, id record.PartitionID) (p *partitionSnapshot, err error) {
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		at, ok := rd.Locate(callerOf(r.Context()).tenantID, id)
+		if !ok {
+			return nil
+		}
+		p = &partitionSnapshot{Location: at, view: rd.Segments(at.Queue.ID)}
+		for _, g := range rd.Consumers(at.Queue.ID).Groups() {
+			progress := g.Progress(at.Index)
+			expires := rd.SafeTime() + progress.Deadline - rd.TTLClock()
+			p.groups = append(p.groups, groupPosition{name: g.Name, expires: expires, Progress: progress})
+		}
+		return nil
+	})
+	for i := 0; p != nil && i < len(p.groups) && err == nil; i++ {
+		err = state.ResolveProgress(p.view, id, &p.groups[i].Progress)
+	}
+	return p, err
+}
+
+// status returns MessageInfo.Status for an offset.
+func (p *partitionSnapshot) status(offset int64) string {
+	switch {
+	case slices.ContainsFunc(p.groups, func(g groupPosition) bool { return g.leases(offset) }):
+		return "processing"
+	case len(p.groups) == 0 || slices.ContainsFunc(p.groups, func(g groupPosition) bool { return g.Next <= offset }):
+		return "pending"
+	}
+	return "completed"
+}
+
+func (g *groupPosition) leases(offset int64) bool {
+	return g.Next <= offset && offset < g.Next+g.Leased()
+}
+
+func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int64, m segment.Message) MessageInfo {
+	info := MessageInfo{
+		ID:             string(appendUUID(nil, m.ID)),
+		TransactionID:  Text(segment.TxText(m, nil)),
+		ProducerSub:    optionalText(m.Producer),
+		CreatedAt:      ts.ISO(),
+		Offset:         offset,
+		Queue:          Text(p.Queue.Name),
+		Partition:      Text(p.Partition.Name),
+		PartitionID:    formatPartitionID(p.Partition.ID),
+		Namespace:      Text(p.Queue.Namespace),
+		Task:           Text(p.Queue.Task),
+		IsEncrypted:    flags&record.FlagEncrypted != 0,
+		Status:         p.status(offset),
+		ConsumerGroups: []MessageStatus{},
+	}
+	if m.Trace != nil {
+		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
+	}
+	for _, g := range p.groups {
+		status := MessageStatus{Name: Text(g.name), Committed: g.Next - 1, Consumed: g.Next > offset}
+		if g.leases(offset) {
+			status.LeaseExpiresAt = optionalTime(g.expires)
+		}
+		info.ConsumerGroups = append(info.ConsumerGroups, status)
+	}
+	return info
+}
+
+func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInfo, flags uint32, stored []byte) error {
+	payload, err := s.plainPayload(p.Queue, flags, stored, &encryption.Scratch{})
+	if err != nil {
+		return err
+	}
+	return out.writeWithPayload(info, payload, "data", "payload")
+}
+
+func messageNotFound() error { return newError(codeNotFound, "Message not found") }
+
+// findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue routes
+// show.
+func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot, error) {
+	var last record.PartitionID
+	var clusterID [16]byte
+	if err := s.readCurrent(r, func(rd *state.Reader) error {
+		last, clusterID = rd.LastPartitionID(), rd.ClusterID()
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+	id, _ := strconv.ParseUint(text, 10, 64)
+	if wanted, ok := parseUUID([]byte(text)); ok { // a UUID is a hash of the ID
+		for id = uint64(last); id > 0 && state.UUIDBytes(clusterID, state.KindPartition, id) != wanted; id-- {
+		}
+	}
+	p, err := s.snapshotPartition(r, record.PartitionID(id))
+	if p == nil {
+		return nil, cmp.Or(err, messageNotFound())
+	}
+	return p, err
+}
+
+// findLetters returns the dead letters of a message, newest first. There is at most one per group,
+// unless a group was moved back.
+func (s *server) findLetters(r *http.Request, p *partitionSnapshot, txID string) (found []consume.Letter, err error) {
+	filter := letterFilter{partition: p.Partition.Name, before: math.MaxInt64}
+	err = s.scanLetters(r.Context(), p.Queue.ID, filter, func(page []consume.Letter) error {
+		hash := consume.HashTxID([]byte(txID))
+		found = append(found, slices.DeleteFunc(page, func(l consume.Letter) bool { return l.TxHash != hash })...)
+		if len(found) >= letterPageSize {
+			return errStopReading
+		}
+		return nil
+	})
+	return found, err
+}
+
+// handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. It finds a message while
+// its ID is in the deduplication index, or while it has a dead letter.
+func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+	p, err := s.findPartition(r, params[0])
+	if err != nil {
+		return err
+	}
+	letters, err := s.findLetters(r, p, params[1])
+	if err != nil {
+		return err
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	if len(letters) > 0 {
+		err = s.writeDeadMessage(r, out, p, letters[0].ID)
+	} else {
+		err = s.writeIndexedMessage(r, out, p, params[1])
+	}
+	if err != nil {
+		return s.abort(r, out, err)
+	}
+	out.finish()
+	return nil
+}
+
+func (s *server) writeDeadMessage(r *http.Request, out *stream, p *partitionSnapshot, id consume.LetterID) error {
+	d, err := s.loadLetter(r, id)
+	if d == nil || err != nil {
+		return cmp.Or(err, messageNotFound())
+	}
+	info := p.describe(d.record.TS, d.record.Flags, d.Offset, d.message)
+	info.Status = "dead_letter"
+	info.ErrorMessage = new(Text(d.Error))
+	info.RetryCount = d.Retries
+	return s.writeMessage(out, p, info, d.record.Flags, d.message.Payload)
+}
+
+func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionSnapshot, txID string) error {
+	rng := recordRange{partition: p.Partition.ID}
+	var ts record.Micros
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if _, ok := rd.QueueByID(p.Queue.ID); !ok {
+			return messageNotFound()
+		}
+		found, ok, err := rd.FindMessage(p.Location, []byte(txID))
+		if !ok || found.Offset < p.Partition.Start || found.Offset >= p.Partition.Next {
+			return cmp.Or(err, messageNotFound())
+		}
+		rng.from, rng.end, ts = found.Offset, found.Offset+1, found.TS
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return s.readRange(r, p.view, rng, ts, func(h *record.Header, offset int64, m segment.Message) error {
+		return s.writeMessage(out, p, p.describe(h.TS, h.Flags, offset, m), h.Flags, m.Payload)
+	})
+}
+
+// handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only the
+// dead letters of the message: the log is never edited.
+func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+	p, err := s.findPartition(r, params[0])
+	if err != nil {
+		return err
+	}
+	letters, err := s.findLetters(r, p, params[1])
+	if err != nil || len(letters) == 0 {
+		return cmp.Or[error](err, newError(codeNotFound, "the message has no dead letter, and only those can be deleted"))
+	}
+	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name)}
+	if err := s.deleteLetters(r, letters, &resp); err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// handleRetryMessage serves POST /api/v1/messages/:partitionId/:transactionId/retry. It replays the
+// newest dead letter of the message.
+func (s *server) handleRetryMessage(w http.ResponseWriter, r *http.Request, params []string) error {
+	p, err := s.findPartition(r, params[0])
+	if err != nil {
+		return err
+	}
+	letters, err := s.findLetters(r, p, params[1])
+	if err != nil {
+		return err
+	}
+	return s.replay(w, r, append(letters, consume.Letter{})[0].ID)
+}
+
+// messageQuery is a request for a list of messages.
+type messageQuery struct {
+	partition, status string
+	from, before      record.Micros
+	skip, limit       int
+}
+
+// handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
+func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []string) error {
+	q := parseQuery(r)
+	name, namespace, task := q.text("queue"), q.text("namespace"), q.text("task")
+	resp := &MessageListResponse{Pagination: parsePagination(q, 200)}
+	mq := &messageQuery{
+		partition: q.text("partition"),
+		status:    q.text("status"),
+		from:      q.timestamp("from", s.opts.Broker.State().Now().Add(-time.Hour)),
+		before:    q.timestamp("to", math.MaxInt64),
+		skip:      resp.Pagination.Offset,
+		limit:     resp.Pagination.Limit,
+	}
+	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
+		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
+	}
+	if q.err != nil {
+		return q.err
+	}
+	queues, err := s.selectQueues(r, name)
+	if err != nil {
+		return err
+	}
+	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
+	for _, queue := range queues {
+		if err == nil && inNamespace(queue, namespace, task) {
+			err = s.listMessages(r, list, queue.ID, mq)
+		}
+	}
+	if errors.Is(err, errStopReading) {
+		err = nil
+	}
+	resp.Total = int64(resp.Pagination.Limit - mq.limit)
+	return s.finishList(r, list, err)
+}
+
+// inNamespace reports whether a queue has this namespace and task. An empty one matches all.
+func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
+	return cmp.Or(namespace, queue.Namespace) == queue.Namespace && cmp.Or(task, queue.Task) == queue.Task
+}
+
+// listMessages writes the matching messages of a queue. It returns errStopReading once the page is
+// full.
+func (s *server) listMessages(r *http.Request, list *listStream, queue record.QueueID, mq *messageQuery) error {
+	var view segment.View
+	var only state.Partition
+	var from record.Micros
+	if err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		view = rd.Segments(queue)
+		only, _ = rd.Partition(queue, mq.partition)
+		from = max(mq.from, rd.Removed(queue).Below)
+		return nil
+	}); err != nil {
+		return err
+	}
+	appends := view.Headers(from, mq.before)
+	if mq.partition != "" {
+		appends = view.Appends(only.ID, from, 0)
+	}
+	for h, err := range appends {
+		if err := cmp.Or(err, r.Context().Err()); err != nil || h.TS >= mq.before {
+			return err
+		}
+		p, err := s.snapshotPartition(r, h.Partition)
+		if p == nil || err != nil {
+			return err
+		}
+		var offsets []int64
+		for offset := h.Base; offset < h.Base+int64(h.Count) && len(offsets) < mq.limit; offset++ {
+			if status := p.status(offset); cmp.Or(mq.status, status) != status {
+				continue
+			}
+			if mq.skip--; mq.skip < 0 {
+				offsets = append(offsets, offset)
+			}
+		}
+		if len(offsets) == 0 {
+			continue
+		}
+		mq.limit -= len(offsets)
+		err = s.readAppends(r, view, []record.Header{h}, func(_ *record.Header, offset int64, m segment.Message) error {
+			if _, ok := slices.BinarySearch(offsets, offset); !ok {
+				return nil
+			}
+			return s.writeMessage(list.next(), p, p.describe(h.TS, h.Flags, offset, m), h.Flags, m.Payload)
+		})
+		if err != nil || mq.limit == 0 {
+			return cmp.Or(err, errStopReading)
+		}
+	}
+	return nil
+}

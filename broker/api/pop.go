@@ -1,0 +1,472 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/encryption"
+	"queen/broker/raftnode"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/broker/watch"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+const (
+	defaultBatch     = 200
+	defaultPopMillis = 30_000
+	maxPopMillis     = 60_000
+	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that some
+	// are left for other consumers.
+	autopilotShare = 16
+	// popGrace is how long after its timeout a pop may wait for a command, twice at most. Clients
+	// give up 5 s after the timeout.
+	popGrace = 2 * time.Second
+	// popRetryDelay is the pause of a waiting pop while there is no leader.
+	popRetryDelay = 100 * time.Millisecond
+)
+
+// popRequest is one pop: its parameters and its progress.
+type popRequest struct {
+	template        command.Pop // Queue is empty for a pop by namespace or task; Partitions 0 on autopilot
+	namespace, task string
+	wait            bool
+	timeout         time.Duration
+	autoAck         bool
+	autopilot       bool
+	conflationGiven bool
+
+	began     record.Micros // safe time when it first looked
+	joined    bool          // the group was seen to exist
+	conflates bool          // what the group does, as far as is known
+	cmd       command.Pop   // the last one proposed
+	unknown   bool          // its outcome is unknown
+}
+
+// handlePop serves the pop routes: by queue and partition, by queue, and by namespace or task.
+func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []string) error {
+	if r.Method == http.MethodHead { // it would claim messages and not return them
+		w.Header().Set("Allow", http.MethodGet)
+		return newError(codeMethod, "")
+	}
+	p, err := s.parsePop(r, params)
+	if err != nil {
+		return err
+	}
+	w.Header().Set("Cache-Control", "no-store")
+	result, err := s.awaitMessages(r, p)
+	switch {
+	case result != nil:
+		return s.deliver(w, r, p, result)
+	case p.unknown:
+		s.release(r, p)
+	}
+	if err != nil {
+		return err
+	}
+	if !p.conflates && !p.template.Conflation {
+		w.WriteHeader(http.StatusNoContent)
+		return nil
+	}
+	// A client that asks for conflation has to learn from its first response whether it gets it.
+	b := append(p.appendHead(nil, p.template.Queue, nil), ']')
+	writeRawJSON(w, http.StatusOK, p.appendTail(b, 0))
+	return nil
+}
+
+func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error) {
+	q := parseQuery(r)
+	p := &popRequest{
+		namespace:       q.text("namespace"),
+		task:            q.text("task"),
+		wait:            q.flag("wait", false),
+		timeout:         time.Duration(q.number("timeout", defaultPopMillis, 0, maxPopMillis)) * time.Millisecond,
+		autoAck:         q.flag("autoAck", false) || q.flag("commitOnDelivery", false),
+		autopilot:       q.flag("autopilot", false),
+		conflationGiven: q.has("conflation"),
+	}
+	cmd := &p.template
+	cmd.Tenant = callerOf(r.Context()).tenantID
+	cmd.Key = uint64(s.opts.Key.Fingerprint())
+	cmd.Pop = consume.Pop{
+		Group:      cmp.Or(q.text("consumerGroup"), consume.DefaultGroup),
+		Start:      parseSubscription(q),
+		Conflation: q.flag("conflation", false),
+		Batch:      q.number("batch", defaultBatch, 1, consume.MaxBatch),
+		Partitions: max(q.number("partitions", 1, 0, consume.MaxPartitions), 1),
+		LeaseTime:  record.Micros(q.number("leaseSeconds", 0, 0, maxLeaseSeconds)) * 1_000_000,
+	}
+	p.conflates = cmd.Conflation
+	if cmd.Group == consume.DefaultGroup {
+		cmd.Start = 0
+	}
+	if p.autopilot && !q.has("partitions") {
+		cmd.Partitions = 0
+	}
+	if !p.wait {
+		p.timeout = commandTimeout
+	}
+	if len(params) > 0 {
+		cmd.Queue = params[0]
+	}
+	if len(params) > 1 {
+		cmd.Partition = params[1]
+	}
+	switch {
+	case q.err != nil:
+		return nil, q.err
+	case cmd.Queue == "" && p.namespace == "" && p.task == "":
+		return nil, badRequestf("namespace or task is required")
+	case cmd.Conflation && cmd.Group == consume.DefaultGroup:
+		return nil, badRequestf("conflation needs a consumerGroup")
+	case cmd.Conflation && p.autoAck:
+		return nil, badRequestf("conflation cannot be combined with autoAck")
+	}
+	return p, cmp.Or(checkNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
+}
+
+// parseSubscription returns where a new group starts.
+func parseSubscription(q *query) record.Micros {
+	start := consume.FromNow
+	switch strings.ToLower(q.text("subscriptionMode")) {
+	case "all", "from_beginning":
+		start = 0
+	case "", "new", "new-only":
+	default:
+		q.fail("subscriptionMode", "new or all")
+	}
+	if q.text("subscriptionFrom") == "now" {
+		return consume.FromNow
+	}
+	return q.timestamp("subscriptionFrom", start)
+}
+
+func checkGroupName(queue, group string) error {
+	if limit := maxNameBytes - len(record.DefaultTenant); len(queue)+len(group) > limit && group != consume.DefaultGroup {
+		return newError(codeNameTooLong, fmt.Sprintf(
+			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
+	}
+	return nil
+}
+
+// awaitMessages returns a result with claims, or nil if there are none in time. It proposes a
+// command only if this node's state shows something to claim, or the group has to be created.
+func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult, error) {
+	// Commands outlast the client, because the lease of one that has left must be released.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), p.timeout+popGrace)
+	defer cancel()
+	poll := s.newLongPoll(r, p.timeout)
+	defer poll.close()
+	if p.wait {
+		watches := s.opts.Broker.State().Watches()
+		ready := watch.Key{
+			Tenant:    p.template.Tenant,
+			Queue:     p.template.Queue,
+			Group:     p.template.Group,
+			Partition: p.template.Partition,
+		}
+		defer watches.NotifyOne(ready) // this pop may have been woken for more than it takes
+		poll.waiter = watches.Watch(ready, watch.Key{Tenant: ready.Tenant, Queue: ready.Queue})
+		defer poll.waiter.Stop()
+	}
+	for caughtUp := false; ; {
+		found, err := s.preparePop(p)
+		switch {
+		case errors.Is(err, errGroupDeleted):
+			return nil, nil
+		case err != nil:
+			return nil, err
+		case found:
+			result, err := s.proposePop(ctx, r, p)
+			if result != nil || err != nil && !(p.wait && isTransient(err)) {
+				return result, err
+			}
+			if err != nil { // a waiting pop rides out an election
+				time.Sleep(popRetryDelay)
+			}
+			if poll.isOver() {
+				return nil, nil
+			}
+		case p.wait:
+			if woken, err := poll.wait(); !woken {
+				return nil, err
+			}
+		case caughtUp:
+			return nil, nil
+		default:
+			if err := s.catchUp(r.Context()); err != nil {
+				return nil, err
+			}
+			caughtUp = true
+		}
+	}
+}
+
+func isTransient(err error) bool {
+	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, sinkapi.ErrOutcomeUnknown) ||
+		errors.Is(err, context.DeadlineExceeded)
+}
+
+// errGroupDeleted ends a waiting pop, which would otherwise create its group and queue again.
+var errGroupDeleted = errors.New("the group was deleted")
+
+// preparePop sets p.cmd to a command that is worth proposing, and reports whether there is one.
+func (s *server) preparePop(p *popRequest) (found bool, err error) {
+	if p.unknown && !p.autoAck { // the same lease ID gets the same messages, if it has any
+		return true, nil
+	}
+	p.cmd = p.template
+	ready := 0
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		if p.template.Queue == "" {
+			found, ready = p.discover(rd, s.discoveries.Add(1))
+		} else {
+			found, ready, err = p.inspect(rd)
+		}
+		return err
+	})
+	if !found || err != nil {
+		return false, err
+	}
+	if p.cmd.Partitions == 0 {
+		p.cmd.Partitions = min(1+ready/autopilotShare, consume.MaxPartitions)
+	}
+	if !p.autoAck {
+		ids, err := s.ids.generate(1)
+		if err != nil {
+			return false, err
+		}
+		p.cmd.Lease = ids.at(0)
+	}
+	return true, nil
+}
+
+// inspect looks at the queue of the pop. ready is the number of partitions that it could claim.
+func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error) {
+	var g *consume.Group
+	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
+	if ok {
+		g = rd.Consumers(queue.ID).Group(p.cmd.Group)
+	}
+	switch {
+	case g == nil && p.joined:
+		return false, 0, errGroupDeleted
+	case g == nil:
+		return true, 0, nil
+	}
+	p.joined = true
+	p.conflates = g.Conflation
+	if p.cmd.Partition == "" {
+		return g.NumReady() > 0, g.NumReady(), nil
+	}
+	partition, _ := rd.Partition(queue.ID, p.cmd.Partition)
+	at, ok := rd.Locate(p.cmd.Tenant, partition.ID)
+	return ok && g.IsReady(at.Index), 1, nil
+}
+
+// discover picks a queue of the namespace and task: one that the group has not joined yet, or else
+// one with ready partitions, by turn.
+//
+// A group that wants only new messages starts all its queues when it first appeared, so it gets the
+// first messages of a queue that is created later.
+func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready int) {
+	p.began = cmp.Or(p.began, rd.SafeTime()+1)
+	since := p.began
+	var unjoined, candidates []*state.QueueConfig
+	for _, queue := range rd.Queues(p.cmd.Tenant) {
+		if !inNamespace(queue, p.namespace, p.task) {
+			continue
+		}
+		g := rd.Consumers(queue.ID).Group(p.cmd.Group)
+		if g == nil {
+			unjoined = append(unjoined, queue)
+			continue
+		}
+		since = min(since, g.Created)
+		p.conflates = g.Conflation
+		if g.NumReady() > 0 {
+			candidates = append(candidates, queue)
+		}
+	}
+	switch {
+	case len(unjoined) > 0:
+		p.cmd.Queue = unjoined[0].Name
+		if p.cmd.Start == consume.FromNow {
+			p.cmd.Start = since
+		}
+		return true, 0
+	case len(candidates) > 0:
+		queue := candidates[turn%uint64(len(candidates))]
+		p.cmd.Queue = queue.Name
+		return true, rd.Consumers(queue.ID).Group(p.cmd.Group).NumReady()
+	}
+	return false, 0
+}
+
+// proposePop proposes p.cmd, and returns its result if it has claims.
+func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest) (result *state.PopResult, err error) {
+	if p.autoAck { // once the messages are claimed, it is too late to reject the request
+		if err := s.reserveResponse(r, maxReadBytes); err != nil {
+			return nil, err
+		}
+		defer func() {
+			if result == nil {
+				s.responses.release(r)
+			}
+		}()
+	}
+	err = s.creations.admit(ctx, missingQueue(p.cmd.Tenant, p.cmd.Queue), func(context.Context) (err error) {
+		result, err = propose[*state.PopResult](ctx, s, command.KindPop, p.cmd.Append(nil))
+		return err
+	})
+	p.unknown = err != nil && (p.unknown || errors.Is(err, sinkapi.ErrOutcomeUnknown))
+	switch {
+	case err != nil:
+		return nil, err
+	case result.WrongKey:
+		return nil, wrongKey(result.Queue)
+	case result.TooManyGroups:
+		return nil, newError(codeLimit, fmt.Sprintf("queue %q already has %d consumer groups: delete unused ones",
+			p.cmd.Queue, consume.MaxGroups))
+	}
+	if p.conflates = result.Conflation; len(result.Claims) == 0 {
+		return nil, nil
+	}
+	return result, nil
+}
+
+// release gives up the lease of a pop whose messages the client has not received. If that fails, the
+// lease expires.
+func (s *server) release(r *http.Request, p *popRequest) {
+	if p.autoAck {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), popGrace)
+	defer cancel()
+	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}.Append(nil))
+}
+
+// deliver writes the messages of a pop.
+func (s *server) deliver(w http.ResponseWriter, r *http.Request, p *popRequest, result *state.PopResult) error {
+	out := s.newStream(w, r, http.StatusOK)
+	out.tryEnlarge()
+	out.buf = p.appendHead(s.buffers.getBounded(minBufferSize), p.cmd.Queue, &result.Claims[0].Partition)
+	defer func() { s.buffers.put(out.buf) }()
+	err := r.Context().Err()
+	var messages int64
+	for i := 0; i < len(result.Claims) && err == nil; i++ {
+		claim := &result.Claims[i]
+		err = s.writeClaim(r, out, p, result, claim, i == 0)
+		messages += claim.End - claim.From
+	}
+	if err == nil {
+		out.buf = p.appendTail(append(out.buf, ']'), len(result.Claims))
+		out.finish()
+		err = out.err
+	}
+	if err != nil {
+		s.release(r, p)
+		return s.abort(r, out, err)
+	}
+	s.delivered.Add(messages)
+	return nil
+}
+
+// writeClaim writes the messages of one partition. Payloads are copied as they were pushed.
+func (s *server) writeClaim(
+	r *http.Request, out *stream, p *popRequest, result *state.PopResult, claim *consume.Claim, first bool,
+) error {
+	common := appendMember([]byte(","), "queue", p.cmd.Queue)
+	common = p.appendLease(append(common, ','), &claim.Partition)
+	common = appendInt(append(common, `,"deliveryAttempt":`...), int64(claim.Attempt))
+	common = append(common, `,"offset":`...)
+	var createdAt []byte
+	var ts record.Micros
+	var scratch encryption.Scratch
+	var text [36]byte
+	hashes := make([]uint64, 0, claim.End-claim.From)
+	rng := recordRange{partition: claim.Partition.ID, from: claim.From, end: claim.End}
+	err := s.readRange(r, result.View, rng, claim.TS, func(h *record.Header, offset int64, m segment.Message) error {
+		payload, err := s.plainPayload(result.Queue, h.Flags, m.Payload, &scratch)
+		if err != nil {
+			return err
+		}
+		if h.TS != ts {
+			ts = h.TS
+			createdAt = append(ts.AppendISO(append(createdAt[:0], `,"createdAt":"`...)), '"')
+		}
+		txID := segment.TxText(m, text[:])
+		hashes = append(hashes, s.leased.hash(txID))
+		b := out.buf
+		if !first || offset > claim.From {
+			b = append(b, ',')
+		}
+		b = appendUUID(append(b, `{"id":"`...), m.ID)
+		b = append(jsontext.AppendQuoted(append(b, `","transactionId":`...), txID), `,"traceId":`...)
+		if m.Trace == nil {
+			b = append(b, "null"...)
+		} else {
+			b = append(appendUUID(append(b, '"'), [16]byte(m.Trace)), '"')
+		}
+		out.buf = append(b, `,"data":`...)
+		out.writeChunked(payload)
+		if b = append(out.buf, `,"producerSub":`...); len(m.Producer) == 0 {
+			b = append(b, "null"...)
+		} else {
+			b = jsontext.AppendQuoted(b, m.Producer)
+		}
+		out.buf = append(appendInt(append(append(b, createdAt...), common...), offset), '}')
+		out.flushIfFull()
+		return out.err
+	})
+	if err == nil && !p.autoAck {
+		s.leased.put(rng, hashes)
+	}
+	return err
+}
+
+// appendHead appends a response up to its first message. partition is nil if there is none.
+func (p *popRequest) appendHead(b []byte, queue string, partition *consume.Partition) []byte {
+	b = appendMember(append(b, `{"success":true,`...), "queue", queue)
+	return append(p.appendLease(append(b, ','), partition), `,"messages":[`...)
+}
+
+// appendLease appends the members that an ack repeats.
+func (p *popRequest) appendLease(b []byte, partition *consume.Partition) []byte {
+	var name, id, lease string
+	if partition != nil {
+		name = partition.Name
+		id = formatPartitionID(partition.ID)
+	}
+	if partition != nil && !p.autoAck {
+		lease = string(appendUUID(nil, p.cmd.Lease))
+	}
+	b = appendMember(b, "partition", name)
+	b = appendMember(append(b, ','), "partitionId", id)
+	b = appendMember(append(b, ','), "leaseId", lease)
+	return appendMember(append(b, ','), "consumerGroup", p.template.Group)
+}
+
+// appendTail appends the members after the messages.
+func (p *popRequest) appendTail(b []byte, claims int) []byte {
+	b = appendInt(append(b, `,"partitionsClaimed":`...), int64(claims))
+	if p.conflates {
+		b = append(b, `,"conflation":true`...)
+	}
+	if p.conflationGiven && p.conflates != p.template.Conflation {
+		b = append(b, `,"conflationConflict":true`...)
+	}
+	if p.autopilot && claims > 0 {
+		b = fmt.Appendf(b, `,"autopilot":{"partitions":%d,"batch":%d}`, p.cmd.Partitions, p.cmd.Batch)
+	}
+	return append(b, '}')
+}

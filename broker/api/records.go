@@ -1,0 +1,162 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/record"
+)
+
+// recordRange is a range of offsets in a partition.
+type recordRange struct {
+	partition record.PartitionID
+	from, end int64 // end is exclusive
+}
+
+// maxReadBytes limits the frames that readRange lists before it reads them.
+const maxReadBytes = 1 << 20
+
+// visitFunc gets one record as it is stored, with the header of its append. m is valid until it
+// returns.
+type visitFunc func(h *record.Header, offset int64, m segment.Message) error
+
+// errStopReading ends a read early. It is not returned to the caller of readRange.
+var errStopReading = errors.New("stop reading")
+
+// readRange visits the records of a range, all of which must be in the view. ts is at or before the
+// timestamp of the first; 0 means unknown.
+func (s *server) readRange(r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc) error {
+	if ts == 0 {
+		h, _, err := view.Find(rng.partition, rng.from)
+		if err != nil {
+			return err
+		}
+		ts = h.TS
+	}
+	var batch []record.Header
+	next, size := rng.from, 0
+	for h, err := range view.Appends(rng.partition, ts, rng.from) {
+		if err != nil {
+			return err
+		}
+		if h.Base > next {
+			break
+		}
+		batch = append(batch, h)
+		next = h.Base + int64(h.Count)
+		if size += int(h.Ref.Len); next < rng.end && size < maxReadBytes {
+			continue
+		}
+		err := s.readAppends(r, view, batch, func(h *record.Header, offset int64, m segment.Message) error {
+			switch {
+			case offset < rng.from:
+				return nil
+			case offset >= rng.end:
+				return errStopReading
+			}
+			return visit(h, offset, m)
+		})
+		if errors.Is(err, errStopReading) {
+			return nil
+		}
+		if err != nil || next >= rng.end {
+			return err
+		}
+		batch, size = batch[:0], 0
+	}
+	return fmt.Errorf("offset %d of partition %d: %w", next, rng.partition, record.ErrStaleRef)
+}
+
+// readAppends reserves the memory for some appends and reads them.
+func (s *server) readAppends(r *http.Request, view segment.View, appends []record.Header, visit visitFunc) error {
+	if err := s.reserveResponse(r, appendsMemory(appends, 0)); err != nil {
+		return err
+	}
+	return view.Read(r.Context(), appends, visit)
+}
+
+// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have at
+// least total bytes. An encrypted payload is decrypted as a whole.
+func appendsMemory(appends []record.Header, total int) int {
+	var sum, largest, encrypted int
+	for _, h := range appends {
+		sum += int(h.Ref.Len)
+		largest = max(largest, int(h.Ref.Len))
+		if h.Flags&record.FlagEncrypted != 0 {
+			encrypted = max(encrypted, int(h.Ref.Len))
+		}
+	}
+	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + len(appends)*appendMemory
+}
+
+// plainPayload returns a stored payload as its producer sent it, given the flags of its frame. The
+// result is valid until scratch is used again.
+func (s *server) plainPayload(
+	queue *state.QueueConfig, flags uint32, stored []byte, scratch *encryption.Scratch,
+) ([]byte, error) {
+	switch {
+	case len(stored) == 0:
+		return []byte("null"), nil
+	case flags&record.FlagEncrypted == 0:
+		return stored, nil
+	}
+	plain, ok := s.opts.Key.Decrypt(stored, scratch)
+	if !ok {
+		return nil, wrongKey(queue)
+	}
+	return plain, nil
+}
+
+func wrongKey(queue *state.QueueConfig) error {
+	return newError(codeEncryption, fmt.Sprintf(
+		"queue %q is encrypted with key %s, which this node does not have: set QUEEN_ENCRYPTION_KEY to that key",
+		queue.Name, queue.Key))
+}
+
+// writeWithPayload writes a struct with a payload as additional members, unchanged.
+func (s *stream) writeWithPayload(v any, payload []byte, names ...string) (err error) {
+	if s.buf, err = appendJSON(s.buf, v); err != nil {
+		return err
+	}
+	s.buf = s.buf[:len(s.buf)-1]
+	for _, name := range names {
+		s.buf = append(s.buf, `,"`+name+`":`...)
+		s.writeChunked(payload)
+	}
+	s.buf = append(s.buf, '}')
+	return s.err
+}
+
+// optionalText returns nil for an empty text.
+func optionalText(b []byte) *Text {
+	if len(b) == 0 {
+		return nil
+	}
+	return new(Text(b))
+}
+
+// commandTimeout is how long a command of a consumer may wait until it is applied.
+const commandTimeout = 30 * time.Second
+
+// catchUp waits until this node's state has everything that the client may know of from other
+// nodes.
+func (s *server) catchUp(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return s.opts.Broker.CatchUp(ctx)
+}
+
+// readCurrent reads the state after trying to catch up for a moment. Without a leader it reads what
+// this node has.
+func (s *server) readCurrent(r *http.Request, fn func(*state.Reader) error) error {
+	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+	defer cancel()
+	_ = s.catchUp(ctx)
+	return s.opts.Broker.State().Read(fn)
+}

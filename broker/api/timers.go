@@ -1,0 +1,325 @@
+package api
+
+import (
+	"cmp"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"strings"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/broker/timer"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+)
+
+// Limits of timers.
+const (
+	maxTimerOps     = 1024
+	maxTimerKey     = 512     // bytes
+	maxTimerPayload = 1 << 20 // bytes
+	maxTimerPage    = 1000
+)
+
+// timerOp is one operation on a timer.
+type timerOp struct {
+	command.TimerOp
+	txn string // as the client sent it
+}
+
+// TimerResult is the result of one operation on a timer.
+type TimerResult struct {
+	OK        bool    `json:"ok"`
+	Status    string  `json:"status"` // scheduled, rescheduled, cancelled or absent
+	Queue     Text    `json:"queue"`
+	TimerKey  Text    `json:"timerKey"`
+	Txn       *Text   `json:"txn"` // the transaction ID of its message
+	MessageID *string `json:"messageId"`
+	DeliverAt *string `json:"deliverAt"`
+	OpIndex   int     `json:"opIndex"`
+}
+
+// TimerInfo describes a timer that has not fired.
+type TimerInfo struct {
+	Found       bool    `json:"found"`
+	Queue       Text    `json:"queue"`
+	TimerKey    Text    `json:"timerKey"`
+	Partition   Text    `json:"partition,omitempty"`
+	Txn         Text    `json:"txn,omitempty"`
+	MessageID   string  `json:"messageId,omitempty"`
+	DeliverAt   string  `json:"deliverAt,omitempty"`
+	ProducerSub *Text   `json:"producerSub,omitempty"`
+	Encrypted   bool    `json:"encrypted"`         // at rest; Payload is decrypted
+	Payload     *[]byte `json:"payload,omitempty"` // base64; not in lists
+}
+
+// TimerListResponse is the body of GET /api/v1/timers/:queue.
+type TimerListResponse struct {
+	Rows      []TimerInfo `json:"rows"` // in byte order of their keys
+	Truncated bool        `json:"truncated"`
+	NextAfter *Text       `json:"nextAfter"` // null unless truncated
+}
+
+// handleTimers serves POST /api/v1/timers. The operations are applied together or not at all.
+func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var list jsontext.Value
+	t := newTransaction(r)
+	c, err := s.decodeBody(w, r, member{name: "operations", to: &list})
+	if err == nil && list.Absent() {
+		err = badBodyAt(0, "operations is missing")
+	}
+	if err == nil {
+		err = decodeList(c, list, "operations", maxTimerOps, func() error { return s.parseTimerOp(r, t, c) })
+	}
+	if err != nil {
+		return asBadBody(err)
+	}
+	result, err := s.runTransaction(r, t)
+	if err != nil {
+		return err
+	}
+	results := make([]TimerResult, len(t.timers))
+	for i, op := range t.timers {
+		results[i] = op.response(i, result.Timers[i])
+	}
+	return writeJSON(w, http.StatusOK, map[string]any{"results": results})
+}
+
+// handleCancelTimer serves DELETE /api/v1/timers/:queue/*key.
+func (s *server) handleCancelTimer(w http.ResponseWriter, r *http.Request, params []string) error {
+	q := parseQuery(r)
+	op := timerOp{TimerOp: command.TimerOp{Queue: params[0], Key: params[1], Cancel: true}, txn: q.text("txn")}
+	if err := cmp.Or(q.err, op.checkNames()); err != nil {
+		return err
+	}
+	t := newTransaction(r)
+	t.timers = []timerOp{op}
+	result, err := s.runTransaction(r, t)
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, op.response(0, result.Timers[0]))
+}
+
+func (op *timerOp) checkNames() error {
+	switch {
+	case op.Queue == "" || op.Key == "":
+		return badRequestf("a timer needs a queue and a timerKey")
+	case len(op.Key) > maxTimerKey:
+		return badRequestf("timerKey has %d bytes, at most %d are allowed", len(op.Key), maxTimerKey)
+	case len(op.txn) > maxTimerKey:
+		return badRequestf("txn has %d bytes, at most %d are allowed", len(op.txn), maxTimerKey)
+	}
+	return checkNames(op.Queue, "")
+}
+
+func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
+	resp := TimerResult{OK: true, Queue: Text(op.Queue), TimerKey: Text(op.Key), OpIndex: index}
+	switch {
+	case op.Cancel && !result.Existed: // it may have fired
+		resp.OK = false
+		resp.Status = "absent"
+		resp.Txn = optionalText([]byte(op.txn))
+		return resp
+	case op.Cancel:
+		resp.Status = "cancelled"
+	case result.Existed:
+		resp.Status = "rescheduled"
+	default:
+		resp.Status = "scheduled"
+	}
+	resp.Txn = new(Text(result.TxID))
+	resp.MessageID = new(string(appendUUID(nil, result.ID)))
+	resp.DeliverAt = optionalTime(result.Due)
+	return resp
+}
+
+// parseTimerOp adds the next operation to a transaction.
+func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Cursor) error {
+	if err := rejectServerOwned(c); err != nil {
+		return err
+	}
+	var op timerOp
+	var kind, partition string
+	var payload jsontext.Value
+	var compressed bool
+	delay := int64(math.MinInt64)
+	err := decodeObject(c,
+		member{name: "op", to: &kind},
+		member{name: "queue", to: &op.Queue},
+		member{name: "timerKey", to: &op.Key},
+		member{name: "partition", to: &partition},
+		member{name: "txn", to: &op.txn},
+		member{name: "delayMs", to: &delay},
+		member{name: "payload", to: &payload},
+		member{name: "payloadZstd", to: &compressed})
+	if err := cmp.Or(err, op.checkNames()); err != nil {
+		return err
+	}
+	op.Cancel = kind == "cancel"
+	switch {
+	case slices.ContainsFunc(t.timers, func(other timerOp) bool { return other.Key == op.Key && other.Queue == op.Queue }):
+		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
+	case op.Cancel:
+		t.timers = append(t.timers, op)
+		return nil
+	case kind != "schedule" && kind != "reschedule":
+		return badRequestf("timer %q has the op %.32q: use schedule, reschedule or cancel", op.Key, kind)
+	case delay == math.MinInt64 || delay > int64(consume.MaxDuration/1000):
+		return badRequestf("timer %q needs a delayMs of at most a hundred years", op.Key)
+	}
+	op.Delay = record.Micros(max(delay, 0)) * 1000
+	message, err := s.decodeTimerPayload(r, op.Key, payload, compressed)
+	if err != nil {
+		return err
+	}
+	if size := len(t.scheduled.extra) + len(message.Text); int64(size) > s.opts.MaxBody {
+		return s.bodyTooLarge()
+	}
+	op.Append, err = t.scheduled.addMessage(op.Queue, partition, segment.Message{TxID: []byte(op.txn)}, message)
+	t.timers = append(t.timers, op)
+	return err
+}
+
+// rejectServerOwned rejects the next object if it has a member that a client may not set. It leaves
+// the cursor where it is.
+func rejectServerOwned(c *jsontext.Cursor) error {
+	defer c.Seek(c.Offset())
+	return c.Object(func(name jsontext.Name) error {
+		text, _ := name.Text()
+		owned := []string{
+			"producersub", "messageid", "tenant", "tenantid", "deliverat", "delayseconds", "attempts", "claimtoken",
+			"claimeduntil",
+		}
+		if field := string(text); strings.HasPrefix(field, "_") ||
+			slices.Contains(owned, strings.ToLower(strings.ReplaceAll(field, "_", ""))) {
+			e := newError(codeBadRequest, fmt.Sprintf("%.64q is set by the server: remove it from the timer", field))
+			e.Reason = "timers_server_owned_field"
+			return e
+		}
+		_, err := c.Value()
+		return err
+	})
+}
+
+// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that of
+// a push, because it ends up in the lake.
+func (s *server) decodeTimerPayload(
+	r *http.Request, key string, encoded jsontext.Value, compressed bool,
+) (payload jsontext.Value, err error) {
+	text, err := parseString(encoded, "payload")
+	if err != nil {
+		return payload, err
+	}
+	raw, err := base64.StdEncoding.AppendDecode(nil, text)
+	if err != nil {
+		return payload, badRequestf("the payload of timer %q is not base64", key)
+	}
+	if compressed {
+		held := s.bodies.heldBy(r)
+		if raw, err = s.decompress(r, "zstd", raw); err != nil {
+			return payload, err
+		}
+		s.bodies.shrink(r, held+int64(len(raw)))
+	}
+	if len(raw) > maxTimerPayload {
+		return payload, newError(codeTooLarge,
+			fmt.Sprintf("the payload of timer %q has %d bytes, at most %d are allowed", key, len(raw), maxTimerPayload))
+	}
+	if payload, err = jsontext.Scan(raw); err != nil {
+		return payload, badRequestf("the payload of timer %q must be base64 of JSON: %v", key, err)
+	}
+	return payload, nil
+}
+
+// handleGetTimer serves GET /api/v1/timers/:queue/*key. A miss is a 200.
+func (s *server) handleGetTimer(w http.ResponseWriter, r *http.Request, params []string) error {
+	if err := s.reserveResponse(r, 4*maxTimerPayload); err != nil {
+		return err
+	}
+	var queue *state.QueueConfig
+	var t *timer.Timer
+	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
+		var ok bool
+		if queue, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0]); ok {
+			t, err = timer.Find(rd.Entries(), queue.ID, params[1])
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if t == nil {
+		return writeJSON(w, http.StatusOK, TimerInfo{Queue: Text(params[0]), TimerKey: Text(params[1])})
+	}
+	info, stored, err := describeTimer(queue, t)
+	if err != nil {
+		return err
+	}
+	payload, err := s.plainPayload(queue, t.Flags, stored, &encryption.Scratch{})
+	if err != nil {
+		return err
+	}
+	info.Payload = &payload
+	return writeJSON(w, http.StatusOK, info)
+}
+
+func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info TimerInfo, payload []byte, err error) {
+	m, _, err := segment.NextMessage(t.Block)
+	return TimerInfo{
+		Found:       true,
+		Queue:       Text(queue.Name),
+		TimerKey:    Text(t.Key),
+		Partition:   Text(t.Partition),
+		Txn:         Text(segment.TxText(m, nil)),
+		MessageID:   string(appendUUID(nil, m.ID)),
+		DeliverAt:   t.Due.ISO(),
+		ProducerSub: optionalText(m.Producer),
+		Encrypted:   t.Flags&record.FlagEncrypted != 0,
+	}, m.Payload, err
+}
+
+// handleListTimers serves GET /api/v1/timers/:queue. A page may be shorter than its limit.
+func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params []string) error {
+	const maxScanBytes = 8 << 20 // pushes wait meanwhile
+	q := parseQuery(r)
+	after := q.text("after")
+	limit := max(q.number("limit", 100, math.MinInt, maxTimerPage), 1)
+	if q.err != nil {
+		return q.err
+	}
+	if err := s.reserveResponse(r, limit*2*maxTimerKey); err != nil {
+		return err
+	}
+	resp := TimerListResponse{Rows: []TimerInfo{}}
+	err := s.readCurrent(r, func(rd *state.Reader) (describeErr error) {
+		queue, ok := rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		if !ok {
+			return nil
+		}
+		scanned := 0
+		err := timer.List(rd.Entries(), queue.ID, after, func(t *timer.Timer) bool {
+			if resp.Truncated = len(resp.Rows) == limit || scanned > maxScanBytes; resp.Truncated {
+				resp.NextAfter = &resp.Rows[len(resp.Rows)-1].TimerKey
+				return false
+			}
+			var info TimerInfo
+			info, _, describeErr = describeTimer(queue, t)
+			resp.Rows = append(resp.Rows, info)
+			scanned += len(t.Block)
+			return describeErr == nil
+		})
+		return errors.Join(err, describeErr)
+	})
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}

@@ -1,0 +1,369 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/internal/jsontext"
+)
+
+// Limits of a transaction, besides those of its acks, pushes and timers.
+const (
+	maxTransactionOps  = 50_000
+	maxTransactionKV   = 64
+	maxTransactionKeys = 256
+)
+
+// transaction is a validated transaction. The timer and dead letter routes use it too.
+type transaction struct {
+	push, scheduled *pushRequest
+	acks            []ackItem
+	isAck           []bool // for each ack and pushed item, in the order of the request
+	leases          []consume.LeaseID
+	kv              []kv.Op
+	timers          []timerOp
+	deadLetters     []consume.LetterID
+
+	cursors []command.CursorAcks // the resolved acks
+	ids     idBatch              // of the pushed messages
+}
+
+func newTransaction(r *http.Request) *transaction {
+	caller := callerOf(r.Context())
+	t := &transaction{push: newPushRequest(), scheduled: newPushRequest()}
+	for _, p := range []*pushRequest{t.push, t.scheduled} {
+		p.tenant = caller.tenantID
+		p.producer = []byte(caller.Subject)
+	}
+	return t
+}
+
+// handleTransaction serves POST /api/v1/transaction. A rollback is a 200.
+func (s *server) handleTransaction(w http.ResponseWriter, r *http.Request, _ []string) error {
+	t, err := s.parseTransaction(w, r)
+	if err != nil {
+		return asBadBody(err)
+	}
+	ids, err := s.ids.generate(1)
+	if err != nil {
+		return err
+	}
+	id := string(appendUUID(nil, ids.at(0)))
+	if t.cursors, err = s.resolveAcks(r, t.acks); err != nil {
+		return err
+	}
+	result := &state.TransactionResult{Rollback: state.RollbackAck}
+	if !slices.ContainsFunc(t.acks, func(it ackItem) bool { return it.failure != "" }) {
+		if result, err = s.runTransaction(r, t); err != nil {
+			return err
+		}
+	}
+	if result.Rollback != 0 {
+		return writeJSON(w, http.StatusOK, t.rollbackResponse(id, result))
+	}
+	out := s.newStream(w, r, http.StatusOK)
+	out.buf = append(appendMember([]byte("{"), "transactionId", id), `,"success":true,"results":[`...)
+	if err := t.writeResults(out, result); err != nil {
+		return s.abort(r, out, err)
+	}
+	out.buf = append(out.buf, "]}"...)
+	out.finish()
+	return nil
+}
+
+func (s *server) parseTransaction(w http.ResponseWriter, r *http.Request) (*transaction, error) {
+	var operations, leases, kvOps, timers, positions jsontext.Value
+	body, err := s.decodeBody(w, r,
+		member{name: "operations", to: &operations},
+		member{name: "requiredLeases", to: &leases},
+		member{name: "kv", to: &kvOps},
+		member{name: "timers", to: &timers},
+		member{name: "positions", to: &positions})
+	if err != nil {
+		return nil, err
+	}
+	t := newTransaction(r)
+	t.push.body = body.Text()
+	t.push.cursor = *body
+	c := &t.push.cursor
+	if err := cmp.Or(
+		decodeList(c, operations, "operations", maxTransactionOps, func() error { return t.parseOperation(c) }),
+		decodeList(c, leases, "requiredLeases", maxAckCursors, func() error { return t.parseLease(c) }),
+		decodeList(c, timers, "timers", maxTimerOps, func() error { return s.parseTimerOp(r, t, c) }),
+		decodeList(c, positions, "positions", 1, func() error {
+			return badRequestf("positions are not supported: use the seek route of the consumer group")
+		}),
+		t.parseKV(kvOps),
+	); err != nil {
+		return nil, err
+	}
+	if len(t.isAck)+len(t.kv)+len(t.timers) == 0 {
+		return nil, badRequestf("the transaction is empty: it needs operations, kv or timers")
+	}
+	t.lendLease()
+	return t, nil
+}
+
+func (t *transaction) parseOperation(c *jsontext.Cursor) error {
+	var kind string
+	var items jsontext.Value
+	var f ackFields
+	_, start := c.Peek()
+	if err := decodeObject(c, append(f.members(), member{name: "type", to: &kind}, member{name: "items", to: &items})...); err != nil {
+		return err
+	}
+	pushItem := func() error {
+		if t.isAck = append(t.isAck, false); len(t.isAck) > maxTransactionOps {
+			return newError(codeTooLarge, fmt.Sprintf("a transaction may have at most %d acks and messages",
+				maxTransactionOps))
+		}
+		return t.push.parseItem(c)
+	}
+	switch {
+	case kind == "ack":
+		it, err := f.item(len(t.isAck), "")
+		t.acks = append(t.acks, it)
+		t.isAck = append(t.isAck, true)
+		return err
+	case kind != "push":
+		return badRequestf("operation %d has the type %.32q: use push or ack", len(t.isAck), kind)
+	case items.Absent(): // the operation is the item
+		c.Seek(start)
+		return pushItem()
+	}
+	return decodeList(c, items, "items", maxTransactionOps, pushItem)
+}
+
+func (t *transaction) parseLease(c *jsontext.Cursor) error {
+	var text string
+	err := member{name: "a required lease", to: &text}.decode(c)
+	if id := parseLeaseID([]byte(text)); text != "" && !slices.Contains(t.leases, id) {
+		t.leases = append(t.leases, id)
+	}
+	return err
+}
+
+// lendLease fences the acks that name no lease, if the request names exactly one. Older clients
+// send leases only as requiredLeases.
+func (t *transaction) lendLease() {
+	named := make(map[consume.LeaseID]bool)
+	for _, id := range t.leases {
+		named[id] = true
+	}
+	for i := range t.acks {
+		named[t.acks[i].ack.Lease] = true
+	}
+	if delete(named, consume.LeaseID{}); len(named) != 1 {
+		return
+	}
+	for id := range named {
+		for i := range t.acks {
+			t.acks[i].ack.Lease = id
+		}
+	}
+}
+
+func (t *transaction) parseKV(list jsontext.Value) (err error) {
+	if list.Absent() {
+		return nil
+	}
+	if t.kv, err = kv.ParseBatch(list.Text); err != nil {
+		return fromKVError(err)
+	}
+	keys := 0
+	for _, op := range t.kv {
+		if op.Kind == kv.GetPrefix {
+			e := newError(codeKVBadRequest, "getPrefix is not allowed in a transaction")
+			e.Reason = "kv_get_prefix_not_allowed_in_transaction"
+			return e
+		}
+		keys += max(len(op.Keys), 1)
+	}
+	if len(t.kv) > maxTransactionKV || keys > maxTransactionKeys {
+		return badRequestf("a transaction may have at most %d KV operations with %d keys, this one has %d with %d",
+			maxTransactionKV, maxTransactionKeys, len(t.kv), keys)
+	}
+	return nil
+}
+
+// runTransaction applies a transaction, under the same rules as its parts on their own routes.
+func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.TransactionResult, err error) {
+	if len(t.push.items)+len(t.scheduled.items) > 0 && callerOf(r.Context()).PushBlocked {
+		return nil, newError(codePushBlocked, "")
+	}
+	if err := s.admitKV(r, t.kv); err != nil {
+		return nil, err
+	}
+	if t.ids, err = s.ids.generate(len(t.push.items)); err != nil {
+		return nil, err
+	}
+	timerIDs, err := s.ids.generate(len(t.scheduled.items))
+	if err != nil {
+		return nil, err
+	}
+	missing := func(rd *state.Reader) state.Counts {
+		a, b := t.push.countMissing(rd), t.scheduled.countMissing(rd)
+		return state.Counts{Queues: a.Queues + b.Queues, Partitions: a.Partitions + b.Partitions}
+	}
+	err = s.creations.admit(r.Context(), missing, func(ctx context.Context) error {
+		return s.retryStale(ctx, r.Context(), func(ctx context.Context) (stale bool, err error) {
+			body, err := s.transactionCommand(t, timerIDs)
+			if err == nil {
+				result, err = propose[*state.TransactionResult](ctx, s, command.KindTransaction, body)
+			}
+			return err == nil && result.Rollback == state.RollbackStale, err
+		})
+	})
+	if err == nil && result.Push != nil {
+		s.countPushed(t.push, result.Push)
+	}
+	return result, err
+}
+
+func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []byte, err error) {
+	cmd := command.Transaction{Tenant: t.push.tenant, Acks: t.cursors, Leases: t.leases, DeadLetters: t.deadLetters}
+	if len(t.push.items) > 0 {
+		if cmd.Push, err = s.pushCommand(t.push, t.ids); err != nil {
+			return nil, err
+		}
+		defer s.buffers.put(cmd.Push)
+	}
+	if len(t.scheduled.items) > 0 {
+		if cmd.Scheduled, err = s.pushCommand(t.scheduled, timerIDs); err != nil {
+			return nil, err
+		}
+		defer s.buffers.put(cmd.Scheduled)
+	}
+	if len(t.kv) > 0 {
+		cmd.KV = command.KV{Tenant: cmd.Tenant, Ops: t.kv}.Append(nil)
+	}
+	for _, op := range t.timers {
+		cmd.Timers = append(cmd.Timers, op.TimerOp)
+	}
+	return cmd.Append(nil), nil
+}
+
+// writeResults writes the results of a committed transaction: acks and pushed items, then KV
+// operations, then timers, with one index for all.
+func (t *transaction) writeResults(out *stream, result *state.TransactionResult) error {
+	index := 0
+	begin := func(kind string) {
+		if index > 0 {
+			out.buf = append(out.buf, ',')
+		}
+		out.flushIfFull()
+		out.buf = appendMember(append(appendInt(append(out.buf, `{"index":`...), int64(index)), ','), "type", kind)
+		index++
+	}
+	acks := t.acks
+	var pushed *pushOutcomes
+	if result.Push != nil {
+		pushed = newPushOutcomes(t.push, t.ids, result.Push)
+	}
+	for _, isAck := range t.isAck {
+		if isAck {
+			begin("ack")
+			ack, _ := acks[0].outcome(result.Acks)
+			out.buf = jsontext.AppendQuoted(append(out.buf, `,"success":true,"transactionId":`...), acks[0].txID)
+			out.buf = append(appendBool(append(out.buf, `,"error":null,"dlq":`...), ack.DeadLettered), '}')
+			acks = acks[1:]
+			continue
+		}
+		begin("push")
+		it, id, _, duplicate := pushed.next()
+		b := t.push.appendTransactionID(append(out.buf, `,"success":true,"transactionId":`...), it, id)
+		b = appendUUID(append(b, `,"messageId":"`...), id)
+		b = appendMember(append(b, `",`...), "queueName", t.push.queues[t.push.groups[it.group].queue])
+		if duplicate {
+			b = append(b, `,"duplicate":true`...)
+		}
+		out.buf = append(b, '}')
+	}
+	for i := range t.kv {
+		begin("kv")
+		out.buf = appendInt(append(out.buf, `,"opIndex":`...), int64(i))
+		out.writeResultMembers(&result.KV.Results[i])
+	}
+	for i, op := range t.timers {
+		begin("timer")
+		members, err := appendJSON(nil, op.response(i, result.Timers[i]))
+		if err != nil {
+			return err
+		}
+		out.buf = append(append(out.buf, ','), members[1:]...)
+	}
+	return out.err
+}
+
+// RollbackResponse is the body of a transaction that changed nothing. Without the ID and the
+// results, it is the error body of the route.
+type RollbackResponse struct {
+	TransactionID string `json:"transactionId,omitempty"`
+	Success       bool   `json:"success"` // always false
+	Reason        string `json:"reason"`
+	Error         Text   `json:"error"`
+	Results       []any  `json:"results,omitzero"` // always empty
+	*FailedPrecondition
+}
+
+// FailedPrecondition describes the required KV operation that rolled a transaction back.
+type FailedPrecondition struct {
+	OK          bool    `json:"ok"` // always false
+	FailedIndex int     `json:"failedIndex"`
+	KVReason    string  `json:"kvReason"`
+	Version     uint64  `json:"version"`
+	Value       RawJSON `json:"value"`
+}
+
+func (t *transaction) rollbackResponse(id string, result *state.TransactionResult) RollbackResponse {
+	resp := RollbackResponse{TransactionID: id, Reason: "rejected_ack", Results: []any{}}
+	text := "transaction rolled back: "
+	switch result.Rollback {
+	case state.RollbackAck:
+		text += t.describeRejectedAck(result.Acks)
+	case state.RollbackLease:
+		text += "a required lease is invalid or expired"
+	case state.RollbackDuplicate:
+		resp.Reason = "duplicate"
+		g := t.push.groups[result.DuplicateAppend]
+		items := slices.DeleteFunc(slices.Clone(t.push.items), func(it pushItem) bool {
+			return int(it.group) != result.DuplicateAppend
+		})
+		text = fmt.Sprintf("QDUP %stransactionId %.256q was already pushed to partition %q of queue %q",
+			text, t.push.bytes(items[result.DuplicateRecord].tx), g.partition, t.push.queues[g.queue])
+	case state.RollbackKV:
+		conflict := result.KV.Conflict
+		resp.Reason = "kv_precondition"
+		resp.FailedPrecondition = &FailedPrecondition{
+			FailedIndex: len(t.isAck) + conflict.FailedIndex,
+			KVReason:    conflict.Reason,
+			Version:     conflict.Version,
+			Value:       conflict.Value,
+		}
+		text += fmt.Sprintf("required KV operation %d failed (%s)", conflict.FailedIndex, conflict.Reason)
+	}
+	resp.Error = Text(text)
+	return resp
+}
+
+// describeRejectedAck explains the first ack that has no effect. results is nil if one could not be
+// resolved.
+func (t *transaction) describeRejectedAck(results state.AckResults) string {
+	for i := range t.acks {
+		it := &t.acks[i]
+		if results == nil && it.failure == "" {
+			continue
+		}
+		if result, failure := it.outcome(results); failure != "" || result.Noop {
+			return fmt.Sprintf("ack of %.256q: %s", it.txID, cmp.Or(failure, "it was already acknowledged"))
+		}
+	}
+	return "an ack was rejected"
+}

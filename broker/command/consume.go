@@ -1,0 +1,186 @@
+package command
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"queen/broker/command/wire"
+	"queen/broker/consume"
+	"queen/internal/record"
+)
+
+// Pop claims messages for a group. It creates the queue and the group if they do not exist.
+type Pop struct {
+	Tenant    [16]byte
+	Queue     string
+	Partition string // empty: any
+	// Key is the fingerprint of the receiving node's key, or 0. A node that could not decrypt the
+	// messages gets none.
+	Key uint64
+	consume.Pop
+}
+
+// Append appends the encoded body.
+func (p Pop) Append(dst []byte) []byte {
+	dst = append(dst, p.Tenant[:]...)
+	dst = wire.AppendString(wire.AppendString(dst, p.Queue), p.Partition)
+	dst = binary.BigEndian.AppendUint64(dst, p.Key)
+	dst = wire.AppendString(dst, p.Group)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(p.Start))
+	dst = wire.AppendBool(dst, p.Conflation)
+	dst = binary.AppendUvarint(dst, uint64(p.Batch))
+	dst = binary.AppendUvarint(dst, uint64(p.Partitions))
+	dst = append(dst, p.Lease[:]...)
+	return binary.AppendUvarint(dst, uint64(p.LeaseTime))
+}
+
+// DecodePop decodes a body.
+func DecodePop(body []byte) (Pop, error) {
+	r := wire.NewReader(body)
+	p := Pop{Tenant: r.ID(), Queue: r.String(), Partition: r.String(), Key: r.U64(), Pop: consume.Pop{
+		Group:      r.String(),
+		Start:      readStart(r),
+		Conflation: r.Bool(),
+		Batch:      int(r.Bounded(1, consume.MaxBatch)),
+		Partitions: int(r.Bounded(1, consume.MaxPartitions)),
+		Lease:      r.ID(),
+		LeaseTime:  readDuration(r),
+	}}
+	return p, endBody(r, KindPop)
+}
+
+// readStart reads a timestamp or consume.FromNow.
+func readStart(r *wire.Reader) record.Micros {
+	start := record.Micros(r.I64())
+	if start < consume.FromNow {
+		r.Failf("invalid start %d", start)
+	}
+	return start
+}
+
+func readDuration(r *wire.Reader) record.Micros {
+	return record.Micros(r.Bounded(0, int64(consume.MaxDuration)))
+}
+
+func endBody(r *wire.Reader, kind Kind) error {
+	if err := r.End(); err != nil {
+		return fmt.Errorf("%v body: %w", kind, err)
+	}
+	return nil
+}
+
+// Ack reports the status of messages. Its elements are independent of each other.
+type Ack struct {
+	Tenant  [16]byte
+	Cursors []CursorAcks
+}
+
+// CursorAcks are the acks of a command for one group and partition. No two elements of a command
+// have the same.
+type CursorAcks struct {
+	Group     string
+	Partition record.PartitionID
+	Acks      []consume.Ack
+}
+
+// Append appends the encoded body.
+func (a Ack) Append(dst []byte) []byte { return appendAcks(append(dst, a.Tenant[:]...), a.Cursors) }
+
+// DecodeAck decodes a body.
+func DecodeAck(body []byte) (Ack, error) {
+	r := wire.NewReader(body)
+	a := Ack{Tenant: r.ID(), Cursors: readAcks(r)}
+	return a, endBody(r, KindAck)
+}
+
+func appendAcks(dst []byte, cursors []CursorAcks) []byte {
+	dst = binary.AppendUvarint(dst, uint64(len(cursors)))
+	for _, c := range cursors {
+		dst = binary.AppendUvarint(wire.AppendString(dst, c.Group), uint64(c.Partition))
+		dst = binary.AppendUvarint(dst, uint64(len(c.Acks)))
+		for _, a := range c.Acks {
+			dst = append(binary.AppendUvarint(dst, uint64(a.Offset)), a.Lease[:]...)
+			dst = wire.AppendString(append(dst, byte(a.Status)), a.Error)
+		}
+	}
+	return dst
+}
+
+func readAcks(r *wire.Reader) (cursors []CursorAcks) {
+	type cursorKey struct {
+		group     string
+		partition record.PartitionID
+	}
+	seen := make(map[cursorKey]bool)
+	for range r.Count(3) {
+		c := CursorAcks{Group: r.String(), Partition: record.PartitionID(r.Uvarint())}
+		key := cursorKey{group: c.Group, partition: c.Partition}
+		if seen[key] {
+			r.Failf("duplicate group %q and partition %d", c.Group, c.Partition)
+		}
+		seen[key] = true
+		c.Acks = make([]consume.Ack, r.Count(19))
+		for i := range c.Acks {
+			c.Acks[i] = consume.Ack{
+				Offset: r.Bounded(0, math.MaxInt64-1),
+				Lease:  r.ID(),
+				Status: consume.Status(r.Bounded(0, int64(consume.DeadLetter))),
+				Error:  r.String(),
+			}
+		}
+		cursors = append(cursors, c)
+	}
+	return cursors
+}
+
+// Lease extends or releases a lease.
+type Lease struct {
+	Tenant   [16]byte
+	ID       consume.LeaseID
+	Duration record.Micros // from now; 0 releases the lease
+}
+
+// Append appends the encoded body.
+func (l Lease) Append(dst []byte) []byte {
+	return binary.AppendUvarint(append(append(dst, l.Tenant[:]...), l.ID[:]...), uint64(l.Duration))
+}
+
+// DecodeLease decodes a body.
+func DecodeLease(body []byte) (Lease, error) {
+	r := wire.NewReader(body)
+	l := Lease{Tenant: r.ID(), ID: r.ID(), Duration: readDuration(r)}
+	return l, endBody(r, KindLease)
+}
+
+// Group deletes or moves a consumer group of one queue.
+type Group struct {
+	Tenant       [16]byte
+	Queue, Group string
+	Delete       bool
+	// Unless Delete is set, the group seeks to To, which may be consume.FromNow: in one partition, or
+	// in all if Partition is empty.
+	Partition string
+	To        record.Micros
+}
+
+// Append appends the encoded body.
+func (g Group) Append(dst []byte) []byte {
+	dst = wire.AppendString(wire.AppendString(append(dst, g.Tenant[:]...), g.Queue), g.Group)
+	dst = wire.AppendString(wire.AppendBool(dst, g.Delete), g.Partition)
+	return binary.BigEndian.AppendUint64(dst, uint64(g.To))
+}
+
+// DecodeGroup decodes a body.
+func DecodeGroup(body []byte) (Group, error) {
+	r := wire.NewReader(body)
+	g := Group{
+		Tenant:    r.ID(),
+		Queue:     r.String(),
+		Group:     r.String(),
+		Delete:    r.Bool(),
+		Partition: r.String(),
+		To:        readStart(r),
+	}
+	return g, endBody(r, KindGroup)
+}

@@ -1,0 +1,92 @@
+package command
+
+import (
+	"encoding/binary"
+
+	"queen/broker/command/wire"
+	"queen/broker/consume"
+	"queen/internal/record"
+)
+
+// Transaction is all or nothing, with one timestamp. Each part may be empty.
+type Transaction struct {
+	Tenant [16]byte
+	Push   []byte // the body of a push of the same tenant
+	KV     []byte // the body of a KV command of the same tenant
+	// Scheduled is the body of a push of the same tenant with the messages of Timers. They are
+	// stored for later.
+	Scheduled []byte
+	Timers    []TimerOp
+	Acks      []CursorAcks
+	Leases    []consume.LeaseID // all must be live
+	// DeadLetters are removed. If there is a push, it replays them: they must exist, and its records
+	// may be duplicates, which otherwise fail a transaction.
+	DeadLetters []consume.LetterID
+}
+
+// TimerOp schedules or cancels a timer.
+type TimerOp struct {
+	Queue, Key string
+	Cancel     bool
+	// Unless Cancel is set: the timer is due after Delay, and its message is the next unused record
+	// of the append with this index in Transaction.Scheduled.
+	Delay  record.Micros
+	Append int
+}
+
+// Append appends the encoded body.
+func (t Transaction) Append(dst []byte) []byte {
+	dst = append(dst, t.Tenant[:]...)
+	for _, body := range [][]byte{t.Push, t.Scheduled, t.KV} {
+		dst = wire.AppendBytes(dst, body)
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(t.Timers)))
+	for _, op := range t.Timers {
+		dst = wire.AppendBool(wire.AppendString(wire.AppendString(dst, op.Queue), op.Key), op.Cancel)
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(op.Delay)), uint64(op.Append))
+	}
+	dst = appendAcks(dst, t.Acks)
+	dst = binary.AppendUvarint(dst, uint64(len(t.Leases)))
+	for _, id := range t.Leases {
+		dst = append(dst, id[:]...)
+	}
+	dst = binary.AppendUvarint(dst, uint64(len(t.DeadLetters)))
+	for _, id := range t.DeadLetters {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(id.Queue)), id.Sequence)
+	}
+	return dst
+}
+
+// DecodeTransaction decodes a body, but not the bodies within it.
+func DecodeTransaction(body []byte) (Transaction, error) {
+	r := wire.NewReader(body)
+	t := Transaction{Tenant: r.ID(), Push: r.Bytes(), Scheduled: r.Bytes(), KV: r.Bytes()}
+	for range r.Count(5) {
+		t.Timers = append(t.Timers, TimerOp{
+			Queue:  r.String(),
+			Key:    r.String(),
+			Cancel: r.Bool(),
+			Delay:  readDuration(r),
+			Append: int(r.Bounded(0, MaxAppends)),
+		})
+	}
+	t.Acks = readAcks(r)
+	for range r.Count(16) {
+		t.Leases = append(t.Leases, r.ID())
+	}
+	for range r.Count(2) {
+		t.DeadLetters = append(t.DeadLetters,
+			consume.LetterID{Queue: record.QueueID(r.Uvarint()), Sequence: r.Uvarint()})
+	}
+	return t, endBody(r, KindTransaction)
+}
+
+// StoresMessages reports whether a command adds messages, which a full disk must reject.
+func StoresMessages(kind Kind, body []byte) bool {
+	if kind != KindTransaction {
+		return kind == KindPush || kind == KindFire
+	}
+	r := wire.NewReader(body)
+	r.ID()
+	return len(r.Bytes())+len(r.Bytes()) > 0
+}

@@ -1,0 +1,229 @@
+package consume
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"queen/broker/segment"
+	"queen/internal/record"
+)
+
+// Status is what a consumer reports about a message. If a call has several for one message, the
+// highest counts.
+type Status uint8
+
+// The statuses. All but Completed end the lease of the partition.
+const (
+	Completed  Status = iota // completes the message and all before it
+	Retry                    // delivers it again
+	Failed                   // like Retry, but gives it up once the retry limit is exceeded
+	DeadLetter               // gives it up now
+)
+
+// MaxErrorText limits the error text of an ack, in bytes.
+const MaxErrorText = 4096
+
+// Ack reports the status of one message.
+type Ack struct {
+	Offset int64
+	Lease  LeaseID // zero: the ack is accepted under any lease, even one that is over
+	Status Status
+	Error  string // for the dead letter
+}
+
+// Rejection is why an ack had no effect. Zero means that it was accepted.
+type Rejection uint8
+
+// The rejections.
+const (
+	InvalidLease     Rejection = iota + 1 // the lease is unknown, over, or covers other messages
+	AlreadyCommitted                      // a nack of a message that the cursor has passed
+	NotDelivered                          // the group has not received the message
+	Superseded                            // an earlier message of the call is delivered again, so this one is too
+	Overloaded                            // too many dead letters at once; the message is delivered again
+)
+
+// AckResult is the result of one Ack.
+type AckResult struct {
+	Rejection    Rejection
+	Noop         bool // an earlier call has had the effect
+	DeadLettered bool
+	Released     bool // the lease no longer covers the partition
+}
+
+// Settlement is the effect that some acks for one cursor would have.
+type Settlement struct {
+	Results []AckResult // one per ack
+
+	cursor      *cursor // nil if nothing changes
+	next        cursorState
+	deadLetters []deadLetterCopy
+}
+
+type deadLetterCopy struct {
+	letter Letter
+	record Record
+}
+
+// Settle evaluates the acks of one call for one partition, without changing anything. The caller
+// may Commit the result before the partition or the group is changed in any other way.
+func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (*Settlement, error) {
+	index, _ := q.source.PartitionIndex(id)
+	var c *cursor
+	if g := q.Group(group); g != nil {
+		c = g.cursors[int32(index)]
+	}
+	out := &Settlement{Results: make([]AckResult, len(acks))}
+	if c != nil {
+		out.next = c.cursorState
+	}
+	rules := q.source.Rules()
+	var accepted []int
+	for i := range acks {
+		if out.Results[i] = out.next.check(&acks[i], tx.TTLNow(), rules); out.Results[i] == (AckResult{}) {
+			accepted = append(accepted, i)
+		}
+	}
+	if len(accepted) > 0 {
+		slices.SortStableFunc(accepted, func(i, j int) int {
+			return cmp.Or(cmp.Compare(acks[i].Offset, acks[j].Offset), cmp.Compare(acks[j].Status, acks[i].Status))
+		})
+		out.cursor = c
+		if err := out.apply(tx, q.source.PartitionAt(index), acks, accepted); err != nil {
+			return nil, err
+		}
+	}
+	for i := range acks {
+		held := out.next.lease.deadline > tx.TTLNow() && cmp.Or(acks[i].Lease, out.next.lease.id) == out.next.lease.id
+		out.Results[i].Released = out.Results[i].Rejection == 0 && !held
+	}
+	return out, nil
+}
+
+// check returns the result of an ack that has no effect, and otherwise the zero result.
+func (s *cursorState) check(a *Ack, ttlNow record.Micros, rules Rules) AckResult {
+	fenced := a.Lease != LeaseID{}
+	switch {
+	case a.Status != Completed && fenced && a.Lease == s.nack.lease && a.Offset >= s.nack.from:
+		if a.Offset < s.nack.next {
+			return AckResult{Noop: true, DeadLettered: rules.DeadLetter || a.Status == DeadLetter}
+		}
+		if a.Status == DeadLetter {
+			return AckResult{Rejection: InvalidLease}
+		}
+		return AckResult{Noop: true}
+	case a.Offset < s.next && a.Status == Completed:
+		return AckResult{Noop: true}
+	case a.Offset < s.next:
+		return AckResult{Rejection: AlreadyCommitted}
+	case fenced && a.Lease != s.lease.id, (fenced || a.Status == DeadLetter) && s.lease.deadline <= ttlNow:
+		return AckResult{Rejection: InvalidLease}
+	case a.Offset >= s.lease.end:
+		return AckResult{Rejection: NotDelivered}
+	}
+	return AckResult{}
+}
+
+// apply evaluates the accepted acks in offset order, up to the first message that is delivered
+// again.
+func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error {
+	s := &out.next
+	next := s.next
+	nacked := false
+	stopped := false
+	for _, i := range order {
+		a, result := &acks[i], &out.Results[i]
+		if stopped && (a.Status == Completed || a.Status == DeadLetter) {
+			result.Rejection = Superseded
+		}
+		if stopped || a.Offset < next { // the latter: it was mentioned before, and is settled
+			continue
+		}
+		if a.Status != Completed {
+			if !nacked {
+				s.nack = nack{lease: s.lease.id, from: a.Offset}
+			}
+			nacked = true
+			givenUp, err := out.fail(tx, p, a, result)
+			if err != nil {
+				return err
+			}
+			if stopped = !givenUp; stopped {
+				continue
+			}
+		}
+		next = a.Offset + 1
+		s.failures = 0
+	}
+	if nacked {
+		s.nack.next = next
+	}
+	if nacked || next >= s.lease.end {
+		s.lease.deadline = 0
+	}
+	if next >= s.lease.end {
+		s.attempts = 0
+	}
+	if next == s.next {
+		return nil
+	}
+	return out.cursor.group.queue.advance(tx, s, p, next)
+}
+
+// fail handles an ack that does not complete its message, and reports whether the message is given
+// up.
+func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (givenUp bool, err error) {
+	s := &out.next
+	g := out.cursor.group
+	rules := g.queue.source.Rules()
+	switch {
+	case a.Status == Retry:
+		return false, nil
+	case a.Status == Failed && int64(s.failures) < rules.RetryLimit:
+		s.failures++
+		return false, nil
+	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // the latter: retention has removed it
+		return true, nil
+	}
+	rec, err := tx.Record(g.queue.id, p.ID, s.head, a.Offset)
+	if errors.Is(err, ErrReadLimit) {
+		result.Rejection = Overloaded
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	m, _, err := segment.NextMessage(rec.Data)
+	if err != nil {
+		return false, err
+	}
+	text := a.Error
+	if a.Status == Failed {
+		text = cmp.Or(text, "Retries exhausted")
+	}
+	out.deadLetters = append(out.deadLetters, deadLetterCopy{record: rec, letter: Letter{
+		Group:     g.Name,
+		Partition: p.ID,
+		Offset:    a.Offset,
+		TxHash:    HashTxID(segment.TxText(m, nil)),
+		Retries:   int(s.failures),
+		FailedAt:  tx.Now(),
+		Error:     text,
+	}})
+	result.DeadLettered = true
+	return true, nil
+}
+
+// Commit applies the settlement.
+func (out *Settlement) Commit(tx Tx) error {
+	if out.cursor == nil {
+		return nil
+	}
+	for _, d := range out.deadLetters {
+		if err := out.cursor.group.queue.addLetter(tx, d.letter, d.record); err != nil {
+			return err
+		}
+	}
+	return out.cursor.update(tx, out.next)
+}

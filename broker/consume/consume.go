@@ -1,0 +1,300 @@
+// Package consume has the rules of consumer groups: cursors, leases, acks, retries and dead letters
+// (docs/consumers.md). It is part of the state machine, so it is deterministic, and reaches the
+// log, the store and the clocks only through Source and Tx.
+//
+// Invariants:
+//   - A cursor has at most one lease, so a group receives a partition in offset order.
+//   - A cursor only moves forward, except by a seek.
+//   - Every change to a group or cursor is stored with the raft entry that makes it. The indexes in
+//     memory are derived from what is stored, so a restarted node makes the same claims as its
+//     peers.
+//   - Nothing here adds to the log or removes from it.
+//   - A request that cannot be granted has a result. An error means that the storage has failed.
+//
+// Read group.go for the data, then pop.go and ack.go. encoding.go has the storage format.
+package consume
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"queen/broker/kv"
+	"queen/internal/record"
+)
+
+// DefaultGroup is the group of the consumers that name none. It starts at the beginning of a queue.
+const DefaultGroup = "__QUEUE_MODE__"
+
+// MaxGroups limits the groups of a queue. Each adds a step to every push.
+const MaxGroups = 1024
+
+// LeaseID identifies the lease of one pop, which may cover several partitions. Zero means none.
+type LeaseID [16]byte
+
+// Partition is the current extent of a partition.
+type Partition struct {
+	ID      record.PartitionID
+	Name    string
+	Created record.Micros
+	Next    int64         // offset of the next record: the high watermark
+	Start   int64         // lowest offset that still exists
+	Last    record.Micros // timestamp of the last append; 0 means never written
+}
+
+// Rules are the options of a queue that concern its consumers.
+type Rules struct {
+	LeaseTime  record.Micros
+	RetryLimit int64         // failures after which a message is still delivered again
+	DeadLetter bool          // keep a copy of a message that is given up
+	Delay      record.Micros // minimum age of a message
+	Quiet      record.Micros // minimum age of the newest message of a partition
+}
+
+// Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order.
+type Source interface {
+	Rules() Rules
+	NumPartitions() int
+	PartitionAt(index int) Partition
+	PartitionIndex(id record.PartitionID) (index int, ok bool)
+	// NotifyReady is called when a group can claim a partition that it could not claim before.
+	NotifyReady(group string, partition int)
+}
+
+// Record is a copy of a record as it is stored, still encrypted if it was.
+type Record struct {
+	TS    record.Micros
+	Flags uint32 // of its frame
+	Data  []byte // a record block with this one record (docs/formats.md section 3)
+}
+
+// ErrReadLimit means that the current raft entry has read as many record bodies as it may.
+var ErrReadLimit = errors.New("read limit of a raft entry reached")
+
+// Tx is the state during one command.
+type Tx interface {
+	kv.Tx
+	DeleteRange(lower, upper []byte) error
+	// Now is the timestamp of the command. Leases run on TTLNow, which ignores jumps of the clock.
+	Now() record.Micros
+	TTLNow() record.Micros
+	// First returns the oldest append of a partition that has a timestamp of from or later and a
+	// record at offset low or above.
+	First(q record.QueueID, p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error)
+	// Record returns the record at an offset that exists and has a timestamp of from or later. It
+	// may fail with ErrReadLimit.
+	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
+}
+
+// Coordinator holds what spans all queues: the leases by ID, and the deadlines.
+type Coordinator struct {
+	leases   map[LeaseID][]*cursor
+	expiries cursorHeap // leased cursors, by deadline
+	delays   cursorHeap // delayed cursors, by wake time
+}
+
+// NewCoordinator returns a Coordinator without queues.
+func NewCoordinator() *Coordinator {
+	slot := func(c *cursor) *int32 { return &c.deadlineSlot } // a cursor is in one of the two at most
+	return &Coordinator{
+		leases:   make(map[LeaseID][]*cursor),
+		expiries: cursorHeap{key: func(c *cursor) record.Micros { return c.lease.deadline }, slot: slot},
+		delays:   cursorHeap{key: func(c *cursor) record.Micros { return c.wakeAt }, slot: slot},
+	}
+}
+
+// maxExpiries limits the leases, and the delays, that one call of Expire ends.
+const maxExpiries = 512
+
+// HasExpired reports whether Expire has anything to do.
+func (co *Coordinator) HasExpired(now, ttlNow record.Micros) bool {
+	return co.expiries.due(ttlNow) != nil || co.delays.due(now) != nil
+}
+
+// Expire ends the leases and delays that are over. An expired lease does not count as a failure.
+func (co *Coordinator) Expire(tx Tx) error {
+	for range maxExpiries {
+		c := co.expiries.due(tx.TTLNow())
+		if c == nil {
+			break
+		}
+		next := c.cursorState
+		next.lease.deadline = 0
+		if err := c.update(tx, next); err != nil {
+			return err
+		}
+	}
+	for range maxExpiries {
+		c := co.delays.due(tx.Now())
+		if c == nil {
+			break
+		}
+		if err := c.endDelay(tx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// liveLeases returns the cursors that a tenant holds under a lease.
+func (co *Coordinator) liveLeases(tenant [16]byte, id LeaseID, ttlNow record.Micros) (held []*cursor) {
+	for _, c := range co.leases[id] {
+		if c.group.queue.tenant == tenant && c.lease.deadline > ttlNow {
+			held = append(held, c)
+		}
+	}
+	return held
+}
+
+// IsLive reports whether a lease of this tenant still covers a partition.
+func (co *Coordinator) IsLive(tx Tx, tenant [16]byte, id LeaseID) bool {
+	return len(co.liveLeases(tenant, id, tx.TTLNow())) > 0
+}
+
+// Extension is the result of Extend.
+type Extension struct {
+	Partitions int           // 0: the lease is unknown or over
+	Expires    record.Micros // earliest deadline, estimated on the log clock
+}
+
+// Extend makes a lease last for at least this long from now.
+func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration record.Micros) (out Extension, err error) {
+	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
+		next := c.cursorState
+		next.lease.deadline = max(next.lease.deadline, tx.TTLNow()+duration)
+		if err := c.update(tx, next); err != nil {
+			return out, err
+		}
+		expires := tx.Now() + next.lease.deadline - tx.TTLNow()
+		out.Expires = min(cmp.Or(out.Expires, expires), expires)
+		out.Partitions++
+	}
+	return out, nil
+}
+
+// Release ends a lease whose messages did not reach the consumer. It does not count as a delivery.
+func (co *Coordinator) Release(tx Tx, tenant [16]byte, id LeaseID) error {
+	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
+		next := c.cursorState
+		next.lease.deadline = 0
+		next.attempts--
+		if err := c.update(tx, next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Queue holds the groups of one queue. Methods without a Tx only read.
+type Queue struct {
+	coordinator *Coordinator
+	id          record.QueueID
+	tenant      [16]byte
+	source      Source
+	groups      []*Group // sorted by name
+	deadLetters int64
+}
+
+// NewQueue returns the consumer state of a queue that has no groups yet.
+func (co *Coordinator) NewQueue(id record.QueueID, tenant [16]byte, source Source) *Queue {
+	return &Queue{coordinator: co, id: id, tenant: tenant, source: source}
+}
+
+// Groups returns the groups, sorted by name. The caller must not modify the slice.
+func (q *Queue) Groups() []*Group { return q.groups }
+
+// Group returns a group by name, or nil.
+func (q *Queue) Group(name string) *Group {
+	if i, ok := q.searchGroup(name); ok {
+		return q.groups[i]
+	}
+	return nil
+}
+
+func (q *Queue) searchGroup(name string) (int, bool) {
+	return slices.BinarySearchFunc(q.groups, name, func(g *Group, name string) int { return cmp.Compare(g.Name, name) })
+}
+
+// Appended tells the groups that the current command has added records to a partition, from offset
+// base on.
+func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
+	index, _ := q.source.PartitionIndex(id)
+	now := tx.Now()
+	for _, g := range q.groups {
+		var err error
+		switch c := g.cursors[int32(index)]; {
+		case c != nil && c.next == base: // it had caught up
+			next := c.cursorState
+			next.head = now
+			err = c.update(tx, next)
+		case c != nil, now < g.Start, g.unclaimed.has(index):
+		case q.source.PartitionAt(index).Created == now:
+			g.markUnclaimed(index)
+		default: // these are the group's first records here, which spares a search later
+			err = g.cursorAt(index).update(tx, cursorState{next: base, head: now})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EndDelays makes all delayed partitions ready, so that the next pop applies changed Rules to them.
+func (q *Queue) EndDelays(tx Tx) error {
+	for _, c := range slices.Clone(q.coordinator.delays.cursors) {
+		if c.group.queue != q {
+			continue
+		}
+		if err := c.endDelay(tx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Backlog is the oldest record of a queue that some group has not completed.
+type Backlog struct {
+	Group     string
+	Partition int           // index in the Source
+	Since     record.Micros // at or before the timestamp of the record
+}
+
+// OldestBacklog returns what holds back the removal of completed records. ok is false if every
+// group has completed everything.
+func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
+	consider := func(g *Group, partition int, since record.Micros) {
+		if !ok || since < oldest.Since {
+			oldest = Backlog{Group: g.Name, Partition: partition, Since: since}
+			ok = true
+		}
+	}
+	for _, g := range q.groups {
+		if len(g.backlog.cursors) > 0 {
+			c := g.backlog.cursors[0]
+			consider(g, int(c.partition), c.head)
+		}
+		if i := g.unclaimed.next(0); i >= 0 { // later partitions were created later
+			consider(g, i, max(g.Start, q.source.PartitionAt(i).Created))
+		}
+	}
+	return oldest, ok
+}
+
+// Drop removes all groups and dead letters of a queue that is being deleted.
+func (q *Queue) Drop(tx Tx) error {
+	for len(q.groups) > 0 {
+		if err := q.groups[0].Delete(tx); err != nil {
+			return err
+		}
+	}
+	if q.deadLetters == 0 {
+		return nil
+	}
+	for _, table := range []byte{tableDeadLetter, tableDeadRecord} {
+		if err := tx.DeleteRange(queueKey(table, q.id), queueKey(table, q.id+1)); err != nil {
+			return err
+		}
+	}
+	return q.addDeadLetters(tx, -q.deadLetters)
+}

@@ -1,0 +1,137 @@
+package consume
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"queen/broker/command/wire"
+	"queen/internal/record"
+)
+
+// LetterID identifies a dead letter. Sequence numbers increase across all queues.
+type LetterID struct {
+	Queue    record.QueueID
+	Sequence uint64
+}
+
+// Letter is a dead letter: a message that a group has given up. It comes with a copy of the record,
+// because retention may remove the original.
+type Letter struct {
+	ID        LetterID
+	Group     string
+	Partition record.PartitionID
+	Offset    int64
+	TxHash    uint64 // HashTxID of its transaction ID, so that a search need not read the records
+	Retries   int
+	FailedAt  record.Micros
+	Error     string
+}
+
+// HashTxID returns the first 64 bits of the SHA-256 of a transaction ID.
+func HashTxID(txID []byte) uint64 {
+	sum := sha256.Sum256(txID)
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// Store reads stored entries.
+type Store interface {
+	// Get returns a copy of a value, or nil if there is none.
+	Get(key []byte) ([]byte, error)
+	// Scan calls fn for each entry with lower <= key < upper, in byte order, until it returns false.
+	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
+}
+
+// key returns the key of a dead letter in one of its two tables. The newest sorts first.
+func (id LetterID) key(table byte) []byte {
+	return binary.BigEndian.AppendUint64(queueKey(table, id.Queue), ^id.Sequence)
+}
+
+// NumDeadLetters returns the number of dead letters of the queue.
+func (q *Queue) NumDeadLetters() int64 { return q.deadLetters }
+
+func (q *Queue) addLetter(tx Tx, l Letter, rec Record) error {
+	id := LetterID{Queue: q.id, Sequence: tx.NextVersion()}
+	tx.SetNextVersion(id.Sequence + 1)
+	value := wire.AppendString([]byte{formatVersion}, l.Group)
+	value = appendNumbers(value, int64(l.Partition), l.Offset, int64(l.TxHash), int64(l.Retries), int64(l.FailedAt))
+	value = wire.AppendString(value, l.Error)
+	copied := appendNumbers([]byte{formatVersion}, int64(rec.TS), int64(rec.Flags))
+	return errors.Join(
+		tx.Set(id.key(tableDeadLetter), value),
+		tx.Set(id.key(tableDeadRecord), wire.AppendBytes(copied, rec.Data)),
+		q.addDeadLetters(tx, 1))
+}
+
+// DeleteLetter removes a dead letter of this queue, and reports whether it existed.
+func (q *Queue) DeleteLetter(tx Tx, id LetterID) (bool, error) {
+	if _, ok, err := FindLetter(tx, id); !ok {
+		return false, err
+	}
+	return true, errors.Join(
+		tx.Delete(id.key(tableDeadLetter)), tx.Delete(id.key(tableDeadRecord)), q.addDeadLetters(tx, -1))
+}
+
+func (q *Queue) addDeadLetters(tx Tx, n int64) error {
+	key := queueKey(tableDeadLetterCount, q.id)
+	if q.deadLetters += n; q.deadLetters == 0 {
+		return tx.Delete(key)
+	}
+	return tx.Set(key, appendNumbers([]byte{formatVersion}, q.deadLetters))
+}
+
+// FindLetter returns a dead letter by ID.
+func FindLetter(store Store, id LetterID) (l Letter, ok bool, err error) {
+	value, err := store.Get(id.key(tableDeadLetter))
+	if value == nil {
+		return l, false, err
+	}
+	l, err = decodeLetter(id, value)
+	return l, err == nil, err
+}
+
+// FindRecord returns the record of a dead letter.
+func FindRecord(store Store, id LetterID) (rec Record, ok bool, err error) {
+	value, err := store.Get(id.key(tableDeadRecord))
+	if value == nil {
+		return rec, false, err
+	}
+	r := newReader(value)
+	rec = Record{TS: record.Micros(r.Uvarint()), Flags: uint32(r.Uvarint()), Data: r.Bytes()}
+	if err := r.End(); err != nil {
+		return rec, false, fmt.Errorf("record of dead letter %v: %w", id, err)
+	}
+	return rec, true, nil
+}
+
+// ListLetters returns up to limit dead letters of from.Queue, newest first, beginning at
+// from.Sequence or the next lower one.
+func ListLetters(store Store, from LetterID, limit int) (letters []Letter, err error) {
+	var decodeErr error
+	err = store.Scan(from.key(tableDeadLetter), queueKey(tableDeadLetter, from.Queue+1), func(key, value []byte) bool {
+		var l Letter
+		l, decodeErr = decodeLetter(LetterID{Queue: from.Queue, Sequence: ^binary.BigEndian.Uint64(key[9:])}, value)
+		letters = append(letters, l)
+		return decodeErr == nil && len(letters) < limit
+	})
+	return letters, errors.Join(err, decodeErr)
+}
+
+func decodeLetter(id LetterID, value []byte) (Letter, error) {
+	r := newReader(value)
+	l := Letter{
+		ID:        id,
+		Group:     r.String(),
+		Partition: record.PartitionID(r.Uvarint()),
+		Offset:    int64(r.Uvarint()),
+		TxHash:    r.Uvarint(),
+		Retries:   int(r.Uvarint()),
+		FailedAt:  record.Micros(r.Uvarint()),
+		Error:     r.String(),
+	}
+	if err := r.End(); err != nil {
+		return l, fmt.Errorf("dead letter %v: %w", id, err)
+	}
+	return l, nil
+}

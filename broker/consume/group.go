@@ -1,0 +1,290 @@
+package consume
+
+import (
+	"container/heap"
+	"slices"
+
+	"queen/internal/record"
+)
+
+// FromNow, as the start of a group, stands for the timestamp of the command.
+const FromNow = record.Micros(-1)
+
+// Subscription is what was decided when a group first met a queue.
+type Subscription struct {
+	Name    string
+	Created record.Micros // unique among all groups: a command creates one at most
+	// Start is where the group begins in a partition for which it has no cursor: at the first append
+	// with this timestamp or a later one. A seek replaces it.
+	Start      record.Micros
+	Conflation bool // only the newest message of a partition is delivered
+}
+
+// Group is one consumer group of one queue. A new group has no cursors, however many partitions
+// there are.
+type Group struct {
+	Subscription
+	queue *Queue
+	// Pops visit the partitions in rounds. A round ends with the partitions that existed when it
+	// began, so that new ones cannot starve old ones.
+	position, roundEnd int
+
+	cursors   map[int32]*cursor // by partition index
+	unclaimed bitset            // partitions that have records for the group, but no cursor
+	backlog   cursorHeap        // cursors that have records, by head
+	ready     bitset            // partitions of both kinds that are neither leased nor delayed
+}
+
+// cursor is the position of a group in a partition.
+type cursor struct {
+	cursorState
+	group                     *Group
+	partition                 int32 // index
+	backlogSlot, deadlineSlot int32
+}
+
+// cursorState is the stored part of a cursor.
+type cursorState struct {
+	next int64         // lowest offset that is not completed; retention may have passed it
+	head record.Micros // timestamp of that record; 0 if and only if it is not pushed yet
+	// attempts counts deliveries since a whole lease was last completed, and failures counts nacks
+	// since the cursor last moved.
+	attempts, failures int32
+	wakeAt             record.Micros // on the log clock; 0 unless the partition is delayed
+	lease              lease
+	nack               nack
+}
+
+// lease is the last delivery from a partition. It is kept when it is over.
+type lease struct {
+	id        LeaseID
+	from, end int64         // offsets; end is exclusive
+	deadline  record.Micros // on the TTL clock; 0 once the lease was ended
+}
+
+// nack records the last call that gave up a lease, so that repeating it has no further effect.
+type nack struct {
+	lease LeaseID
+	from  int64 // lowest offset that it did not complete
+	next  int64 // cursor after the call
+}
+
+func (q *Queue) addGroup(s Subscription) *Group {
+	g := &Group{Subscription: s, queue: q, cursors: make(map[int32]*cursor)}
+	g.backlog.key = func(c *cursor) record.Micros { return c.head }
+	g.backlog.slot = func(c *cursor) *int32 { return &c.backlogSlot }
+	i, _ := q.searchGroup(s.Name)
+	q.groups = slices.Insert(q.groups, i, g)
+	return g
+}
+
+// findUnclaimed marks all partitions that have records for the group, but no cursor.
+func (g *Group) findUnclaimed() {
+	for i := range g.queue.source.NumPartitions() {
+		if last := g.queue.source.PartitionAt(i).Last; last != 0 && last >= g.Start && g.cursors[int32(i)] == nil {
+			g.markUnclaimed(i)
+		}
+	}
+}
+
+func (g *Group) markUnclaimed(partition int) {
+	g.unclaimed.set(partition, true)
+	g.setReady(partition, true)
+}
+
+func (g *Group) setReady(partition int, ready bool) {
+	if ready && !g.ready.has(partition) {
+		g.queue.source.NotifyReady(g.Name, partition)
+	}
+	g.ready.set(partition, ready)
+}
+
+// cursorAt returns the cursor of a partition. If it has to create one, the caller must update it.
+func (g *Group) cursorAt(partition int) *cursor {
+	c := g.cursors[int32(partition)]
+	if c == nil {
+		c = &cursor{group: g, partition: int32(partition)}
+		g.cursors[c.partition] = c
+		g.unclaimed.set(partition, false)
+	}
+	return c
+}
+
+// update replaces the state of a cursor, in memory and in the store.
+func (c *cursor) update(tx Tx, next cursorState) error {
+	c.set(next)
+	g := c.group
+	return tx.Set(g.cursorKey(g.queue.source.PartitionAt(int(c.partition)).ID), next.append(nil))
+}
+
+// set replaces the state of a cursor and updates all indexes.
+func (c *cursor) set(next cursorState) {
+	g := c.group
+	co := g.queue.coordinator
+	if c.head != 0 {
+		heap.Remove(&g.backlog, int(c.backlogSlot))
+	}
+	if id := c.lease.id; c.lease.deadline != 0 {
+		heap.Remove(&co.expiries, int(c.deadlineSlot))
+		co.leases[id] = slices.DeleteFunc(co.leases[id], func(other *cursor) bool { return other == c })
+		if len(co.leases[id]) == 0 {
+			delete(co.leases, id)
+		}
+	} else if c.wakeAt != 0 {
+		heap.Remove(&co.delays, int(c.deadlineSlot))
+	}
+
+	c.cursorState = next
+	if c.head != 0 {
+		heap.Push(&g.backlog, c)
+	}
+	if c.lease.deadline != 0 {
+		heap.Push(&co.expiries, c)
+		co.leases[c.lease.id] = append(co.leases[c.lease.id], c)
+	} else if c.wakeAt != 0 {
+		heap.Push(&co.delays, c)
+	}
+	g.setReady(int(c.partition), c.head != 0 && c.lease.deadline == 0 && c.wakeAt == 0)
+}
+
+func (c *cursor) endDelay(tx Tx) error {
+	next := c.cursorState
+	next.wakeAt = 0
+	return c.update(tx, next)
+}
+
+// locate moves s to the first record of a partition that has a timestamp of from or later and an
+// offset of low or above, or to the end of the partition.
+func (q *Queue) locate(tx Tx, s *cursorState, p Partition, from record.Micros, low int64) error {
+	low = max(low, p.Start) // nodes differ in which removed records they can still find
+	s.next = p.Next
+	s.head = 0
+	if low >= p.Next || from > p.Last {
+		return nil
+	}
+	h, ok, err := tx.First(q.id, p.ID, from, low)
+	if ok {
+		s.next = max(h.Base, low)
+		s.head = h.TS
+	}
+	return err
+}
+
+// advance moves s forward to an offset.
+func (q *Queue) advance(tx Tx, s *cursorState, p Partition, offset int64) error {
+	if s.head == p.Last && offset < p.Next { // still within the last append
+		s.next = offset
+		return nil
+	}
+	return q.locate(tx, s, p, s.head, offset)
+}
+
+// Seek moves the group to a timestamp, or to FromNow, in all partitions. It ends all leases.
+func (g *Group) Seek(tx Tx, to record.Micros) error {
+	if err := g.deleteCursors(tx); err != nil {
+		return err
+	}
+	g.Start = resolveStart(tx, to)
+	g.findUnclaimed()
+	return g.save(tx)
+}
+
+// SeekPartition is Seek for one partition. A timestamp in the future means its end.
+func (g *Group) SeekPartition(tx Tx, id record.PartitionID, to record.Micros) error {
+	index, _ := g.queue.source.PartitionIndex(id)
+	var next cursorState
+	if err := g.queue.locate(tx, &next, g.queue.source.PartitionAt(index), resolveStart(tx, to), 0); err != nil {
+		return err
+	}
+	return g.cursorAt(index).update(tx, next)
+}
+
+func resolveStart(tx Tx, start record.Micros) record.Micros {
+	if start == FromNow {
+		return tx.Now()
+	}
+	return start
+}
+
+// Delete removes the group and ends its leases. Its dead letters stay.
+func (g *Group) Delete(tx Tx) error {
+	if err := g.deleteCursors(tx); err != nil {
+		return err
+	}
+	g.queue.groups = slices.DeleteFunc(g.queue.groups, func(other *Group) bool { return other == g })
+	return tx.Delete(g.key())
+}
+
+func (g *Group) deleteCursors(tx Tx) error {
+	stored := len(g.cursors) > 0
+	for _, c := range g.cursors {
+		c.set(cursorState{})
+	}
+	g.cursors = make(map[int32]*cursor)
+	g.unclaimed = bitset{}
+	g.ready = bitset{}
+	if !stored {
+		return nil
+	}
+	return tx.DeleteRange(g.cursorKey(0), g.cursorKey(^record.PartitionID(0)))
+}
+
+func (g *Group) save(tx Tx) error { return tx.Set(g.key(), g.append(nil)) }
+
+// NumCursors returns the number of partitions for which the group has a cursor.
+func (g *Group) NumCursors() int { return len(g.cursors) }
+
+// NumReady returns the number of partitions that a pop would try to claim.
+func (g *Group) NumReady() int { return g.ready.count }
+
+// IsReady reports whether a pop would try to claim a partition.
+func (g *Group) IsReady(partition int) bool { return g.ready.has(partition) }
+
+// Progress is the position of a group in a partition.
+type Progress struct {
+	Next int64         // lowest offset that exists and is not completed
+	Head record.Micros // at or before the timestamp of that record; 0 if it is not pushed yet
+	// Inexact means that the group starts somewhere within the partition and has no cursor yet. Next
+	// is then too low: the first append at or after Head has the true offset.
+	Inexact bool
+	Ready   bool // neither leased nor delayed, and Head is not 0
+
+	// The last delivery, which may be over.
+	Lease               LeaseID
+	LeaseFrom, LeaseEnd int64         // offsets; the end is exclusive
+	Deadline            record.Micros // on the TTL clock; 0 if the lease was ended
+	Failures            int
+}
+
+// Leased returns the number of messages that are leased and not completed.
+func (p Progress) Leased() int64 {
+	if p.Deadline == 0 {
+		return 0
+	}
+	return max(p.LeaseEnd-p.Next, 0)
+}
+
+// Progress returns the position of the group in a partition.
+func (g *Group) Progress(partition int) Progress {
+	p := g.queue.source.PartitionAt(partition)
+	out := Progress{Next: p.Next}
+	if c := g.cursors[int32(partition)]; c != nil {
+		out = Progress{
+			Next:      max(c.next, p.Start),
+			Head:      c.head,
+			Lease:     c.lease.id,
+			LeaseFrom: c.lease.from,
+			LeaseEnd:  c.lease.end,
+			Deadline:  c.lease.deadline,
+			Failures:  int(c.failures),
+		}
+	} else if g.unclaimed.has(partition) {
+		out = Progress{Next: p.Start, Head: max(g.Start, p.Created), Inexact: g.Start > p.Created}
+	}
+	if out.Next == p.Next { // possibly by retention
+		out.Head = 0
+		out.Inexact = false
+	}
+	out.Ready = out.Head != 0 && g.ready.has(partition)
+	return out
+}

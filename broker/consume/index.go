@@ -1,0 +1,90 @@
+package consume
+
+import (
+	"cmp"
+	"math/bits"
+
+	"queen/internal/record"
+)
+
+// bitset is a set of partition indexes.
+type bitset struct {
+	words []uint64
+	count int
+}
+
+func (b *bitset) has(i int) bool { return i/64 < len(b.words) && b.words[i/64]>>(i%64)&1 != 0 }
+
+// set adds or removes i.
+func (b *bitset) set(i int, member bool) {
+	if b.has(i) == member {
+		return
+	}
+	if missing := i/64 + 1 - len(b.words); missing > 0 {
+		b.words = append(b.words, make([]uint64, missing)...)
+	}
+	b.words[i/64] ^= 1 << (i % 64)
+	if member {
+		b.count++
+	} else {
+		b.count--
+	}
+}
+
+// next returns the lowest member at or above from, or -1.
+func (b *bitset) next(from int) int {
+	mask := ^uint64(0) << (from % 64)
+	for w := from / 64; w < len(b.words) && b.count > 0; w++ {
+		if word := b.words[w] & mask; word != 0 {
+			return w*64 + bits.TrailingZeros64(word)
+		}
+		mask = ^uint64(0)
+	}
+	return -1
+}
+
+// cursorHeap implements heap.Interface. Its order is total, so the minimum does not depend on the
+// order of insertion.
+type cursorHeap struct {
+	cursors []*cursor
+	key     func(*cursor) record.Micros
+	slot    func(*cursor) *int32 // where a cursor keeps its index in this heap
+}
+
+func (h *cursorHeap) Len() int { return len(h.cursors) }
+
+func (h *cursorHeap) Less(i, j int) bool {
+	a, b := h.cursors[i], h.cursors[j]
+	if x, y := h.key(a), h.key(b); x != y {
+		return x < y
+	}
+	return cmp.Or(cmp.Compare(a.group.Created, b.group.Created), cmp.Compare(a.partition, b.partition)) < 0
+}
+
+func (h *cursorHeap) Swap(i, j int) {
+	h.cursors[i], h.cursors[j] = h.cursors[j], h.cursors[i]
+	*h.slot(h.cursors[i]) = int32(i)
+	*h.slot(h.cursors[j]) = int32(j)
+}
+
+func (h *cursorHeap) Push(x any) {
+	c := x.(*cursor)
+	*h.slot(c) = int32(len(h.cursors))
+	h.cursors = append(h.cursors, c)
+}
+
+func (h *cursorHeap) Pop() any {
+	last := len(h.cursors) - 1
+	c := h.cursors[last]
+	h.cursors[last] = nil
+	h.cursors = h.cursors[:last]
+	return c
+}
+
+// due returns the cursor with the lowest key if that is at or before now, and otherwise nil.
+func (h *cursorHeap) due(now record.Micros) *cursor {
+	if len(h.cursors) == 0 || h.key(h.cursors[0]) > now {
+		return nil
+	}
+	return h.cursors[0]
+}

@@ -1,0 +1,187 @@
+package consume
+
+import (
+	"cmp"
+	"slices"
+
+	"queen/internal/record"
+)
+
+// Limits of a pop.
+const (
+	MaxBatch      = 10_000
+	MaxPartitions = 64
+	// MaxDuration is the longest lease or delay: a hundred years.
+	MaxDuration = record.Micros(100 * 366 * 24 * 3600 * 1_000_000)
+
+	// maxVisits limits the partitions that one pop examines. Delayed ones yield nothing.
+	maxVisits = 256
+)
+
+// Pop asks for messages.
+type Pop struct {
+	Group string
+	// Start and Conflation are used only if the pop creates the group. Start may be FromNow.
+	Start      record.Micros
+	Conflation bool
+
+	Batch      int // messages in total, 1 to MaxBatch
+	Partitions int // 1 to MaxPartitions
+	// Lease is the ID for the lease. Zero completes the messages at once. If the lease exists, the
+	// pop is a retry, and gets the same messages again.
+	Lease     LeaseID
+	LeaseTime record.Micros // 0: that of the Rules
+}
+
+// Claim is a range of records that a pop delivers.
+type Claim struct {
+	Partition Partition
+	From, End int64         // offsets; End is exclusive
+	TS        record.Micros // at or before the timestamp of the first record
+	Attempt   int           // 1 for the first delivery
+}
+
+// Subscribe returns the group of a pop, and creates it if necessary. It returns nil if the queue
+// has MaxGroups other groups.
+func (q *Queue) Subscribe(tx Tx, pop *Pop) (*Group, error) {
+	if g := q.Group(pop.Group); g != nil || len(q.groups) == MaxGroups {
+		return g, nil
+	}
+	g := q.addGroup(Subscription{
+		Name:       pop.Group,
+		Created:    tx.Now(),
+		Start:      resolveStart(tx, pop.Start),
+		Conflation: pop.Conflation,
+	})
+	g.findUnclaimed()
+	return g, g.save(tx)
+}
+
+// Pop claims messages from the next ready partitions. It may find none although some are still
+// ready.
+func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
+	if claims, err = g.repeatPop(tx, pop); len(claims) > 0 || err != nil || g.ready.count == 0 {
+		return claims, err
+	}
+	wanted := int64(pop.Batch)
+	for range maxVisits {
+		if wanted == 0 || len(claims) == pop.Partitions || g.ready.count == 0 {
+			break
+		}
+		claim, err := g.claim(tx, pop, g.nextReady(), wanted)
+		if err != nil {
+			return nil, err
+		}
+		if claim.End > claim.From {
+			claims = append(claims, claim)
+			wanted -= claim.End - claim.From
+		}
+	}
+	return claims, g.save(tx)
+}
+
+// PopPartition claims messages from one partition.
+func (g *Group) PopPartition(tx Tx, pop *Pop, id record.PartitionID) ([]Claim, error) {
+	index, _ := g.queue.source.PartitionIndex(id)
+	if claims, err := g.repeatPop(tx, pop); len(claims) > 0 || err != nil || !g.ready.has(index) {
+		return claims, err
+	}
+	claim, err := g.claim(tx, pop, index, int64(pop.Batch))
+	if err != nil || claim.End == claim.From {
+		return nil, err
+	}
+	return []Claim{claim}, nil
+}
+
+// repeatPop returns the claims of an earlier pop with the same lease, and restarts the lease.
+func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
+	held := slices.Clone(g.queue.coordinator.leases[pop.Lease])
+	slices.SortFunc(held, func(a, b *cursor) int { return cmp.Compare(a.partition, b.partition) })
+	for _, c := range held {
+		if c.group != g {
+			continue
+		}
+		next := c.cursorState
+		next.lease.deadline = g.deadline(tx, pop)
+		if err := c.update(tx, next); err != nil {
+			return nil, err
+		}
+		p := g.queue.source.PartitionAt(int(c.partition))
+		if from := max(c.lease.from, p.Start); from < c.lease.end {
+			claims = append(claims,
+				Claim{Partition: p, From: from, End: c.lease.end, TS: c.head, Attempt: int(c.attempts)})
+		}
+	}
+	return claims, nil
+}
+
+func (g *Group) deadline(tx Tx, pop *Pop) record.Micros {
+	return tx.TTLNow() + cmp.Or(pop.LeaseTime, g.queue.source.Rules().LeaseTime)
+}
+
+// nextReady returns the ready partition whose turn it is. There must be one.
+func (g *Group) nextReady() int {
+	index := g.ready.next(g.position)
+	if index < 0 || index >= g.roundEnd {
+		g.roundEnd = g.queue.source.NumPartitions()
+		index = g.ready.next(0)
+	}
+	g.position = index + 1
+	return index
+}
+
+// claim claims up to limit messages of a ready partition. If the claim is empty, the partition is no
+// longer ready: it is delayed, or retention has removed its records.
+func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
+	q := g.queue
+	p := q.source.PartitionAt(index)
+	c := g.cursorAt(index)
+	s := c.cursorState
+	if s.head == 0 || s.next < p.Start { // a new cursor, or one that retention has passed
+		s.attempts = 0
+		s.failures = 0
+		if err := q.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
+			return Claim{}, err
+		}
+	}
+	end, err := q.visibleEnd(tx, &s, p)
+	if err != nil {
+		return Claim{}, err
+	}
+	if end == s.next {
+		return Claim{}, c.update(tx, s)
+	}
+	s.attempts++
+	claim := Claim{Partition: p, From: s.next, End: min(end, s.next+limit), TS: s.head, Attempt: int(s.attempts)}
+	if g.Conflation {
+		claim.From = end - 1
+		claim.End = end
+	}
+	s.lease = lease{id: pop.Lease, from: claim.From, end: claim.End}
+	if pop.Lease != (LeaseID{}) {
+		s.lease.deadline = g.deadline(tx, pop)
+		return claim, c.update(tx, s)
+	}
+	s.attempts = 0
+	s.failures = 0
+	if err := q.advance(tx, &s, p, claim.End); err != nil {
+		return Claim{}, err
+	}
+	return claim, c.update(tx, s)
+}
+
+// visibleEnd returns the offset after the last record that may be delivered now. If there are
+// records but none may be delivered yet, it sets the wake time of s.
+func (q *Queue) visibleEnd(tx Tx, s *cursorState, p Partition) (int64, error) {
+	if s.head == 0 {
+		return s.next, nil
+	}
+	rules := q.source.Rules()
+	if at := max(s.head+rules.Delay, p.Last+rules.Quiet); at > tx.Now() {
+		s.wakeAt = at
+		return s.next, nil
+	}
+	var firstDelayed cursorState
+	err := q.locate(tx, &firstDelayed, p, tx.Now()-rules.Delay+1, s.next)
+	return firstDelayed.next, err
+}

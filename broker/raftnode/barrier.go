@@ -1,0 +1,69 @@
+package raftnode
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+)
+
+// appliedPath returns the leader's applied index as decimal text (docs/formats.md section 9).
+const appliedPath = "/applied"
+
+// LeaderApplied returns an index that covers every command whose result any node has returned so
+// far. It adds nothing to the log. A leader that was replaced without knowing it yet may return a
+// lower one. The error matches ErrNoLeader.
+func (n *Node) LeaderApplied(ctx context.Context) (uint64, error) {
+	if n.forwarder == nil {
+		return n.fsm.state.Applied(), nil
+	}
+	index, err := n.retryWithoutLeader(ctx, func() (any, error) {
+		if n.IsLeader() {
+			return n.fsm.state.Applied(), nil
+		}
+		index, err := n.forwarder.askApplied(ctx)
+		if err != nil {
+			return nil, fmt.Errorf("%w (%w)", ErrNoLeader, err)
+		}
+		return index, nil
+	})
+	if err != nil {
+		return 0, err
+	}
+	return index.(uint64), nil
+}
+
+func (f *forwarder) askApplied(ctx context.Context) (uint64, error) {
+	_, leader := f.node.raft.LeaderWithID()
+	if leader == "" || string(leader) == f.node.opts.NodeID {
+		return 0, errNotSent
+	}
+	ctx, cancel := context.WithTimeout(ctx, responseGrace)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+string(leader)+appliedPath, nil)
+	if err != nil {
+		return 0, err
+	}
+	resp, err := f.client.Do(r)
+	if err != nil {
+		return 0, err
+	}
+	defer drain(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return 0, fmt.Errorf("node %s: %s", leader, resp.Status)
+	}
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseUint(string(text), 10, 64)
+}
+
+func (f *forwarder) handleApplied(w http.ResponseWriter, _ *http.Request) {
+	if !f.node.IsLeader() {
+		w.WriteHeader(statusNoLeader)
+		return
+	}
+	w.Write(strconv.AppendUint(nil, f.node.fsm.state.Applied(), 10))
+}

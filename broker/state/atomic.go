@@ -1,0 +1,182 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/kv"
+	"queen/broker/timer"
+)
+
+// Rollback is why a transaction changed nothing. Zero means that it was committed.
+type Rollback uint8
+
+// The reasons for a rollback.
+const (
+	RollbackStale      Rollback = iota + 1 // as PushResult.Stale: it must be prepared again
+	RollbackAck                            // an ack was rejected, or had no effect; see Acks
+	RollbackLease                          // a required lease is over
+	RollbackDuplicate                      // a transaction ID is in the deduplication window
+	RollbackDeadLetter                     // a dead letter to replay does not exist
+	RollbackKV                             // a required KV operation failed; see KV.Conflict
+)
+
+// TransactionResult is the result of a transaction. Parts that it did not have, or did not reach, are
+// empty.
+type TransactionResult struct {
+	Rollback Rollback
+	// DuplicateAppend and DuplicateRecord are the position in the push for RollbackDuplicate.
+	DuplicateAppend, DuplicateRecord int
+
+	Acks        AckResults
+	Push        *PushResult
+	KV          *kv.Outcome
+	Timers      []TimerResult
+	DeadLetters int // how many were removed
+}
+
+// transactionEffect is a decoded transaction. The state has no undo, so everything that can reject
+// it is checked first. The KV batch is the last check, and writes all or nothing itself.
+type transactionEffect struct {
+	command.Transaction
+	push, scheduled *pushEffect    // nil if there is none
+	documents       *kvEffect      // likewise
+	timers          []*timer.Timer // for each of Timers, without its due time; nil for a cancel
+}
+
+func decodeTransaction(body []byte) (*transactionEffect, error) {
+	decoded, err := command.DecodeTransaction(body)
+	if err != nil {
+		return nil, err
+	}
+	t := &transactionEffect{Transaction: decoded}
+	decodePart := func(body []byte) (*pushEffect, error) {
+		if len(body) == 0 {
+			return nil, nil
+		}
+		p, err := decodePush(body)
+		if err == nil && p.Tenant != t.Tenant {
+			err = errors.New("push of another tenant")
+		}
+		return p, err
+	}
+	if t.push, err = decodePart(t.Push); err != nil {
+		return nil, err
+	}
+	if t.scheduled, err = decodePart(t.Scheduled); err != nil {
+		return nil, fmt.Errorf("timers: %w", err)
+	}
+	if len(t.KV) > 0 {
+		batch, err := command.DecodeKV(t.KV)
+		if err != nil {
+			return nil, err
+		}
+		if batch.Tenant != t.Tenant {
+			return nil, errors.New("KV batch of another tenant")
+		}
+		t.documents = &kvEffect{KV: batch}
+	}
+	t.timers, err = decodeTimers(t.Timers, t.scheduled)
+	return t, err
+}
+
+// apply returns a *TransactionResult.
+func (t *transactionEffect) apply(tx *transaction) (any, error) {
+	out := &TransactionResult{}
+	settlements, err := t.check(tx, out)
+	if err != nil || out.Rollback != 0 {
+		return out, err
+	}
+	if t.documents != nil {
+		if out.KV, err = t.documents.run(tx); err != nil || out.KV.Conflict != nil {
+			out.Rollback = RollbackKV
+			return out, err
+		}
+	}
+	if err := tx.commitSettlements(settlements); err != nil {
+		return nil, err
+	}
+	if t.push != nil {
+		if out.Push, err = t.push.run(tx); err != nil {
+			return nil, err
+		}
+	}
+	for _, id := range t.DeadLetters {
+		if q := tx.s.queues[id.Queue]; q != nil && q.config.Tenant == t.Tenant {
+			removed, err := q.consumers.DeleteLetter(tx.consumers(), id)
+			if err != nil {
+				return nil, err
+			}
+			if removed {
+				out.DeadLetters++
+			}
+		}
+	}
+	out.Timers, err = t.applyTimers(tx)
+	return out, err
+}
+
+// check sets out.Rollback if anything but the KV batch rejects the transaction. It changes nothing.
+func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []*consume.Settlement, err error) {
+	if t.push != nil && t.push.isStale(tx.s) || t.scheduled != nil && t.scheduled.isStale(tx.s) {
+		out.Rollback = RollbackStale
+		return nil, nil
+	}
+	settlements, results, err := tx.settle(t.Tenant, t.Acks)
+	if err != nil {
+		return nil, err
+	}
+	out.Acks = results
+	// An ack without effect rejects it too: a repeated transaction must not push again.
+	ineffective := func(r consume.AckResult) bool { return r.Rejection != 0 || r.Noop }
+	isOver := func(id consume.LeaseID) bool { return !tx.s.coordinator.IsLive(tx.consumers(), t.Tenant, id) }
+	switch {
+	case slices.ContainsFunc(slices.Concat(results...), ineffective):
+		out.Rollback = RollbackAck
+	case slices.ContainsFunc(t.Leases, isOver):
+		out.Rollback = RollbackLease
+	case t.push == nil:
+	case len(t.DeadLetters) > 0:
+		err = t.checkDeadLetters(tx, out)
+	default:
+		err = t.checkDuplicates(tx, out)
+	}
+	return settlements, err
+}
+
+func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionResult) error {
+	for _, id := range t.DeadLetters {
+		_, ok, err := consume.FindLetter(tx.consumers(), id)
+		if q := tx.s.queues[id.Queue]; !ok || q == nil || q.config.Tenant != t.Tenant {
+			out.Rollback = RollbackDeadLetter
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionResult) error {
+	for i, a := range t.push.appends {
+		q := tx.s.findQueue(t.Tenant, t.push.Queues[a.Queue].Name)
+		if q == nil || q.byName[a.Partition] == nil || q.dedupTimes().window == 0 {
+			continue
+		}
+		partition := q.byName[a.Partition].ID
+		for j, r := range a.records {
+			if !r.hasTxID {
+				continue
+			}
+			_, found, err := q.ids.Find(dedupTx{transaction: tx}, partition, r.hash, tx.now(), q.dedupTimes().window)
+			if found || err != nil {
+				out.Rollback = RollbackDuplicate
+				out.DuplicateAppend = i
+				out.DuplicateRecord = j
+				return err
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,289 @@
+package state
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/dedup"
+	"queen/broker/encryption"
+	"queen/broker/segment"
+	"queen/broker/watch"
+	"queen/internal/record"
+)
+
+// This file connects package consume, which has the rules, to the state.
+
+// defaultLeaseSeconds applies to a queue whose leaseTime is not positive.
+const defaultLeaseSeconds = 60
+
+// consumerSource implements consume.Source.
+type consumerSource struct {
+	*queue
+	watches *watch.Registry
+}
+
+func (q consumerSource) Rules() consume.Rules {
+	seconds := func(option uint64) record.Micros {
+		return min(dedup.Seconds(q.config.Int(option)), consume.MaxDuration)
+	}
+	return consume.Rules{
+		LeaseTime:  cmp.Or(seconds(command.OptLeaseTime), dedup.Seconds(defaultLeaseSeconds)),
+		RetryLimit: q.config.Int(command.OptRetryLimit),
+		DeadLetter: q.config.Bool(command.OptDeadLetterQueue) || q.config.Bool(command.OptDLQAfterMaxRetries),
+		Delay:      seconds(command.OptDelayedProcessing),
+		Quiet:      seconds(command.OptWindowBuffer),
+	}
+}
+
+func (q consumerSource) NumPartitions() int { return len(q.partitions) }
+
+func (q consumerSource) PartitionAt(index int) consume.Partition {
+	return consume.Partition(q.partitions[index].Partition)
+}
+
+func (q consumerSource) PartitionIndex(id record.PartitionID) (int, bool) {
+	i := q.searchPartition(id)
+	return i, i < len(q.partitions) && q.partitions[i].ID == id
+}
+
+func (q consumerSource) NotifyReady(group string, partition int) {
+	key := watch.Key{Tenant: q.config.Tenant, Group: group}
+	q.watches.NotifyAll(key)
+	key.Queue = q.config.Name
+	q.watches.NotifyOne(key)
+	key.Partition = q.partitions[partition].Name
+	q.watches.NotifyOne(key)
+}
+
+// Watches returns the registry for long polls. The state notifies these keys:
+//
+//	tenant                           all: a queue was created or configured
+//	tenant, queue                    all: the queue or one of its groups was deleted
+//	tenant, queue, partition         all: records were appended
+//	tenant, group                    all: a partition of any queue became ready for the group
+//	tenant, queue, group             one: a partition became ready
+//	tenant, queue, group, partition  one: that partition became ready
+func (s *State) Watches() *watch.Registry { return &s.watches }
+
+// consumerTx implements consume.Tx.
+type consumerTx struct{ *documentTx }
+
+func (tx *transaction) consumers() consumerTx { return consumerTx{documentTx: tx.documents()} }
+
+func (t consumerTx) Now() record.Micros    { return t.s.meta.now }
+func (t consumerTx) TTLNow() record.Micros { return t.s.meta.ttlNow }
+
+func (t consumerTx) DeleteRange(lower, upper []byte) error {
+	return t.docs.DeleteRange(lower, upper, nil)
+}
+
+// view returns the log of a queue, including what the current raft entry has added.
+func (tx *transaction) view(id record.QueueID) (view segment.View, err error) {
+	if len(tx.frames[tx.s.queues[id]]) > 0 {
+		err = tx.appendFrames()
+	}
+	return tx.s.segments.View(id), err
+}
+
+func (t consumerTx) First(
+	q record.QueueID, p record.PartitionID, from record.Micros, low int64,
+) (record.Header, bool, error) {
+	view, err := t.view(q)
+	if err != nil {
+		return record.Header{}, false, err
+	}
+	return view.First(p, from, low)
+}
+
+// maxEntryRead limits the bytes of frames that one raft entry reads for dead letters, and with them
+// its time and memory. The frame that exceeds it is still read.
+const maxEntryRead = 64 << 20
+
+// copiedFrame is the frame that a raft entry has read last.
+type copiedFrame struct {
+	header  record.Header
+	records [][]byte // each is a record block
+}
+
+func (t consumerTx) Record(
+	q record.QueueID, p record.PartitionID, from record.Micros, offset int64,
+) (consume.Record, error) {
+	f := &t.lastFrame
+	if f.header.Partition != p || offset < f.header.Base || offset >= f.header.Base+int64(f.header.Count) {
+		if t.readBytes >= maxEntryRead {
+			return consume.Record{}, consume.ErrReadLimit
+		}
+		h, ok, err := t.First(q, p, from, offset)
+		if err != nil {
+			return consume.Record{}, err
+		}
+		if !ok || h.Base > offset {
+			return consume.Record{}, fmt.Errorf("offset %d of partition %d: %w", offset, p, record.ErrCorrupt)
+		}
+		*f = copiedFrame{header: h}
+		t.readBytes += int(h.Ref.Len)
+		block := make([]byte, 0, h.Ref.Len)
+		err = t.s.segments.View(q).Read(context.Background(), []record.Header{h},
+			func(_ *record.Header, _ int64, m segment.Message) error {
+				start := len(block)
+				block = segment.AppendMessage(block, m)
+				f.records = append(f.records, block[start:])
+				return nil
+			})
+		if err != nil {
+			return consume.Record{}, err
+		}
+	}
+	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: f.records[offset-f.header.Base]}, nil
+}
+
+// PopResult is the result of a pop.
+type PopResult struct {
+	Queue *QueueConfig
+	// WrongKey and TooManyGroups mean that the pop was rejected.
+	WrongKey, TooManyGroups bool
+	Conflation              bool // of the group
+	Claims                  []consume.Claim
+	View                    segment.View // has the records of the claims
+}
+
+type popEffect struct{ command.Pop }
+
+// apply returns a *PopResult.
+func (p popEffect) apply(tx *transaction) (any, error) {
+	q, err := tx.ensureQueue(p.Tenant, p.Queue)
+	if err != nil {
+		return nil, err
+	}
+	out := &PopResult{Queue: q.config, WrongKey: q.config.Key != 0 && q.config.Key != encryption.Fingerprint(p.Key)}
+	if out.WrongKey {
+		return out, nil
+	}
+	ctx := tx.consumers()
+	g, err := q.consumers.Subscribe(ctx, &p.Pop.Pop)
+	if out.TooManyGroups = g == nil; g == nil || err != nil {
+		return out, err
+	}
+	out.Conflation = g.Conflation
+	if p.Partition == "" {
+		out.Claims, err = g.Pop(ctx, &p.Pop.Pop)
+	} else if partition := q.byName[p.Partition]; partition != nil {
+		out.Claims, err = g.PopPartition(ctx, &p.Pop.Pop, partition.ID)
+	}
+	if err == nil && len(out.Claims) > 0 {
+		out.View, err = tx.view(q.config.ID)
+	}
+	return out, err
+}
+
+// AckResults has the results for each command.CursorAcks of a command.
+type AckResults [][]consume.AckResult
+
+type ackEffect struct{ command.Ack }
+
+// apply returns AckResults.
+func (a ackEffect) apply(tx *transaction) (any, error) {
+	settlements, results, err := tx.settle(a.Tenant, a.Cursors)
+	if err != nil {
+		return nil, err
+	}
+	return results, tx.commitSettlements(settlements)
+}
+
+// settle evaluates acks without changing anything.
+func (tx *transaction) settle(
+	tenant [16]byte, cursors []command.CursorAcks,
+) (settlements []*consume.Settlement, results AckResults, err error) {
+	results = make(AckResults, len(cursors))
+	for i, c := range cursors {
+		q := tx.s.findOwner(tenant, c.Partition)
+		if q == nil { // deleted since the command was prepared
+			for range c.Acks {
+				results[i] = append(results[i], consume.AckResult{Rejection: consume.InvalidLease})
+			}
+			continue
+		}
+		settlement, err := q.consumers.Settle(tx.consumers(), c.Group, c.Partition, c.Acks)
+		if err != nil {
+			return nil, nil, err
+		}
+		settlements = append(settlements, settlement)
+		results[i] = settlement.Results
+	}
+	return settlements, results, nil
+}
+
+func (tx *transaction) commitSettlements(settlements []*consume.Settlement) error {
+	for _, settlement := range settlements {
+		if err := settlement.Commit(tx.consumers()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findOwner returns the queue that has a partition, or nil if the tenant has none.
+func (s *State) findOwner(tenant [16]byte, id record.PartitionID) *queue {
+	if uint64(id) >= uint64(len(s.owners)) {
+		return nil
+	}
+	if q := s.owners[id]; q != nil && !q.hidden && q.config.Tenant == tenant {
+		return q
+	}
+	return nil
+}
+
+type leaseEffect struct{ command.Lease }
+
+// apply returns a consume.Extension.
+func (l leaseEffect) apply(tx *transaction) (any, error) {
+	if l.Duration == 0 {
+		return consume.Extension{}, tx.s.coordinator.Release(tx.consumers(), l.Tenant, l.ID)
+	}
+	return tx.s.coordinator.Extend(tx.consumers(), l.Tenant, l.ID, l.Duration)
+}
+
+// GroupResult is the result of a group command.
+type GroupResult struct {
+	Found      bool // the queue, the group and the partition exist
+	Partitions int  // a delete: cursors removed; a seek: partitions concerned
+}
+
+type groupEffect struct{ command.Group }
+
+// apply returns a GroupResult.
+func (c groupEffect) apply(tx *transaction) (any, error) {
+	q := tx.s.findQueue(c.Tenant, c.Queue)
+	if q == nil {
+		return GroupResult{}, nil
+	}
+	switch g := q.consumers.Group(c.Group.Group); {
+	case g == nil, c.Partition != "" && q.byName[c.Partition] == nil:
+		return GroupResult{}, nil
+	case c.Delete:
+		tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant, Queue: c.Queue})
+		out := GroupResult{Found: true, Partitions: g.NumCursors()}
+		return out, g.Delete(tx.consumers())
+	case c.Partition == "":
+		return GroupResult{Found: true, Partitions: len(q.partitions)}, g.Seek(tx.consumers(), c.To)
+	default:
+		return GroupResult{Found: true, Partitions: 1}, g.SeekPartition(tx.consumers(), q.byName[c.Partition].ID, c.To)
+	}
+}
+
+// loadConsumers loads the groups and finds the next timers. The partition heads must be up to date.
+func (s *State) loadConsumers() error {
+	err := consume.Load(dbReader{s: s}, func(id record.QueueID) *consume.Queue {
+		if q := s.queues[id]; q != nil {
+			return q.consumers
+		}
+		return nil
+	})
+	for _, q := range s.queues {
+		err = cmp.Or(err, s.findNextTimer(dbReader{s: s}, q, 0))
+	}
+	return err
+}

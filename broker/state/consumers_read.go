@@ -1,0 +1,115 @@
+package state
+
+import (
+	"context"
+
+	"queen/broker/consume"
+	"queen/broker/dedup"
+	"queen/broker/segment"
+	"queen/internal/record"
+)
+
+// Consumers returns the groups of a queue, which must exist. Like the Reader, the result is valid
+// only inside the Read callback.
+func (r *Reader) Consumers(id record.QueueID) *consume.Queue { return r.s.queues[id].consumers }
+
+// Entries reads stored entries, for the functions of packages consume and timer.
+func (r *Reader) Entries() consume.Store { return dbReader{s: r.s} }
+
+// Location is a partition with its queue.
+type Location struct {
+	Queue     *QueueConfig
+	Partition Partition
+	Index     int // of the partition, as package consume numbers them
+}
+
+// Locate finds a partition of a tenant by ID.
+func (r *Reader) Locate(tenant [16]byte, id record.PartitionID) (Location, bool) {
+	q := r.s.findOwner(tenant, id)
+	if q == nil {
+		return Location{}, false
+	}
+	i := q.searchPartition(id)
+	return Location{Queue: q.config, Partition: q.partitions[i].Partition, Index: i}, true
+}
+
+// PartitionAt returns a partition of a queue by its index. Both must exist.
+func (r *Reader) PartitionAt(id record.QueueID, index int) Partition {
+	return r.s.queues[id].partitions[index].Partition
+}
+
+// LastPartitionID returns the highest partition ID that was ever assigned.
+func (r *Reader) LastPartitionID() record.PartitionID {
+	return record.PartitionID(r.s.meta.nextPartition - 1)
+}
+
+// FindMessage returns the newest message of a partition with this transaction ID, if the
+// deduplication index still has it. Retention may have removed the message.
+func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, error) {
+	q := r.s.queues[at.Queue.ID]
+	ids := dedupTx{transaction: &transaction{s: r.s}} // Find only reads
+	return q.ids.Find(ids, at.Partition.ID, dedup.HashOf(txID), r.s.meta.now, q.config.dedupHorizon())
+}
+
+// progressPageSize is how many partitions ScanProgress reads per lock of the state.
+const progressPageSize = 512
+
+// ScanProgress calls fn with the exact position of a group in each partition of a queue, in creation
+// order. Commands are applied between pages. A group that does not exist has completed nothing.
+func (s *State) ScanProgress(
+	ctx context.Context, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
+) error {
+	type position struct {
+		partition Partition
+		progress  consume.Progress
+	}
+	var page []position
+	for from := 0; ; from += progressPageSize {
+		var view segment.View
+		page = page[:0]
+		err := s.Read(func(*Reader) error {
+			q := s.queues[id]
+			if q == nil {
+				return nil
+			}
+			g := q.consumers.Group(group)
+			view = s.segments.View(id)
+			for i := from; i < min(from+progressPageSize, len(q.partitions)); i++ {
+				p := q.partitions[i].Partition
+				progress := consume.Progress{Next: p.Start}
+				if g != nil {
+					progress = g.Progress(i)
+				} else if p.Start < p.Next {
+					progress = consume.Progress{Next: p.Start, Head: p.Created, Ready: true}
+				}
+				if progress.Head != 0 {
+					progress.Head = max(progress.Head, q.removed.Below)
+				}
+				page = append(page, position{partition: p, progress: progress})
+			}
+			return ctx.Err()
+		})
+		for i := 0; i < len(page) && err == nil; i++ {
+			if err = ResolveProgress(view, page[i].partition.ID, &page[i].progress); err == nil {
+				err = fn(page[i].partition, page[i].progress)
+			}
+		}
+		if err != nil || len(page) < progressPageSize {
+			return err
+		}
+	}
+}
+
+// ResolveProgress makes an inexact position exact.
+func ResolveProgress(view segment.View, id record.PartitionID, p *consume.Progress) error {
+	if !p.Inexact {
+		return nil
+	}
+	h, ok, err := view.First(id, p.Head, p.Next)
+	if ok {
+		p.Next = max(p.Next, h.Base)
+		p.Head = h.TS
+		p.Inexact = false
+	}
+	return err
+}

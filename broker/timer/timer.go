@@ -1,0 +1,119 @@
+// Package timer stores messages that are pushed later (docs/consumers.md). It is part of the state
+// machine, so it is deterministic. broker/state pushes the timers that are due.
+//
+// A timer belongs to a queue and has a key that is unique there. It is one entry, and a second one
+// in an index by due time (docs/formats.md section 5).
+package timer
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"queen/broker/command/wire"
+	"queen/broker/kv"
+	"queen/internal/record"
+)
+
+// Table bytes of the state entries that this package owns.
+const (
+	tableTimer = 'J'
+	tableDue   = 'Y'
+
+	formatVersion = 1
+	prefixLen     = 1 + 8 // table and queue
+)
+
+// Timer is a message that waits for its due time.
+type Timer struct {
+	Key       string
+	Due       record.Micros // on the log clock, so it also passes while the cluster is down
+	Partition string
+	Flags     uint32 // for its frame
+	Block     []byte // a record block with one record, as it will be stored
+}
+
+// Store reads stored entries, as kv.Tx does.
+type Store interface {
+	Get(key []byte) ([]byte, error)
+	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
+}
+
+func prefix(table byte, q record.QueueID) []byte {
+	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
+}
+
+func timerKey(q record.QueueID, key string) []byte { return append(prefix(tableTimer, q), key...) }
+
+func dueKey(q record.QueueID, due record.Micros, key string) []byte {
+	return append(binary.BigEndian.AppendUint64(prefix(tableDue, q), uint64(due)), key...)
+}
+
+func decode(key string, value []byte) (*Timer, error) {
+	r := wire.NewReader(value)
+	if version := r.U8(); version != formatVersion {
+		r.Failf("unknown entry version %d", version)
+	}
+	t := &Timer{Key: key, Due: record.Micros(r.I64()), Partition: r.String(), Flags: r.U32(), Block: r.Bytes()}
+	if err := r.End(); err != nil {
+		return nil, fmt.Errorf("timer %q: %w", key, err)
+	}
+	return t, nil
+}
+
+// Find returns a timer, or nil.
+func Find(store Store, q record.QueueID, key string) (*Timer, error) {
+	value, err := store.Get(timerKey(q, key))
+	if value == nil {
+		return nil, err
+	}
+	return decode(key, value)
+}
+
+// List calls fn for the timers whose keys are above after, in byte order, until it returns false.
+// The Block of a timer is only valid during the call.
+func List(store Store, q record.QueueID, after string, fn func(*Timer) bool) error {
+	var decodeErr error
+	err := store.Scan(timerKey(q, after+"\x00"), prefix(tableTimer, q+1), func(key, value []byte) bool {
+		var t *Timer
+		t, decodeErr = decode(string(key[prefixLen:]), value)
+		return decodeErr == nil && fn(t)
+	})
+	return errors.Join(err, decodeErr)
+}
+
+// Put stores a timer. There must be none with its key.
+func Put(tx kv.Tx, q record.QueueID, t *Timer) error {
+	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(t.Due))
+	value = binary.BigEndian.AppendUint32(wire.AppendString(value, t.Partition), t.Flags)
+	return errors.Join(
+		tx.Set(timerKey(q, t.Key), wire.AppendBytes(value, t.Block)),
+		tx.Set(dueKey(q, t.Due, t.Key), []byte{formatVersion}))
+}
+
+// Take removes a timer and returns it, or nil if there is none.
+func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
+	t, err := Find(tx, q, key)
+	if t == nil {
+		return nil, err
+	}
+	return t, errors.Join(tx.Delete(timerKey(q, key)), tx.Delete(dueKey(q, t.Due, key)))
+}
+
+// Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
+// from is a lower bound for it, which lets the search skip the entries of deleted timers.
+func Next(store Store, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
+	err = store.Scan(dueKey(q, from, ""), prefix(tableDue, q+1), func(entry, _ []byte) bool {
+		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
+		key = string(entry[prefixLen+8:])
+		return false
+	})
+	return key, due, err
+}
+
+// DeleteAll removes all timers of a queue.
+func DeleteAll(deleteRange func(lower, upper []byte) error, q record.QueueID) error {
+	return errors.Join(
+		deleteRange(prefix(tableTimer, q), prefix(tableTimer, q+1)),
+		deleteRange(prefix(tableDue, q), prefix(tableDue, q+1)))
+}

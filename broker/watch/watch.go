@@ -1,0 +1,102 @@
+// Package watch wakes the long polls that a change concerns, and no others. It is local to a node
+// and never affects the replicated state.
+package watch
+
+import (
+	"container/list"
+	"sync"
+	"sync/atomic"
+)
+
+// Key names something that a request can wait for. Empty fields are not wildcards: a key only
+// matches an equal one.
+type Key struct {
+	Tenant                  [16]byte
+	Queue, Group, Partition string
+}
+
+// Registry holds the waiters. The zero value is ready to use.
+type Registry struct {
+	count atomic.Int64 // waiters; spares notifications the lock while there are none
+
+	mu    sync.Mutex
+	lists map[Key]*list.List // of *Waiter, the one that was woken longest ago first
+}
+
+// Waiter is one waiting request. Create it first, then read the state, then wait for C.
+type Waiter struct {
+	C <-chan struct{}
+
+	signal   chan struct{}
+	registry *Registry
+	keys     []Key
+	elements []*list.Element // one per key
+}
+
+// Watch returns a Waiter that is woken by notifications for any of the keys, until it is stopped.
+func (r *Registry) Watch(keys ...Key) *Waiter {
+	w := &Waiter{signal: make(chan struct{}, 1), registry: r, keys: keys}
+	w.C = w.signal
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lists == nil {
+		r.lists = make(map[Key]*list.List)
+	}
+	for _, key := range keys {
+		if r.lists[key] == nil {
+			r.lists[key] = list.New()
+		}
+		w.elements = append(w.elements, r.lists[key].PushBack(w))
+	}
+	r.count.Add(1)
+	return w
+}
+
+// Stop unregisters the waiter. It must be called exactly once.
+func (w *Waiter) Stop() {
+	r := w.registry
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, key := range w.keys {
+		if r.lists[key].Remove(w.elements[i]); r.lists[key].Len() == 0 {
+			delete(r.lists, key)
+		}
+	}
+	r.count.Add(-1)
+}
+
+func (w *Waiter) wake() {
+	select {
+	case w.signal <- struct{}{}:
+	default:
+	}
+}
+
+// NotifyAll wakes every waiter of a key.
+func (r *Registry) NotifyAll(key Key) {
+	r.notify(key, func(waiters *list.List) {
+		for e := waiters.Front(); e != nil; e = e.Next() {
+			e.Value.(*Waiter).wake()
+		}
+	})
+}
+
+// NotifyOne wakes one waiter of a key, each in turn. A waiter that may have left the work undone
+// must call NotifyOne after Stop.
+func (r *Registry) NotifyOne(key Key) {
+	r.notify(key, func(waiters *list.List) {
+		waiters.Front().Value.(*Waiter).wake()
+		waiters.MoveToBack(waiters.Front())
+	})
+}
+
+func (r *Registry) notify(key Key, wake func(*list.List)) {
+	if r.count.Load() == 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if waiters := r.lists[key]; waiters != nil {
+		wake(waiters)
+	}
+}
