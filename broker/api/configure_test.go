@@ -23,10 +23,11 @@ func TestIneffectiveOptionsAreLogged(t *testing.T) {
 		`{"minPopWaitTime":-5}`:     nil, // clamped to the default
 		`{"encryptionEnabled":true}`: {"encryptionEnabled: encryptionEnabled is on and this node has no " +
 			"QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"},
-		`{"retentionEnabled":true,"retentionSeconds":60,"completedRetentionSeconds":5,"maxWaitTimeSeconds":7}`: {
-			"completedRetentionSeconds: stored; has no effect in this version"},
-		`{"retentionSinkHold":"lake","leaseTime":30}`: {
-			"leaseTime: stored; has no effect in this version"},
+		`{"retentionEnabled":true,"retentionSeconds":60,"completedRetentionSeconds":5,"maxWaitTimeSeconds":7}`: nil,
+		`{"completedRetentionSeconds":5}`: {
+			"completedRetentionSeconds: stored; has no effect until retentionEnabled is set"},
+		`{"retentionSinkHold":"lake","leaseTime":30,"priority":2}`: {
+			"priority: stored; has no effect in this version"},
 		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: ignoring unknown queue option"},
 	} {
 		var lines bytes.Buffer

@@ -3,9 +3,9 @@
 // R1, R6).
 //
 // There is one route table (routes.go) and one error table (errors.go). Related routes share a
-// file, such as push.go, fetch.go, kv.go or queues.go. A handler either returns an error and writes
+// file, such as push.go, pop.go, kv.go or queues.go. A handler either returns an error and writes
 // nothing, or writes its whole response. The route determines the error format. Responses are typed
-// structs (responses.go), except on the data path: push, fetch, partitions/changed and KV.
+// structs except on the data path: push, pop, ack, fetch, partitions/changed and KV.
 //
 // Every request is authorized before its handler runs (authorize.go), by the access level and the
 // scope of its route. Handlers take the tenant from callerOf, and from nowhere else.
@@ -21,7 +21,7 @@
 // Choices where the wire contract is open:
 //
 //   - A known path with another method is 405 with Allow, in the standard format. HEAD is served
-//     wherever GET is.
+//     wherever GET is, except for pops.
 //   - A body over the limit is 413 in plain text and ends the connection.
 //   - A push is rejected if a member is given twice, or if a name or transaction id has an unpaired
 //     surrogate: either would make the request ambiguous.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/consume"
 	"queen/internal/testutil/hostile"
 )
 
@@ -77,34 +78,40 @@ func FuzzBodies(f *testing.F) {
 	f.Add(byte(2), exampleConfigure().Append(nil))
 	f.Add(byte(3), exampleRetain().Append(nil))
 	f.Add(byte(4), exampleDelete().Append(nil))
+	acks := []command.CursorAcks{{Group: "g", Partition: 3, Acks: []consume.Ack{{Offset: 4, Status: 2, Error: "e"}}}}
+	f.Add(byte(5), command.Pop{Queue: "q", Pop: consume.Pop{Group: "g", Start: -1, Batch: 9, Partitions: 2}}.Append(nil))
+	f.Add(byte(6), command.Ack{Cursors: acks}.Append(nil))
+	f.Add(byte(7), command.Lease{ID: consume.LeaseID{1}, Duration: 7}.Append(nil))
+	f.Add(byte(8), command.Group{Queue: "q", Group: "g", Partition: "p", To: 8}.Append(nil))
+	f.Add(byte(9), command.Transaction{
+		Push:        examplePush().Append(nil),
+		Timers:      []command.TimerOp{{Queue: "q", Key: "k", Delay: 5, Append: 1}},
+		Acks:        acks,
+		Leases:      []consume.LeaseID{{1}},
+		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
+	}.Append(nil))
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
 		hostile.Bounded(t, len(body), 64, func() {
-			switch kind % 5 {
-			case 0:
-				if p, err := command.DecodePush(body); err == nil {
-					again = p.Append(nil)
-				}
-			case 1:
-				if k, err := command.DecodeKV(body); err == nil {
-					again = k.Append(nil)
-				}
-			case 2:
-				if c, err := command.DecodeConfigure(body); err == nil {
-					again = c.Append(nil)
-				}
-			case 3:
-				if r, err := command.DecodeRetain(body); err == nil {
-					again = r.Append(nil)
-				}
-			case 4:
-				if d, err := command.DecodeDelete(body); err == nil {
-					again = d.Append(nil)
-				}
-			}
+			again = []func([]byte) []byte{
+				reencode(command.DecodePush), reencode(command.DecodeKV), reencode(command.DecodeConfigure),
+				reencode(command.DecodeRetain), reencode(command.DecodeDelete), reencode(command.DecodePop),
+				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
+				reencode(command.DecodeTransaction),
+			}[kind%10](body)
 		})
 		if !bytes.Equal(again, body) {
 			t.Fatalf("accepted %x, which encodes back to %x", body, again)
 		}
 	})
+}
+
+// reencode returns a function that decodes and encodes a body, or returns it if it is rejected.
+func reencode[T interface{ Append([]byte) []byte }](decode func([]byte) (T, error)) func([]byte) []byte {
+	return func(body []byte) []byte {
+		if decoded, err := decode(body); err == nil {
+			return decoded.Append(nil)
+		}
+		return body
+	}
 }
