@@ -35,11 +35,12 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 	}
 	log := logline.Named(n.opts.Log, "queen-s3")
 	shared := sink.NewShared(sink.SharedOptions{
-		Memory:  node.MemoryBytes,
-		Threads: node.Threads,
-		Held:    r.tuner.setHeld,
-		Cores:   processors.Count(),
-		Pushing: r.tuner.pushing,
+		Memory:     node.MemoryBytes,
+		Threads:    node.Threads,
+		Held:       r.tuner.setHeld,
+		Cores:      processors.Count(),
+		Pushing:    r.tuner.pushing,
+		Standalone: n.opts.Config.Cluster == nil,
 	})
 	connect := func(cfg *config.Sink) sink.Options {
 		return sink.Options{

@@ -21,6 +21,8 @@ import (
 
 // Shared holds the limits and pools that all sinks of a process share.
 type Shared struct {
+	standalone bool
+
 	budget   *stages.Budget
 	encoders *semaphore.Weighted // see limitedEncoder
 	chunks   stages.ChunkPool
@@ -43,6 +45,8 @@ type SharedOptions struct {
 	// Pushing, if set, reports whether the broker is receiving pushes. Objects that are begun
 	// meanwhile leave one core to them.
 	Pushing func() bool
+	// Standalone means that the broker is not a member of a cluster.
+	Standalone bool
 }
 
 // NewShared returns the shared limits of a process.
@@ -54,12 +58,13 @@ func NewShared(opts SharedOptions) *Shared {
 		opts.Pushing = func() bool { return false }
 	}
 	return &Shared{
-		budget:   stages.NewBudget(opts.Memory, opts.Held),
-		encoders: semaphore.NewWeighted(int64(max(1, opts.Threads))),
-		formats:  encode.NewRegistry(),
-		cores:    opts.Cores,
-		threads:  max(1, opts.Threads),
-		pushing:  opts.Pushing,
+		standalone: opts.Standalone,
+		budget:     stages.NewBudget(opts.Memory, opts.Held),
+		encoders:   semaphore.NewWeighted(int64(max(1, opts.Threads))),
+		formats:    encode.NewRegistry(),
+		cores:      opts.Cores,
+		threads:    max(1, opts.Threads),
+		pushing:    opts.Pushing,
 	}
 }
 

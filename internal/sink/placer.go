@@ -43,7 +43,12 @@ func newPlacer(
 		reporter: reporter,
 		epoch:    env.now(),
 		wakeup:   make(chan struct{}, 1),
-		planner:  placement.New(placement.Options{Instance: env.cfg.Instance, TTL: env.leaseTTL(), Jitter: env.random}),
+		planner: placement.New(placement.Options{
+			Instance:   env.cfg.Instance,
+			TTL:        env.leaseTTL(),
+			Jitter:     env.random,
+			Standalone: env.shared.standalone,
+		}),
 	}
 }
 

@@ -111,6 +111,9 @@ func (p *Planner) claimTime(w *wantedQueue, counts Counts, ahead int) Instant {
 		return max(p.announcedAt, w.notBefore)
 	}
 	wait := min(w.jitter+time.Duration(counts.Load+ahead)*claimDelayPerQueue, maxClaimDelay)
+	if p.opts.Standalone {
+		wait = 0
+	}
 	if counts.Held+ahead >= p.Share(counts.Queues) && !w.reclaim {
 		wait += p.opts.TTL
 	}

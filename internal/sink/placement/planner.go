@@ -38,6 +38,8 @@ type Options struct {
 	// Jitter is drawn in [0, 1) each time a queue is seen free. The delay made from it is below the
 	// 50 ms for one queue, so it never puts a node before one that runs fewer queues.
 	Jitter func() float64
+	// Standalone means that there can be no other node, so claims need not wait for one.
+	Standalone bool
 }
 
 // Planner is what one node knows about the nodes and queues of a sink. It is not safe for
