@@ -92,7 +92,7 @@ func parseOptions(args []string) (options, error) {
 			pairs = append(pairs, pair)
 			return nil
 		})
-	f.StringVar(&o.bucket, "bucket", "", "your own bucket; QUEEN_S3_ENDPOINT, region and keys come from the environment")
+	f.StringVar(&o.bucket, "bucket", "", "your own bucket; endpoint, region and keys come from the environment")
 	f.StringVar(&o.payloads, "payloads", "", "a file of your own payloads, one JSON value per line")
 	f.StringVar(&o.python, "python", ".venv/bin/python", "a Python that can import duckdb")
 	f.StringVar(&o.dir, "dir", "bin", "a directory on a disk, for scratch data")

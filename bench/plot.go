@@ -117,7 +117,8 @@ func svg(caption string, charts ...chart) string {
 			fmt.Fprintf(&body, `<rect x="%d" y="%d" width="%.1f" height="16" fill="%s"/>`+"\n",
 				labelWidth, y-13, b.value*scale, b.color)
 			if b.mark > 0 {
-				fmt.Fprintf(&body, `<rect x="%.1f" y="%d" width="2" height="22"/>`+"\n", labelWidth+b.mark*scale-1, y-16)
+				fmt.Fprintf(&body, `<rect x="%.1f" y="%d" width="2" height="22"/>`+"\n",
+					labelWidth+b.mark*scale-1, y-16)
 			}
 			text(labelWidth+max(b.value, b.mark)*scale+8, "", b.text)
 		}

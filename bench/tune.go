@@ -51,9 +51,11 @@ func (b *bench) tune(ctx context.Context) error {
 	var values []int
 	for n := 1; n <= min(2*cores, 64); n *= 2 {
 		values = append(values, n)
-		trials = append(trials,
-			trial{name: name(n), shape: oneQueue, settings: concurrency(n), pushes: true},
-			trial{name: name(n) + distantSuffix, shape: oneQueue, settings: concurrency(n), pushes: true, distant: true})
+		instant := trial{name: name(n), shape: oneQueue, settings: concurrency(n), pushes: true}
+		distant := instant
+		distant.name += distantSuffix
+		distant.distant = true
+		trials = append(trials, instant, distant)
 	}
 	if err := b.repeat(ctx, trials, b.builds[:1]); err != nil {
 		return err

@@ -123,13 +123,15 @@ func TestStageRejectsOtherEncoders(t *testing.T) {
 	var unknown *UnknownError
 	j := newJob(l, f)
 	j.Intent.Encoder = "klauspost/compress v9"
-	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) ||
+	stage := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t")
+	if err := stage.Do(t.Context(), j, emit); !errors.As(err, &enc) ||
 		enc.K != 4 || enc.Want != "klauspost/compress v9" || enc.Have != f.Encoder() {
 		t.Errorf("other encoder: %v", err)
 	}
 	j = newJob(l, f)
 	j.Intent.Level = 9
-	if err := New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t").Do(t.Context(), j, emit); !errors.As(err, &enc) {
+	stage = New(NewRegistry(), read, oneReader, &stages.ChunkPool{}, "t")
+	if err := stage.Do(t.Context(), j, emit); !errors.As(err, &enc) {
 		t.Errorf("other level: %v", err)
 	}
 	j = newJob(l, f)

@@ -148,7 +148,10 @@ func TestEverySetting(t *testing.T) {
 			"none": func(c *Config) { c.Sink.Compression = "none" },
 		},
 		"QUEEN_S3_COMPRESSION_LEVEL": {"9": func(c *Config) { c.Sink.CompressionLevel = 9 }},
-		"QUEEN_S3_PARQUET_CODEC":     {"snap": func(c *Config) { c.Sink.ParquetCodec = "snappy" }, "zst": func(*Config) {}},
+		"QUEEN_S3_PARQUET_CODEC": {
+			"snap": func(c *Config) { c.Sink.ParquetCodec = "snappy" },
+			"zst":  func(*Config) {},
+		},
 		"QUEEN_S3_LAYOUT": {
 			"Merged": func(*Config) {}, "per_partition": withLayout("per-partition"),
 			"PerPartition": withLayout("per-partition"),
@@ -258,7 +261,8 @@ func TestSecretsAreNeverPrinted(t *testing.T) {
 // be useless.
 func TestEveryFieldIsFilled(t *testing.T) {
 	c, err := FromEnv(sinkEnv("QUEEN_LOG_FORMAT=json", "QUEEN_S3_PATH_STYLE=1", "QUEEN_S3_SSE=kms",
-		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060", "QUEEN_S3_COMPRESSION_LEVEL=3",
+		"QUEEN_S3_SSE_KMS_KEY_ID=k", "QUEEN_S3_SESSION_TOKEN=t", "QUEEN_PPROF_ADDR=:6060",
+		"QUEEN_S3_COMPRESSION_LEVEL=3",
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
