@@ -16,7 +16,9 @@ import (
 
 const (
 	statusInterval = 500 * time.Millisecond
-	noSinkDuration = 5 * time.Second
+	// noSinkMBPerSecond makes the latency trial without a sink about as long as a backfill on one
+	// core. A shorter one would miss the broker's periodic flushes.
+	noSinkMBPerSecond = 80
 )
 
 // trial is a measurement that is repeated: a backfill, unless run is set.
@@ -240,13 +242,14 @@ func (b *bench) noSinkTrial(name string) trial {
 			return sample{}, err
 		}
 		defer p.kill()
-		ctx, cancel := context.WithTimeout(ctx, noSinkDuration)
+		duration := time.Duration(max(b.SizeMB/noSinkMBPerSecond, 5)) * time.Second
+		ctx, cancel := context.WithTimeout(ctx, duration)
 		defer cancel()
 		p99, err := b.liveProducer(p).pushAtRate(ctx, b.PushRate)
 		if err != nil {
 			return sample{}, err
 		}
-		return sample{Seconds: noSinkDuration.Seconds(), PushP99Ms: p99}, p.stop()
+		return sample{Seconds: duration.Seconds(), PushP99Ms: p99}, p.stop()
 	}}
 }
 
