@@ -77,8 +77,8 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 		return nil, s.bodyTooLarge()
 	}
 	if strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "application/x-queen-push") {
-		return nil, newError(codeEncoding,
-			"binary pushes and transactions are not supported: turn off the client options binary_push and push_compression")
+		return nil, newError(codeEncoding, "binary pushes and transactions are not supported: "+
+			"turn off the client options binary_push and push_compression")
 	}
 	encoding, err := contentEncoding(r)
 	if err != nil {

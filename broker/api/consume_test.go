@@ -657,7 +657,8 @@ func TestLostPopDoesNotBlockItsPartition(t *testing.T) {
 		<-f.startPop(ctx, "/queue/q?")
 
 		b.afterPop = unknown
-		if m, ids := poppedMessages(t, <-f.startPop(t.Context(), "/queue/q?")); ids != "1" || m[0].DeliveryAttempt != 1 {
+		m, ids := poppedMessages(t, <-f.startPop(t.Context(), "/queue/q?"))
+		if ids != "1" || m[0].DeliveryAttempt != 1 {
 			t.Errorf("%+v", m)
 		}
 	})

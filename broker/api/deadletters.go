@@ -33,7 +33,10 @@ type Pagination struct {
 }
 
 func parsePagination(q *query, defaultLimit int) Pagination {
-	p := Pagination{Limit: q.number("limit", defaultLimit, 1, maxPageSize), Offset: q.number("offset", 0, 0, math.MaxInt)}
+	p := Pagination{
+		Limit:  q.number("limit", defaultLimit, 1, maxPageSize),
+		Offset: q.number("offset", 0, 0, math.MaxInt),
+	}
 	if p.Offset > maxPageOffset {
 		q.fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
 	}
@@ -73,7 +76,10 @@ func formatLetterID(id consume.LetterID) string {
 
 func parseLetterID(text string) consume.LetterID {
 	b, _ := parseUUID([]byte(text))
-	return consume.LetterID{Queue: record.QueueID(binary.BigEndian.Uint64(b[:])), Sequence: binary.BigEndian.Uint64(b[8:])}
+	return consume.LetterID{
+		Queue:    record.QueueID(binary.BigEndian.Uint64(b[:])),
+		Sequence: binary.BigEndian.Uint64(b[8:]),
+	}
 }
 
 // letterFilter selects dead letters. Empty names match all.
@@ -326,7 +332,8 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 // replay pushes a dead letter as a new message and removes it, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
 	var queue, partition string
-	if _, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition}); err != nil {
+	_, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition})
+	if err != nil {
 		return err
 	}
 	gone := ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
@@ -361,6 +368,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		return writeJSON(w, http.StatusNotFound, gone)
 	}
 	it, messageID, offset, duplicate := newPushOutcomes(t.push, t.ids, result.Push).next()
+	replayed := t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset)
 	resp := ReplayResponse{
 		Success:               true,
 		Result:                "moved",
@@ -369,7 +377,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		ConsumerGroup:         Text(d.Group),
 		DLQID:                 formatLetterID(id),
 		OriginalTransactionID: Text(segment.TxText(d.message, nil)),
-		ReplayedAs:            t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset),
+		ReplayedAs:            replayed,
 		DLQRowRemoved:         true,
 	}
 	if duplicate {

@@ -71,7 +71,8 @@ func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int,
 	c.Seek(list.Offset)
 	return c.Array(func(i int) error {
 		if i == limit {
-			return newError(codeTooLarge, fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
+			return newError(codeTooLarge,
+				fmt.Sprintf("%s may have at most %d elements: split the request", name, limit))
 		}
 		return element()
 	})

@@ -78,7 +78,8 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 }
 
 func (s *server) measureLag(ctx context.Context, queue record.QueueID, group string) (l lag, err error) {
-	err = s.opts.Broker.State().ScanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
+	st := s.opts.Broker.State()
+	err = st.ScanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
 		l.add(p, progress)
 		return nil
 	})
@@ -325,7 +326,8 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 		return err
 	}
 	var sum lag
-	err = s.opts.Broker.State().ScanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
+	st := s.opts.Broker.State()
+	err = st.ScanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
 		return list.add(PartitionDepth{
@@ -393,7 +395,8 @@ type DeleteGroupResponse struct {
 // deleteMetadata=false the group stays, and starts again where it first did or was last moved to.
 func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) (err error) {
 	q := parseQuery(r)
-	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0]), MetadataDeleted: q.flag("deleteMetadata", true)}
+	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0])}
+	resp.MetadataDeleted = q.flag("deleteMetadata", true)
 	if q.err != nil {
 		return q.err
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -203,10 +204,8 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 	if len(entry.Value) > 8*maxLockName || json.Unmarshal(entry.Value, &value) != nil { // written through the KV routes
 		value = permitValue{}
 	}
-	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, Since: value.Since, RenewedAt: entry.Updated.ISO()}
-	if h.Since == "" {
-		h.Since = h.RenewedAt
-	}
+	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, RenewedAt: entry.Updated.ISO()}
+	h.Since = cmp.Or(value.Since, h.RenewedAt)
 	if entry.Expires != kv.Never {
 		h.ExpiresAt = optionalTime(entry.Expires)
 	}
@@ -259,7 +258,8 @@ func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (er
 			return nil
 		}
 		var applied bool
-		if applied, holders, err = s.putPermit(r, op, slot, 0, permitValue{Owner: optionalText([]byte(op.owner))}); err != nil {
+		applied, holders, err = s.putPermit(r, op, slot, 0, permitValue{Owner: optionalText([]byte(op.owner))})
+		if err != nil {
 			return err
 		}
 		if applied {
@@ -286,7 +286,8 @@ func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error
 		}
 		h := holders[0]
 		var applied bool
-		if applied, holders, err = s.putPermit(r, op, op.slot, h.Token, permitValue{Owner: h.Owner, Since: h.Since}); err != nil {
+		applied, holders, err = s.putPermit(r, op, op.slot, h.Token, permitValue{Owner: h.Owner, Since: h.Since})
+		if err != nil {
 			return err
 		}
 		if applied {

@@ -242,7 +242,8 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, par
 	}
 	letters, err := s.findLetters(r, p, params[1])
 	if err != nil || len(letters) == 0 {
-		return cmp.Or[error](err, newError(codeNotFound, "the message has no dead letter, and only those can be deleted"))
+		return cmp.Or[error](err,
+			newError(codeNotFound, "the message has no dead letter, and only those can be deleted"))
 	}
 	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name)}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {

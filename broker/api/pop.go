@@ -151,7 +151,8 @@ func parseSubscription(q *query) record.Micros {
 }
 
 func checkGroupName(queue, group string) error {
-	if limit := maxNameBytes - len(record.DefaultTenant); len(queue)+len(group) > limit && group != consume.DefaultGroup {
+	limit := maxNameBytes - len(record.DefaultTenant)
+	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
 		return newError(codeNameTooLong, fmt.Sprintf(
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
 	}
@@ -352,7 +353,8 @@ func (s *server) release(r *http.Request, p *popRequest) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), popGrace)
 	defer cancel()
-	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}.Append(nil))
+	cmd := command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}
+	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, cmd.Append(nil))
 }
 
 // deliver writes the messages of a pop.

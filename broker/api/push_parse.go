@@ -273,7 +273,12 @@ func (p *pushRequest) addMessage(queue, partition string, m segment.Message, pay
 	if err != nil {
 		return 0, err
 	}
-	it := pushItem{payload: p.storeExtra(payload.Text), tx: p.storeExtra(m.TxID), trace: p.storeExtra(m.Trace), group: group}
+	it := pushItem{
+		payload: p.storeExtra(payload.Text),
+		tx:      p.storeExtra(m.TxID),
+		trace:   p.storeExtra(m.Trace),
+		group:   group,
+	}
 	p.addItem(&it, payload.HasLineBreaks)
 	return int(group), nil
 }

@@ -31,7 +31,9 @@ var errStopReading = errors.New("stop reading")
 
 // readRange visits the records of a range, all of which must be in the view. ts is at or before the
 // timestamp of the first; 0 means unknown.
-func (s *server) readRange(r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc) error {
+func (s *server) readRange(
+	r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
+) error {
 	if ts == 0 {
 		h, _, err := view.Find(rng.partition, rng.from)
 		if err != nil {

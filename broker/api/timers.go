@@ -165,7 +165,7 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 	}
 	op.Cancel = kind == "cancel"
 	switch {
-	case slices.ContainsFunc(t.timers, func(other timerOp) bool { return other.Key == op.Key && other.Queue == op.Queue }):
+	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
 	case op.Cancel:
 		t.timers = append(t.timers, op)

@@ -116,7 +116,8 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 	var items jsontext.Value
 	var f ackFields
 	_, start := c.Peek()
-	if err := decodeObject(c, append(f.members(), member{name: "type", to: &kind}, member{name: "items", to: &items})...); err != nil {
+	members := append(f.members(), member{name: "type", to: &kind}, member{name: "items", to: &items})
+	if err := decodeObject(c, members...); err != nil {
 		return err
 	}
 	pushItem := func() error {

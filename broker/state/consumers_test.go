@@ -19,7 +19,8 @@ import (
 
 func popCmd(queue string, pop consume.Pop) command.Command {
 	pop.Partitions = max(pop.Partitions, 1)
-	return command.Command{Kind: command.KindPop, Body: command.Pop{Tenant: tenantOne, Queue: queue, Pop: pop}.Append(nil)}
+	body := command.Pop{Tenant: tenantOne, Queue: queue, Pop: pop}.Append(nil)
+	return command.Command{Kind: command.KindPop, Body: body}
 }
 
 func ackCmd(cursors ...command.CursorAcks) command.Command {
@@ -82,12 +83,14 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 	case n < 80:
 		return transactionCmd(command.Transaction{Acks: w.acks(), Push: w.push(queue).Body})
 	case n < 85:
-		op := command.TimerOp{Queue: queue, Key: pickOne(rng, "x", "y"), Cancel: n == 80, Delay: record.Micros(rng.IntN(3e6))}
+		op := command.TimerOp{Queue: queue, Key: pickOne(rng, "x", "y"), Cancel: n == 80}
+		op.Delay = record.Micros(rng.IntN(3e6))
 		return transactionCmd(command.Transaction{Scheduled: w.push(queue).Body, Timers: []command.TimerOp{op}})
 	case n < 88:
 		return command.Command{Kind: command.KindFire}
 	case n < 90:
-		lease := command.Lease{Tenant: tenantOne, ID: messageID(w.leases), Duration: pickOne[record.Micros](rng, 0, 9e6)}
+		lease := command.Lease{Tenant: tenantOne, ID: messageID(w.leases)}
+		lease.Duration = pickOne[record.Micros](rng, 0, 9e6)
 		return command.Command{Kind: command.KindLease, Body: lease.Append(nil)}
 	case n < 92:
 		change := command.Group{Tenant: tenantOne, Queue: queue, Group: group, Delete: rng.IntN(3) == 0, To: start}
@@ -163,6 +166,11 @@ func TestRestartedNodeMakesTheSameClaims(t *testing.T) {
 	}
 }
 
+// deadLetterFirst gives up the first message of the first partition for the group g.
+func deadLetterFirst(lease consume.LeaseID) command.CursorAcks {
+	return command.CursorAcks{Group: "g", Partition: 1, Acks: []consume.Ack{{Lease: lease, Status: consume.DeadLetter}}}
+}
+
 func TestPushPopAndDeadLetterInOneEntry(t *testing.T) {
 	n := newNode(t)
 	var next uint32
@@ -171,7 +179,7 @@ func TestPushPopAndDeadLetterInOneEntry(t *testing.T) {
 		pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"a=1"}}),
 		pushCmd(&next, 0, item{queue: "q", partition: "p", messages: []string{"b=2"}}),
 		popCmd("q", consume.Pop{Group: "g", Batch: 1, Lease: lease}),
-		ackCmd(command.CursorAcks{Group: "g", Partition: 1, Acks: []consume.Ack{{Lease: lease, Status: consume.DeadLetter}}}),
+		ackCmd(deadLetterFirst(lease)),
 		popCmd("q", consume.Pop{Group: "g", Batch: 5}))
 	if ack := results[3].(state.AckResults)[0][0]; !ack.DeadLettered || !ack.Released {
 		t.Errorf("ack: %+v", ack)
@@ -195,7 +203,8 @@ func TestRolledBackTransactionChangesNothing(t *testing.T) {
 			tx.DeadLetters = []consume.LetterID{{Queue: 1, Sequence: 7}}
 		},
 		state.RollbackKV: func(tx *command.Transaction, _ *uint32) {
-			tx.KV = kvCmd(put("a", "1", 0), kv.Op{Kind: kv.Check, NS: "n", Key: "z", Expect: new(uint64(9)), Required: true}).Body
+			check := kv.Op{Kind: kv.Check, NS: "n", Key: "z", Expect: new(uint64(9)), Required: true}
+			tx.KV = kvCmd(put("a", "1", 0), check).Body
 		},
 	} {
 		n, idle := newNode(t), newNode(t)
@@ -207,7 +216,7 @@ func TestRolledBackTransactionChangesNothing(t *testing.T) {
 		n.apply(1e15, setup...)
 		idle.apply(1e15, setup...)
 		tx := command.Transaction{
-			Acks:      []command.CursorAcks{{Group: "g", Partition: 1, Acks: []consume.Ack{{Lease: lease, Status: consume.DeadLetter}}}},
+			Acks:      []command.CursorAcks{deadLetterFirst(lease)},
 			Push:      pushCmd(&next, 0, item{queue: "new", partition: "p", messages: []string{"b=1"}}).Body,
 			KV:        kvCmd(put("a", "1", 0)).Body,
 			Scheduled: pushCmd(&next, 0, item{queue: "later", partition: "p", messages: []string{"d=1"}}).Body,

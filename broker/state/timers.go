@@ -51,7 +51,8 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 			return nil, fmt.Errorf("timer %d: %w", i, err)
 		}
 		unused[op.Append] = rest
-		timers[i] = &timer.Timer{Key: op.Key, Partition: a.Partition, Flags: a.Flags, Block: block[:len(block)-len(rest)]}
+		block = block[:len(block)-len(rest)]
+		timers[i] = &timer.Timer{Key: op.Key, Partition: a.Partition, Flags: a.Flags, Block: block}
 	}
 	return timers, nil
 }
@@ -133,7 +134,8 @@ type fireEffect struct{}
 func (fireEffect) apply(tx *transaction) (any, error) {
 	s := tx.s
 	now := tx.now()
-	queues := slices.DeleteFunc(slices.Collect(maps.Keys(s.timerQueues)), func(q *queue) bool { return q.nextTimer > now })
+	queues := slices.Collect(maps.Keys(s.timerQueues))
+	queues = slices.DeleteFunc(queues, func(q *queue) bool { return q.nextTimer > now })
 	slices.SortFunc(queues, func(a, b *queue) int {
 		return cmp.Or(cmp.Compare(a.nextTimer, b.nextTimer), cmp.Compare(a.config.ID, b.config.ID))
 	})

@@ -79,11 +79,14 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	pushIDs(t, c.Nodes[1], "b")
 	waitForIDs(t, c.Nodes[2], "a", "b")
 	waitForClusterVersion(t, c.Nodes[2], 1)
+	if status, out, _ := c.Nodes[2].Do("GET", "/api/v1/pop/queue/orders", nil); status != 503 {
+		t.Errorf("a pop before all nodes are upgraded: %d %s", status, out)
+	}
 
 	c.Stop(1)
 	c.Launch(1)
 	for _, b := range c.Nodes {
-		waitForClusterVersion(t, b, 2)
+		waitForClusterVersion(t, b, 3)
 	}
 
 	launchOld(4, "QUEEN_RAFT_JOIN", "true").Membership(t)
@@ -94,7 +97,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	requireRefusal(t, launchOld(1), "version")
 	removeDataDir(t, c.Dir(1))
 	launchOld(1)
-	waitForLine(1, "a stream of kind 9") // a raft stream that requires version 2
+	waitForLine(1, "a stream of kind 17") // a raft stream that requires version 3
 	pushIDs(t, c.Nodes[2], "c")
 	if m := c.Nodes[1].Membership(t); m.Leader != 0 || len(m.Voters) > 0 {
 		t.Errorf("an old node has taken the place of a member: %+v", m)
