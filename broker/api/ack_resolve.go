@@ -19,8 +19,8 @@ import (
 // receives an ack translates it. That needs no lock, because the record at an offset never changes:
 // whether the ack is still valid is decided when the command is applied.
 
-// resolveAcks finds the offsets of acks and groups them for a command. Those that it cannot find get
-// a failure instead.
+// resolveAcks finds the offsets of acks and groups them for a command. Those that it cannot find
+// get a failure instead.
 func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.CursorAcks, error) {
 	type cursorKey struct {
 		group     string

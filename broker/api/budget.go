@@ -27,8 +27,8 @@ const (
 	maxBudgetWait = 3 * time.Second
 	// evictionInterval is how often the lags are checked while requests wait.
 	evictionInterval = 100 * time.Millisecond
-	// smallResponse is the memory in bytes up to which a response does not count against the budget.
-	// The connection limit bounds their total.
+	// smallResponse is the memory in bytes up to which a response does not count against the
+	// budget. The connection limit bounds their total.
 	smallResponse = 64 << 10
 )
 

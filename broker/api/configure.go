@@ -56,23 +56,19 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 
 // proposeConfigure proposes cmd, unless it would create a queue beyond the limit.
 func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (meta *state.QueueConfig, err error) {
-	err = s.creations.admit(ctx, missingQueue(cmd.Tenant, cmd.Queue), func(ctx context.Context) (err error) {
+	missing := func(rd *state.Reader) state.Counts {
+		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
+			return state.Counts{}
+		}
+		return state.Counts{Queues: 1}
+	}
+	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
 		defer cancel()
 		meta, err = propose[*state.QueueConfig](ctx, s, command.KindConfigure, cmd.Append(nil))
 		return err
 	})
 	return meta, err
-}
-
-// missingQueue counts for a command that creates a queue if it does not exist.
-func missingQueue(tenant [16]byte, name string) func(*state.Reader) state.Counts {
-	return func(rd *state.Reader) state.Counts {
-		if _, ok := rd.Queue(tenant, name); ok {
-			return state.Counts{}
-		}
-		return state.Counts{Queues: 1}
-	}
 }
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or

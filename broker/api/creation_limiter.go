@@ -74,9 +74,11 @@ func (l *creationLimiter) count(
 	c *caller, missing func(*state.Reader) state.Counts,
 ) (need state.Counts, have usage, err error) {
 	err = l.broker.State().Read(func(rd *state.Reader) error {
-		need = missing(rd)
+		if need = missing(rd); need == (state.Counts{}) {
+			return nil
+		}
 		have.total = rd.Counts()
-		if !c.operator && need != (state.Counts{}) {
+		if !c.operator {
 			have.own = new(rd.TenantCounts(c.tenantID))
 		}
 		return nil
@@ -144,7 +146,8 @@ func (l *creationLimiter) check(have usage, need state.Counts) error {
 	}
 	return cmp.Or(
 		checkLimit("queues", "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),
-		checkLimit("partitions", "QUEEN_MAX_PARTITIONS", counted.Partitions, need.Partitions, limit.Partitions))
+		checkLimit("partitions (counted once per consumer group)", "QUEEN_MAX_PARTITIONS",
+			counted.Partitions, need.Partitions, limit.Partitions))
 }
 
 func checkLimit(noun, setting string, have, need, limit int) error {

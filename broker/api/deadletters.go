@@ -22,7 +22,8 @@ import (
 const (
 	maxPageSize   = 1000
 	maxPageOffset = 100_000
-	// letterPageSize is how many dead letters are read per lock of the state, and removed per command.
+	// letterPageSize is how many dead letters are read per lock of the state, and removed per
+	// command.
 	letterPageSize = 512
 )
 
@@ -97,8 +98,8 @@ func parseLetterFilter(q *query) letterFilter {
 	}
 }
 
-// scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest first,
-// until it returns an error. errStopReading is not returned.
+// scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest
+// first, until it returns an error. errStopReading is not returned.
 func (s *server) scanLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {

@@ -147,6 +147,19 @@ func TestTotalQueuesAndPartitionsAreLimited(t *testing.T) {
 	f.expect(t, 201, "POST", "/api/v1/push", pushTo("c/1", "b/2"))
 }
 
+func TestEachGroupCountsThePartitionsAgain(t *testing.T) {
+	f := newFixture(t, func(o *Options) { o.MaxQueues, o.MaxPartitions = 1, 5 })
+	f.expect(t, 201, "POST", "/api/v1/push", pushTo("a/1", "a/2"))
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=g", "")
+	f.expect(t, 204, "GET", "/api/v1/pop/queue/a?consumerGroup=h", "")
+	f.expect(t, 409, "GET", "/api/v1/pop/queue/a?consumerGroup=i", "")
+	f.expect(t, 409, "GET", "/api/v1/pop/queue/b", "")
+	f.expect(t, 409, "POST", "/api/v1/push", pushTo("a/3"))
+	f.expect(t, 409, "POST", "/api/v1/timers", strings.Replace(operations(scheduleOp("t", 0, "1")), `"q"`, `"a"`, 1))
+	f.expect(t, 200, "DELETE", "/api/v1/consumer-groups/h", "")
+	f.expect(t, 201, "POST", "/api/v1/push", pushTo("a/3"))
+}
+
 // In any order, all pushes to the first three names succeed and no others.
 func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxQueues = 3 })

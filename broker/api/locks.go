@@ -15,8 +15,8 @@ import (
 	"queen/internal/record"
 )
 
-// A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. Its version is
-// the fencing token. So locks need no command of their own.
+// A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. Its version
+// is the fencing token. So locks need no command of their own.
 const (
 	lockNamespace = "queen-locks"
 	maxLockOps    = 64

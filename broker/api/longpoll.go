@@ -27,8 +27,8 @@ func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
 // stops, and fails if too many requests are waiting.
 func (l *longPoll) wait() (woken bool, err error) {
 	s := l.server
-	// A waiting request occupies a connection, and some must remain for other requests. The embedded
-	// proxy has its own connections and its own limit.
+	// A waiting request occupies a connection, and some must remain for other requests. The
+	// embedded proxy has its own connections and its own limit.
 	if !l.counted && l.ctx.Value(principalKey{}) == nil {
 		l.counted = true
 		if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {

@@ -137,8 +137,8 @@ func (s *server) writeMessage(out *stream, p *partitionSnapshot, info MessageInf
 
 func messageNotFound() error { return newError(codeNotFound, "Message not found") }
 
-// findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue routes
-// show.
+// findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
+// routes show.
 func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot, error) {
 	var last record.PartitionID
 	var clusterID [16]byte
@@ -175,8 +175,8 @@ func (s *server) findLetters(r *http.Request, p *partitionSnapshot, txID string)
 	return found, err
 }
 
-// handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. It finds a message while
-// its ID is in the deduplication index, or while it has a dead letter.
+// handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. It finds a message
+// while its ID is in the deduplication index, or while it has a dead letter.
 func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params []string) error {
 	p, err := s.findPartition(r, params[0])
 	if err != nil {
@@ -233,8 +233,8 @@ func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionS
 	})
 }
 
-// handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only the
-// dead letters of the message: the log is never edited.
+// handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only
+// the dead letters of the message: the log is never edited.
 func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, params []string) error {
 	p, err := s.findPartition(r, params[0])
 	if err != nil {

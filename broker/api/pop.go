@@ -25,8 +25,8 @@ const (
 	defaultBatch     = 200
 	defaultPopMillis = 30_000
 	maxPopMillis     = 60_000
-	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that some
-	// are left for other consumers.
+	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that
+	// some are left for other consumers.
 	autopilotShare = 16
 	// popGrace is how long after its timeout a pop may wait for a command, twice at most. Clients
 	// give up 5 s after the timeout.
@@ -325,7 +325,7 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 			}
 		}()
 	}
-	err = s.creations.admit(ctx, missingQueue(p.cmd.Tenant, p.cmd.Queue), func(context.Context) (err error) {
+	err = s.creations.admit(ctx, p.countMissing, func(context.Context) (err error) {
 		result, err = propose[*state.PopResult](ctx, s, command.KindPop, p.cmd.Append(nil))
 		return err
 	})
@@ -345,8 +345,19 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	return result, nil
 }
 
-// release gives up the lease of a pop whose messages the client has not received. If that fails, the
-// lease expires.
+// countMissing returns what p.cmd would create.
+func (p *popRequest) countMissing(rd *state.Reader) (missing state.Counts) {
+	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
+	if !ok {
+		missing.Queues = 1
+	} else if consumers := rd.Consumers(queue.ID); consumers.Group(p.cmd.Group) == nil && len(consumers.Groups()) > 0 {
+		missing.Partitions = rd.PartitionCount(queue.ID)
+	}
+	return missing
+}
+
+// release gives up the lease of a pop whose messages the client has not received. If that fails,
+// the lease expires.
 func (s *server) release(r *http.Request, p *popRequest) {
 	if p.autoAck {
 		return

@@ -73,16 +73,18 @@ func (s *server) countPushed(p *pushRequest, result *state.PushResult) {
 // countMissing returns how many queues and partitions the push would create.
 func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	ids := make([]record.QueueID, len(p.queues)) // 0: no such queue
+	groups := make([]int, len(p.queues))
 	for i, name := range p.queues {
 		if q, ok := rd.Queue(p.tenant, name); ok {
 			ids[i] = q.ID
+			groups[i] = len(rd.Consumers(q.ID).Groups())
 		} else {
 			missing.Queues++
 		}
 	}
 	for _, g := range p.groups {
 		if _, ok := rd.Partition(ids[g.queue], g.partition); !ok {
-			missing.Partitions++
+			missing.Partitions += max(groups[g.queue], 1)
 		}
 	}
 	return missing
@@ -102,9 +104,10 @@ func (s *server) proposePush(
 	return result, err
 }
 
-// retryStale calls attempt to prepare and propose a command with messages. If that is stale, because
-// it was prepared for settings that have changed, nothing was stored, and attempt is called again.
-// Before that it waits until this node has applied something new: that is what made it stale.
+// retryStale calls attempt to prepare and propose a command with messages. If that is stale,
+// because it was prepared for settings that have changed, nothing was stored, and attempt is called
+// again. Before that it waits until this node has applied something new: that is what made it
+// stale.
 //
 // ctx may outlast the request, but nothing is proposed again once the request has ended.
 func (s *server) retryStale(ctx, request context.Context, attempt func(context.Context) (stale bool, err error)) error {

@@ -83,8 +83,8 @@ func (s *server) readAppends(r *http.Request, view segment.View, appends []recor
 	return view.Read(r.Context(), appends, visit)
 }
 
-// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have at
-// least total bytes. An encrypted payload is decrypted as a whole.
+// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have
+// at least total bytes. An encrypted payload is decrypted as a whole.
 func appendsMemory(appends []record.Header, total int) int {
 	var sum, largest, encrypted int
 	for _, h := range appends {

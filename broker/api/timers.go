@@ -209,8 +209,8 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 	})
 }
 
-// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that of
-// a push, because it ends up in the lake.
+// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that
+// of a push, because it ends up in the lake.
 func (s *server) decodeTimerPayload(
 	r *http.Request, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {

@@ -158,8 +158,8 @@ type Group struct {
 	Tenant       [16]byte
 	Queue, Group string
 	Delete       bool
-	// Unless Delete is set, the group seeks to To, which may be consume.FromNow: in one partition, or
-	// in all if Partition is empty.
+	// Unless Delete is set, the group seeks to To, which may be consume.FromNow: in one partition,
+	// or in all if Partition is empty.
 	Partition string
 	To        record.Micros
 }

@@ -19,8 +19,8 @@ type Transaction struct {
 	Timers    []TimerOp
 	Acks      []CursorAcks
 	Leases    []consume.LeaseID // all must be live
-	// DeadLetters are removed. If there is a push, it replays them: they must exist, and its records
-	// may be duplicates, which otherwise fail a transaction.
+	// DeadLetters are removed. If there is a push, it replays them: they must exist, and its
+	// records may be duplicates, which otherwise fail a transaction.
 	DeadLetters []consume.LetterID
 }
 

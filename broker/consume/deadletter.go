@@ -39,7 +39,8 @@ func HashTxID(txID []byte) uint64 {
 type Store interface {
 	// Get returns a copy of a value, or nil if there is none.
 	Get(key []byte) ([]byte, error)
-	// Scan calls fn for each entry with lower <= key < upper, in byte order, until it returns false.
+	// Scan calls fn for each entry with lower <= key < upper, in byte order, until it returns
+	// false.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 

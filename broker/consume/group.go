@@ -14,8 +14,8 @@ const FromNow = record.Micros(-1)
 type Subscription struct {
 	Name    string
 	Created record.Micros // unique among all groups: a command creates one at most
-	// Start is where the group begins in a partition for which it has no cursor: at the first append
-	// with this timestamp or a later one. A seek replaces it.
+	// Start is where the group begins in a partition for which it has no cursor: at the first
+	// append with this timestamp or a later one. A seek replaces it.
 	Start      record.Micros
 	Conflation bool // only the newest message of a partition is delivered
 }
@@ -244,8 +244,8 @@ func (g *Group) IsReady(partition int) bool { return g.ready.has(partition) }
 type Progress struct {
 	Next int64         // lowest offset that exists and is not completed
 	Head record.Micros // at or before the timestamp of that record; 0 if it is not pushed yet
-	// Inexact means that the group starts somewhere within the partition and has no cursor yet. Next
-	// is then too low: the first append at or after Head has the true offset.
+	// Inexact means that the group starts somewhere within the partition and has no cursor yet.
+	// Next is then too low: the first append at or after Head has the true offset.
 	Inexact bool
 	Ready   bool // neither leased nor delayed, and Head is not 0
 

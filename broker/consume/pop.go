@@ -130,8 +130,8 @@ func (g *Group) nextReady() int {
 	return index
 }
 
-// claim claims up to limit messages of a ready partition. If the claim is empty, the partition is no
-// longer ready: it is delayed, or retention has removed its records.
+// claim claims up to limit messages of a ready partition. If the claim is empty, the partition is
+// no longer ready: it is delayed, or retention has removed its records.
 func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
 	q := g.queue
 	p := q.source.PartitionAt(index)

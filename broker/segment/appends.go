@@ -16,8 +16,9 @@ import (
 //
 // In a queue's log, the timestamps and the offsets of a partition increase together. So the
 // matching appends are always the last ones of the partition, in each segment and overall, and a
-// binary search finds their beginning. It starts with the oldest segment that ends at or after from,
-// so a close lower bound for the timestamp makes the cost independent of the length of the log.
+// binary search finds their beginning. It starts with the oldest segment that ends at or after
+// from, so a close lower bound for the timestamp makes the cost independent of the length of the
+// log.
 func (v View) Appends(p record.PartitionID, from record.Micros, low int64) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		s := &appendScan{view: v, partition: p, from: from, low: low, yield: yield}

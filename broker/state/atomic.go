@@ -24,8 +24,8 @@ const (
 	RollbackKV                             // a required KV operation failed; see KV.Conflict
 )
 
-// TransactionResult is the result of a transaction. Parts that it did not have, or did not reach, are
-// empty.
+// TransactionResult is the result of a transaction. Parts that it did not have, or did not reach,
+// are empty.
 type TransactionResult struct {
 	Rollback Rollback
 	// DuplicateAppend and DuplicateRecord are the position in the push for RollbackDuplicate.

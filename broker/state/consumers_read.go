@@ -54,8 +54,9 @@ func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, erro
 // progressPageSize is how many partitions ScanProgress reads per lock of the state.
 const progressPageSize = 512
 
-// ScanProgress calls fn with the exact position of a group in each partition of a queue, in creation
-// order. Commands are applied between pages. A group that does not exist has completed nothing.
+// ScanProgress calls fn with the exact position of a group in each partition of a queue, in
+// creation order. Commands are applied between pages. A group that does not exist has completed
+// nothing.
 func (s *State) ScanProgress(
 	ctx context.Context, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {

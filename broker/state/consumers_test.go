@@ -32,8 +32,8 @@ func transactionCmd(t command.Transaction) command.Command {
 	return command.Command{Kind: command.KindTransaction, Body: t.Append(nil)}
 }
 
-// consumerWorkload makes random commands of all kinds that concern consumers. It follows the results
-// of a node, so that most acks are valid.
+// consumerWorkload makes random commands of all kinds that concern consumers. It follows the
+// results of a node, so that most acks are valid.
 type consumerWorkload struct {
 	rng       *rand.Rand
 	messages  uint32
@@ -151,8 +151,9 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	return entries
 }
 
-// The indexes of a restarted node are rebuilt from its entries. If they differed from those of a node
-// that kept running, it would claim other partitions, and the entries would differ from then on.
+// The indexes of a restarted node are rebuilt from its entries. If they differed from those of a
+// node that kept running, it would claim other partitions, and the entries would differ from then
+// on.
 func TestRestartedNodeMakesTheSameClaims(t *testing.T) {
 	for seed := range uint64(rounds.Of(8, 2)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

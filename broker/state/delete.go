@@ -17,8 +17,9 @@ type DeleteResult struct {
 }
 
 // deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
-// Records that a sink had not read are lost; the next queue of that name reports them. Records in an
-// open window stay readable under the queue's ID until the window is committed (design invariant 2).
+// Records that a sink had not read are lost; the next queue of that name reports them. Records in
+// an open window stay readable under the queue's ID until the window is committed (design invariant
+// 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -129,7 +130,6 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes
-	s.partitions -= len(q.partitions)
 	for _, p := range q.partitions {
 		s.owners[p.ID] = nil
 	}

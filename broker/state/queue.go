@@ -72,7 +72,6 @@ type partition struct {
 
 // addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
 func (s *State) addPartition(q *queue, info Partition) *partition {
-	s.partitions++
 	p := &partition{Partition: info}
 	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)

@@ -25,19 +25,34 @@ func (r *Reader) ClusterID() [16]byte { return r.s.meta.clusterID }
 // TTLClock returns the TTL clock of the view.
 func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 
-// Counts is a number of queues and of partitions.
+// Counts is a number of queues and of partitions. A partition counts once for each consumer group
+// of its queue, and at least once, because each group may keep a cursor for it.
 type Counts struct{ Queues, Partitions int }
+
+func (c *Counts) add(q *queue) {
+	c.Queues++
+	c.Partitions += len(q.partitions) * max(len(q.consumers.Groups()), 1)
+}
 
 // Counts returns the totals of all tenants. A deleted queue counts until its open windows are
 // committed.
-func (r *Reader) Counts() Counts { return Counts{Queues: len(r.s.queues), Partitions: r.s.partitions} }
+func (r *Reader) Counts() (counts Counts) {
+	for _, t := range r.s.tenants {
+		for _, q := range t.queues {
+			counts.add(q)
+		}
+		for _, q := range t.hidden {
+			counts.add(q)
+		}
+	}
+	return counts
+}
 
 // TenantCounts returns the totals of one tenant, without deleted queues.
 func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
 	if t := r.s.tenants[tenant]; t != nil {
-		counts.Queues = len(t.queues)
 		for _, q := range t.queues {
-			counts.Partitions += len(q.partitions)
+			counts.add(q)
 		}
 	}
 	return counts

@@ -70,7 +70,6 @@ type State struct {
 	meta       meta
 	tenants    map[[16]byte]*tenant
 	queues     map[record.QueueID]*queue
-	partitions int // of all queues
 	ids        dedup.Shared
 	dirty      []*queue         // queues whose partition entries or heads marker are out of date
 	purged     []record.QueueID // deleted since the last Reclaim: their files may be removed once that is durable

@@ -1,6 +1,6 @@
 // Package codec compresses data objects. Each codec streams an object of any size into exactly one
-// zstd frame or gzip member. The output is independent of write sizes, the number of workers and the
-// node. Codec.Encoder identifies the options and the library version.
+// zstd frame or gzip member. The output is independent of write sizes, the number of workers and
+// the node. Codec.Encoder identifies the options and the library version.
 //
 // encode/registry.go pairs formats with codecs.
 package codec

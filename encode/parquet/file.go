@@ -20,7 +20,8 @@ const magic = "PAR1"
 
 // fileWriter takes the place of the library's file.Writer, which compresses on one goroutine, and
 // writes the same bytes. The library still encodes values, pages and metadata. Everything that
-// writes to the object or depends on a position in it goes through the queue, and so stays in order.
+// writes to the object or depends on a position in it goes through the queue, and so stays in
+// order.
 type fileWriter struct {
 	format   Format
 	codec    compress.Codec

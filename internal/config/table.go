@@ -181,8 +181,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_MAX_PARTITIONS", Scope: Broker, Kind: Number, Default: "5000000", Min: 1,
 			Max: math.MaxInt32, Unit: 1,
-			Purpose: "the maximum number of partitions of all queues together; " +
-				"pushes that would create more are rejected with 409",
+			Purpose: "the maximum number of partitions of all queues together, each counted once per " +
+				"consumer group; requests that would create more are rejected with 409",
 			field: func(c *Config) any { return &c.Limits.Partitions },
 		},
 		{

@@ -118,7 +118,8 @@ func (s *Shared) planFor(cfg *config.Sink, format encode.Format, maxWorkers int)
 	return newMemoryPlan(s.budget.Limit(), cfg.MultipartThreshold, format, min(maxWorkers, s.cores))
 }
 
-// outputBytes returns the size of all chunks from the one that the encoder fills to those in flight.
+// outputBytes returns the size of all chunks from the one that the encoder fills to those in
+// flight.
 func (p memoryPlan) outputBytes() int64 {
 	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part, p.threshold)
 }

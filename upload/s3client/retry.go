@@ -70,8 +70,8 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 
 type watchKey struct{}
 
-// WithWatch returns a context in which each call of a Client first calls watch, and calls its result
-// after the last attempt.
+// WithWatch returns a context in which each call of a Client first calls watch, and calls its
+// result after the last attempt.
 func WithWatch(ctx context.Context, watch func() (done func())) context.Context {
 	return context.WithValue(ctx, watchKey{}, watch)
 }

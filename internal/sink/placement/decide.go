@@ -12,8 +12,8 @@ const (
 	maxClaimDelay      = 1500 * time.Millisecond // the limit for these and the jitter together
 )
 
-// Intervals between two polls of a lease. With pollIntervalPerLease, the rate of reads has a limit, however
-// many leases there are.
+// Intervals between two polls of a lease. With pollIntervalPerLease, the rate of reads has a limit,
+// however many leases there are.
 const (
 	minPollInterval      = 500 * time.Millisecond
 	pollIntervalPerLease = 2 * time.Millisecond
