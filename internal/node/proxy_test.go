@@ -145,8 +145,31 @@ func exampleRequest(route api.Route) (path, body string) {
 		"PUT /api/v1/kv/:ns/*key":         `{"value":1,"forever":true}`,
 		"POST /api/v1/configure":          `{"queue":"orders"}`,
 	}
-	return strings.NewReplacer(":queue", "orders", ":", "", "*", "").Replace(route.Pattern),
-		bodies[route.Method+" "+route.Pattern]
+	path = strings.NewReplacer(":queue", "orders", ":", "", "*", "").Replace(route.Pattern)
+	query, body := consumerRequest(route, "orders")
+	return path + query, cmp.Or(bodies[route.Method+" "+route.Pattern], body)
+}
+
+// consumerRequest returns the query string and the body that a route for consumers requires.
+func consumerRequest(route api.Route, queue string) (query, body string) {
+	const ack = `{"partitionId":"1","transactionId":"1"}`
+	name := route.Pattern[strings.LastIndex(route.Pattern, "/")+1:]
+	if route.Method != "POST" {
+		return map[string]string{"pop": "?namespace=" + queue, "dlq": "?queue=" + queue}[name], ""
+	}
+	return "", map[string]string{
+		"ack":          ack,
+		"batch":        `{"acknowledgments":[` + ack + `]}`,
+		"transaction":  `{"operations":[{"type":"push","queue":"` + queue + `","payload":1}]}`,
+		"locks":        `{"operations":[{"op":"get","name":"l"}]}`,
+		"subscription": `{"subscriptionTimestamp":0}`,
+		"timers": `{"operations":[{"op":"schedule","queue":"` + queue +
+			`","timerKey":"k","delayMs":1000000000,"payload":"MQ=="}]}`,
+	}[name]
+}
+
+func isMissingResource(resp proxyResponse) bool {
+	return resp.outcome == "404" || resp.outcome == "404 not_found"
 }
 
 func TestEveryRouteThroughTheProxy(t *testing.T) {
@@ -160,7 +183,7 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
 			if !allowed && route.Access != api.AccessPublic {
 				resp.expect(denial)
-			} else if resp.outcome != "201" {
+			} else if resp.outcome != "201" && resp.outcome != "204" && !isMissingResource(resp) {
 				resp.expect("200")
 			}
 		}
@@ -178,11 +201,11 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	check(otherKey, "403 forbidden")
 	check(newKey(`"produce"`), "403 forbidden", write)
 	check(newKey(`"read"`), "403 forbidden", read)
-	check(newKey(`"consume"`), "403 forbidden", read)
+	check(newKey(`"consume"`), "403 forbidden", read, api.AccessConsume)
 	check(newKey(`"produce","read"`), "403 forbidden", read, write)
-	check(newKey(`"produce","consume"`), "403 forbidden", read, write, readWrite)
+	check(newKey(`"produce","consume"`), "403 forbidden", read, write, readWrite, api.AccessConsume)
 	admin := newKey(`"admin"`)
-	check(admin, "403 forbidden", read, write, readWrite, api.AccessAdmin)
+	check(admin, "403 forbidden", read, write, readWrite, api.AccessConsume, api.AccessAdmin)
 	f.setStatus("clusters/acme", "suspended")
 	check(admin, "403 cluster_suspended")
 }

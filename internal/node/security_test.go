@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -113,9 +114,11 @@ func rolesFor(route api.Route) []string {
 	switch p := route.Pattern; {
 	case p == "/" || p == "/health" || p == "/livez":
 		return nil
-	case strings.HasPrefix(p, "/api/v1/system/"), route.Method == "DELETE" && strings.Contains(p, "/resources/"):
+	case strings.HasPrefix(p, "/api/v1/system/"),
+		route.Method == "DELETE" && regexp.MustCompile("/(resources|consumer-groups|dlq)").MatchString(p):
 		return []string{"admin"}
-	case p == "/api/v1/push":
+	case strings.HasPrefix(p, "/api/v1/pop"):
+	case p == "/api/v1/push", p == "/api/v1/timers":
 		return []string{"admin", "read-write", "write-only"}
 	case route.Method == "GET", strings.HasPrefix(p, "/api/v1/fetch"), p == "/api/v1/partitions/changed":
 		return []string{"admin", "read-write", "read-only"}
@@ -196,11 +199,12 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 				route.Method == "DELETE" && !deletes {
 				continue
 			}
-			path, body := routePath(route), ""
-			if route.Method == "POST" || route.Method == "PUT" {
+			path := routePath(route)
+			query, body := consumerRequest(route, "q")
+			if bodies[path] != "" && (route.Method == "POST" || route.Method == "PUT") {
 				body = strings.ReplaceAll(bodies[path], "OWNER", owner)
 			}
-			status, text := id.send(t, route.Method, path, body)
+			status, text := id.send(t, route.Method, path+query, body)
 			if status >= 300 && status != 404 {
 				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
 			}
@@ -225,7 +229,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		t.Errorf("the data of other tenants changed the responses from\n%s\nto\n%s", empty, got)
 	}
 	seen := call(attacker, "attacker", true, api.AccessPublic, api.AccessWriteOnly, api.AccessReadWrite,
-		api.AccessAdmin)
+		api.AccessConsume, api.AccessAdmin)
 	for tenant, victim := range victims {
 		for _, prefix := range []string{"..%2F" + tenant + "%2F", "%2e%2e%252F" + tenant + "%252F", tenant + "%00"} {
 			for _, method := range []string{"GET", "DELETE"} {
