@@ -231,6 +231,43 @@ func TestFailedMessageIsRetriedThenDeadLettered(t *testing.T) {
 	f.contains(t, 200, "GET dlq", "", `"total":0`)
 }
 
+func TestMessageIsNotBlamedForAnother(t *testing.T) {
+	f := newFixture(t, nil)
+	f.pushIDs(t, "a", "1", "2", "3")
+	for range 3 {
+		f.ack(t, "ok", f.pop(t, "", "1 2 3")[0].as("failed"))
+	}
+	f.ack(t, "ok", f.pop(t, "", "1 2 3")[2].as("failed"))
+	f.ack(t, "dlq", f.pop(t, "", "1 2 3")[0].as("dlq"))
+	if m := f.pop(t, "", "2 3"); m[0].DeliveryAttempt != 2 {
+		t.Errorf("attempt %d", m[0].DeliveryAttempt)
+	}
+}
+
+func TestNackWithoutLeaseCountsOncePerDelivery(t *testing.T) {
+	f := newFixture(t, nil)
+	f.pushIDs(t, "a", "1")
+	nack := f.pop(t, "", "1")[0].as("failed")
+	nack.LeaseID = ""
+	nack.Type = "ack"
+	f.contains(t, 200, "POST transaction", operations(toJSON(nack)), `"success":true,"results"`)
+	f.contains(t, 200, "POST transaction", operations(toJSON(nack)), "rolled back")
+}
+
+func TestOneCallCopiesBoundedBytesOfDeadLetters(t *testing.T) {
+	f := newFixture(t, nil)
+	f.expect(t, 201, "POST", "/api/v1/push",
+		`{"items":[{"queue":"q","transactionId":"1","payload":"`+strings.Repeat("x", 1<<20)+`"}]}`)
+	var acks []popped
+	for i := range 70 {
+		group := fmt.Sprint("g", i)
+		f.expect(t, 200, "GET", "/api/v1/pop/queue/q?subscriptionMode=all&leaseSeconds=300&consumerGroup="+group, "")
+		acks = append(acks, popped{TransactionID: "1", PartitionID: "1", ConsumerGroup: group, Status: "dlq"})
+	}
+	f.ack(t, strings.Repeat("dlq ", 63)+strings.Repeat("again ", 7), acks...)
+	f.ack(t, "dlq", f.pop(t, "?consumerGroup=g69", "1")[0].as("dlq"))
+}
+
 func TestMessageIsDroppedWithoutDeadLetterQueue(t *testing.T) {
 	f := newFixture(t, nil)
 	f.setOptions(t, `"retryLimit":0,"deadLetterQueue":false,"dlqAfterMaxRetries":false`)
@@ -383,6 +420,17 @@ func TestPopByNamespaceFindsLaterQueues(t *testing.T) {
 	push("other.new")
 	pop("shop.new")
 	pop("")
+}
+
+func TestPopByNamespaceSkipsAQueueThatRejectsIt(t *testing.T) {
+	f := newFixture(t, withKey(t, strings.Repeat("1", 64)))
+	f.setEncryption(t, "q", true)
+	f.pushIDs(t, "a", "1")
+	keyless := f.nodeWithKey(t, nil, &bytes.Buffer{})
+	keyless.contains(t, 409, "GET pop?namespace=q", "")
+	f.expect(t, 201, "POST", "/api/v1/push", pushTo("q.plain/p"))
+	keyless.contains(t, 200, "GET pop?namespace=q", "", `"queue":"q.plain"`)
+	keyless.contains(t, 204, "GET pop?namespace=q", "")
 }
 
 func TestTransactionTakesEffectOnce(t *testing.T) {
@@ -563,6 +611,8 @@ func TestInvalidConsumerRequestsChangeNothing(t *testing.T) {
 		{400, "DELETE dlq", "", "queue is required"},
 		{400, "POST consumer-groups/g/queues/q/seek", `{"toEnd":false}`, "timestamp"},
 		{400, "POST consumer-groups/g/queues/q/seek", `{"timestamp":"soon"}`, "timestamp"},
+		{400, "POST consumer-groups/g/queues/q/seek", `{"timeStamp":0}`, "timestamp"},
+		{400, "POST consumer-groups/g/queues/q/seek", `{"timestamp":null}`, "timestamp"},
 		{400, "POST consumer-groups/g/subscription", `{}`, "timestamp"},
 	} {
 		f.contains(t, c.status, c.request, c.body, c.want)
@@ -622,6 +672,13 @@ func TestWaitingPopEndsWhenItsQueueIsDeleted(t *testing.T) {
 			t.Errorf("%d after %s", w.Code, time.Since(start))
 		}
 		f.contains(t, 404, "GET resources/queues/q", "")
+
+		f.setOptions(t, "")
+		done = f.startPop(t.Context(), "?namespace=q&consumerGroup=g")
+		f.contains(t, 200, "DELETE consumer-groups/g", "")
+		if w := <-done; w.Code != http.StatusNoContent || time.Since(start) > 0 {
+			t.Errorf("by namespace: %d after %s", w.Code, time.Since(start))
+		}
 	})
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -428,17 +429,16 @@ type SeekResponse struct {
 // (subscription), in one queue, or in one partition.
 func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
 	var timestamp jsontext.Value
-	toEnd := len(params) > 1
-	var explicitEnd jsontext.Value
-	if _, err := s.decodeBody(w, r,
+	var toEnd bool
+	body, err := s.decodeBody(w, r,
 		member{name: "timestamp", to: &timestamp},
 		member{name: "subscriptionTimestamp", to: &timestamp},
-		member{name: "toEnd", to: &explicitEnd}); err != nil {
+		member{name: "toEnd", to: &toEnd})
+	if err != nil {
 		return err
 	}
-	if !explicitEnd.Absent() || !timestamp.Absent() {
-		toEnd = string(explicitEnd.Text) == "true"
-	}
+	// Only a seek without any member means the end: a misspelled timestamp must not skip a backlog.
+	toEnd = toEnd || len(params) > 1 && !bytes.ContainsRune(body.Text(), ':')
 	to, ok := parseTimestamp(timestamp)
 	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: true}
 	switch {
@@ -450,7 +450,6 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 		to = max(to, 0)
 		resp.NewTimestamp = new(to.ISO())
 	}
-	var err error
 	resp.Queues, resp.PartitionsUpdated, err = s.changeGroup(r, params, "consumer group moved",
 		func(subscription) command.Group { return command.Group{To: to} })
 	if resp.RowsUpdated = len(resp.Queues); err != nil || resp.RowsUpdated == 0 {

@@ -160,6 +160,19 @@ func TestEachGroupCountsThePartitionsAgain(t *testing.T) {
 	f.expect(t, 201, "POST", "/api/v1/push", pushTo("a/3"))
 }
 
+func TestPushToManyPartitionsWithManyGroupsIsLimited(t *testing.T) {
+	f := newFixture(t, nil)
+	var targets []string
+	for i := range 1001 {
+		targets = append(targets, fmt.Sprint("q/", i))
+	}
+	for i := range maxPushCursors / 1000 {
+		f.expect(t, 204, "GET", fmt.Sprint("/api/v1/pop/queue/q?consumerGroup=", i), "")
+	}
+	f.expect(t, 413, "POST", "/api/v1/push", pushTo(targets...))
+	f.expect(t, 201, "POST", "/api/v1/push", pushTo(targets[1:]...))
+}
+
 // In any order, all pushes to the first three names succeed and no others.
 func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxQueues = 3 })

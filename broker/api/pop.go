@@ -50,6 +50,9 @@ type popRequest struct {
 	conflates bool          // what the group does, as far as is known
 	cmd       command.Pop   // the last one proposed
 	unknown   bool          // its outcome is unknown
+
+	// A pop by namespace or task skips the queues that have rejected it, unless all have.
+	rejected map[string]error
 }
 
 // handlePop serves the pop routes: by queue and partition, by queue, and by namespace or task.
@@ -93,6 +96,7 @@ func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error)
 		autoAck:         q.flag("autoAck", false) || q.flag("commitOnDelivery", false),
 		autopilot:       q.flag("autopilot", false),
 		conflationGiven: q.has("conflation"),
+		rejected:        make(map[string]error),
 	}
 	cmd := &p.template
 	cmd.Tenant = callerOf(r.Context()).tenantID
@@ -188,7 +192,11 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			return nil, err
 		case found:
 			result, err := s.proposePop(ctx, r, p)
-			if result != nil || err != nil && !(p.wait && isTransient(err)) {
+			if p.template.Queue == "" && err != nil && asError(err).Status == http.StatusConflict {
+				p.rejected[p.cmd.Queue] = err
+				continue
+			}
+			if result != nil || err != nil && (!p.wait || !isTransient(err)) {
 				return result, err
 			}
 			if err != nil { // a waiting pop rides out an election
@@ -229,7 +237,7 @@ func (s *server) preparePop(p *popRequest) (found bool, err error) {
 	ready := 0
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 		if p.template.Queue == "" {
-			found, ready = p.discover(rd, s.discoveries.Add(1))
+			found, ready, err = p.discover(rd, s.discoveries.Add(1))
 		} else {
 			found, ready, err = p.inspect(rd)
 		}
@@ -279,12 +287,18 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 //
 // A group that wants only new messages starts all its queues when it first appeared, so it gets the
 // first messages of a queue that is created later.
-func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready int) {
+func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready int, err error) {
 	p.began = cmp.Or(p.began, rd.SafeTime()+1)
 	since := p.began
 	var unjoined, candidates []*state.QueueConfig
+	var rejection error
+	joined := false
 	for _, queue := range rd.Queues(p.cmd.Tenant) {
 		if !inNamespace(queue, p.namespace, p.task) {
+			continue
+		}
+		if err := p.rejected[queue.Name]; err != nil {
+			rejection = err
 			continue
 		}
 		g := rd.Consumers(queue.ID).Group(p.cmd.Group)
@@ -292,25 +306,32 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 			unjoined = append(unjoined, queue)
 			continue
 		}
+		joined = true
 		since = min(since, g.Created)
 		p.conflates = g.Conflation
 		if g.NumReady() > 0 {
 			candidates = append(candidates, queue)
 		}
 	}
+	if p.joined && !joined {
+		return false, 0, cmp.Or(rejection, errGroupDeleted)
+	}
+	p.joined = joined
 	switch {
 	case len(unjoined) > 0:
 		p.cmd.Queue = unjoined[0].Name
 		if p.cmd.Start == consume.FromNow {
 			p.cmd.Start = since
 		}
-		return true, 0
+		return true, 0, nil
 	case len(candidates) > 0:
 		queue := candidates[turn%uint64(len(candidates))]
 		p.cmd.Queue = queue.Name
-		return true, rd.Consumers(queue.ID).Group(p.cmd.Group).NumReady()
+		return true, rd.Consumers(queue.ID).Group(p.cmd.Group).NumReady(), nil
+	case !joined:
+		return false, 0, rejection
 	}
-	return false, 0
+	return false, 0, nil
 }
 
 // proposePop proposes p.cmd, and returns its result if it has claims.

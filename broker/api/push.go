@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -147,11 +148,13 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	}
 	cmd := command.Push{Tenant: p.tenant, Appends: make([]command.PushAppend, len(p.groups))}
 	var enc pushEncryptor
+	consumerGroups := make([]int, len(p.queues))
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, name := range p.queues {
 			q := command.PushQueue{Name: name}
 			if meta, ok := rd.Queue(p.tenant, name); ok {
 				q.Config = meta.Version
+				consumerGroups[i] = len(rd.Consumers(meta.ID).Groups())
 				if meta.EncryptionEnabled() {
 					enc.addQueue(i, len(p.queues), meta)
 				}
@@ -162,7 +165,7 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		return nil
 	})
 	if err == nil {
-		err = s.prepareEncryption(&enc, p)
+		err = cmp.Or(p.checkCursors(consumerGroups), s.prepareEncryption(&enc, p))
 	}
 	if err != nil {
 		return nil, err
@@ -208,6 +211,23 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		}
 	}
 	return out, nil
+}
+
+// maxPushCursors limits the cursors that one push may have to update while all other writes wait.
+const maxPushCursors = 250_000
+
+// checkCursors rejects a push to too many partitions, given the consumer groups of each queue.
+func (p *pushRequest) checkCursors(consumerGroups []int) error {
+	cursors := 0
+	for _, g := range p.groups {
+		cursors += consumerGroups[g.queue]
+	}
+	if cursors <= maxPushCursors {
+		return nil
+	}
+	return newError(codeTooLarge, fmt.Sprintf(
+		"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
+		cursors, maxPushCursors))
 }
 
 func pushTooLarge(n int) error {

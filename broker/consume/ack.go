@@ -104,8 +104,9 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 // check returns the result of an ack that has no effect, and otherwise the zero result.
 func (s *cursorState) check(a *Ack, ttlNow record.Micros, rules Rules) AckResult {
 	fenced := a.Lease != LeaseID{}
+	wasNacked := s.nack.lease != LeaseID{} && s.nack.lease == cmp.Or(a.Lease, s.lease.id)
 	switch {
-	case a.Status != Completed && fenced && a.Lease == s.nack.lease && a.Offset >= s.nack.from:
+	case a.Status != Completed && wasNacked && a.Offset >= s.nack.from:
 		if a.Offset < s.nack.next {
 			return AckResult{Noop: true, DeadLettered: rules.DeadLetter || a.Status == DeadLetter}
 		}
@@ -154,7 +155,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 			}
 		}
 		next = a.Offset + 1
-		s.failures = 0
+		s.attempts = min(s.attempts, 1)
 	}
 	if nacked {
 		s.nack.next = next
@@ -177,6 +178,10 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 	s := &out.next
 	g := out.cursor.group
 	rules := g.queue.source.Rules()
+	if a.Status != Retry && a.Offset != s.failed {
+		s.failed = a.Offset
+		s.failures = 0
+	}
 	switch {
 	case a.Status == Retry:
 		return false, nil

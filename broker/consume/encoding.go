@@ -55,7 +55,7 @@ func (g *Group) append(dst []byte) []byte {
 func (s *cursorState) append(dst []byte) []byte {
 	dst = append(append(append(dst, formatVersion), s.lease.id[:]...), s.nack.lease[:]...)
 	return appendNumbers(dst, s.next, int64(s.head), int64(s.attempts), int64(s.failures), int64(s.wakeAt),
-		s.lease.from, s.lease.end, int64(s.lease.deadline), s.nack.from, s.nack.next)
+		s.lease.from, s.lease.end, int64(s.lease.deadline), s.nack.from, s.nack.next, s.failed)
 }
 
 func decodeCursor(value []byte) (s cursorState, err error) {
@@ -72,6 +72,7 @@ func decodeCursor(value []byte) (s cursorState, err error) {
 	s.lease.deadline = record.Micros(r.Uvarint())
 	s.nack.from = int64(r.Uvarint())
 	s.nack.next = int64(r.Uvarint())
+	s.failed = int64(r.Uvarint())
 	return s, r.End()
 }
 

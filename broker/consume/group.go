@@ -47,12 +47,14 @@ type cursor struct {
 type cursorState struct {
 	next int64         // lowest offset that is not completed; retention may have passed it
 	head record.Micros // timestamp of that record; 0 if and only if it is not pushed yet
-	// attempts counts deliveries since a whole lease was last completed, and failures counts nacks
-	// since the cursor last moved.
-	attempts, failures int32
-	wakeAt             record.Micros // on the log clock; 0 unless the partition is delayed
-	lease              lease
-	nack               nack
+	// attempts counts the deliveries of that record. Those before the cursor reached it count as
+	// one, so that a message is not blamed for the one in front of it.
+	attempts int32
+	failures int32 // of the message at the offset failed
+	failed   int64
+	wakeAt   record.Micros // on the log clock; 0 unless the partition is delayed
+	lease    lease
+	nack     nack
 }
 
 // lease is the last delivery from a partition. It is kept when it is over.
@@ -253,7 +255,6 @@ type Progress struct {
 	Lease               LeaseID
 	LeaseFrom, LeaseEnd int64         // offsets; the end is exclusive
 	Deadline            record.Micros // on the TTL clock; 0 if the lease was ended
-	Failures            int
 }
 
 // Leased returns the number of messages that are leased and not completed.
@@ -276,7 +277,6 @@ func (g *Group) Progress(partition int) Progress {
 			LeaseFrom: c.lease.from,
 			LeaseEnd:  c.lease.end,
 			Deadline:  c.lease.deadline,
-			Failures:  int(c.failures),
 		}
 	} else if g.unclaimed.has(partition) {
 		out = Progress{Next: p.Start, Head: max(g.Start, p.Created), Inexact: g.Start > p.Created}

@@ -139,7 +139,6 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
 	s := c.cursorState
 	if s.head == 0 || s.next < p.Start { // a new cursor, or one that retention has passed
 		s.attempts = 0
-		s.failures = 0
 		if err := q.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
 			return Claim{}, err
 		}
@@ -163,7 +162,6 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
 		return claim, c.update(tx, s)
 	}
 	s.attempts = 0
-	s.failures = 0
 	if err := q.advance(tx, &s, p, claim.End); err != nil {
 		return Claim{}, err
 	}

@@ -63,7 +63,7 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 //	tenant                           all: a queue was created or configured
 //	tenant, queue                    all: the queue or one of its groups was deleted
 //	tenant, queue, partition         all: records were appended
-//	tenant, group                    all: a partition of any queue became ready for the group
+//	tenant, group                    all: a partition of any queue became ready, or it was deleted
 //	tenant, queue, group             one: a partition became ready
 //	tenant, queue, group, partition  one: that partition became ready
 func (s *State) Watches() *watch.Registry { return &s.watches }
@@ -98,8 +98,8 @@ func (t consumerTx) First(
 	return view.First(p, from, low)
 }
 
-// maxEntryRead limits the bytes of frames that one raft entry reads for dead letters, and with them
-// its time and memory. The frame that exceeds it is still read.
+// maxEntryRead limits the bytes that one raft entry reads and copies for dead letters, and with
+// them its time and memory. The record that exceeds it is still copied.
 const maxEntryRead = 64 << 20
 
 // copiedFrame is the frame that a raft entry has read last.
@@ -111,11 +111,11 @@ type copiedFrame struct {
 func (t consumerTx) Record(
 	q record.QueueID, p record.PartitionID, from record.Micros, offset int64,
 ) (consume.Record, error) {
+	if t.readBytes >= maxEntryRead {
+		return consume.Record{}, consume.ErrReadLimit
+	}
 	f := &t.lastFrame
 	if f.header.Partition != p || offset < f.header.Base || offset >= f.header.Base+int64(f.header.Count) {
-		if t.readBytes >= maxEntryRead {
-			return consume.Record{}, consume.ErrReadLimit
-		}
 		h, ok, err := t.First(q, p, from, offset)
 		if err != nil {
 			return consume.Record{}, err
@@ -137,7 +137,9 @@ func (t consumerTx) Record(
 			return consume.Record{}, err
 		}
 	}
-	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: f.records[offset-f.header.Base]}, nil
+	data := f.records[offset-f.header.Base]
+	t.readBytes += len(data)
+	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: data}, nil
 }
 
 // PopResult is the result of a pop.
@@ -265,6 +267,7 @@ func (c groupEffect) apply(tx *transaction) (any, error) {
 		return GroupResult{}, nil
 	case c.Delete:
 		tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant, Queue: c.Queue})
+		tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant, Group: g.Name})
 		out := GroupResult{Found: true, Partitions: g.NumCursors()}
 		return out, g.Delete(tx.consumers())
 	case c.Partition == "":

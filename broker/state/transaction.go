@@ -25,7 +25,7 @@ type transaction struct {
 	touched []*queue // queues whose IDs may have to be moved to pebble
 
 	lastFrame copiedFrame // for dead letters
-	readBytes int         // of all such frames
+	readBytes int         // read and copied for them
 }
 
 func (s *State) begin() *transaction {
