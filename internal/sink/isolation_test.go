@@ -15,7 +15,7 @@ func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
 	other.s3.Script(rules...)
 	other.broker.push("orders", "p", 1)
-	other.broker.pad = 1 << 20
+	other.broker.pad = 1_000_000 // the largest width that fmt accepts
 	l := other.start(func(c *config.Sink) {
 		c.Queues, c.Compression, c.TargetBytes = []string{"orders", "quick"}, "none", 128<<20
 	})
@@ -39,11 +39,36 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 			lag, _ := lagOf(l.queue("orders"))
 			worst = max(worst, lag)
 		}
+		if !w.shared.budget.Waiting() {
+			w.t.Error("the hanging windows do not compete for memory")
+		}
 		if limit := 2*10.0 + 2; worst > limit {
 			w.t.Errorf("the lag was %.1f s, want at most two windows and the guard, %.0f s", worst, limit)
 		}
 		stop()
 		l.stop()
+	})
+}
+
+func TestBucketThatStalledOnceDoesNotWaitForHangingOnes(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
+		addHanging := func() (*fixture, *process) {
+			hanging, s := w.addSink(fakes3.Rule{Op: "put", Key: "w-*", Hold: make(chan struct{})})
+			hanging.broker.push("orders", "p", 6)
+			elapse(5 * time.Second)
+			return hanging, s
+		}
+		for range 6 {
+			addHanging()
+		}
+		stalling, s := addHanging()
+		for range 3 { // their windows need its memory
+			addHanging()
+		}
+		stalling.waitFor(time.Minute, "the stall", func() bool { return s.s.output.Slow() })
+		stalling.s3.ClearRules()
+		stalling.waitFor(30*time.Second, "window 1", func() bool { return s.k("orders") == 1 })
 	})
 }
 

@@ -263,7 +263,9 @@ func (r *reservation) reacquire(ctx context.Context, k uint64) error {
 	m := r.windows[k]
 	r.mu.Unlock()
 	owner := r.out.output // the budget is fair between sinks, not between queues
+	done := r.out.limitSlowWait()
 	granted, err := r.out.shared.budget.Acquire(ctx, owner, m.needed)
+	done()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.held = granted

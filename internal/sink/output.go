@@ -167,6 +167,7 @@ type queueOutput struct {
 	status     *status.Queue
 	partitions atomic.Int64 // at the last count
 	slow       atomic.Bool  // see stallWatch
+	stalls     atomic.Int32 // cancellations since the last window without a slow request
 }
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.

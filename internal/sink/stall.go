@@ -10,6 +10,13 @@ import (
 // stallTimeout is how long a request may keep a window's memory from other sinks.
 const stallTimeout = 2 * time.Second
 
+// minSlowWait is how long a queue that has stalled once waits for the share of slow sinks, before it
+// tries outside of it again. The time doubles with each stall, up to maxSlowDoublings times.
+const (
+	minSlowWait      = 10 * time.Second
+	maxSlowDoublings = 5
+)
+
 var errStalled = fmt.Errorf("the bucket took more than %v for a request while other sinks waited for memory; "+
 	"retrying with a smaller share of the memory: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
 
@@ -40,6 +47,7 @@ func (s *stallWatch) watch() (done func()) {
 			case <-poll:
 			}
 		}
+		s.out.stalls.Add(1)
 		s.out.setSlow(true)
 		s.cancel(errStalled)
 	})
@@ -52,8 +60,22 @@ func (s *stallWatch) watch() (done func()) {
 // committed is called after each commit.
 func (s *stallWatch) committed() {
 	if !s.stalled.Swap(false) {
+		s.out.stalls.Store(0)
 		s.out.setSlow(false)
 	}
+}
+
+// limitSlowWait is called before a queue waits for memory, and its result afterwards. Buckets that
+// hang can occupy the share of slow sinks for minutes, and one that has recovered must not wait for
+// them.
+func (o *queueOutput) limitSlowWait() (done func() bool) {
+	if !o.slow.Load() {
+		return func() bool { return false }
+	}
+	return time.AfterFunc(minSlowWait<<min(max(o.stalls.Load()-1, 0), maxSlowDoublings), func() {
+		o.setSlow(false)
+		o.shared.budget.Release(o.output, 0) // makes the budget notice
+	}).Stop
 }
 
 // setSlow records whether the queue makes its sink a slow one.
