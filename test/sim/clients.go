@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"queen/internal/testutil/consumetest"
 )
 
 const (
@@ -24,8 +26,15 @@ func queueNames() []string {
 	return names
 }
 
+// mirroredQueues adds the queues of the consumers.
+func mirroredQueues() []string {
+	return append(queueNames(), consumetest.JobsQueue, consumetest.TrimmedQueue, consumetest.ResultsQueue)
+}
+
 // mayLose reports whether records of a queue may be removed before they are mirrored.
-func mayLose(queue string) bool { return queue == shortRetentionQueue || queue == aheadQueue }
+func mayLose(queue string) bool {
+	return queue == shortRetentionQueue || queue == aheadQueue || queue == consumetest.TrimmedQueue
+}
 
 // history is what was acknowledged to clients.
 type history struct {

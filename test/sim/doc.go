@@ -9,9 +9,13 @@
 // pushes share a timestamp, that only a queue's lease holder wrote its KV entries, and that nodes
 // have the same state at the same raft index. test/mutation verifies that these checks can fail.
 //
+// Consumers pop, ack, nack, let leases expire, run transactions and schedule timers meanwhile.
+// internal/testutil/consumetest has these clients and lists their checks. The lake audit covers
+// their queues, and the comparison of states covers groups, cursors, dead letters and timers.
+//
 // The Go scheduler is not part of the seed, so a seed that fails may pass the next time. The seed
 // fixes only the schedule of faults.
 //
-// See simulation.go for the setup, machine.go and process.go for a node, faults.go and clients.go
-// for the workload, and check.go, kv.go and states.go for the checks.
+// See simulation.go for the setup, machine.go and process.go for a node, faults.go, clients.go and
+// consumers.go for the workload, and check.go, kv.go and states.go for the checks.
 package sim

@@ -76,6 +76,7 @@ func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 				m.start()
 			}
 			sim.history.configureQueues()
+			consumers := sim.startConsumers()
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			defer cancel()
 			var work sync.WaitGroup
@@ -89,6 +90,7 @@ func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 			stopWatching()
 			work.Wait()
 			sim.history.pushFinalBatches()
+			sim.finishConsumers(consumers)
 			sim.check()
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })

@@ -1,0 +1,56 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"queen/internal/testutil/consumetest"
+)
+
+func (sim *simulation) startConsumers() *consumetest.Workload {
+	return consumetest.Start(consumetest.Options{
+		Do:       sim.requestAnyNode,
+		Now:      time.Now,
+		Seed:     sim.seed,
+		Pause:    2 * time.Second,
+		Patience: 5 * time.Minute,
+	})
+}
+
+// finishConsumers reports their violations, and adds their records to those that the lake must have.
+func (sim *simulation) finishConsumers(w *consumetest.Workload) {
+	report := w.Finish()
+	for _, text := range report.Violations {
+		sim.fail("%s", text)
+	}
+	for queue, n := range report.Records {
+		sim.history.total[queue] = n
+	}
+	sim.countMu.Lock()
+	defer sim.countMu.Unlock()
+	for kind, n := range report.Counts {
+		sim.counts[kind] = n
+	}
+}
+
+var errNoResponse = errors.New("rejected, or the outcome is unknown")
+
+// requestAnyNode sends a request to a random node.
+func (sim *simulation) requestAnyNode(method, path string, body []byte) (status int, response []byte, err error) {
+	proc := sim.machines[rand.IntN(nodes)].running()
+	if proc == nil || !proc.ready.Load() {
+		return 0, nil, errNoResponse
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	status, response = proc.request(ctx, method, path, body)
+	// A real node finishes its requests before it closes the broker; this one does not.
+	stopped := status >= 500 && !proc.ready.Load()
+	if proc.poweredOff.Load() || status == http.StatusServiceUnavailable || stopped {
+		return 0, nil, errNoResponse
+	}
+	return status, response, nil
+}
