@@ -1,6 +1,7 @@
 // Package mutation checks that the tests of the five exactly-once invariants can fail
-// (docs/guarantees.md). Each mutation changes one line of the real source through `go test
-// -overlay`, without touching the tree, and names a test that must then fail with a given message.
+// (docs/guarantees.md), and those of the consumer rules. Each mutation changes one line of the real
+// source through `go test -overlay`, without touching the tree, and names a test that must then
+// fail with a given message.
 // Run it with `make mutation`. With -short it only checks that the mutations still apply.
 package mutation
 
@@ -19,7 +20,7 @@ import (
 
 // mutation is one change that breaks an invariant.
 type mutation struct {
-	invariant   string // of docs/DESIGN.md section 3
+	invariant   string // of docs/DESIGN.md section 3, or consumers
 	description string // the bug that it introduces
 	file        string // from the root of the repository
 	from, to    string // from must occur once in file

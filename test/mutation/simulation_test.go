@@ -51,6 +51,16 @@ var simulationTable = []mutation{
 		to:  "Required: version > 0,",
 		pkg: "test/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
 		faults: "stall,stall,bucket,partition"},
+	{invariant: consumers, description: "an ack without effect does not roll a transaction back",
+		file: "broker/state/atomic.go", from: "return r.Rejection != 0 || r.Noop }", to: "return r.Rejection != 0 }",
+		pkg: "test/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
+	{invariant: consumers, description: "a leased partition stays ready",
+		file: "broker/consume/group.go", from: "c.head != 0 && c.lease.deadline == 0 && ", to: "c.head != 0 && ",
+		pkg: "test/sim", test: "TestSim", wantMessage: "two live leases", faults: "crash,stop"},
+	{invariant: consumers, description: "an ack moves the cursor in memory, but does not store it",
+		file: "broker/consume/ack.go", from: "return out.cursor.update(tx, out.next)",
+		to:  "out.cursor.set(out.next); return nil",
+		pkg: "test/sim", test: "TestSim", wantMessage: "an ack was undone", faults: "crash,stop"},
 }
 
 // Time limits for finding a seed that exposes a mutation.

@@ -9,6 +9,9 @@ const (
 	pointer    = "pointer"
 )
 
+// consumers stands for the rules that internal/testutil/consumetest checks.
+const consumers = "consumers"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
 	{
