@@ -207,7 +207,7 @@ func (c *cluster) waitMirrored(
 	t testing.TB, log map[partitionKey][]fetchedRecord, limit time.Duration,
 ) (windows int64) {
 	t.Helper()
-	for _, q := range queues() {
+	for _, q := range mirroredQueues() {
 		last := ""
 		for at, records := range log {
 			if at.queue == q && len(records) > 0 {

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/testutil/consumetest"
 	"queen/test/harness"
 )
 
@@ -136,6 +137,8 @@ type load struct {
 	kv      *kvHistory
 	stats   *loadStats
 	stop    func()
+
+	consumers consumetest.Report // set by stop
 }
 
 func startLoad(c *cluster, seed uint64) *load {
@@ -158,7 +161,12 @@ func startLoad(c *cluster, seed uint64) *load {
 		}
 		group.Go(func() { k.run(ctx) })
 	}
-	l.stop = func() { cancel(); group.Wait() }
+	consumers := startConsumers(c, seed, l.stats)
+	l.stop = func() {
+		cancel()
+		group.Wait()
+		l.consumers = consumers.Finish()
+	}
 	return l
 }
 
@@ -168,6 +176,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	log := c.auditNodes(t)
 	auditLog(l.pushers, log).report(t)
 	auditKV(t, l.kv)
+	maps.Copy(log, c.auditConsumers(t, l.consumers))
 	windows := c.waitMirrored(t, log, drainLimit)
 	harness.MustBeClean(t, c.lake, c.nodes[0].url) // the logs are equal
 	problems, objects := c.bucket.audit()

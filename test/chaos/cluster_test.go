@@ -59,7 +59,8 @@ func newCluster(t testing.TB, work string) *cluster {
 	}
 	go func() { _ = c.bucket.server.Serve(l) }() // returns when the server is closed
 	t.Cleanup(func() { c.bucket.server.Close() })
-	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With("QUEEN_S3_QUEUES", strings.Join(queues(), ","),
+	env := harness.SinkEnv("http://"+l.Addr().String(), "lake").With(
+		"QUEEN_S3_QUEUES", strings.Join(mirroredQueues(), ","),
 		"QUEEN_S3_MAX_WINDOW_MS", "1000",
 		"QUEEN_S3_SAFE_GUARD_MS", "200", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200", "QUEEN_S3_LEASE_TTL_MS",
 		fmt.Sprint(leaseTTL.Milliseconds()),

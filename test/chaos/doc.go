@@ -1,16 +1,17 @@
-// Package chaos injects faults into a cluster of real processes while clients write to it, and then
-// audits the logs, the KV history and the lake. Run it with `make chaos`.
+// Package chaos injects faults into a cluster of real processes while clients push and consume, and
+// then audits the logs, the deliveries, the KV history and the lake. Run it with `make chaos`.
 //
-//	isolate_test.go   private network, mount and PID namespaces, removed when the test exits
-//	net_test.go       a router between the three nodes that can drop packets
-//	node_test.go      a restartable queen process
-//	bucket_test.go    an S3 proxy that injects faults and records every body sent to a key
-//	load_test.go      clients that push and record the responses
-//	kv_test.go        KV clients and the linearizability model
-//	faults_test.go    node, network and disk faults
-//	schedule_test.go  the seeded order of faults
-//	monitor_test.go   tracks the leader and the queue owners
-//	audit_test.go     the final checks
+//	isolate_test.go    private network, mount and PID namespaces, removed when the test exits
+//	net_test.go        a router between the three nodes that can drop packets
+//	node_test.go       a restartable queen process
+//	bucket_test.go     an S3 proxy that injects faults and records every body sent to a key
+//	load_test.go       clients that push and record the responses
+//	consumers_test.go  consumers, transactions and timers (see internal/testutil/consumetest)
+//	kv_test.go         KV clients and the linearizability model
+//	faults_test.go     node, network and disk faults
+//	schedule_test.go   the seeded order of faults
+//	monitor_test.go    tracks the leader and the queue owners
+//	audit_test.go      the final checks
 //
 // It uses only its own network and signals only processes that it started.
 package chaos
