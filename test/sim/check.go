@@ -62,7 +62,7 @@ func (sim *simulation) check() {
 	windows := 0
 	records := int64(0)
 	lost := int64(0)
-	for _, queue := range mirroredQueues() {
+	for _, queue := range sim.history.mirroredQueues() {
 		o := lake.Options{
 			Prefix: "queen",
 			Queue:  queue,
@@ -123,7 +123,7 @@ func (sim *simulation) converged(last uint64) bool {
 			return false
 		}
 	}
-	for _, queue := range mirroredQueues() {
+	for _, queue := range sim.history.mirroredQueues() {
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, lake.Options{Prefix: "queen", Queue: queue},
 			func(lake.Problem) {})
 		if err != nil || int(sum.Records+sum.Lost) < sim.history.total[queue] {

@@ -26,8 +26,11 @@ func queueNames() []string {
 	return names
 }
 
-// mirroredQueues adds the queues of the consumers.
-func mirroredQueues() []string {
+// mirroredQueues adds the queues of the consumers, if there were any.
+func (h *history) mirroredQueues() []string {
+	if h.total[consumetest.JobsQueue] == 0 {
+		return queueNames()
+	}
 	return append(queueNames(), consumetest.JobsQueue, consumetest.TrimmedQueue, consumetest.ResultsQueue)
 }
 

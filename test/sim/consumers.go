@@ -20,7 +20,7 @@ func (sim *simulation) startConsumers() *consumetest.Workload {
 	})
 }
 
-// finishConsumers reports their violations, and adds their records to those that the lake must have.
+// finishConsumers reports their violations, and adds their records to what the lake must have.
 func (sim *simulation) finishConsumers(w *consumetest.Workload) {
 	report := w.Finish()
 	for _, text := range report.Violations {

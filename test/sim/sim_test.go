@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"queen/internal/testutil/consumetest"
 )
 
 // fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
@@ -29,12 +31,12 @@ func TestSim(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		run(t, n, chosen)
+		run(t, n, chosen, true)
 		return
 	}
 	if os.Getenv("SIM") == "" {
 		for _, seed := range fixedSeeds {
-			run(t, seed, chosen)
+			run(t, seed, chosen, true)
 		}
 		return
 	}
@@ -46,7 +48,7 @@ func TestSim(t *testing.T) {
 	start, seeds := time.Now(), 0
 	total := map[string]int{}
 	for time.Since(start) < duration || seeds < 3 {
-		for kind, n := range run(t, first+uint64(seeds), chosen) {
+		for kind, n := range run(t, first+uint64(seeds), chosen, true) {
 			total[kind] += n
 		}
 		seeds++
@@ -60,14 +62,15 @@ func TestSim(t *testing.T) {
 func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
 	for _, f := range aheadFaults() {
 		t.Run(f.name, func(t *testing.T) {
-			if counts := run(t, 2, []fault{f}); counts[f.name] == 0 || f.name != "ahead-lease" && counts["lost"] == 0 {
+			counts := run(t, 2, []fault{f}, false) // these faults do not affect consumers
+			if counts[f.name] == 0 || f.name != "ahead-lease" && counts["lost"] == 0 {
 				t.Errorf("the fault had no effect: %v", counts)
 			}
 		})
 	}
 }
 
-func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
+func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts map[string]int) {
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed)
@@ -76,7 +79,10 @@ func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 				m.start()
 			}
 			sim.history.configureQueues()
-			consumers := sim.startConsumers()
+			var consumers *consumetest.Workload
+			if withConsumers {
+				consumers = sim.startConsumers()
+			}
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 			defer cancel()
 			var work sync.WaitGroup
@@ -90,7 +96,9 @@ func run(t *testing.T, seed uint64, chosen []fault) (counts map[string]int) {
 			stopWatching()
 			work.Wait()
 			sim.history.pushFinalBatches()
-			sim.finishConsumers(consumers)
+			if withConsumers {
+				sim.finishConsumers(consumers)
+			}
 			sim.check()
 			for _, m := range sim.machines {
 				m.withLifecycleLock(func() { m.stop(true) })
