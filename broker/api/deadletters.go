@@ -22,7 +22,8 @@ import (
 const (
 	maxPageSize   = 1000
 	maxPageOffset = 100_000
-	// letterPageSize is how many dead letters are read per lock of the state, and removed per command.
+	// letterPageSize is how many dead letters are read per lock of the state, and removed per
+	// command.
 	letterPageSize = 512
 )
 
@@ -33,7 +34,10 @@ type Pagination struct {
 }
 
 func parsePagination(q *query, defaultLimit int) Pagination {
-	p := Pagination{Limit: q.number("limit", defaultLimit, 1, maxPageSize), Offset: q.number("offset", 0, 0, math.MaxInt)}
+	p := Pagination{
+		Limit:  q.number("limit", defaultLimit, 1, maxPageSize),
+		Offset: q.number("offset", 0, 0, math.MaxInt),
+	}
 	if p.Offset > maxPageOffset {
 		q.fail("offset", "at most "+strconv.Itoa(maxPageOffset)+": use from and to instead")
 	}
@@ -73,7 +77,10 @@ func formatLetterID(id consume.LetterID) string {
 
 func parseLetterID(text string) consume.LetterID {
 	b, _ := parseUUID([]byte(text))
-	return consume.LetterID{Queue: record.QueueID(binary.BigEndian.Uint64(b[:])), Sequence: binary.BigEndian.Uint64(b[8:])}
+	return consume.LetterID{
+		Queue:    record.QueueID(binary.BigEndian.Uint64(b[:])),
+		Sequence: binary.BigEndian.Uint64(b[8:]),
+	}
 }
 
 // letterFilter selects dead letters. Empty names match all.
@@ -91,8 +98,8 @@ func parseLetterFilter(q *query) letterFilter {
 	}
 }
 
-// scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest first,
-// until it returns an error. errStopReading is not returned.
+// scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest
+// first, until it returns an error. errStopReading is not returned.
 func (s *server) scanLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
@@ -326,7 +333,8 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 // replay pushes a dead letter as a new message and removes it, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
 	var queue, partition string
-	if _, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition}); err != nil {
+	_, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition})
+	if err != nil {
 		return err
 	}
 	gone := ReplayResponse{Result: "gone", Error: "no such dead letter: it may have been replayed or deleted"}
@@ -361,6 +369,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		return writeJSON(w, http.StatusNotFound, gone)
 	}
 	it, messageID, offset, duplicate := newPushOutcomes(t.push, t.ids, result.Push).next()
+	replayed := t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset)
 	resp := ReplayResponse{
 		Success:               true,
 		Result:                "moved",
@@ -369,7 +378,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		ConsumerGroup:         Text(d.Group),
 		DLQID:                 formatLetterID(id),
 		OriginalTransactionID: Text(segment.TxText(d.message, nil)),
-		ReplayedAs:            t.push.appendItemResult(nil, 0, messageID, it, jsontext.AppendQuoted(nil, queue), duplicate, offset),
+		ReplayedAs:            replayed,
 		DLQRowRemoved:         true,
 	}
 	if duplicate {

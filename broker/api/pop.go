@@ -25,8 +25,8 @@ const (
 	defaultBatch     = 200
 	defaultPopMillis = 30_000
 	maxPopMillis     = 60_000
-	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that some
-	// are left for other consumers.
+	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that
+	// some are left for other consumers.
 	autopilotShare = 16
 	// popGrace is how long after its timeout a pop may wait for a command, twice at most. Clients
 	// give up 5 s after the timeout.
@@ -151,7 +151,8 @@ func parseSubscription(q *query) record.Micros {
 }
 
 func checkGroupName(queue, group string) error {
-	if limit := maxNameBytes - len(record.DefaultTenant); len(queue)+len(group) > limit && group != consume.DefaultGroup {
+	limit := maxNameBytes - len(record.DefaultTenant)
+	if len(queue)+len(group) > limit && group != consume.DefaultGroup {
 		return newError(codeNameTooLong, fmt.Sprintf(
 			"consumerGroup is too long: %d bytes; queue and group may have %d together", len(group), limit))
 	}
@@ -324,7 +325,7 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 			}
 		}()
 	}
-	err = s.creations.admit(ctx, missingQueue(p.cmd.Tenant, p.cmd.Queue), func(context.Context) (err error) {
+	err = s.creations.admit(ctx, p.countMissing, func(context.Context) (err error) {
 		result, err = propose[*state.PopResult](ctx, s, command.KindPop, p.cmd.Append(nil))
 		return err
 	})
@@ -344,15 +345,27 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	return result, nil
 }
 
-// release gives up the lease of a pop whose messages the client has not received. If that fails, the
-// lease expires.
+// countMissing returns what p.cmd would create.
+func (p *popRequest) countMissing(rd *state.Reader) (missing state.Counts) {
+	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
+	if !ok {
+		missing.Queues = 1
+	} else if consumers := rd.Consumers(queue.ID); consumers.Group(p.cmd.Group) == nil && len(consumers.Groups()) > 0 {
+		missing.Partitions = rd.PartitionCount(queue.ID)
+	}
+	return missing
+}
+
+// release gives up the lease of a pop whose messages the client has not received. If that fails,
+// the lease expires.
 func (s *server) release(r *http.Request, p *popRequest) {
 	if p.autoAck {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), popGrace)
 	defer cancel()
-	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}.Append(nil))
+	cmd := command.Lease{Tenant: p.cmd.Tenant, ID: p.cmd.Lease}
+	_, _ = s.opts.Broker.Propose(ctx, command.KindLease, cmd.Append(nil))
 }
 
 // deliver writes the messages of a pop.

@@ -31,7 +31,9 @@ var errStopReading = errors.New("stop reading")
 
 // readRange visits the records of a range, all of which must be in the view. ts is at or before the
 // timestamp of the first; 0 means unknown.
-func (s *server) readRange(r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc) error {
+func (s *server) readRange(
+	r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
+) error {
 	if ts == 0 {
 		h, _, err := view.Find(rng.partition, rng.from)
 		if err != nil {
@@ -81,8 +83,8 @@ func (s *server) readAppends(r *http.Request, view segment.View, appends []recor
 	return view.Read(r.Context(), appends, visit)
 }
 
-// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have at
-// least total bytes. An encrypted payload is decrypted as a whole.
+// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have
+// at least total bytes. An encrypted payload is decrypted as a whole.
 func appendsMemory(appends []record.Header, total int) int {
 	var sum, largest, encrypted int
 	for _, h := range appends {

@@ -165,7 +165,7 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 	}
 	op.Cancel = kind == "cancel"
 	switch {
-	case slices.ContainsFunc(t.timers, func(other timerOp) bool { return other.Key == op.Key && other.Queue == op.Queue }):
+	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
 	case op.Cancel:
 		t.timers = append(t.timers, op)
@@ -209,8 +209,8 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 	})
 }
 
-// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that of
-// a push, because it ends up in the lake.
+// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that
+// of a push, because it ends up in the lake.
 func (s *server) decodeTimerPayload(
 	r *http.Request, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {
