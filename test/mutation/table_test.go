@@ -138,7 +138,8 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "bytes that were encoded ahead are sent although the listing has changed",
-		file: "commit/intentstage.go", from: "listing.Digest() != previewed", to: "listing.Digest() != previewed && false",
+		file: "commit/intentstage.go", from: "listing.Digest() != previewed",
+		to:  "listing.Digest() != previewed && false",
 		pkg: "internal/sink", test: "TestBytesEncodedAheadAreDiscardedIfTheListingChanges", wantMessage: "are mirrored",
 	},
 	{
@@ -159,7 +160,8 @@ var table = []mutation{
 	{
 		invariant:   bytes,
 		description: "the encoder's concurrency is 1: quietly another stream under the same encoder id",
-		file:        "encode/codec/zstd.go", from: "concurrency := max(2, workers)", to: "concurrency := max(1, workers)",
+		file:        "encode/codec/zstd.go", from: "concurrency := max(2, workers)",
+		to:  "concurrency := max(1, workers)",
 		pkg: "encode", test: "TestOutputMatchesGoldenBytes", wantMessage: "changed bytes need a new Encoder()",
 	},
 	{
