@@ -76,7 +76,7 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune"}, slices.Sorted(maps.Keys(scenarios)))
+	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume"}, slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
@@ -116,6 +116,8 @@ func parseOptions(args []string) (options, error) {
 		switch {
 		case name == "table":
 			o.only = append(o.only, tableGroups...)
+		case name == "consume":
+			o.only = append(o.only, "pop", "backlog")
 		case slices.Contains(names, name):
 			o.only = append(o.only, name)
 		default:

@@ -9,7 +9,9 @@ import (
 
 // scenarios are the measurements outside the default run, by the names that -only takes.
 var scenarios = map[string]func(*bench, context.Context, build) ([]row, error){
+	"backlog":  (*bench).popBacklog,
 	"idle":     (*bench).idle,
+	"pop":      (*bench).popCosts,
 	"push":     (*bench).push,
 	"restart":  (*bench).restart,
 	"scale":    (*bench).scale,

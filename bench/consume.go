@@ -1,0 +1,334 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strconv"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// consumers is how many pops run at once: one for each partition of oneQueue.
+const consumers = 10
+
+// liveQueue is the first queue of a producer with the name live.
+const liveQueue = "live-0"
+
+// popURL returns the URL of a pop for a group that starts at the first record. path is a queue, and
+// may go on to name a partition.
+func popURL(p *process, path, group, query string) string {
+	return p.url + "/api/v1/pop/queue/" + path + "?subscriptionMode=all&consumerGroup=" + group + "&" + query
+}
+
+// pop returns a response with exactly n messages of liveQueue.
+func pop(ctx context.Context, p *process, group string, n int, query string) ([]byte, error) {
+	url := popURL(p, liveQueue, group, fmt.Sprintf("wait=true&batch=%d&%s", n, query))
+	resp, err := request(ctx, http.MethodGet, url, nil, nil)
+	if got := bytes.Count(resp, []byte(`"transactionId"`)); err == nil && got != n {
+		err = fmt.Errorf("a pop returned %d of %d messages: %.300s", got, n, resp)
+	}
+	return resp, err
+}
+
+// ack completes the messages of a pop from one partition. It does not decode them, which would take
+// the cores from the broker.
+func ack(ctx context.Context, p *process, popped []byte) error {
+	member := func(text []byte, name string) (value, rest []byte) {
+		_, text, _ = bytes.Cut(text, []byte(`"`+name+`":"`))
+		value, rest, _ = bytes.Cut(text, []byte(`"`))
+		return value, rest
+	}
+	group, _ := member(popped, "consumerGroup")
+	partition, _ := member(popped, "partitionId")
+	lease, _ := member(popped, "leaseId")
+	body := fmt.Appendf(nil, `{"consumerGroup":"%s","acknowledgments":[`, group)
+	n := 0
+	for id, rest := member(popped, "transactionId"); len(id) > 0; id, rest = member(rest, "transactionId") {
+		body = fmt.Appendf(body, `{"transactionId":"%s","partitionId":"%s","leaseId":"%s","status":"completed"},`,
+			id, partition, lease)
+		n++
+	}
+	resp, err := request(ctx, http.MethodPost, p.url+"/api/v1/ack/batch", nil, append(body[:len(body)-1], "]}"...))
+	if got := bytes.Count(resp, []byte(`"success":true`)); err == nil && got != n {
+		err = fmt.Errorf("an ack completed %d of %d messages: %.300s", got, n, resp)
+	}
+	return err
+}
+
+// cpuPerCall calls fn n times, some at once, and returns the broker's CPU time per call in µs.
+func cpuPerCall(ctx context.Context, p *process, n, atOnce int, fn func(context.Context, int) error) (float64, error) {
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(atOnce)
+	before := p.now()
+	for i := 0; i < n && groupCtx.Err() == nil; i++ {
+		group.Go(func() error { return fn(groupCtx, i) })
+	}
+	err := errors.Join(group.Wait(), ctx.Err())
+	return float64((p.now().cpu - before.cpu).Microseconds()) / float64(n), err
+}
+
+// withBroker runs fn on a new broker without a sink, and then deletes its data.
+func (b *bench) withBroker(ctx context.Context, bin build, s settings, fn func(*process) error) error {
+	dir, err := os.MkdirTemp(b.work, "consume-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	p, err := start(ctx, bin, dir, s)
+	if err != nil {
+		return err
+	}
+	defer p.kill()
+	return fn(p)
+}
+
+// costs are the broker's CPU time in µs: for a push of pushBatch records, and for a pop and its ack.
+type costs struct{ push, pop float64 }
+
+// pushAndPop pushes all records of a shape, then pops and acks the oldest of its appends.
+func pushAndPop(ctx context.Context, p *process, s shape, pops int) (c costs, err error) {
+	producer := newProducer(p.url, "live", s, events{})
+	c.push, err = cpuPerCall(ctx, p, s.records/pushBatch, consumers, func(ctx context.Context, i int) error {
+		return producer.push(ctx, i*pushBatch, pushBatch)
+	})
+	if err != nil {
+		return c, err
+	}
+	syscall.Sync() // or else the kernel writes the files during the pops
+	c.pop, err = cpuPerCall(ctx, p, pops, consumers, func(ctx context.Context, _ int) error {
+		popped, err := pop(ctx, p, "workers", s.perAppend, "")
+		if err != nil {
+			return err
+		}
+		return ack(ctx, p, popped)
+	})
+	return c, err
+}
+
+// costsOf is pushAndPop on a new broker.
+func (b *bench) costsOf(ctx context.Context, bin build, s shape, pops int) (c costs, err error) {
+	err = b.withBroker(ctx, bin, nil, func(p *process) error {
+		c, err = pushAndPop(ctx, p, s, pops)
+		return err
+	})
+	return c, err
+}
+
+// batchesOf returns oneQueue with about this many MB of events, in whole batches.
+func batchesOf(mb float64) (s shape, batches int) {
+	s = oneQueue
+	batches = max(1, int(mb*1e6)/eventBytes/pushBatch)
+	s.records = batches * pushBatch
+	return s, batches
+}
+
+func cpuRow(name string, micros float64) row { return row{Name: name, Value: micros, Unit: "µs CPU"} }
+
+// popCosts has the measurements of consumers that need little time and disk.
+func (b *bench) popCosts(ctx context.Context, bin build) ([]row, error) {
+	s, batches := batchesOf(0.3 * float64(b.SizeMB))
+	c, err := b.costsOf(ctx, bin, s, batches)
+	if err != nil {
+		return nil, err
+	}
+	rows := []row{cpuRow("pop + ack of 100", c.pop).atMost(1.5, c.push, "their push")}
+	for _, measure := range []func(context.Context, build) ([]row, error){b.popPartitions, b.idlePolls, b.delivery} {
+		more, err := measure(ctx, bin)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, more...)
+	}
+	return rows, nil
+}
+
+// popBacklog compares pops of the oldest records in a small and in a large backlog.
+func (b *bench) popBacklog(ctx context.Context, bin build) ([]row, error) {
+	smallMB, largeMB := float64(b.SizeMB)/10, float64(b.SizeMB)*5
+	s, pops := batchesOf(smallMB)
+	small, err := b.costsOf(ctx, bin, s, pops)
+	if err != nil {
+		return nil, err
+	}
+	s, _ = batchesOf(largeMB)
+	large, err := b.costsOf(ctx, bin, s, pops)
+	r := cpuRow(fmt.Sprintf("pop + ack of 100, backlog of %g MB", largeMB), large.pop)
+	return []row{r.atMost(2, small.pop, fmt.Sprintf("%g MB", smallMB))}, err
+}
+
+// popPartitions compares pops of the same records in few and in many partitions, and measures the
+// memory of a cursor.
+func (b *bench) popPartitions(ctx context.Context, bin build) ([]row, error) {
+	const perAppend = 10
+	partitions := 100 * min(b.SizeMB, 1000)
+	pops := partitions / 10
+	s := shape{queues: 1, partitions: 10, perAppend: perAppend, records: partitions * perAppend}
+	few, err := b.costsOf(ctx, bin, s, pops)
+	if err != nil {
+		return nil, err
+	}
+	pprof, err := freeAddresses(1)
+	if err != nil {
+		return nil, err
+	}
+	s.partitions = partitions
+	var many costs
+	var perCursor float64
+	err = b.withBroker(ctx, bin, settings{"QUEEN_PPROF_ADDR": pprof[0]}, func(p *process) (err error) {
+		if many, err = pushAndPop(ctx, p, s, pops); err == nil {
+			perCursor, err = cursorBytes(ctx, p, pprof[0], s)
+		}
+		return err
+	})
+	return []row{
+		cpuRow(fmt.Sprintf("pop + ack of 10, %d partitions", partitions), many.pop).atMost(2, few.pop, "10 partitions"),
+		{Name: "memory per cursor", Value: perCursor, Unit: "bytes"},
+	}, err
+}
+
+// cursorBytes returns how much the live heap grows per partition when a new group reads them all.
+func cursorBytes(ctx context.Context, p *process, pprof string, s shape) (float64, error) {
+	const perPop = 50 // partitions
+	liveHeap := func() (heap float64, err error) {
+		for range 2 { // the second collection empties the pools
+			if heap, err = scrape(ctx, "http://"+pprof+"/debug/pprof/heap?gc=1&debug=1", "# HeapAlloc ="); err != nil {
+				break
+			}
+		}
+		return heap, err
+	}
+	before, err := liveHeap()
+	if err != nil {
+		return 0, err
+	}
+	for range s.partitions / perPop {
+		if _, err := pop(ctx, p, "cursors", perPop*s.perAppend, fmt.Sprint("autoAck=true&partitions=", perPop)); err != nil {
+			return 0, err
+		}
+	}
+	after, err := liveHeap()
+	return (after - before) / float64(s.partitions), err
+}
+
+// scrape returns the number in the line of a page that begins with prefix.
+func scrape(ctx context.Context, url, prefix string) (float64, error) {
+	page, err := request(ctx, http.MethodGet, url, nil, nil)
+	if err != nil {
+		return 0, err
+	}
+	_, rest, _ := bytes.Cut(page, []byte("\n"+prefix+" "))
+	value, _, _ := bytes.Cut(rest, []byte("\n"))
+	return strconv.ParseFloat(string(value), 64)
+}
+
+const idlePollCount = 1000
+
+// idlePolls measures what waiting pops add to single pushes, and to the raft log.
+func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error) {
+	const rounds, pushes = 3, 2000
+	err = b.withBroker(ctx, bin, nil, func(p *process) error {
+		if err := pollIdly(ctx, p, "wait=false"); err != nil { // creates the queues and groups
+			return err
+		}
+		logIndex := func() (float64, error) {
+			return scrape(ctx, p.url+"/metrics/prometheus", `queen_raft_index{kind="log"}`)
+		}
+		before, beforeErr := logIndex()
+		pollErr := pollIdly(ctx, p, "wait=true&timeout=1000")
+		after, afterErr := logIndex()
+		if err := errors.Join(beforeErr, pollErr, afterErr); err != nil {
+			return err
+		}
+		pushCost := func() (float64, error) {
+			if err := sleep(ctx, time.Second/2); err != nil { // until the polls have begun or ended
+				return 0, err
+			}
+			producer := b.liveProducer(p)
+			return cpuPerCall(ctx, p, pushes, 1, func(ctx context.Context, i int) error { return producer.push(ctx, i, 1) })
+		}
+		var without, with float64
+		for range rounds {
+			alone, err := pushCost()
+			if err != nil {
+				return err
+			}
+			pollCtx, cancel := context.WithCancel(ctx)
+			var polls errgroup.Group
+			polls.Go(func() error { return pollIdly(pollCtx, p, "wait=true&timeout=60000") })
+			polled, err := pushCost()
+			cancel()
+			if pollErr := polls.Wait(); !errors.Is(pollErr, context.Canceled) {
+				return errors.Join(err, errors.New("the polls ended before the pushes"), pollErr)
+			}
+			if err != nil {
+				return err
+			}
+			without += alone / rounds
+			with += polled / rounds
+		}
+		name := fmt.Sprintf("%d idle polls, ", idlePollCount)
+		rows = []row{
+			cpuRow(name+"push of 1", with).atMost(1.1, without, "no polls"),
+			row{Name: name + "raft log after them", Value: after, Unit: "entries"}.atMost(1, before, "before them"),
+		}
+		return nil
+	})
+	return rows, err
+}
+
+// pollIdly runs idlePollCount pops at once that find nothing: half on queues of their own, and half
+// on other partitions of liveQueue.
+func pollIdly(ctx context.Context, p *process, query string) error {
+	var group errgroup.Group
+	for i := range idlePollCount {
+		path := fmt.Sprint("idle-", i)
+		if i%2 == 0 {
+			path = liveQueue + "/partition/" + path
+		}
+		group.Go(func() error {
+			resp, err := request(ctx, http.MethodGet, popURL(p, path, "idle", query), nil, nil)
+			if len(resp) > 0 && err == nil {
+				err = fmt.Errorf("an idle poll returned %.300s", resp)
+			}
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+// delivery measures the time from sending a push until a waiting pop has returned its message.
+func (b *bench) delivery(ctx context.Context, bin build) ([]row, error) {
+	var millis []float64
+	err := b.withBroker(ctx, bin, nil, func(p *process) error {
+		producer := b.liveProducer(p)
+		for i := range 1000 {
+			var sent time.Time
+			group, groupCtx := errgroup.WithContext(ctx)
+			group.Go(func() error {
+				time.Sleep(time.Millisecond) // until the pop waits
+				sent = time.Now()
+				return producer.push(ctx, i, 1)
+			})
+			popped, err := pop(groupCtx, p, "workers", 1, "")
+			received := time.Now()
+			if err := errors.Join(group.Wait(), err); err != nil {
+				return err
+			}
+			millis = append(millis, received.Sub(sent).Seconds()*1000)
+			if err := ack(ctx, p, popped); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return []row{
+		{Name: "push to delivery, p50", Value: percentile(millis, 50), Unit: "ms"},
+		{Name: "push to delivery, p99", Value: percentile(millis, 99), Unit: "ms"},
+	}, err
+}
