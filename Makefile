@@ -27,7 +27,7 @@ CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
-	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat mutation chaos sim fuzz
+	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat clients mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -87,8 +87,8 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make mutation" "make corruption" \
-		"make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
+	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make clients" "make mutation" \
+		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
 	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
@@ -123,6 +123,10 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 compat: .venv/compat ## read every format with DuckDB, ClickHouse, Polars, pandas, pyarrow and parquet-go
 	cd test && $(GO) test -count=1 -timeout 20m -v ./compat
 
+clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
+	cp test/clients/conftest.py bin/clients/source/tests/
+	cd test && $(GO) test -count=1 -timeout 20m -parallel 5 -v ./clients
+
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation
 
@@ -150,6 +154,15 @@ bin/minio-$(MINIO_VERSION)/bin/minio:
 bin/deploy-tools/ready: test/deploy/tools.txt
 	rm -rf $(@D)
 	micromamba create --yes --quiet --prefix "$(CURDIR)/$(@D)" --override-channels --channel conda-forge --file $<
+	touch $@
+
+bin/clients/ready: test/clients/requirements.txt test/clients/source.txt
+	rm -rf $(@D)
+	$(PYTHON) -m venv $(@D)/venv
+	$(@D)/venv/bin/pip install --quiet --retries 10 -r test/clients/requirements.txt
+	$(@D)/venv/bin/pip download --quiet --retries 10 --no-deps --no-build-isolation -d $(@D) -r test/clients/source.txt
+	mkdir $(@D)/source
+	tar -xzf $(@D)/queen_mq-*.tar.gz -C $(@D)/source --strip-components 1
 	touch $@
 
 # conda-forge has no promtool. Before Debian 13, it is part of the package prometheus.
