@@ -208,7 +208,8 @@ func cursorBytes(ctx context.Context, p *process, pprof string, s shape) (float6
 		return 0, err
 	}
 	for range s.partitions / perPop {
-		if _, err := pop(ctx, p, "cursors", perPop*s.perAppend, fmt.Sprint("autoAck=true&partitions=", perPop)); err != nil {
+		query := fmt.Sprint("autoAck=true&partitions=", perPop)
+		if _, err := pop(ctx, p, "cursors", perPop*s.perAppend, query); err != nil {
 			return 0, err
 		}
 	}
@@ -227,7 +228,13 @@ func scrape(ctx context.Context, url, prefix string) (float64, error) {
 	return strconv.ParseFloat(string(value), 64)
 }
 
-const idlePollCount = 1000
+const (
+	idlePollCount = 1000
+	idlePollsName = "1000 idle polls, "
+	// idlePollGap separates the starts of the polls, so that their commands could not share a few
+	// raft entries.
+	idlePollGap = time.Millisecond
+)
 
 // idlePolls measures what waiting pops add to single pushes, and to the raft log.
 func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error) {
@@ -236,21 +243,17 @@ func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error
 		if err := pollIdly(ctx, p, "wait=false"); err != nil { // creates the queues and groups
 			return err
 		}
-		logIndex := func() (float64, error) {
-			return scrape(ctx, p.url+"/metrics/prometheus", `queen_raft_index{kind="log"}`)
-		}
-		before, beforeErr := logIndex()
-		pollErr := pollIdly(ctx, p, "wait=true&timeout=1000")
-		after, afterErr := logIndex()
-		if err := errors.Join(beforeErr, pollErr, afterErr); err != nil {
+		logRow, err := idleLogRow(ctx, p)
+		if err != nil {
 			return err
 		}
 		pushCost := func() (float64, error) {
-			if err := sleep(ctx, time.Second/2); err != nil { // until the polls have begun or ended
+			if err := sleep(ctx, idlePollCount*idlePollGap*3/2); err != nil { // until the polls have begun or ended
 				return 0, err
 			}
 			producer := b.liveProducer(p)
-			return cpuPerCall(ctx, p, pushes, 1, func(ctx context.Context, i int) error { return producer.push(ctx, i, 1) })
+			push := func(ctx context.Context, i int) error { return producer.push(ctx, i, 1) }
+			return cpuPerCall(ctx, p, pushes, 1, push)
 		}
 		var without, with float64
 		for range rounds {
@@ -272,14 +275,31 @@ func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error
 			without += alone / rounds
 			with += polled / rounds
 		}
-		name := fmt.Sprintf("%d idle polls, ", idlePollCount)
-		rows = []row{
-			cpuRow(name+"push of 1", with).atMost(1.1, without, "no polls"),
-			row{Name: name + "raft log after them", Value: after, Unit: "entries"}.atMost(1, before, "before them"),
-		}
+		rows = []row{cpuRow(idlePollsName+"push of 1", with).atMost(1.1, without, "no polls"), logRow}
 		return nil
 	})
 	return rows, err
+}
+
+// idleLogRow compares the raft entries while polls begin, wait and time out with those in the same
+// time without polls. An idle broker writes ticks, so the two counts may differ by one.
+func idleLogRow(ctx context.Context, p *process) (row, error) {
+	entriesDuring := func(fn func() error) (float64, error) {
+		const metric = `queen_raft_index{kind="log"}`
+		before, beforeErr := scrape(ctx, p.url+"/metrics/prometheus", metric)
+		err := fn()
+		after, afterErr := scrape(ctx, p.url+"/metrics/prometheus", metric)
+		return after - before, errors.Join(beforeErr, err, afterErr)
+	}
+	begin := time.Now()
+	with, err := entriesDuring(func() error { return pollIdly(ctx, p, "wait=true&timeout=1000") })
+	if err != nil {
+		return row{}, err
+	}
+	elapsed := time.Since(begin)
+	ticks, err := entriesDuring(func() error { return sleep(ctx, elapsed) })
+	r := row{Name: idlePollsName + "raft log", Value: with, Unit: "entries"}
+	return r.atMost(1, ticks+1, "ticks without polls + 1"), err
 }
 
 // pollIdly runs idlePollCount pops at once that find nothing: half on queues of their own, and half
@@ -292,6 +312,7 @@ func pollIdly(ctx context.Context, p *process, query string) error {
 			path = liveQueue + "/partition/" + path
 		}
 		group.Go(func() error {
+			time.Sleep(time.Duration(i) * idlePollGap)
 			resp, err := request(ctx, http.MethodGet, popURL(p, path, "idle", query), nil, nil)
 			if len(resp) > 0 && err == nil {
 				err = fmt.Errorf("an idle poll returned %.300s", resp)
