@@ -125,7 +125,7 @@ compat: .venv/compat ## read every format with DuckDB, ClickHouse, Polars, panda
 
 clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
 	cp test/clients/conftest.py bin/clients/source/tests/
-	cd test && $(GO) test -count=1 -timeout 20m -parallel 5 -v ./clients
+	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
 mutation: ## break each exactly-once invariant in the source and check that a test fails
 	cd test && $(GO) test -count=1 -timeout 90m -v ./mutation

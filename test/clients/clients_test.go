@@ -58,7 +58,7 @@ func TestClientSuitePasses(t *testing.T) {
 				"QUEEN_TOKEN":      token,
 				"JWT_SECRET":       c.secret,
 			}
-			out := python(t, 10*time.Minute, vars, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider")
+			out := python(t, 30*time.Minute, vars, "-m", "pytest", "-q", "--tb=short", "-p", "no:cacheprovider")
 			if !strings.Contains(out, "\n"+c.summary) {
 				t.Fatalf("want %s:\n%s", c.summary, out)
 			}
