@@ -88,7 +88,8 @@ func (b *bench) withBroker(ctx context.Context, bin build, s settings, fn func(*
 	return fn(p)
 }
 
-// costs are the broker's CPU time in µs: for a push of pushBatch records, and for a pop and its ack.
+// costs are the broker's CPU time in µs: for a push of pushBatch records, and for a pop and its
+// ack.
 type costs struct{ push, pop float64 }
 
 // pushAndPop pushes all records of a shape, then pops and acks the oldest of its appends.

@@ -76,7 +76,8 @@ func main() {
 
 func parseOptions(args []string) (options, error) {
 	o := options{Settings: settings{}}
-	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume"}, slices.Sorted(maps.Keys(scenarios)))
+	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume"},
+		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")

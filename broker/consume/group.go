@@ -7,7 +7,7 @@ import (
 	"queen/internal/record"
 )
 
-// FromNow, as the start of a group, stands for the timestamp of the command.
+// FromNow stands for the timestamp of the command, as the start of a group.
 const FromNow = record.Micros(-1)
 
 // Subscription is what was decided when a group first met a queue.

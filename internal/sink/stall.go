@@ -10,8 +10,8 @@ import (
 // stallTimeout is how long a request may keep a window's memory from other sinks.
 const stallTimeout = 2 * time.Second
 
-// minSlowWait is how long a queue that has stalled once waits for the share of slow sinks, before it
-// tries outside of it again. The time doubles with each stall, up to maxSlowDoublings times.
+// minSlowWait is how long a queue that has stalled once waits for the share of slow sinks, before
+// it tries outside of it again. The time doubles with each stall, up to maxSlowDoublings times.
 const (
 	minSlowWait      = 10 * time.Second
 	maxSlowDoublings = 5
