@@ -1,6 +1,7 @@
 package mutation
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -80,11 +81,12 @@ func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 		sim := buildSimulation(t, "")
 		var tried []string
 		for _, m := range simulationTable {
-			if slices.Contains(tried, m.faults) {
+			setup := fmt.Sprint(m.faults, m.invariant == consumers)
+			if slices.Contains(tried, setup) {
 				continue
 			}
-			tried = append(tried, m.faults)
-			if out, err := runSimulation(sim, m.faults, "SEED=1"); err != nil ||
+			tried = append(tried, setup)
+			if out, err := runSimulation(sim, m, "SEED=1"); err != nil ||
 				!strings.Contains(out, "--- PASS: TestSim ") {
 				t.Errorf("%s: fails without any change: %v\n%s", m.faults, err, head(out))
 			}
@@ -103,7 +105,7 @@ func checkSimulationDetects(t *testing.T, m mutation) {
 	built := time.Now()
 	n, other := 0, "none failed"
 	for left := searchTime; left > 0; left = searchTime - time.Since(built) {
-		out, err := runSimulation(sim, m.faults, "SIM="+left.String())
+		out, err := runSimulation(sim, m, "SIM="+left.String())
 		n += strings.Count(out, "=== RUN   TestSim/")
 		if err == nil {
 			continue
@@ -144,7 +146,9 @@ func buildSimulation(t *testing.T, overlay string) (binary string) {
 }
 
 // runSimulation runs the simulation with setting (SEED or SIM) in its environment.
-func runSimulation(binary, faults, setting string) (string, error) {
+// Consumers take part only in their own mutations: with a broken clock, they could stop the nodes
+// before the expected check fails.
+func runSimulation(binary string, m mutation, setting string) (string, error) {
 	cmd := exec.Command(binary, "-test.v", "-test.run", "^TestSim$", "-test.timeout",
 		(searchTime + maxSeedTime).String())
 	for _, entry := range os.Environ() {
@@ -152,7 +156,7 @@ func runSimulation(binary, faults, setting string) (string, error) {
 			cmd.Env = append(cmd.Env, entry)
 		}
 	}
-	cmd.Env = append(cmd.Env, setting, "SIM_FAULTS="+faults)
+	cmd.Env = append(cmd.Env, setting, "SIM_FAULTS="+m.faults, fmt.Sprint("SIM_CONSUMERS=", m.invariant == consumers))
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

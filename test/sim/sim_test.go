@@ -20,8 +20,10 @@ var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
 
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. SEED selects a single
 // seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
-// inject (see faults.go); a kind that is listed twice is twice as likely.
+// inject (see faults.go); a kind that is listed twice is twice as likely. SIM_CONSUMERS=false leaves
+// out the consumers.
 func TestSim(t *testing.T) {
+	withConsumers := os.Getenv("SIM_CONSUMERS") != "false"
 	chosen, err := parseFaultMix(cmp.Or(os.Getenv("SIM_FAULTS"), defaultFaultMix))
 	if err != nil {
 		t.Fatal(err)
@@ -31,12 +33,12 @@ func TestSim(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		run(t, n, chosen, true)
+		run(t, n, chosen, withConsumers)
 		return
 	}
 	if os.Getenv("SIM") == "" {
 		for _, seed := range fixedSeeds {
-			run(t, seed, chosen, true)
+			run(t, seed, chosen, withConsumers)
 		}
 		return
 	}
@@ -48,7 +50,7 @@ func TestSim(t *testing.T) {
 	start, seeds := time.Now(), 0
 	total := map[string]int{}
 	for time.Since(start) < duration || seeds < 3 {
-		for kind, n := range run(t, first+uint64(seeds), chosen, true) {
+		for kind, n := range run(t, first+uint64(seeds), chosen, withConsumers) {
 			total[kind] += n
 		}
 		seeds++
