@@ -52,7 +52,7 @@ func writeFixture(t *testing.T, name string) {
 		}
 	}
 	live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
-	clock := &manualClock{now: time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)}
+	clock := &manualClock{start: time.Date(2026, 10, 2, 10, 0, 0, 0, time.UTC)}
 	opts := clock.options(t, live)
 	opts.SealBytes, opts.Rand = fixtureSealBytes, rand.NewChaCha8([32]byte{1})
 	b := startBroker(t, opts)
@@ -107,7 +107,7 @@ func secondRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 func pushRounds(t *testing.T, b *Broker, clock *manualClock, rounds int, serial *int) {
 	t.Helper()
 	for range rounds {
-		clock.now = clock.now.Add(1234567 * time.Microsecond)
+		clock.elapsed.Add(int64(1234567 * time.Microsecond))
 		pushEach(t, b, serial)
 		tenant, err := parseTenantID(record.DefaultTenant)
 		if err != nil {

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,13 +33,18 @@ const fixturesDir = "testdata/datadirs"
 var newFixtureName = flag.String("write", "", "write a data directory fixture with this name, such as v1-2762678")
 
 // manualClock is a fake wall clock, so that a dump does not depend on when the test runs.
-type manualClock struct{ now time.Time }
+type manualClock struct {
+	start   time.Time
+	elapsed atomic.Int64 // nanoseconds
+}
+
+func (c *manualClock) now() time.Time { return c.start.Add(time.Duration(c.elapsed.Load())) }
 
 func (c *manualClock) options(t testing.TB, dir string) Options {
-	startTime := c.now
+	startTime := c.now()
 	opts := diskOptions(t, dir)
-	opts.Now = func() time.Time { return c.now }
-	opts.Elapsed = func() time.Duration { return c.now.Sub(startTime) }
+	opts.Now = c.now
+	opts.Elapsed = func() time.Duration { return c.now().Sub(startTime) }
 	return opts
 }
 
@@ -87,7 +93,7 @@ func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
 
 // verifyFixture opens a directory whose log clock is at now, and compares its content.
 func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
-	clock := &manualClock{now: now.Time()}
+	clock := &manualClock{start: now.Time()}
 	b := startBroker(t, clock.options(t, dir))
 	first := dumpBroker(t, b)
 	requireSameDump(t, "after opening", first.text, want)
@@ -110,7 +116,7 @@ func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
 	// The TTL clock advances by at most a second per command. After this many commands, the entries
 	// with shortTTL have expired.
 	for range shortTTL/time.Second + 1 {
-		clock.now = clock.now.Add(time.Second)
+		clock.elapsed.Add(int64(time.Second))
 		if _, err := b.Propose(t.Context(), command.KindTick, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +126,7 @@ func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
 	for key, d := range first.entries {
 		if _, exists := left[key]; exists == (d.Expires <= now+record.Micros(shortTTL/time.Microsecond)) {
 			t.Errorf("entry %s expires at %d; exists at %s = %v",
-				key, d.Expires, record.MicrosOf(clock.now).ISO(), exists)
+				key, d.Expires, record.MicrosOf(clock.now()).ISO(), exists)
 		} else if !exists {
 			expired++
 		}
