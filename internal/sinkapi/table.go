@@ -1,0 +1,152 @@
+package sinkapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"queen/internal/record"
+)
+
+// TableNamespace is the Iceberg namespace of all tables of a tenant.
+const TableNamespace = "queen"
+
+// TableKeyPrefix, followed by the name of a table, is the KV key of its Table entry. The key has no
+// sink name, because the table's location has none.
+const TableKeyPrefix = "iceberg:"
+
+// maxTableStem is how many bytes of a queue's name appear in the name of its table.
+const maxTableStem = 100
+
+// TableName returns the name of a queue's Iceberg table, which consists of a-z, 0-9 and _, because
+// some readers fail on anything else. Such a name is kept unless it is long or contains "__". Any
+// other gets "__" and a hash, so that two queues never share a table.
+func TableName(queue string) string {
+	stem := strings.Map(func(r rune) rune {
+		switch {
+		case 'a' <= r && r <= 'z', '0' <= r && r <= '9':
+			return r
+		case 'A' <= r && r <= 'Z':
+			return r - 'A' + 'a'
+		}
+		return '_'
+	}, queue)
+	stem = stem[:min(len(stem), maxTableStem)]
+	if stem == queue && stem != "" && !strings.Contains(stem, "__") {
+		return stem
+	}
+	sum := sha256.Sum256([]byte(queue))
+	return fmt.Sprintf("%s__%x", stem, sum[:6])
+}
+
+// TableRoot returns the key, without a final slash, below which the metadata of a queue's table is.
+func TableRoot(prefix, tenant, queue string) string {
+	return prefix + "/_queen/iceberg/" + strings.ReplaceAll(tenant, "-", "_") + "/" + TableName(queue)
+}
+
+// Table is the KV entry of a queue's Iceberg table. It changes only by compare-and-set.
+type Table struct {
+	Queue    string `json:"queue"`
+	Location string `json:"location"` // s3://bucket/ and the TableRoot
+	// Published is the version that readers of the catalog see. Its Version is 0 if there is none.
+	Published TableVersion `json:"published"`
+	// LastVersion is the highest version number that was given out. None is given out twice.
+	LastVersion int64 `json:"lastVersion"`
+	// Intent fixes the content of version LastVersion, while that is being written.
+	Intent *TableIntent `json:"intent,omitempty"`
+	// DropBefore is the UTC date, as 2006-01-02, before which an operator wants no records.
+	DropBefore string `json:"dropBefore,omitempty"`
+}
+
+// TableVersion describes one version of a table. The counts cover all windows up to K.
+type TableVersion struct {
+	Version   int64         `json:"version"` // also the id and the sequence number of its snapshot
+	K         uint64        `json:"k"`       // the last window
+	End       record.Micros `json:"tEnd"`    // of the last window that had a manifest
+	Records   int64         `json:"records"`
+	Files     int64         `json:"files"`     // data objects
+	Bytes     int64         `json:"bytes"`     // of those
+	Manifests int64         `json:"manifests"` // Avro files in the manifest list
+	// ExcludedRecords are in windows that are not Parquet, or that span more than one UTC day.
+	ExcludedRecords int64 `json:"excludedRecords"`
+	// MissingWindows had no manifest in this bucket and prefix; their record count is unknown.
+	MissingWindows int64 `json:"missingWindows"`
+	// DroppedRecords are older than DroppedBefore, a UTC date or "".
+	DroppedRecords int64  `json:"droppedRecords"`
+	DroppedBefore  string `json:"droppedBefore,omitempty"`
+}
+
+// TableIntent says how the next version differs from the published one. It either adds the windows
+// From to To, counting earlier unpublished ones as missing, or drops the days before DropBefore.
+type TableIntent struct {
+	Writer     int    `json:"writer"` // the same writer produces the same bytes
+	From       uint64 `json:"from,omitempty"`
+	To         uint64 `json:"to,omitempty"`
+	DropBefore string `json:"dropBefore,omitempty"`
+}
+
+// ParseTable parses a Table entry.
+func ParseTable(value []byte) (Table, error) {
+	var t Table
+	if err := json.Unmarshal(value, &t); err != nil {
+		return Table{}, err
+	}
+	if t.Queue == "" || t.Location == "" {
+		return Table{}, errors.New("queue or location is missing")
+	}
+	return t, nil
+}
+
+// MetadataLocation returns the URL of the published version's metadata file.
+func (t Table) MetadataLocation() string {
+	return fmt.Sprintf("%s/metadata/v%d.metadata.json", t.Location, t.Published.Version)
+}
+
+// Errors of the functions that read or change tables.
+var (
+	// ErrNoTable means that a table does not exist, or has no published version yet.
+	ErrNoTable = errors.New("no such table")
+	// ErrNoIceberg means that this node runs no sink for the tenant that publishes tables.
+	ErrNoIceberg = errors.New("this node runs no sink that publishes Iceberg tables for the tenant: " +
+		"set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink")
+)
+
+// DropPath is the route that takes a DropRequest by POST.
+const DropPath = "/api/v1/system/s3/iceberg/drop"
+
+// DropRequest removes old days from Iceberg tables. It deletes no object, and can be repeated.
+type DropRequest struct {
+	Tenant string `json:"tenant,omitempty"` // a UUID; empty means the default tenant
+	Queue  string `json:"queue,omitempty"`  // empty means every table
+	Before string `json:"before"`           // the first UTC day that stays, as 2006-01-02; at most today
+	DryRun bool   `json:"dryRun"`
+}
+
+// DropResponse has the result for each table, sorted by table name.
+type DropResponse struct {
+	DryRun bool           `json:"dryRun"`
+	Tables []DroppedTable `json:"tables"`
+}
+
+// DroppedTable is the result for one table. Unless Error is set or it was a dry run, readers no
+// longer see the days.
+type DroppedTable struct {
+	Queue   string `json:"queue"`
+	Table   string `json:"table"`
+	Error   string `json:"error,omitempty"`
+	Records int64  `json:"records"` // dropped by this request
+}
+
+// Tables gives access to the Iceberg tables of all tenants. Each method may fail with ErrNoIceberg.
+type Tables interface {
+	// Tables returns the tables that have a published version, sorted by table name.
+	Tables(ctx context.Context, tenant string) ([]Table, error)
+	// LoadTable returns a table and the JSON of its published metadata, or ErrNoTable.
+	LoadTable(ctx context.Context, tenant, table string) (Table, []byte, error)
+	// DropDays carries out a request whose date is valid. It fails with ErrNoTable if the request
+	// names a queue without a table; other failures are in the response.
+	DropDays(ctx context.Context, tenant string, req DropRequest) (DropResponse, error)
+}
