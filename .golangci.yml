@@ -113,6 +113,12 @@ linters:
           allow: [queen/stages, queen/internal/record, queen/internal/sinkapi, queen/internal/retry]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
+        iceberg:
+          list-mode: lax
+          files: ["${base-path}/iceberg/**", "!$test"]
+          allow: [queen/internal/record, queen/internal/sinkapi]
+          deny:
+            - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         broker:
           list-mode: lax
           files: ["${base-path}/broker/**", "!$test"]

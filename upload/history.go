@@ -75,10 +75,22 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 		return nil, err
 	}
 	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant || m.Queue != h.Identity.Queue {
-		return nil, fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
-			h.manifestKey(last))
+		return nil, h.invalidManifest(last)
 	}
 	return m, nil
+}
+
+func (h History) invalidManifest(k uint64) error {
+	return fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
+		h.manifestKey(k))
+}
+
+// NextAfter returns the first window after k that has a manifest, or 0. It lists the bucket.
+func (h History) NextAfter(ctx context.Context, k uint64) (uint64, error) {
+	for later, err := range h.listManifests(ctx, k) {
+		return later, err
+	}
+	return 0, nil
 }
 
 // FirstEndingAfter returns the first manifest, without its objects, of a window that ends after ts.
@@ -103,12 +115,23 @@ func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint6
 // manifestsAfter yields numbers above k of windows that have a manifest, ending with the highest.
 func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
 	return func(yield func(uint64, error) bool) {
-		dir, _ := path.Split(h.manifestKey(k))
-		for object, err := range h.Client.List(ctx, dir, h.manifestKey(k)) {
+		for later, err := range h.listManifests(ctx, k) {
 			if s3client.IsRejected(err) {
 				h.probeAfter(ctx, k, yield)
 				return
 			}
+			if !yield(later, err) {
+				return
+			}
+		}
+	}
+}
+
+// listManifests yields the numbers above k of all windows that have a manifest, in order.
+func (h History) listManifests(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
+	return func(yield func(uint64, error) bool) {
+		dir, _ := path.Split(h.manifestKey(k))
+		for object, err := range h.Client.List(ctx, dir, h.manifestKey(k)) {
 			var n uint64
 			_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // another kind of key leaves 0
 			if (err != nil || n > k && object.Key == h.manifestKey(n)) && !yield(n, err) {

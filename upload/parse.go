@@ -41,17 +41,7 @@ func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
 	for p.more('{', ']') {
 		visit(p.object())
 	}
-	p.literal(`],"records":`)
-	m.Records = p.integer()
-	p.literal(`,"bytes":`)
-	m.Bytes = p.integer()
-	p.literal(`,"partitions":`)
-	m.Partitions = int(p.integer())
-	if p.accept(`,"minTs":`) {
-		m.MinTS = new(record.Micros(p.integer()))
-		p.literal(`,"maxTs":`)
-		m.MaxTS = new(record.Micros(p.integer()))
-	}
+	p.totals(m)
 	p.literal(`,"lost":[`)
 	for begin := p.offset; p.more('{', ']') && p.offset-begin < maxLost; {
 		m.Lost = append(m.Lost, p.lost())
@@ -102,6 +92,21 @@ func (p *manifestParser) head(m *Manifest) {
 		*f.into = p.text()
 	}
 	p.literal(`,"objects":[`)
+}
+
+// totals reads what comes between the objects and `lost`.
+func (p *manifestParser) totals(m *Manifest) {
+	p.literal(`],"records":`)
+	m.Records = p.integer()
+	p.literal(`,"bytes":`)
+	m.Bytes = p.integer()
+	p.literal(`,"partitions":`)
+	m.Partitions = int(p.integer())
+	if p.accept(`,"minTs":`) {
+		m.MinTS = new(record.Micros(p.integer()))
+		p.literal(`,"maxTs":`)
+		m.MaxTS = new(record.Micros(p.integer()))
+	}
 }
 
 func (p *manifestParser) object() (o Object) {

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -19,26 +21,62 @@ func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string
 	if s.opts.Resume == nil {
 		return newError(codeBadRequest, "this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true")
 	}
-	body, err := s.readBody(w, r)
+	var req sinkapi.ResumeRequest
+	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
 	if err != nil {
 		return err
 	}
-	var req sinkapi.ResumeRequest
-	decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
-	decoder.DisallowUnknownFields() // a misspelled dryRun must not become a real run
-	if err := decoder.Decode(&req); err != nil {
-		return badBody(err)
-	}
-	if r.URL.RawQuery != "" {
-		return newError(codeBadRequest, "this route takes no query parameters: put queue and dryRun in the body")
-	}
-	tenant, ok := parseUUID([]byte(cmp.Or(req.Tenant, record.DefaultTenant)))
-	if !ok {
-		return newError(codeBadRequest, fmt.Sprintf("tenant %q is not a UUID", req.Tenant))
-	}
-	resp, err := s.opts.Resume(r.Context(), uuid.UUID(tenant).String(), req)
+	resp, err := s.opts.Resume(r.Context(), tenant, req)
 	if err != nil {
 		return newError(codeBadRequest, err.Error())
 	}
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// handleDropDays serves POST /api/v1/system/s3/iceberg/drop.
+func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if s.opts.Tables == nil {
+		return newError(codeBadRequest, sinkapi.ErrNoIceberg.Error())
+	}
+	var req sinkapi.DropRequest
+	tenant, err := s.readSinkRequest(w, r, &req, &req.Tenant)
+	if err != nil {
+		return err
+	}
+	if before, err := time.Parse(time.DateOnly, req.Before); err != nil {
+		return newError(codeBadRequest, fmt.Sprintf("before is %.64q, which is not a date like 2026-01-31", req.Before))
+	} else if before.After(s.opts.Now()) {
+		return newError(codeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
+			"the table would stay empty until then", req.Before))
+	}
+	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
+	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
+		return newError(codeBadRequest, err.Error())
+	}
+	if err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// readSinkRequest decodes the body into req, and returns the UUID of the tenant that its field
+// tenant names.
+func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any, tenant *string) (string, error) {
+	body, err := s.readBody(w, r)
+	if err != nil {
+		return "", err
+	}
+	decoder := json.NewDecoder(io.LimitReader(bytes.NewReader(body), maxChangeBody))
+	decoder.DisallowUnknownFields() // a misspelled dryRun must not become a real run
+	if err := decoder.Decode(req); err != nil {
+		return "", badBody(err)
+	}
+	if r.URL.RawQuery != "" {
+		return "", newError(codeBadRequest, "this route takes no query parameters: put queue and dryRun in the body")
+	}
+	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
+	if !ok {
+		return "", newError(codeBadRequest, fmt.Sprintf("tenant %q is not a UUID", *tenant))
+	}
+	return uuid.UUID(id).String(), nil
 }

@@ -80,6 +80,7 @@ func Routes() []Route {
 		{"DELETE", membershipPath + "/members/:id", AccessAdmin, ScopeNode, formatStandard,
 			(*server).handleRemoveMember},
 		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
+		{"POST", sinkapi.DropPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleDropDays},
 		{"GET", "/health", AccessPublic, ScopeTenant, formatStandard, (*server).handleHealth},
 		{"GET", "/livez", AccessPublic, ScopeTenant, formatStandard, (*server).handleLiveness},
 		{"GET", "/status", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleStatus},

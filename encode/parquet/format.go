@@ -27,7 +27,7 @@ const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding or the footer change.
-const layoutVersion = "parquet/1"
+const layoutVersion = "parquet/2"
 
 // writerID names the build family in manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "

@@ -54,7 +54,8 @@ const (
 	payloadColumn
 )
 
-// recordSchema returns the schema, message queen_record.
+// recordSchema returns the schema, message queen_record. The field ids are those of the Iceberg
+// table.
 func recordSchema() (*schema.GroupNode, error) {
 	text := schema.StringLogicalType{}
 	fields := make(schema.FieldList, payloadColumn+1)
@@ -71,7 +72,7 @@ func recordSchema() (*schema.GroupNode, error) {
 			parquet.Repetitions.Required},
 		{"payload", text, parquet.Types.ByteArray, parquet.Repetitions.Optional},
 	} {
-		node, err := schema.NewPrimitiveNodeLogical(c.name, c.repeated, c.logical, c.physical, 0, -1)
+		node, err := schema.NewPrimitiveNodeLogical(c.name, c.repeated, c.logical, c.physical, 0, int32(i+1))
 		if err != nil {
 			return nil, err
 		}

@@ -84,6 +84,7 @@ type Sink struct {
 
 	Format, Compression, ParquetCodec, Layout, Align, Start string
 	CompressionLevel                                        int // 0 = the codec's default
+	Iceberg                                                 bool
 
 	TargetBytes        int64 // QUEEN_S3_TARGET_MB in bytes
 	MaxWindow          time.Duration
@@ -95,7 +96,7 @@ type Sink struct {
 	MultipartThreshold int64 // bytes
 	CheckpointEvery    int
 	Instance           string // with /node-<id> as in contract 4.9
-	CrashAt            string // never, after_intent, mid_upload, after_upload, before_commit, after_commit
+	CrashAt            string // never, or the name of a crash point
 	Threads            int
 	ShutdownGrace      time.Duration
 

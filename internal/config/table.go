@@ -390,6 +390,12 @@ func outputSettings() []Setting {
 			field:   func(c *Config) any { return &c.Sink.Align },
 		},
 		{
+			Env: "QUEEN_S3_ICEBERG", Scope: PerSink, Kind: Boolean, Default: "false",
+			Purpose: "whether to publish each queue as an Apache Iceberg table; " +
+				"this needs the format parquet, and the alignment hour or day",
+			parse: parseIceberg,
+		},
+		{
 			Env: "QUEEN_S3_START", Scope: PerSink, Kind: Choice, Default: "latest", Noun: "start",
 			Options: []Option{
 				{
@@ -479,6 +485,10 @@ func nodeSettings() []Setting {
 				{Value: "after_upload", Description: "is after the manifest"},
 				{Value: "before_commit", Description: "is before the pointer moves"},
 				{Value: "after_commit", Description: "is right after it moved"},
+				{Value: "after_iceberg_manifest", Description: "is after an Iceberg manifest file"},
+				{Value: "after_iceberg_list", Description: "is after the manifest list"},
+				{Value: "after_iceberg_metadata", Description: "is after the metadata file"},
+				{Value: "after_iceberg_hint", Description: "is after the version hint"},
 			},
 			Purpose: "where the broker aborts itself; for crash tests only",
 			field:   func(c *Config) any { return &c.Sink.CrashAt },

@@ -192,6 +192,21 @@ func parsePrefix(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
+// parseIceberg relies on the order of the table: the format and the alignment are already set.
+func parseIceberg(s *Setting, c *Config, _ environment, v string) (err error) {
+	switch c.Sink.Iceberg, err = s.parseBool(v); {
+	case err != nil || !c.Sink.Iceberg:
+		return err
+	case c.Sink.Format != "parquet":
+		return fmt.Errorf("%s=%s needs Parquet objects, but the format is %s: set QUEEN_S3_FORMAT=parquet",
+			s.Env, oneLine(v), c.Sink.Format)
+	case c.Sink.Align == "none":
+		return fmt.Errorf("%s=%s needs windows that stay within a day, but the alignment is none: "+
+			"set QUEEN_S3_ALIGN to hour or day", s.Env, oneLine(v))
+	}
+	return nil
+}
+
 func parseSinkName(s *Setting, c *Config, _ environment, v string) error {
 	bad := strings.ContainsFunc(v, func(r rune) bool { return r > 0x7f || !strings.ContainsRune(nameChars, r) })
 	if bad || len(v) > 64 {

@@ -235,6 +235,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 	if n.sink != nil {
 		o.Status = func(tenant string) any { return n.sink.Status(tenant) }
 		o.Resume = n.sink.Resume
+		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
 	o.Gatherers = append(o.Gatherers, n.logMetrics())

@@ -29,13 +29,15 @@ const (
 // output is where and how a sink writes windows. Only slowQueues ever changes.
 type output struct {
 	*env
-	client *s3client.Client
-	bucket *bucketMonitor
-	spec   commit.OutputSpec
-	format encode.Format
-	plan   memoryPlan // of a large window in that format
-	key    string     // see Options.Key
-	abort  func()     // see Options.Abort
+	client   *s3client.Client
+	bucket   *bucketMonitor
+	applied  sinkapi.LocalKV
+	reporter *status.Reporter
+	spec     commit.OutputSpec
+	format   encode.Format
+	plan     memoryPlan // of a large window in that format
+	key      string     // see Options.Key
+	abort    func()     // see Options.Abort
 
 	slowQueues atomic.Int32 // see stallWatch
 }
@@ -60,10 +62,12 @@ func newOutput(
 			Writer:      format.Writer(),
 			Encoder:     format.Encoder(),
 		},
-		format: format,
-		plan:   env.shared.planFor(cfg, format, cfg.FetchConcurrency),
-		key:    opts.Key,
-		abort:  opts.Abort,
+		applied:  opts.Applied,
+		reporter: reporter,
+		format:   format,
+		plan:     env.shared.planFor(cfg, format, cfg.FetchConcurrency),
+		key:      opts.Key,
+		abort:    opts.Abort,
 	}
 	var err error
 	o.client, err = s3client.New(s3client.Options{

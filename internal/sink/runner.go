@@ -31,6 +31,7 @@ type queueRunner struct {
 	leases    leaseManager
 	discovery *source.Discovery
 	names     *caseIndex
+	table     *tableRunner // nil without Iceberg
 
 	// Used only by Run.
 	claimedBefore  bool // a claim has had a response
@@ -125,7 +126,9 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if !q.historyChecked {
 			err = q.out.checkHistory(ctx, cur.committed())
-			q.historyChecked = err == nil
+			if q.historyChecked = err == nil; q.historyChecked {
+				q.table.wake() // an earlier owner may have left windows unpublished
+			}
 		}
 		return err
 	})
@@ -423,6 +426,7 @@ func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	}
 	q.mu.Unlock()
 	q.status.WindowCommitted(c)
+	q.table.wake()
 }
 
 func (q *queueRunner) onClaimGranted() {
@@ -535,7 +539,7 @@ func (q *queueRunner) onShutdown() {
 func (q *queueRunner) tryRemove() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.task.Active() || q.cursor.valid() || q.lease.Held() {
+	if q.task.Active() || q.cursor.valid() || q.lease.Held() || !q.table.tryRemove() {
 		return false
 	}
 	q.task.Remove()
@@ -567,6 +571,9 @@ func (q *queueRunner) Progress() status.Progress {
 	progress.Partitions = int(q.out.partitions.Load())
 	return progress
 }
+
+// Table implements status.Source.
+func (q *queueRunner) Table() *status.TableProgress { return q.table.progress() }
 
 // UnreportedLosses implements status.Source.
 func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name) }

@@ -72,6 +72,9 @@ type Sink struct {
 	leases    *leaseKeeper
 	placer    *placer
 
+	tableWorkers int
+	tablePool    *scheduler.Pool
+
 	cancelWork    context.CancelCauseFunc // cancels the queues only; set before running
 	running       atomic.Bool
 	reachedBucket atomic.Bool
@@ -130,6 +133,8 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		done:   make(chan struct{}),
 		stuck:  make(chan struct{}),
 	}
+	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
+	s.tablePool = scheduler.NewPool(s.tableWorkers, lifecycle.abortOnPanic)
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
 	if err != nil {
 		return nil, err
@@ -247,12 +252,17 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	start(keeping, &keepers, "presence", s.placer.heartbeatLoop)
 	start(keeping, &keepers, "bucket", s.output.bucket.run)
 
+	publishing, stopPublishing := context.WithCancel(work)
+	defer stopPublishing()
+	s.tablePool.Open(publishing)
+
 	for _, q := range s.queues.all() {
 		q.wake()
 	}
 	<-serving.Done()
 	loops.Wait()
 	s.drainQueues()
+	s.drainTables(stopPublishing)
 	stopKeepers()
 	keepers.Wait()
 
@@ -289,6 +299,10 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	q.status = s.reporter.NewQueue(name, q)
 	q.out = &queueOutput{output: s.output, name: name, lease: lease, status: q.status}
 	q.task = s.pool.NewTask(name, q, &q.mu)
+	if s.cfg.Iceberg {
+		q.table = &tableRunner{out: q.out}
+		q.table.task = s.tablePool.NewTask(name, q.table, &q.table.mu)
+	}
 	s.queues.add(q)
 	return q, nil
 }

@@ -42,6 +42,12 @@ func TableName(queue string) string {
 	return fmt.Sprintf("%s__%x", stem, sum[:6])
 }
 
+// IsTableName reports whether name has the length and the characters of a result of TableName.
+func IsTableName(name string) bool {
+	return name != "" && len(name) <= maxTableStem+len("__")+12 &&
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
+}
+
 // TableRoot returns the key, without a final slash, below which the metadata of a queue's table is.
 func TableRoot(prefix, tenant, queue string) string {
 	return prefix + "/_queen/iceberg/" + strings.ReplaceAll(tenant, "-", "_") + "/" + TableName(queue)

@@ -16,11 +16,16 @@ import (
 // resumes with a range request, provided that the last response made progress. A long audit thus
 // survives dropped connections. Use IsNotFound to detect a missing object.
 func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
-	first, err := c.openAt(ctx, key, 0, nil)
+	return c.OpenAt(ctx, key, 0)
+}
+
+// OpenAt is like Open, but starts at an offset, which must be less than the object's size.
+func (c *Client) OpenAt(ctx context.Context, key string, offset int64) (io.ReadCloser, error) {
+	first, err := c.openAt(ctx, key, offset, nil)
 	if err != nil {
 		return nil, err
 	}
-	return &objectReader{client: c, ctx: ctx, key: key, body: first}, nil
+	return &objectReader{client: c, ctx: ctx, key: key, body: first, offset: offset}, nil
 }
 
 // objectReader reads an object across one or more responses.
@@ -29,7 +34,7 @@ type objectReader struct {
 	ctx    context.Context
 	key    string
 	body   *responseBody // the response that is being read
-	offset int64         // bytes of the object that were read
+	offset int64         // in the object
 }
 
 func (r *objectReader) Read(p []byte) (int, error) {

@@ -20,8 +20,8 @@ type family struct {
 // tenant has no such label.
 const tenantLabel = "tenant"
 
-// families are the 15 metrics of contract S12 and those about health, in the order in which a
-// scrape has them.
+// families are the 15 metrics of contract S12 and those about health and Iceberg tables, in the
+// order in which a scrape has them.
 func families() []family {
 	const (
 		counter, gauge, histogram = dto.MetricType_COUNTER, dto.MetricType_GAUGE, dto.MetricType_HISTOGRAM
@@ -52,6 +52,11 @@ func families() []family {
 		{"queen_s3_queue_healthy", gauge, queue, nil, "0 if the queue is not being mirrored or lags too far"},
 		{"queen_s3_queue_missing", gauge, queue, nil, "1 if the settings name the queue and it does not exist"},
 		{"queen_s3_settings_applied", gauge, nil, nil, "0 if the latest settings of a tenant's sink are unusable"},
+		{"queen_s3_iceberg_lag_seconds", gauge, queue, nil, "how long the Iceberg table has been behind the lake"},
+		{"queen_s3_iceberg_lag_windows", gauge, queue, nil, "committed windows that are not in the Iceberg table yet"},
+		{"queen_s3_iceberg_failing", gauge, queue, nil, "1 if the last attempt to publish the Iceberg table failed"},
+		{"queen_s3_iceberg_excluded_records", gauge, queue, nil, "records that cannot be in the Iceberg table"},
+		{"queen_s3_iceberg_missing_windows", gauge, queue, nil, "windows without a manifest, which the table lacks"},
 	}
 }
 

@@ -49,6 +49,8 @@ type queueMetrics struct {
 	healthy, queueHealthy, missing         *prometheus.Desc
 	windows, records, bytes, lost, fetches *prometheus.Desc
 	lag, partitions, checkpoint            *prometheus.Desc
+	tableLag, tableWindows, tableFailing   *prometheus.Desc
+	tableExcluded, tableMissing            *prometheus.Desc
 }
 
 var _ prometheus.Collector = (*queueMetrics)(nil)
@@ -67,6 +69,12 @@ func newQueueMetrics(r *Reporter) *queueMetrics {
 		lag:          desc("queen_s3_lag_seconds"),
 		partitions:   desc("queen_s3_discovery_partitions"),
 		checkpoint:   desc("queen_s3_checkpoint_age_windows"),
+
+		tableLag:      desc("queen_s3_iceberg_lag_seconds"),
+		tableWindows:  desc("queen_s3_iceberg_lag_windows"),
+		tableFailing:  desc("queen_s3_iceberg_failing"),
+		tableExcluded: desc("queen_s3_iceberg_excluded_records"),
+		tableMissing:  desc("queen_s3_iceberg_missing_windows"),
 	}
 }
 
@@ -75,6 +83,7 @@ func (g *queueMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		g.windows, g.records, g.bytes, g.lost, g.fetches, g.lag, g.partitions, g.checkpoint,
 		g.healthy, g.queueHealthy, g.missing,
+		g.tableLag, g.tableWindows, g.tableFailing, g.tableExcluded, g.tableMissing,
 	} {
 		ch <- d
 	}
@@ -100,6 +109,13 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 			gauge(g.lag, *q.LagSeconds, q.Name)
 		} else if !healthy && !q.State.exempt() { // an estimate, so that an alert on the lag still fires
 			gauge(g.lag, seconds(health.staleness(q)), q.Name)
+		}
+		if table := queue.tableReport(q.owned, q.K); table != nil {
+			gauge(g.tableLag, table.LagSeconds, q.Name)
+			gauge(g.tableWindows, float64(table.LagWindows), q.Name)
+			gauge(g.tableFailing, oneIf(table.LastError != ""), q.Name)
+			gauge(g.tableExcluded, float64(table.ExcludedRecords), q.Name)
+			gauge(g.tableMissing, float64(table.MissingWindows), q.Name)
 		}
 		if !q.hasGauges() {
 			continue

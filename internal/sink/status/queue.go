@@ -47,6 +47,8 @@ type Source interface {
 	Progress() Progress
 	// UnreportedLosses returns the number of lost records that no committed window lists yet.
 	UnreportedLosses() int64
+	// Table returns nil if the sink publishes no Iceberg tables.
+	Table() *TableProgress
 }
 
 // Progress is the result of polling a Source.

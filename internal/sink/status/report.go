@@ -83,23 +83,24 @@ type Placement struct {
 
 // QueueReport describes one queue. The counts are those of this process.
 type QueueReport struct {
-	BufferedBytes    int64      `json:"bufferedBytes"` // in the open window, uncompressed
-	Bytes            int64      `json:"bytes"`         // in committed objects, compressed
-	CompleteThrough  NullString `json:"completeThrough"`
-	HeldBy           NullString `json:"heldBy"`     // the owner, if it is another node
-	K                uint64     `json:"k"`          // the last committed window
-	LagSeconds       *float64   `json:"lagSeconds"` // safeTime minus completeThrough
-	LastError        *LastError `json:"lastError"`
-	Name             string     `json:"name"`
-	OwnedHere        bool       `json:"ownedHere"`
-	Partitions       int        `json:"partitions"`
-	Records          int64      `json:"records"`
-	RecordsLost      int64      `json:"recordsLost"`
-	Redo             bool       `json:"redo"`
-	SafeTime         NullString `json:"safeTime"`
-	State            State      `json:"state"`
-	TEnd             NullString `json:"tEnd"` // the end of window K
-	WindowsCommitted int64      `json:"windowsCommitted"`
+	BufferedBytes    int64        `json:"bufferedBytes"` // in the open window, uncompressed
+	Bytes            int64        `json:"bytes"`         // in committed objects, compressed
+	CompleteThrough  NullString   `json:"completeThrough"`
+	HeldBy           NullString   `json:"heldBy"`            // the owner, if it is another node
+	Iceberg          *TableReport `json:"iceberg,omitempty"` // if this node publishes the queue's table
+	K                uint64       `json:"k"`                 // the last committed window
+	LagSeconds       *float64     `json:"lagSeconds"`        // safeTime minus completeThrough
+	LastError        *LastError   `json:"lastError"`
+	Name             string       `json:"name"`
+	OwnedHere        bool         `json:"ownedHere"`
+	Partitions       int          `json:"partitions"`
+	Records          int64        `json:"records"`
+	RecordsLost      int64        `json:"recordsLost"`
+	Redo             bool         `json:"redo"`
+	SafeTime         NullString   `json:"safeTime"`
+	State            State        `json:"state"`
+	TEnd             NullString   `json:"tEnd"` // the end of window K
+	WindowsCommitted int64        `json:"windowsCommitted"`
 }
 
 // LastError is the most recent error of a queue. It stays after the queue has recovered, unless a
@@ -165,6 +166,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	health := r.newHealthCheck()
 	for queue := range r.opts.Queues {
 		q := queue.snapshot()
+		q.Iceberg = queue.tableReport(q.owned, q.K)
 		sink.Queues = append(sink.Queues, q.QueueReport)
 		if q.OwnedHere {
 			sink.Placement.Held++

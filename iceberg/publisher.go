@@ -1,0 +1,391 @@
+package iceberg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"queen/internal/sinkapi"
+)
+
+// maxWindows limits how many windows one version adds.
+const maxWindows = 256
+
+// Publisher moves the table of one queue towards its commit pointer. It keeps no state: each step
+// starts from the KV entries and the bucket.
+//
+// Invariants:
+//
+//  1. A version is written only after the table's entry has given its number to an intent. No
+//     number is given out twice, so all who write a key write the same bytes.
+//  2. The entry changes only by compare-and-set on the version at which it was read. This fences a
+//     publisher that is out of date, so several may run at once, on any nodes.
+//  3. An intent names only committed windows, and starts after the last published one.
+//  4. The entry publishes a version after all its files and the hint are written.
+//
+// Only the hint is ever overwritten with other bytes. A late PUT can set it back to an older
+// version, which is complete too; the next step corrects it.
+type Publisher struct {
+	Table      Table
+	Lake       Lake
+	KV         sinkapi.KV
+	PointerKey string // of the queue's commit pointer
+	// WithMemory calls fn while bytes are reserved for it.
+	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
+	// Hook is called after each PUT of a version, with the name of a crash point.
+	Hook func(point string)
+	// Notice is called when the table is not simply continued, with a message for the log.
+	Notice func(message string)
+}
+
+// state is the KV entries of a queue, as read at one time.
+type state struct {
+	sinkapi.Table
+	entryVersion uint64          // 0 if the table has no entry
+	pointer      sinkapi.Pointer // K is 0 if no window is committed
+}
+
+// errConflict means that another publisher has changed the entry.
+var errConflict = errors.New("the entry has changed")
+
+// EntryKey returns the KV key of the table's entry.
+func (t Table) EntryKey() string { return sinkapi.TableKeyPrefix + sinkapi.TableName(t.Queue) }
+
+// Step publishes at most one version. It reports whether the table has caught up with the commit
+// pointer as it was at the start; otherwise Step should be called again.
+func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
+	s, err := p.load(ctx)
+	if err != nil {
+		return false, err
+	}
+	if s.pointer.K == 0 {
+		return true, nil
+	}
+	if s.Location != p.Table.Location() { // the first version, or another bucket or prefix
+		s.Location = p.Table.Location()
+		s.reset()
+	}
+	if err = p.step(ctx, s); errors.Is(err, errConflict) {
+		return false, nil
+	}
+	return err == nil && s.Published.K == s.pointer.K && s.Intent == nil && !s.dropPending(), err
+}
+
+// DropDays removes the days before a date from the table, and returns how many records they had.
+// The date is recorded first, so the queue's owner finishes a call that fails later.
+func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (records int64, err error) {
+	var first *state
+	for {
+		s, err := p.load(ctx)
+		switch {
+		case err != nil:
+			return 0, err
+		case s.Location != p.Table.Location():
+			return 0, fmt.Errorf("the table is at %q, which is not where this sink writes", s.Location)
+		case first == nil:
+			first = new(*s)
+		}
+		switch {
+		case s.Published.DroppedBefore >= date:
+			return max(0, s.Published.DroppedRecords-first.Published.DroppedRecords), nil
+		case dryRun:
+			return p.countBefore(ctx, s.Published, date)
+		case s.DropBefore < date:
+			s.DropBefore = date
+			err = p.store(ctx, s)
+		default:
+			err = p.step(ctx, s)
+		}
+		if err != nil && !errors.Is(err, errConflict) {
+			return 0, err
+		}
+	}
+}
+
+// countBefore returns how many records of a version are older than a date.
+func (p *Publisher) countBefore(ctx context.Context, v sinkapi.TableVersion, date string) (records int64, err error) {
+	err = p.WithMemory(ctx, versionMemory(v), func(ctx context.Context) error {
+		w := versionWriter{table: p.Table, lake: readOnly{p.Lake}, hook: func(string) {}, base: v}
+		next, err := w.write(ctx, v.Version+1, sinkapi.TableIntent{DropBefore: date}, nil)
+		records = v.Records - next.Records
+		return err
+	})
+	return records, err
+}
+
+// readOnly discards what is written.
+type readOnly struct{ Lake }
+
+func (readOnly) Put(context.Context, string, string, []byte) error { return nil }
+
+func (s *state) dropPending() bool { return s.DropBefore > s.Published.DroppedBefore }
+
+// reset starts the table again from its first window. Days that were dropped stay out.
+func (s *state) reset() {
+	s.Published = sinkapi.TableVersion{DroppedBefore: max(s.DropBefore, s.Published.DroppedBefore)}
+	s.Intent = nil
+}
+
+// step makes one change to the table, if one is needed, and updates s.
+func (p *Publisher) step(ctx context.Context, s *state) error {
+	hint, err := p.readHint(ctx)
+	if err != nil {
+		return err
+	}
+	newest, err := p.findNewest(ctx, max(hint, s.LastVersion))
+	switch {
+	case err != nil:
+		return err
+	case newest > s.LastVersion:
+		return p.adopt(ctx, s, newest)
+	case s.Intent != nil && s.Intent.Writer != writer:
+		s.Intent = nil
+		return p.store(ctx, s)
+	case s.Intent != nil || s.dropPending() || s.Published.K < s.pointer.K:
+		return p.WithMemory(ctx, versionMemory(s.Published), func(ctx context.Context) error {
+			return p.publish(ctx, s)
+		})
+	case s.Published.K > s.pointer.K || s.Published.End != s.pointer.End:
+		if rebuilt, err := p.checkLastWindow(ctx, s); rebuilt || err != nil {
+			return err
+		}
+	}
+	if hint >= s.Published.Version {
+		return nil
+	}
+	switch _, found, err := p.Lake.Get(ctx, p.Table.MetadataKey(s.Published.Version)); {
+	case err != nil:
+		return err
+	case !found:
+		return p.rebuild(ctx, s, "its metadata file is missing")
+	}
+	return p.writeHint(ctx, s.Published.Version)
+}
+
+// publish writes the version of the open intent, or of a new one.
+func (p *Publisher) publish(ctx context.Context, s *state) error {
+	var windows []*Window
+	var err error
+	if s.Intent == nil {
+		windows, err = p.plan(ctx, s)
+	} else {
+		windows, err = p.redo(ctx, s)
+	}
+	if err != nil || s.Intent == nil {
+		return err
+	}
+	w := versionWriter{table: p.Table, lake: p.Lake, hook: p.Hook, base: s.Published}
+	next, err := w.write(ctx, s.LastVersion, *s.Intent, windows)
+	if errors.Is(err, errFileMissing) {
+		return p.rebuild(ctx, s, err.Error())
+	}
+	if err != nil {
+		return err
+	}
+	if err := p.writeHint(ctx, next.Version); err != nil {
+		return err
+	}
+	p.Hook("after_iceberg_hint")
+	s.Published = next
+	s.Intent = nil
+	return p.store(ctx, s)
+}
+
+// plan records the next intent and returns its windows. It leaves s without an intent if the table
+// has to be built again.
+func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
+	in := sinkapi.TableIntent{Writer: writer}
+	if s.dropPending() {
+		in.DropBefore = s.DropBefore
+	} else {
+		if in.From, windows, err = p.readUnpublished(ctx, s.Published.K, s.pointer.K); err != nil {
+			return nil, err
+		}
+		in.To = in.From + uint64(len(windows)) - 1
+		if len(windows) == 0 || windows[0].Start != s.Published.End {
+			if rebuilt, err := p.checkLastWindow(ctx, s); rebuilt || err != nil {
+				return nil, err
+			}
+		}
+	}
+	s.LastVersion++
+	s.Intent = &in
+	return windows, p.store(ctx, s)
+}
+
+// readUnpublished returns the first run of windows after k, up to last, that have manifests, and
+// the number of its first window. If none has a manifest, that number is last+1.
+func (p *Publisher) readUnpublished(ctx context.Context, k, last uint64) (uint64, []*Window, error) {
+	windows, err := p.readWindows(ctx, k+1, last)
+	if err != nil || len(windows) > 0 {
+		return k + 1, windows, err
+	}
+	next, err := p.Lake.NextWindow(ctx, k+1)
+	if err != nil || next == 0 || next > last {
+		return last + 1, nil, err
+	}
+	windows, err = p.readWindows(ctx, next, last)
+	return next, windows, err
+}
+
+// redo returns the windows of the open intent. If a manifest has been deleted since, the same bytes
+// cannot be written again, and it abandons the intent.
+func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
+	in := s.Intent
+	if in.DropBefore != "" {
+		return nil, nil
+	}
+	windows, err := p.readWindows(ctx, in.From, in.To)
+	if err != nil || in.From+uint64(len(windows)) > in.To {
+		return windows, err
+	}
+	s.Intent = nil
+	return nil, p.store(ctx, s)
+}
+
+// readWindows reads the windows from first on. It stops after last, before one without a manifest,
+// or when they are enough for one version.
+func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Window, error) {
+	var windows []*Window
+	var memory int64
+	for k := first; k <= last && len(windows) < maxWindows && memory < MaxWindowMemory; k++ {
+		window, err := p.Lake.Window(ctx, k)
+		if window == nil || err != nil {
+			return windows, err
+		}
+		windows = append(windows, window)
+		memory += window.Memory
+	}
+	return windows, nil
+}
+
+// checkLastWindow builds the table again if its last window is no longer the lake's. That happens
+// if an operator has removed the windows that a restored broker did not know.
+func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool, err error) {
+	if s.Published.K == 0 {
+		return false, nil
+	}
+	ahead := s.Published.K > s.pointer.K
+	switch last, err := p.Lake.Window(ctx, s.Published.K); {
+	case err != nil:
+		return false, err
+	case last == nil && ahead, last != nil && last.End != s.Published.End:
+		return true, p.rebuild(ctx, s, fmt.Sprintf("window %d has been removed or replaced", s.Published.K))
+	case ahead:
+		return false, fmt.Errorf("the table has windows up to %d, but this broker has committed only %d: "+
+			"run `queen lake resume`", s.Published.K, s.pointer.K)
+	}
+	return false, nil
+}
+
+func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error {
+	s.reset()
+	if err := p.store(ctx, s); err != nil {
+		return err
+	}
+	p.Notice("building the table again from the windows: " + reason)
+	return nil
+}
+
+// findNewest returns the last version in the bucket that follows a given one without a gap.
+func (p *Publisher) findNewest(ctx context.Context, version int64) (int64, error) {
+	for ; ; version++ {
+		if _, found, err := p.Lake.Get(ctx, p.Table.MetadataKey(version+1)); !found || err != nil {
+			return version, err
+		}
+	}
+}
+
+// adopt continues from a version that the entry does not know, because the broker was restored or
+// has lost its data.
+func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
+	key := p.Table.MetadataKey(version)
+	file, found, err := p.Lake.Get(ctx, key)
+	if err != nil {
+		return err
+	}
+	s.reset()
+	if found {
+		m, v, err := parseMetadata(file, version)
+		if err != nil {
+			return p.Table.unreadable(key, err)
+		}
+		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
+		if m.Location == s.Location {
+			s.Published = v
+		} else { // a copy of a lake, whose files name the original
+			s.reset()
+		}
+	}
+	s.LastVersion = version + 1 // the previous broker may have begun that one
+	if err := p.store(ctx, s); err != nil {
+		return err
+	}
+	p.Notice(fmt.Sprintf("the bucket has version %d, which this broker did not know; continuing after it", version))
+	return nil
+}
+
+// readHint returns the version that the hint names, or 0 if it is missing or is no number.
+func (p *Publisher) readHint(ctx context.Context) (int64, error) {
+	text, _, err := p.Lake.Get(ctx, p.Table.hintKey())
+	version, parseErr := strconv.ParseUint(string(text), 10, 48)
+	if parseErr != nil {
+		return 0, err
+	}
+	return int64(version), err
+}
+
+func (p *Publisher) writeHint(ctx context.Context, version int64) error {
+	return p.Lake.Put(ctx, p.Table.hintKey(), "text/plain", []byte(decimal(version)))
+}
+
+// load reads the table's entry and the commit pointer.
+func (p *Publisher) load(ctx context.Context) (*state, error) {
+	key := p.Table.EntryKey()
+	results, _, err := p.KV.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGetMany, Keys: []string{key, p.PointerKey}}})
+	if err != nil {
+		return nil, fmt.Errorf("read KV entry %s: %w", key, err)
+	}
+	s := &state{Table: sinkapi.Table{Queue: p.Table.Queue}}
+	for _, entry := range results[0].Entries {
+		if entry.Key == key {
+			s.entryVersion = entry.Version
+			s.Table, err = sinkapi.ParseTable(entry.Value)
+		} else {
+			s.pointer, err = sinkapi.ParsePointer(entry.Value)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("KV entry %s cannot be read: %w", entry.Key, err)
+		}
+	}
+	if s.Queue != p.Table.Queue {
+		return nil, fmt.Errorf("the table's name is taken by queue %q: rename one of the two", s.Queue)
+	}
+	return s, nil
+}
+
+// store writes the table's entry, or returns errConflict. If the outcome is unknown, the next step
+// finds it out.
+func (p *Publisher) store(ctx context.Context, s *state) error {
+	value, err := sinkapi.MarshalEntry(s.Table)
+	if err != nil {
+		return err
+	}
+	results, conflict, err := p.KV.Batch(ctx, []sinkapi.Op{{
+		Kind:     sinkapi.OpPut,
+		Key:      p.Table.EntryKey(),
+		Value:    value,
+		Forever:  true,
+		Expect:   new(s.entryVersion),
+		Required: true,
+	}})
+	switch {
+	case err != nil:
+		return fmt.Errorf("write KV entry %s: %w", p.Table.EntryKey(), err)
+	case conflict != nil:
+		return errConflict
+	}
+	s.entryVersion = results[0].Entry.Version
+	return nil
+}

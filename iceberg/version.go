@@ -1,0 +1,330 @@
+package iceberg
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// writer is recorded in intents. Increment it when the bytes of a version change, which the golden
+// files show: an intent of another writer is then abandoned, and its version number is not reused.
+const writer = 1
+
+// These limits affect the output.
+const (
+	maxSnapshots = 16 // in a metadata file; this is all the expiry
+	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries.
+	maxManifestBytes = 1 << 20
+)
+
+// versionMemory returns how many bytes it takes to write the version after base: the windows, a
+// manifest file that is read and one that is written, the metadata file, and the manifest list.
+func versionMemory(base sinkapi.TableVersion) int64 {
+	const perManifest = 2 << 10 // in the old list, decoded, and in the new list
+	return 3*MaxWindowMemory + 5*maxManifestBytes + base.Manifests*perManifest
+}
+
+// errFileMissing means that a file of the previous version is not in the bucket.
+var errFileMissing = errors.New("the file is missing")
+
+// versionWriter writes the files of one version. It uses no clock and no state of its own, so the
+// same inputs give the same bytes under the same keys. Each file is written before any other names
+// it.
+type versionWriter struct {
+	table Table
+	lake  Lake
+	hook  func(point string) // called after each PUT
+
+	base, next sinkapi.TableVersion
+	snapshots  []snapshot
+	list       []manifestFile // oldest first
+	written    int            // manifest files of this version
+}
+
+// write writes the version that an intent describes, and returns it. windows are those of the
+// intent.
+func (w *versionWriter) write(
+	ctx context.Context, version int64, in sinkapi.TableIntent, windows []*Window,
+) (sinkapi.TableVersion, error) {
+	w.next = w.base
+	w.next.Version = version
+	err := w.readBase(ctx)
+	switch {
+	case err != nil:
+	case in.DropBefore != "":
+		err = w.dropDays(ctx, in.DropBefore)
+	default:
+		w.next.MissingWindows += int64(in.From - w.base.K - 1)
+		w.next.K = in.To
+		err = w.addWindows(ctx, windows)
+	}
+	if err == nil {
+		err = w.finish(ctx)
+	}
+	return w.next, err
+}
+
+func (w *versionWriter) readBase(ctx context.Context) error {
+	if w.base.Version == 0 {
+		return nil
+	}
+	err := w.read(ctx, w.table.MetadataKey(w.base.Version), func(file []byte) error {
+		m, v, err := parseMetadata(file, w.base.Version)
+		if err != nil {
+			return err
+		}
+		if v != w.base {
+			return errors.New("it does not match the table's KV entry")
+		}
+		w.snapshots = m.Snapshots[max(0, len(m.Snapshots)-(maxSnapshots-1)):]
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return w.read(ctx, w.table.listKey(w.base.Version), func(file []byte) error {
+		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
+			w.list = append(w.list, m)
+			return nil
+		})
+	})
+}
+
+// addWindows adds the objects of windows, except for those that cannot be in the table.
+func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error {
+	firstDay, err := parseDay(w.base.DroppedBefore)
+	if err != nil {
+		return err
+	}
+	var added manifestBuffer
+	for _, window := range windows {
+		w.next.End = window.End
+		switch day := dayOf(window.MinTS); {
+		case window.Records == 0:
+			continue
+		case window.Format != "parquet" || day != dayOf(window.MaxTS):
+			w.next.ExcludedRecords += window.Records
+			continue
+		case day < firstDay:
+			w.next.DroppedRecords += window.Records
+			continue
+		}
+		for object, err := range window.Objects {
+			if err == nil && object.Records > 0 {
+				err = w.addObject(ctx, &added, window, object)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return w.mergeAndFlush(ctx, &added)
+}
+
+func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, window *Window, o Object) error {
+	file := dataFile{Path: w.table.url(o.Key), Format: "PARQUET", Records: o.Records, Bytes: o.Bytes}
+	file.Partition.Day = dayOf(window.MinTS)
+	if o.PerPartition {
+		file.addBounds(partitionColumn, []byte(o.Partition), []byte(o.Partition))
+		file.addBounds(offsetColumn, longBound(o.FirstOffset), longBound(o.LastOffset))
+	}
+	file.addBounds(tsColumn, longBound(int64(window.MinTS)), longBound(int64(window.MaxTS)))
+	w.next.Records += o.Records
+	w.next.Files++
+	w.next.Bytes += o.Bytes
+
+	v := w.next.Version
+	err := added.add(manifestEntry{Status: statusAdded, Snapshot: v, Sequence: v, FileSequence: v, File: file})
+	if err != nil || len(added.entries) < maxManifestBytes {
+		return err
+	}
+	return w.flush(ctx, added)
+}
+
+// mergeAndFlush writes the last manifest file of a version. It takes in the previous one for as
+// long as that has less than twice as many entries and the result fits, like the carry of a binary
+// counter. So an entry is rewritten about ten times in its life, and the list has about ten
+// manifests that are not full. This is all the merging.
+func (w *versionWriter) mergeAndFlush(ctx context.Context, added *manifestBuffer) error {
+	files, size := added.summary.files(), int64(len(added.entries))
+	keep := len(w.list)
+	for ; keep > 0; keep-- {
+		previous := &w.list[keep-1]
+		if previous.files() >= 2*files || size+previous.Length > maxManifestBytes {
+			break
+		}
+		files += previous.files()
+		size += previous.Length
+	}
+	for _, previous := range w.list[keep:] {
+		if err := w.readManifest(ctx, previous, added.add); err != nil {
+			return err
+		}
+	}
+	w.list = w.list[:keep]
+	return w.flush(ctx, added)
+}
+
+// dropDays removes the objects of the days before a date. It also expires all earlier snapshots,
+// because they name objects that are about to be deleted.
+func (w *versionWriter) dropDays(ctx context.Context, date string) error {
+	firstDay, err := parseDay(date)
+	if err != nil {
+		return err
+	}
+	w.next.DroppedBefore = date
+	w.snapshots = nil
+	previous := w.list
+	w.list = nil
+	for _, m := range previous {
+		if !m.startsBefore(firstDay) {
+			w.list = append(w.list, m)
+			continue
+		}
+		var kept manifestBuffer
+		err := w.readManifest(ctx, m, func(e manifestEntry) error {
+			if e.File.Partition.Day >= firstDay {
+				return kept.add(e)
+			}
+			w.next.DroppedRecords += e.File.Records
+			w.next.Records -= e.File.Records
+			w.next.Files--
+			w.next.Bytes -= e.File.Bytes
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if err := w.flush(ctx, &kept); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readManifest calls visit with the entries of an earlier version's manifest file.
+func (w *versionWriter) readManifest(ctx context.Context, m manifestFile, visit func(manifestEntry) error) error {
+	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), func(file []byte) error {
+		return decodeFile(manifestContainer(), file, m.files(), func(e manifestEntry) error {
+			e.Status = statusExisting
+			return visit(e)
+		})
+	})
+}
+
+// flush writes a manifest file, unless it has no entries, appends it to the list, and empties b.
+func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
+	m := b.summary
+	if m.files() == 0 {
+		return nil
+	}
+	key := w.table.key("m-%d-%d.avro", w.next.Version, w.written)
+	file := manifestContainer().file(m.files(), b.entries)
+	m.Path = w.table.url(key)
+	m.Length = int64(len(file))
+	m.Sequence = w.next.Version
+	m.Snapshot = w.next.Version
+	m.Partitions = []partitionSummary{{Lower: dayBound(b.firstDay), Upper: dayBound(b.lastDay)}}
+	w.list = append(w.list, m)
+	w.written++
+	*b = manifestBuffer{entries: b.entries[:0]}
+	return w.put(ctx, key, avroType, file, "after_iceberg_manifest")
+}
+
+const avroType = "application/avro"
+
+// finish writes the manifest list and the metadata file.
+func (w *versionWriter) finish(ctx context.Context) (err error) {
+	w.next.Manifests = int64(len(w.list))
+	var records []byte
+	for i := range w.list {
+		if records, err = listContainer().schema.AppendEncode(records, &w.list[i]); err != nil {
+			return err
+		}
+	}
+	file := listContainer().file(w.next.Manifests, records)
+	if err := w.put(ctx, w.table.listKey(w.next.Version), avroType, file, "after_iceberg_list"); err != nil {
+		return err
+	}
+	file, err = w.table.encodeMetadata(w.next, append(w.snapshots, w.table.newSnapshot(w.base, w.next)))
+	if err != nil {
+		return err
+	}
+	return w.put(ctx, w.table.MetadataKey(w.next.Version), "application/json", file, "after_iceberg_metadata")
+}
+
+func (w *versionWriter) put(ctx context.Context, key, contentType string, file []byte, point string) error {
+	if err := w.lake.Put(ctx, key, contentType, file); err != nil {
+		return err
+	}
+	w.hook(point)
+	return nil
+}
+
+// read passes a file to parse.
+func (w *versionWriter) read(ctx context.Context, key string, parse func(file []byte) error) error {
+	file, found, err := w.lake.Get(ctx, key)
+	switch {
+	case err != nil:
+		return err
+	case !found:
+		return fmt.Errorf("read %s: %w", key, errFileMissing)
+	}
+	if err := parse(file); err != nil {
+		return w.table.unreadable(key, err)
+	}
+	return nil
+}
+
+func (t Table) unreadable(key string, err error) error {
+	return fmt.Errorf("read %s: %w; Queen must be the only writer of the table: "+
+		"delete everything under %s/, and it is built again from the windows", key, err, t.Location())
+}
+
+// manifestBuffer collects the entries of one manifest file.
+type manifestBuffer struct {
+	entries           []byte // encoded
+	summary           manifestFile
+	firstDay, lastDay int32
+}
+
+func (b *manifestBuffer) add(e manifestEntry) (err error) {
+	m, day := &b.summary, e.File.Partition.Day
+	if m.files() == 0 {
+		m.MinSequence = e.Sequence
+		b.firstDay = day
+		b.lastDay = day
+	}
+	m.MinSequence = min(m.MinSequence, e.Sequence)
+	b.firstDay = min(b.firstDay, day)
+	b.lastDay = max(b.lastDay, day)
+	if e.Status == statusAdded {
+		m.AddedFiles++
+		m.AddedRecords += e.File.Records
+	} else {
+		m.ExistingFiles++
+		m.ExistingRecords += e.File.Records
+	}
+	b.entries, err = manifestContainer().schema.AppendEncode(b.entries, &e)
+	return err
+}
+
+const secondsPerDay = 24 * 60 * 60
+
+// dayOf returns the UTC day of a record's timestamp, in days since 1970-01-01.
+func dayOf(ts record.Micros) int32 { return int32(ts / (secondsPerDay * 1e6)) }
+
+// parseDay returns the day of a date. "" is before all days.
+func parseDay(date string) (int32, error) {
+	if date == "" {
+		return math.MinInt32, nil
+	}
+	t, err := time.Parse(time.DateOnly, date)
+	return int32(t.Unix() / secondsPerDay), err
+}

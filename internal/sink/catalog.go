@@ -1,0 +1,146 @@
+package sink
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/internal/sinkapi"
+	"queen/stages"
+)
+
+// This file implements sinkapi.Tables. It works on every node that runs the tenant's sink,
+// whichever owns the queues. A table that is in another bucket or prefix than the sink's is left
+// out.
+
+var _ sinkapi.Tables = (*Manager)(nil)
+
+// Tables implements sinkapi.Tables.
+func (m *Manager) Tables(ctx context.Context, tenant string) ([]sinkapi.Table, error) {
+	s, err := m.publishingSink(tenant)
+	if err != nil {
+		return nil, err
+	}
+	return s.Tables(ctx)
+}
+
+// LoadTable implements sinkapi.Tables.
+func (m *Manager) LoadTable(ctx context.Context, tenant, table string) (sinkapi.Table, []byte, error) {
+	s, err := m.publishingSink(tenant)
+	if err != nil {
+		return sinkapi.Table{}, nil, err
+	}
+	return s.LoadTable(ctx, table)
+}
+
+// DropDays implements sinkapi.Tables.
+func (m *Manager) DropDays(ctx context.Context, tenant string, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
+	s, err := m.publishingSink(tenant)
+	if err != nil {
+		return sinkapi.DropResponse{}, err
+	}
+	return s.DropDays(ctx, req)
+}
+
+func (m *Manager) publishingSink(tenant string) (*Sink, error) {
+	supervisor := m.supervisor(tenant)
+	if supervisor == nil || !supervisor.opts.Config.Iceberg {
+		return nil, sinkapi.ErrNoIceberg
+	}
+	return supervisor.current(), nil
+}
+
+// readTables reads entries through the log, so that no node serves an older version than another
+// has served.
+func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.Table, err error) {
+	for {
+		results, _, err := s.kv.Batch(ctx, []sinkapi.Op{op})
+		if err != nil {
+			return nil, fmt.Errorf("read the KV entries of tables: %w", err)
+		}
+		for _, entry := range results[0].Entries {
+			table, err := sinkapi.ParseTable(entry.Value)
+			if err == nil && table.Published.Version > 0 && table.Location == s.output.table(table.Queue).Location() {
+				tables = append(tables, table)
+			}
+			op.After = entry.Key
+		}
+		if !results[0].More {
+			return tables, nil
+		}
+	}
+}
+
+// Tables returns the tables that have a published version, sorted by table name.
+func (s *Sink) Tables(ctx context.Context) ([]sinkapi.Table, error) {
+	return s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetPrefix, Key: sinkapi.TableKeyPrefix, Limit: 1000})
+}
+
+// readTable returns one table, or sinkapi.ErrNoTable.
+func (s *Sink) readTable(ctx context.Context, name string) (sinkapi.Table, error) {
+	if !sinkapi.IsTableName(name) {
+		return sinkapi.Table{}, sinkapi.ErrNoTable
+	}
+	tables, err := s.readTables(ctx, sinkapi.Op{Kind: sinkapi.OpGetMany, Keys: []string{sinkapi.TableKeyPrefix + name}})
+	if len(tables) == 0 {
+		return sinkapi.Table{}, cmp.Or(err, sinkapi.ErrNoTable)
+	}
+	return tables[0], nil
+}
+
+// LoadTable returns a table and the JSON of its published metadata, or sinkapi.ErrNoTable.
+func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byte, error) {
+	table, err := s.readTable(ctx, name)
+	if err != nil {
+		return table, nil, err
+	}
+	key := s.output.table(table.Queue).MetadataKey(table.Published.Version)
+	metadata, found, err := s.output.client.Get(ctx, key, maxMetadataFile)
+	if err == nil && !found {
+		err = fmt.Errorf("%s is not in the bucket; the queue's owner builds the table again "+
+			"with its next window", key)
+	}
+	return table, metadata, err
+}
+
+// maxMetadataFile limits what one request to the catalog reads. Such a file has about 15 KB.
+const maxMetadataFile = 1 << 20
+
+// DropDays removes old days from one table or from all. It fails with sinkapi.ErrNoTable if req
+// names a queue without a table; the failures of single tables are in the response.
+func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
+	tables, err := s.Tables(ctx)
+	if req.Queue != "" {
+		tables = slices.DeleteFunc(tables, func(t sinkapi.Table) bool { return t.Queue != req.Queue })
+		if err == nil && len(tables) == 0 {
+			err = fmt.Errorf("queue %q: %w", req.Queue, sinkapi.ErrNoTable)
+		}
+	}
+	if err != nil {
+		return sinkapi.DropResponse{}, err
+	}
+	results := make([]sinkapi.DroppedTable, len(tables))
+	var group errgroup.Group
+	group.SetLimit(s.tableWorkers)
+	for i, table := range tables {
+		result := &results[i]
+		*result = sinkapi.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
+		group.Go(func() error {
+			err := stages.CatchPanic(func() (err error) {
+				result.Records, err = s.output.publisher(table.Queue).DropDays(ctx, req.Before, req.DryRun)
+				return err
+			})
+			if err != nil {
+				result.Error = err.Error()
+			} else if !req.DryRun {
+				s.reporter.DaysDropped(*result, req.Before)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // errors are in the results
+	return sinkapi.DropResponse{DryRun: req.DryRun, Tables: results}, nil
+}

@@ -1,0 +1,322 @@
+package sink
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"queen/iceberg"
+	"queen/internal/sink/scheduler"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/stages"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// This file runs the stage after commit, which publishes a queue as an Iceberg table. It is not part
+// of the pipeline, so that neither its errors nor its delays reach the windows.
+
+const (
+	// publishInterval is the least time between two versions of a table that keeps up. Windows that
+	// are committed faster share a version.
+	publishInterval = time.Second
+	// idleCheckInterval is how often the hint of an idle table is checked. The first check comes
+	// after requestDeadline, when the late PUTs of an ordinary failure have arrived.
+	idleCheckInterval = time.Hour
+	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
+	tableDrainTimeout = 2 * time.Second
+	// maxTableFile limits the size of a metadata file that is read.
+	maxTableFile = 256 << 20
+)
+
+var errPublishStalled = errors.New("the bucket was slow while others waited for memory, so publishing gave way: " +
+	"check the bucket, or raise QUEEN_S3_MEMORY_MB")
+
+// tableWorkers returns how many tables of a sink are published at once. Each needs about 8 MiB and
+// one connection; together they get a quarter of the memory and of the connections.
+func tableWorkers(memory int64, maxConns int) int {
+	workers := min(int(memory/4/(8<<20)), 32)
+	if maxConns > 0 {
+		workers = min(workers, maxConns/4)
+	}
+	return max(1, workers)
+}
+
+// tableRunner schedules the publishing of one queue, on the node that owns it. While the table is up
+// to date, it has a timer and no goroutine. All methods accept a nil receiver, which stands for a
+// sink without tables.
+type tableRunner struct {
+	out *queueOutput
+
+	mu       sync.Mutex
+	task     *scheduler.Task
+	pending  time.Time // since when there may be something to publish, or zero
+	lastRun  time.Time
+	failures int
+	err      error // of the last step
+}
+
+// wake tells the runner that the queue was claimed or has committed a window.
+func (t *tableRunner) wake() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.task.Notify()
+	if !t.pending.IsZero() {
+		return // it is running, or its timer is set
+	}
+	t.pending = t.out.now()
+	if !t.task.Active() {
+		t.task.StopTimer()
+		t.sleepLocked(t.lastRun.Add(publishInterval).Sub(t.pending))
+	}
+}
+
+// sleepLocked schedules the next step. A sink that is stopping has no timers.
+func (t *tableRunner) sleepLocked(d time.Duration) {
+	if t.out.lifecycle.isStopping() {
+		d = scheduler.Forever
+	}
+	t.task.Sleep(max(0, d))
+}
+
+// Runnable implements scheduler.Job.
+func (t *tableRunner) Runnable() bool { return !t.pending.IsZero() || !t.out.lifecycle.isStopping() }
+
+// Run implements scheduler.Job.
+func (t *tableRunner) Run(ctx context.Context) {
+	for t.step(ctx) {
+	}
+}
+
+// step returns false when it has given up the worker.
+func (t *tableRunner) step(ctx context.Context) (again bool) {
+	out := t.out
+	t.mu.Lock()
+	t.task.Begin()
+	started := out.now()
+	wasPending := !t.pending.IsZero()
+	t.mu.Unlock()
+
+	// A deleted queue has no owner, but its last windows belong in the table.
+	_, exists := out.catalog.Find(out.name)
+	responsible := !exists || out.lease.Held()
+	var caughtUp bool
+	var err error
+	if exists && responsible {
+		err = out.lease.Check()
+	}
+	if responsible && err == nil {
+		err = stages.CatchPanic(func() (err error) {
+			caughtUp, err = out.publisher(out.name).Step(ctx)
+			return err
+		})
+	}
+	if err != nil && ctx.Err() == nil {
+		out.status.PublishFailed(err)
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.lastRun = started
+	if t.err = err; err == nil {
+		t.failures = 0
+	}
+	if !wasPending || caughtUp {
+		t.pending = started
+	}
+	switch {
+	case err != nil:
+		t.sleepLocked(out.backoff.Delay(t.failures))
+		t.failures++
+	case responsible && !caughtUp:
+		return !t.task.Yield()
+	case t.task.Notified() && out.lifecycle.isStopping():
+		return true
+	case t.task.Notified():
+		t.sleepLocked(started.Add(publishInterval).Sub(out.now()))
+	default:
+		t.pending = time.Time{}
+		switch {
+		case !responsible:
+			t.task.Idle()
+		case wasPending:
+			t.sleepLocked(requestDeadline)
+		default: // at a random time, because thousands of queues may have been claimed at once
+			t.sleepLocked(time.Duration((1 - out.random()/2) * float64(idleCheckInterval)))
+		}
+	}
+	return false
+}
+
+// drain stops the timer, and publishes what is pending.
+func (t *tableRunner) drain() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.task.StopTimer()
+	t.task.Start()
+}
+
+// tryRemove retires the runner, unless it has something to publish.
+func (t *tableRunner) tryRemove() bool {
+	if t == nil {
+		return true
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.task.Active() || !t.pending.IsZero() {
+		return false
+	}
+	t.task.Remove()
+	return true
+}
+
+// progress reads the table's entry in this node's state, because any node may have changed it.
+func (t *tableRunner) progress() *status.TableProgress {
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	progress := &status.TableProgress{PendingSince: t.pending, Err: t.err}
+	t.mu.Unlock()
+	table := t.out.table(t.out.name)
+	if entry, err := t.out.findTable(context.Background(), table.EntryKey()); err == nil &&
+		entry.Location == table.Location() {
+		progress.Published = entry.Published
+	}
+	return progress
+}
+
+// drainTables publishes the windows that the drain of the queues has committed. cancel aborts that.
+func (s *Sink) drainTables(cancel context.CancelFunc) {
+	defer time.AfterFunc(min(tableDrainTimeout, s.cfg.ShutdownGrace/20), cancel).Stop()
+	for _, q := range s.queues.all() {
+		q.table.drain()
+	}
+	s.tablePool.Close()
+}
+
+func (o *output) table(queue string) iceberg.Table {
+	return iceberg.Table{Bucket: o.cfg.Bucket, Prefix: o.cfg.Prefix, Tenant: o.cfg.Tenant, Queue: queue}
+}
+
+// findTable returns a table's entry in this node's state, or sinkapi.ErrNoTable.
+func (o *output) findTable(ctx context.Context, key string) (sinkapi.Table, error) {
+	entries, err := o.applied.Entries(ctx, []string{key})
+	switch {
+	case err != nil:
+		return sinkapi.Table{}, err
+	case len(entries) == 0:
+		return sinkapi.Table{}, sinkapi.ErrNoTable
+	}
+	return sinkapi.ParseTable(entries[0].Value)
+}
+
+func (o *output) publisher(queue string) *iceberg.Publisher {
+	return &iceberg.Publisher{
+		Table:      o.table(queue),
+		Lake:       tableLake{o.history(o.client, queue)},
+		KV:         o.kv,
+		PointerKey: kvKeys(o.cfg, queue).Committed(),
+		WithMemory: o.withTableMemory,
+		Hook:       o.crashPoint,
+		Notice:     func(message string) { o.reporter.TableNotice(queue, message) },
+	}
+}
+
+// withTableMemory calls fn while it holds memory of the budget. If a request takes longer than
+// stallTimeout while anyone waits for memory, fn is cancelled: windows come first.
+func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
+	if err := o.bucket.waitUntilResponsive(ctx); err != nil {
+		return err
+	}
+	budget := o.shared.budget
+	granted, err := budget.Acquire(ctx, o, bytes)
+	if err != nil {
+		return err
+	}
+	defer budget.Release(o, granted)
+
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	stalled := time.NewTimer(stallTimeout)
+	watcher.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-stalled.C:
+			}
+			if budget.Waiting() {
+				cancel(errPublishStalled)
+			}
+			stalled.Reset(stallTimeout / 8)
+		}
+	})
+	return fn(s3client.WithWatch(ctx, func() func() {
+		stalled.Reset(stallTimeout)
+		return func() {}
+	}))
+}
+
+// tableLake implements iceberg.Lake.
+type tableLake struct{ history upload.History }
+
+func (l tableLake) Get(ctx context.Context, key string) ([]byte, bool, error) {
+	data, found, err := l.history.Client.Get(ctx, key, maxTableFile)
+	if s3client.IsAccessDenied(err) {
+		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell that an object is missing", err)
+	}
+	return data, found, err
+}
+
+func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
+	return l.history.Client.Put(ctx, key, contentType, data)
+}
+
+func (l tableLake) NextWindow(ctx context.Context, k uint64) (uint64, error) {
+	return l.history.NextAfter(ctx, k)
+}
+
+func (l tableLake) Window(ctx context.Context, k uint64) (*iceberg.Window, error) {
+	m, err := l.history.OpenManifest(ctx, k)
+	if m == nil {
+		return nil, err
+	}
+	w := &iceberg.Window{
+		Start:   m.Start,
+		End:     m.End,
+		Format:  m.Format,
+		Records: m.Records,
+		Memory:  2 * m.PageBytes, // the strings, and the structs that hold them
+	}
+	if m.MinTS != nil {
+		w.MinTS = *m.MinTS
+		w.MaxTS = *m.MaxTS
+	}
+	w.Objects = func(yield func(iceberg.Object, error) bool) {
+		for o, err := range m.All(ctx) {
+			object := iceberg.Object{Key: o.Key, Bytes: o.Bytes, Records: o.Records}
+			if r := o.Range; r != nil {
+				object.PerPartition = true
+				object.Partition = r.Partition
+				object.FirstOffset = r.First
+				object.LastOffset = r.Last
+			}
+			if !yield(object, err) {
+				return
+			}
+		}
+	}
+	return w, nil
+}
