@@ -43,9 +43,9 @@ static: ## build bin/queen-static, the binary of the image
 demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
 	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
-generate: ## regenerate docs/settings.md
-	$(GO) run ./cmd/queen settings --markdown > docs/settings.md.new
-	mv docs/settings.md.new docs/settings.md
+generate: ## regenerate docs/reference/settings.md
+	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
+	mv docs/reference/settings.md.new docs/reference/settings.md
 
 bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
 	$(GO) run ./bench $(BENCH)

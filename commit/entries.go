@@ -9,8 +9,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// Keys are the keys of one queue of one sink (docs/formats.md section 8). They are built on demand,
-// since a sink may have ten thousand idle queues.
+// Keys are the keys of one queue of one sink (docs/reference/formats.md section 8). They are built
+// on demand, since a sink may have ten thousand idle queues.
 type Keys struct {
 	base string // common prefix
 }

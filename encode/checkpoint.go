@@ -16,8 +16,8 @@ import (
 const CheckpointType = "application/zstd"
 
 // Checkpoint writes the next offset of each partition after window k, as compact JSON in one zstd
-// frame (docs/formats.md 7.5). positions must be sorted by name. The output depends only on the
-// arguments. After an error, the caller must discard it.
+// frame (docs/reference/formats.md 7.5). positions must be sorted by name. The output depends only
+// on the arguments. After an error, the caller must discard it.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
 	z, err := r.checkpointCodec().Writer(w, 1)
 	if err != nil {

@@ -38,8 +38,8 @@ func encodeCheckpoint(
 	return string(plain), out.Bytes()
 }
 
-// A checkpoint has exactly the text shown in docs/formats.md 7.5. The id of an incarnation is left
-// out if it is unknown.
+// A checkpoint has exactly the text shown in docs/reference/formats.md 7.5. The id of an
+// incarnation is left out if it is unknown.
 func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
 	got, _ := encodeCheckpoint(t, 20, 1791010800000000, sinkapi.Position{
 		Name: "cust-1", Offset: 12, ID: [16]byte{
@@ -51,10 +51,10 @@ func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
-	doc, err := os.ReadFile("../docs/formats.md")
+	doc, err := os.ReadFile("../docs/reference/formats.md")
 	if err != nil || !strings.Contains(string(doc),
 		`{"k":20,"tEnd":1791010800000000,"positions":[["cust-1",12,"5f0c1122-3344-8a55-9b66-778899aabbcc"]`) {
-		t.Errorf("docs/formats.md lacks this example: %v", err)
+		t.Errorf("docs/reference/formats.md lacks this example: %v", err)
 	}
 	if got, _ := encodeCheckpoint(t, 1, -1); got != `{"k":1,"tEnd":-1,"positions":[]}` {
 		t.Errorf("without a partition: %s", got)

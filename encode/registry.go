@@ -2,7 +2,8 @@
 //
 // Stage is the pipeline stage, NewRegistry lists the formats and Layouts the layouts. Each format
 // is a subpackage (jsonl, parquet); codec has the compressors and rows the code that formats share.
-// To add a format, read docs/formats.md section 7, write a subpackage and add it to NewRegistry.
+// To add a format, read docs/reference/formats.md section 7, write a subpackage and add it to
+// NewRegistry.
 package encode
 
 import (

@@ -183,7 +183,7 @@ listing:
 }
 
 // MarkResumed writes the marker that tells readers that offsets may repeat after window m
-// (docs/formats.md 7.6). It can be repeated.
+// (docs/reference/formats.md 7.6). It can be repeated.
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
 	key := fmt.Sprintf("%sresume/%010d.json", metadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
 	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")

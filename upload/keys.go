@@ -38,8 +38,8 @@ type KeyParams struct {
 	First record.Micros
 }
 
-// DataKey returns the key of a data object (docs/formats.md 7.1). It is a pure function of its
-// arguments.
+// DataKey returns the key of a data object (docs/reference/formats.md 7.1). It is a pure function
+// of its arguments.
 func DataKey(in sinkapi.Intent, params KeyParams) (string, error) {
 	stem, err := dataStem(in, params)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"queen/stages"
 )
 
-// Manifest lists the contents of a window (docs/formats.md 7.3). It is a pure function of the
-// intent and of the bytes that were sent, so a redo writes the same manifest.
+// Manifest lists the contents of a window (docs/reference/formats.md 7.3). It is a pure function of
+// the intent and of the bytes that were sent, so a redo writes the same manifest.
 type Manifest struct {
 	Sink        string        `json:"sink"`
 	Tenant      string        `json:"tenant"`
@@ -65,8 +65,8 @@ func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
 		m.Writer == in.Writer && m.CommittedAt == in.At
 }
 
-// Append writes the manifest as compact JSON, its fields in the order of docs/formats.md 7.3,
-// without a newline.
+// Append writes the manifest as compact JSON, its fields in the order of docs/reference/formats.md
+// 7.3, without a newline.
 func (m *Manifest) Append(dst []byte) []byte {
 	dst = m.appendHead(dst)
 	for i, o := range m.Objects {
@@ -156,7 +156,8 @@ func appendIntField(dst []byte, name string, value int64) []byte {
 	return strconv.AppendInt(dst, value, 10)
 }
 
-// appendString writes s as a JSON string with the escapes of docs/formats.md 7.2 and no other.
+// appendString writes s as a JSON string with the escapes of docs/reference/formats.md 7.2 and no
+// other.
 func appendString(dst []byte, s string) []byte {
 	return append(jsontext.AppendEscaped(append(dst, '"'), s), '"')
 }

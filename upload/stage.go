@@ -1,5 +1,6 @@
 // Package upload is the pipeline stage that writes a window to a bucket: first its data objects,
-// then its manifest. It also defines the object keys and the manifest format (docs/formats.md 7).
+// then its manifest. It also defines the object keys and the manifest format
+// (docs/reference/formats.md 7).
 //
 // Requests are sent through package s3client. An uploaded window is not committed until package
 // commit has advanced the commit pointer.

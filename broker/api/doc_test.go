@@ -11,10 +11,10 @@ import (
 	"testing"
 )
 
-// TestDocAPI checks docs/api.md against a broker: each request on the page must get the response
-// shown, in that order, and the page must list every route and every code.
+// TestDocAPI checks docs/reference/api.md against a broker: each request on the page must get the
+// response shown, in that order, and the page must list every route and every code.
 func TestDocAPI(t *testing.T) {
-	text, err := os.ReadFile("../../docs/api.md")
+	text, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -355,7 +355,7 @@ func checkNames(queue, partition string) error {
 }
 
 // recordSize returns the size of the item's record if its stored payload has this many bytes
-// (docs/formats.md section 3).
+// (docs/reference/formats.md section 3).
 func (p *pushRequest) recordSize(it *pushItem, payload int) int {
 	size := 17 + lengthPrefixedSize(int(it.tx.size)) + int(it.trace.size) + lengthPrefixedSize(payload)
 	if len(p.producer) > 0 {

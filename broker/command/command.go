@@ -1,5 +1,5 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
-// bodies of commands, exactly as defined in docs/formats.md section 2.
+// bodies of commands, exactly as defined in docs/reference/formats.md section 2.
 //
 // It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api
 // propose commands. Decoders are strict, because every node must read an entry the same way. They
@@ -67,7 +67,7 @@ type Command struct {
 	Body      []byte
 }
 
-// String returns the name used in docs/formats.md.
+// String returns the name used in docs/reference/formats.md.
 func (k Kind) String() string {
 	switch k {
 	case KindBootstrap:

@@ -110,7 +110,8 @@ func exampleEntry() []byte {
 	return entry
 }
 
-// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/formats.md section 2.
+// TestEntryMatchesGoldenFile compares an entry with the bytes of docs/reference/formats.md section
+// 2.
 func TestEntryMatchesGoldenFile(t *testing.T) {
 	entry := exampleEntry()
 	var text strings.Builder

@@ -37,7 +37,7 @@ type PushAppend struct {
 	Partition string // name
 	Flags     uint32 // frame flags: record.FlagLineBreaks, record.FlagEncrypted
 	Count     int    // number of records in Block, at least 1
-	Block     []byte // record block (docs/formats.md section 3); aliases the body after decoding
+	Block     []byte // record block (docs/reference/formats.md section 3); aliases the body after decoding
 }
 
 // Append appends the encoded body. The caller must follow the rules on the fields; DecodePush

@@ -65,7 +65,7 @@ type Source interface {
 type Record struct {
 	TS    record.Micros
 	Flags uint32 // of its frame
-	Data  []byte // a record block with this one record (docs/formats.md section 3)
+	Data  []byte // a record block with this one record (docs/reference/formats.md section 3)
 }
 
 // ErrReadLimit means that the current raft entry has read as many record bodies as it may.

@@ -53,8 +53,8 @@ func FuzzEntry(f *testing.F) {
 	})
 }
 
-// isWellFormed reports whether an entry of many IDs is as docs/formats.md says: records of one
-// size, each with the version.
+// isWellFormed reports whether an entry of many IDs is as docs/reference/formats.md says: records
+// of one size, each with the version.
 func isWellFormed(value []byte) bool {
 	for i := range value {
 		if i%recordSize == 0 && value[i] != formatVersion {

@@ -1,5 +1,5 @@
 // Package encryption implements encryption at rest: AES-256-GCM in the envelope format of
-// docs/formats.md section 10. All nodes of a cluster share one key.
+// docs/reference/formats.md section 10. All nodes of a cluster share one key.
 //
 // A push is encrypted before it is proposed, so every node stores the same bytes. Encryption is
 // randomized, so nothing that must be reproducible (offsets, transaction IDs, lake objects) depends

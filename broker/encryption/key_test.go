@@ -32,10 +32,10 @@ func testIV(first byte) (out [IVBytes]byte) {
 	return out
 }
 
-// Encryption reproduces the example of docs/formats.md section 10.
+// Encryption reproduces the example of docs/reference/formats.md section 10.
 func TestEnvelopeMatchesSpec(t *testing.T) {
 	k := mustParseKey(t, keyHex)
-	doc, err := os.ReadFile("../../docs/formats.md")
+	doc, err := os.ReadFile("../../docs/reference/formats.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"queen/internal/record"
 )
 
-// Table bytes of the state entries that this package owns (docs/formats.md section 5).
+// Table bytes of the state entries that this package owns (docs/reference/formats.md section 5).
 const (
 	tableDocument = 'K'
 	tableExpiry   = 'X'

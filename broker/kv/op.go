@@ -6,7 +6,7 @@ import (
 	"queen/internal/record"
 )
 
-// Kind is the kind of an operation; the numbers are those of docs/formats.md section 2.
+// Kind is the kind of an operation; the numbers are those of docs/reference/formats.md section 2.
 type Kind uint8
 
 // The operations.

@@ -8,7 +8,8 @@ import (
 	"queen/internal/record"
 )
 
-// MaxSweep is the maximum number of expired documents that one sweep removes (docs/formats.md 5.2).
+// MaxSweep is the maximum number of expired documents that one sweep removes
+// (docs/reference/formats.md 5.2).
 const MaxSweep = 512
 
 // getter is the part of a Tx that reads single entries.

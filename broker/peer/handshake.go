@@ -10,7 +10,7 @@ import (
 	"io"
 )
 
-// The handshake (docs/formats.md section 9):
+// The handshake (docs/reference/formats.md section 9):
 //
 //	server: "QPEER", version, nonce[32]
 //	client: kind, nonce[32], clusterID[16], len+client ID, len+expected server ID, proof[32]

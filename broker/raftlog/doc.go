@@ -1,5 +1,6 @@
 // Package raftlog stores the raft log, term and vote on disk. It builds on hashicorp/raft-wal and
-// adds what is needed to tell corruption from a torn write (docs/formats.md sections 1 and 2.1).
+// adds what is needed to tell corruption from a torn write (docs/reference/formats.md sections 1
+// and 2.1).
 //
 // [OpenDisk] opens a [Store] and repairs a torn tail; [OpenWAL] does the same on any file system.
 // [Check] verifies that the log continues a given state. raft accesses the store through two

@@ -8,7 +8,8 @@ import (
 	"strconv"
 )
 
-// appliedPath returns the leader's applied index as decimal text (docs/formats.md section 9).
+// appliedPath returns the leader's applied index as decimal text (docs/reference/formats.md section
+// 9).
 const appliedPath = "/applied"
 
 // LeaderApplied returns an index that covers every command whose result any node has returned so

@@ -23,10 +23,11 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// A follower forwards its commands to the leader, over HTTP on a separate stream (docs/formats.md
-// section 9). The leader responds once it has applied the command, and sends no result. The
-// follower takes the result from its own state machine when the command, known by its request ID,
-// is applied here. So clients of a follower read their own writes, and results need no encoding.
+// A follower forwards its commands to the leader, over HTTP on a separate stream
+// (docs/reference/formats.md section 9). The leader responds once it has applied the command, and
+// sends no result. The follower takes the result from its own state machine when the command, known
+// by its request ID, is applied here. So clients of a follower read their own writes, and results
+// need no encoding.
 const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"

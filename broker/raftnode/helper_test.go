@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// fakeState is a StateMachine that records what it applied. Its clock follows docs/formats.md
-// section 2.
+// fakeState is a StateMachine that records what it applied. Its clock follows
+// docs/reference/formats.md section 2.
 type fakeState struct {
 	mu         sync.Mutex
 	applied    uint64

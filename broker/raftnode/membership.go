@@ -149,8 +149,8 @@ func numericID(id raft.ServerID) int {
 const defaultChangeTimeout = 30 * time.Second
 
 // membersKey is the stable store key of the latest configuration entry: its u64 index, then its
-// data. The key exists once the membership has changed or entry 1 was truncated (docs/formats.md
-// section 1.2).
+// data. The key exists once the membership has changed or entry 1 was truncated
+// (docs/reference/formats.md section 1.2).
 //
 // Snapshots also hold the configuration, but startup does not read it from there: a corrupt
 // snapshot must not prevent a node with an intact state from starting.

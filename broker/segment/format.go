@@ -11,7 +11,7 @@ import (
 	"queen/internal/record"
 )
 
-// Format version and sizes in bytes; see docs/formats.md section 4.
+// Format version and sizes in bytes; see docs/reference/formats.md section 4.
 const (
 	formatVersion = 1
 

@@ -10,8 +10,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// A segment header and a frame match the example in docs/formats.md section 4. The expected
-// checksums come from an independent CRC32C implementation.
+// A segment header and a frame match the example in docs/reference/formats.md section 4. The
+// expected checksums come from an independent CRC32C implementation.
 func TestFrameEncodingMatchesSpec(t *testing.T) {
 	got := appendSegmentHeader(nil, 7, 3)
 	want := append([]byte("QUEENSEG"), 0, 1, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0)

@@ -14,7 +14,7 @@ import (
 
 // LinkedFile is a file of a queue's log that was hard-linked into a directory.
 type LinkedFile struct {
-	Name   string // name in that directory (docs/formats.md section 6.1)
+	Name   string // name in that directory (docs/reference/formats.md section 6.1)
 	Length int64  // bytes that belong to the log; the file of an open segment may be longer
 }
 

@@ -10,8 +10,8 @@ import (
 	"queen/internal/record"
 )
 
-// Message is one record of a record block (docs/formats.md section 3). The slices of a decoded
-// Message alias the block.
+// Message is one record of a record block (docs/reference/formats.md section 3). The slices of a
+// decoded Message alias the block.
 type Message struct {
 	ID       [16]byte
 	TxID     []byte // empty: the producer sent none

@@ -1,6 +1,6 @@
 // Package snapshot manages snapshots in the broker's data directory. A snapshot holds the state and
 // the segments as of one raft index, made of hard links, and replaces the raft log up to that index
-// (docs/formats.md section 6).
+// (docs/reference/formats.md section 6).
 //
 // The package takes a snapshot (take.go), lists and validates snapshots (find.go), converts one
 // back to a state and segments (restore.go), and sends one to another node (send.go, receive.go) or

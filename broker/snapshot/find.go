@@ -38,10 +38,10 @@ func parseDirName(name string) (index uint64, ok bool) {
 	return index, err == nil && name == dirName(index)
 }
 
-// Find returns the snapshots in a directory, newest first, and checks each one (docs/formats.md
-// section 6.2). For that it reads only small files, and the lengths of all others. A missing
-// directory has no snapshots. A cluster ID of zeros belongs to a node that does not know its
-// cluster ID yet, and matches any snapshot.
+// Find returns the snapshots in a directory, newest first, and checks each one
+// (docs/reference/formats.md section 6.2). For that it reads only small files, and the lengths of
+// all others. A missing directory has no snapshots. A cluster ID of zeros belongs to a node that
+// does not know its cluster ID yet, and matches any snapshot.
 func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	names, err := listDir(disk, root)
 	if err != nil {

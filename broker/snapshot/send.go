@@ -12,9 +12,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The stream that carries a snapshot to another node (docs/formats.md section 9.2): the magic, the
-// manifest, then each file up to its recorded length, followed by a checksum. The checksums protect
-// the transfer; in the manifest, only some files have one.
+// The stream that carries a snapshot to another node (docs/reference/formats.md section 9.2): the
+// magic, the manifest, then each file up to its recorded length, followed by a checksum. The
+// checksums protect the transfer; in the manifest, only some files have one.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4

@@ -11,7 +11,7 @@ import (
 
 // maxTTLStep limits how far one command advances the TTL clock, on which leases and documents
 // expire, so that a jump of the log clock cannot expire them all at once (contract R4,
-// docs/formats.md section 2).
+// docs/reference/formats.md section 2).
 const maxTTLStep = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.

@@ -15,8 +15,8 @@ import (
 )
 
 // legacyDir is a directory written by an older version, which kept each transaction ID in an entry
-// of its own (docs/formats.md section 5, table D). At 7201 s it got a, b and a message without an
-// ID in p, and a in o; at 7202 s c in p.
+// of its own (docs/reference/formats.md section 5, table D). At 7201 s it got a, b and a message
+// without an ID in p, and a in o; at 7202 s c in p.
 const legacyDir = "../testdata/ids-1"
 
 // openLegacy opens a copy of the directory.

@@ -15,9 +15,9 @@ import (
 	"queen/internal/record"
 )
 
-// Table bytes of the entries that this package owns (docs/formats.md section 5). `K` and `X` belong
-// to broker/kv, `I` and `D` to broker/dedup, `G`, `C`, `E`, `B` and `O` to broker/consume, and `J`
-// and `Y` to broker/timer.
+// Table bytes of the entries that this package owns (docs/reference/formats.md section 5). `K` and
+// `X` belong to broker/kv, `I` and `D` to broker/dedup, `G`, `C`, `E`, `B` and `O` to
+// broker/consume, and `J` and `Y` to broker/timer.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'

@@ -12,8 +12,8 @@ import (
 	"queen/broker/segment"
 )
 
-// TestEncodingMatchesSpec compares entries with the bytes of docs/formats.md section 5, spelled out
-// by hand.
+// TestEncodingMatchesSpec compares entries with the bytes of docs/reference/formats.md section 5,
+// spelled out by hand.
 func TestEncodingMatchesSpec(t *testing.T) {
 	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
 	for _, version := range []byte{1, 2} {
@@ -225,7 +225,7 @@ func TestOptionCheck(t *testing.T) {
 	}
 }
 
-// TestUUID compares UUIDs with docs/formats.md 5.3.
+// TestUUID compares UUIDs with docs/reference/formats.md 5.3.
 func TestUUID(t *testing.T) {
 	clusterID := [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
 	seen := make(map[string]bool)

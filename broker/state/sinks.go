@@ -9,8 +9,8 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// SinkNamespace is the KV namespace of the entries that sinks write (docs/formats.md section 8).
-// HTTP clients cannot write there.
+// SinkNamespace is the KV namespace of the entries that sinks write (docs/reference/formats.md
+// section 8). HTTP clients cannot write there.
 const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"

@@ -13,8 +13,9 @@ const (
 	KindPartition byte = 'p'
 )
 
-// UUID returns the UUID that users see for a queue or partition of a cluster (docs/formats.md 5.3):
-// version 8, from the first half of SHA-256 of (cluster ID, kind, ID).
+// UUID returns the UUID that users see for a queue or partition of a cluster
+// (docs/reference/formats.md 5.3): version 8, from the first half of SHA-256 of (cluster ID, kind,
+// ID).
 func UUID(clusterID [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(clusterID, kind, id)).String()
 }

@@ -2,7 +2,7 @@
 // machine, so it is deterministic. broker/state pushes the timers that are due.
 //
 // A timer belongs to a queue and has a key that is unique there. It is one entry, and a second one
-// in an index by due time (docs/formats.md section 5).
+// in an index by due time (docs/reference/formats.md section 5).
 package timer
 
 import (

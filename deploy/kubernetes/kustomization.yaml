@@ -14,7 +14,7 @@ images:
     newName: registry.example.com/queen
     newTag: 0.1.0
 
-# Any setting of docs/settings.md. Applying a change restarts the pods one at a time.
+# Any setting of docs/reference/settings.md. Applying a change restarts the pods one at a time.
 configMapGenerator:
   - name: queen
     literals:

@@ -1,5 +1,5 @@
 // Package jsonl writes data objects as JSON Lines: one record per line, optionally compressed
-// (docs/formats.md 7.2).
+// (docs/reference/formats.md 7.2).
 //
 // Lines are built by appending bytes, without a JSON library, so that each payload remains exactly
 // the producer's text.

@@ -48,8 +48,8 @@ const (
 	partNull      = "null" // no payload
 )
 
-// Append writes the lines of one append, byte for byte as docs/formats.md 7.2 says. The payload is
-// copied, never parsed and printed (contract S9).
+// Append writes the lines of one append, byte for byte as docs/reference/formats.md 7.2 says. The
+// payload is copied, never parsed and printed (contract S9).
 func (l *lineFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name

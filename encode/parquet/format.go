@@ -1,4 +1,4 @@
-// Package parquet writes data objects as Parquet files (docs/formats.md 7.4).
+// Package parquet writes data objects as Parquet files (docs/reference/formats.md 7.4).
 //
 // It uses arrow-go's low-level column writers instead of record batches. In a row group the id
 // columns precede the payloads, so each body is read twice and the payloads of a group are never

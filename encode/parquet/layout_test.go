@@ -14,7 +14,7 @@ import (
 	"queen/internal/record"
 )
 
-// The structure of a file is exactly as docs/formats.md 7.4 says.
+// The structure of a file is exactly as docs/reference/formats.md 7.4 says.
 func TestLayout(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, record.Record{TxID: []byte("t1"), Payload: []byte("{\r\n\"a\":1}")},

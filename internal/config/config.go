@@ -1,6 +1,6 @@
 // Package config defines all settings in one table (table.go): name, default, range, scope and
-// description. Parsing, error messages, docs/settings.md and `queen settings` are derived from it.
-// FromEnv reads the environment once, at startup.
+// description. Parsing, error messages, docs/reference/settings.md and `queen settings` are derived
+// from it. FromEnv reads the environment once, at startup.
 //
 // The package reads no flags, and no files except those of the _FILE variables. It only validates
 // values; their effects are documented where they are used.

@@ -280,12 +280,12 @@ func TestEveryFieldIsFilled(t *testing.T) {
 }
 
 func TestDocsAreGenerated(t *testing.T) {
-	got, err := os.ReadFile("../../docs/settings.md")
+	got, err := os.ReadFile("../../docs/reference/settings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if d := cmp.Diff(Markdown(), string(got)); d != "" {
-		t.Errorf("docs/settings.md is out of date (run make generate):\n%s", d)
+		t.Errorf("docs/reference/settings.md is out of date (run make generate):\n%s", d)
 	}
 	table := Table()
 	for _, s := range Settings() {

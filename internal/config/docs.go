@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Markdown is the text of docs/settings.md.
+// Markdown is the text of docs/reference/settings.md.
 func Markdown() string {
 	var b strings.Builder
 	b.WriteString(`# Settings

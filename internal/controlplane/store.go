@@ -2,7 +2,7 @@
 // under /api/cp (docs/tenants.md). A cluster is a set of queues and KV entries, which the broker
 // calls a tenant; here, a tenant is the owner of clusters.
 //
-// All state is in the replicated KV, under record.ProxyTenant (docs/formats.md).
+// All state is in the replicated KV, under record.ProxyTenant (docs/reference/formats.md).
 package controlplane
 
 import (

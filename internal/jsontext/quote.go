@@ -110,8 +110,8 @@ func validPrefix[T string | []byte](s T) int {
 const hexDigits = "0123456789abcdef"
 
 // AppendEscaped appends s as the contents of a JSON string. It escapes only the quote, the
-// backslash, \b \f \n \r \t, and other bytes below 0x20 as lower-case \u00xx (docs/formats.md 7.2).
-// Unlike encoding/json, it leaves every other byte unchanged.
+// backslash, \b \f \n \r \t, and other bytes below 0x20 as lower-case \u00xx
+// (docs/reference/formats.md 7.2). Unlike encoding/json, it leaves every other byte unchanged.
 func AppendEscaped[T string | []byte](dst []byte, s T) []byte {
 	start := 0
 	for i := 0; i < len(s); i++ {

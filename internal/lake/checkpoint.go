@@ -18,9 +18,9 @@ const maxCheckpoint = 512 << 20
 // position takes 16 times as much memory and more.
 const maxPosition = 64 << 10
 
-// checkCheckpoint audits the checkpoint of a window (docs/formats.md 7.5); end is that of its
-// manifest. Nothing in a lake depends on a checkpoint, so a problem in one concerns that object and
-// no record.
+// checkCheckpoint audits the checkpoint of a window (docs/reference/formats.md 7.5); end is that of
+// its manifest. Nothing in a lake depends on a checkpoint, so a problem in one concerns that object
+// and no record.
 func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)

@@ -35,7 +35,7 @@ func dialects() map[string]func(t *table) string {
 
 // DDL prints the statements that make each queue of a lake a view or a table of the engine. They
 // follow from the manifests, so a queue whose format or alignment was changed is read completely.
-// The columns are those of docs/formats.md section 7, and dt and hour from the path.
+// The columns are those of docs/reference/formats.md section 7, and dt and hour from the path.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {

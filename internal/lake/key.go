@@ -35,7 +35,8 @@ type parsedKey struct {
 	day           string        // data: YYYY-MM-DD, with /HH when hour is set
 }
 
-// Names are compared encoded; the patterns hold the whole alphabet of keys (docs/formats.md 7.1).
+// Names are compared encoded; the patterns hold the whole alphabet of keys
+// (docs/reference/formats.md 7.1).
 var (
 	namePattern = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
 	dataPattern = regexp.MustCompile(`^tenant=` + namePattern + `/queue=` + namePattern +
@@ -86,7 +87,8 @@ func splitKey(rest string) parsedKey {
 	return parsedKey{}
 }
 
-// partOf returns how a key names the object of a partition, after -p- (docs/formats.md 7.1).
+// partOf returns how a key names the object of a partition, after -p- (docs/reference/formats.md
+// 7.1).
 func partOf(partition string, first, last int64) string {
 	name := record.EscapeName(partition)
 	if len(name) > 120 {

@@ -1,6 +1,6 @@
 // Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
-// a directory (docs/formats.md section 7). List says what is there; Verify audits all of it, and
-// can compare each record with the broker's log (contract B12).
+// a directory (docs/reference/formats.md section 7). List says what is there; Verify audits all of
+// it, and can compare each record with the broker's log (contract B12).
 //
 // It writes nothing, and on purpose shares no code with the writer but the escaping of names
 // (record.EscapeName): it has its own rules for keys, manifests and lines, so that a mistake of the

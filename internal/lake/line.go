@@ -21,8 +21,8 @@ type Row struct {
 }
 
 // parseLine reads one line, without its LF. The envelope must be what the sink would write for
-// these values, byte for byte: no space, no other escape, no other order (docs/formats.md 7.2). The
-// payload must be one JSON value without CR.
+// these values, byte for byte: no space, no other escape, no other order (docs/reference/formats.md
+// 7.2). The payload must be one JSON value without CR.
 func parseLine(line []byte) (Row, error) {
 	if !utf8.Valid(line) {
 		return Row{}, errors.New("is not UTF-8")

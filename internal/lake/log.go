@@ -36,7 +36,8 @@ type Log interface {
 	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 
-// Pointer describes the last window that a sink has committed (docs/formats.md section 8).
+// Pointer describes the last window that a sink has committed (docs/reference/formats.md section
+// 8).
 type Pointer struct {
 	K        uint64
 	End      record.Micros

@@ -10,7 +10,7 @@ import (
 	"queen/internal/record"
 )
 
-// Manifest is what a manifest says (docs/formats.md 7.3).
+// Manifest is what a manifest says (docs/reference/formats.md 7.3).
 type Manifest struct {
 	Sink        string         `json:"sink"`
 	Tenant      string         `json:"tenant"`

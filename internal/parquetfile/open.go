@@ -1,5 +1,5 @@
 // Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what
-// docs/formats.md 7.4 says, even where a general reader accepts more.
+// docs/reference/formats.md 7.4 says, even where a general reader accepts more.
 //
 // It uses arrow-go's column readers and shares only the page codec with encode/parquet, so it does
 // not inherit the writer's bugs. Even for a corrupt or malicious file, memory is bounded by the

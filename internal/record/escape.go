@@ -1,8 +1,8 @@
 package record
 
 // EscapeName escapes a name for use in object keys and the sink's KV keys. Every byte other than
-// A-Z a-z 0-9 . _ - becomes % and two upper-case hex digits (docs/formats.md section 7). Distinct
-// names stay distinct.
+// A-Z a-z 0-9 . _ - becomes % and two upper-case hex digits (docs/reference/formats.md section 7).
+// Distinct names stay distinct.
 func EscapeName(name string) string {
 	plain := 0
 	for i := 0; i < len(name); i++ {

@@ -19,9 +19,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// Each test in this file takes one step of the argument for exactly once (docs/guarantees.md),
-// injects a failure that the step makes harmless, and audits the bucket. test/mutation removes the
-// step and expects the audit to fail.
+// Each test in this file takes one step of the argument for exactly once
+// (docs/internals/guarantees.md), injects a failure that the step makes harmless, and audits the
+// bucket. test/mutation removes the step and expects the audit to fail.
 
 const (
 	intentKey    = "s3:default:orders:intent"

@@ -11,9 +11,9 @@ import (
 	"queen/internal/record"
 )
 
-// This file has the only parsers of the sink's KV entries (docs/formats.md section 8). Package
-// commit resumes from these entries and the broker lists windows by them; if the two parsed an
-// entry differently, design invariant 2 would break.
+// This file has the only parsers of the sink's KV entries (docs/reference/formats.md section 8).
+// Package commit resumes from these entries and the broker lists windows by them; if the two parsed
+// an entry differently, design invariant 2 would break.
 
 // Pointer is the entry that commits a window.
 type Pointer struct {

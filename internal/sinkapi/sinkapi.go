@@ -13,8 +13,8 @@ import (
 )
 
 // Intent is the entry that fixes window k before anything is uploaded: bounds, and every value that
-// affects the output or keys (contract B1). Its JSON form is the entry itself (docs/formats.md
-// section 8).
+// affects the output or keys (contract B1). Its JSON form is the entry itself
+// (docs/reference/formats.md section 8).
 type Intent struct {
 	K     uint64         `json:"k"`
 	Start record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)

@@ -4,7 +4,7 @@
     read.py LAKE WANT
 
 LAKE is the bucket as a directory, with prefix queen. WANT is a JSON object: queue -> list of {partition, offset, transactionId, ts, payload}, payload as
-text. A reader is asked for the lines, which must be those of docs/formats.md 7.2 to the byte, and for rows where it reads JSON: partition,
+text. A reader is asked for the lines, which must be those of docs/reference/formats.md 7.2 to the byte, and for rows where it reads JSON: partition,
 offset, transactionId and ts as they are, the payload as text where the reader can show it so, else by value. Of a lake of Parquet files (7.4), every cell
 must be what WANT says, to the byte. It prints a line a
 reader, "ok NAME ..." or "FAIL NAME ...", and ends with 1 when one failed.

@@ -238,7 +238,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 	readBack(t, g.Lake("lake"), s, b, partitions)
 }
 
-// escaped returns a name as it is written in a key (docs/formats.md 7).
+// escaped returns a name as it is written in a key (docs/reference/formats.md 7).
 func escaped(name string) string {
 	var out strings.Builder
 	for i := range len(name) {

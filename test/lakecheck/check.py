@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""A second, independent audit of a lake, written from docs/formats.md alone.
+"""A second, independent audit of a lake, written from docs/reference/formats.md alone.
 
     check.py LAKE [--prefix queen] [--align none] [--broker http://127.0.0.1:6632]
 
@@ -37,7 +37,7 @@ UNITS = {"hour": 3_600_000_000, "day": 86_400_000_000}
 
 
 class Violation(Exception):
-    """Something in the lake is not as docs/formats.md says."""
+    """Something in the lake is not as docs/reference/formats.md says."""
 
 
 def esc(name):

@@ -1,4 +1,4 @@
-"""Reads one Parquet object of a lake as docs/formats.md 7.4 says, with pyarrow.
+"""Reads one Parquet object of a lake as docs/reference/formats.md 7.4 says, with pyarrow.
 
 What the format fixes is asked for: footer, schema, encodings, codec, where row groups end, which chunks have statistics and that these are the values'.
 """

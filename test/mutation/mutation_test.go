@@ -1,7 +1,7 @@
 // Package mutation checks that the tests of the five exactly-once invariants can fail
-// (docs/guarantees.md), and those of the consumer rules. Each mutation changes one line of the real
-// source through `go test -overlay`, without touching the tree, and names a test that must then
-// fail with a given message.
+// (docs/internals/guarantees.md), and those of the consumer rules. Each mutation changes one line
+// of the real source through `go test -overlay`, without touching the tree, and names a test that
+// must then fail with a given message.
 // Run it with `make mutation`. With -short it only checks that the mutations still apply.
 package mutation
 

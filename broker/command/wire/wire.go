@@ -3,8 +3,8 @@
 // front (str).
 //
 // The package knows no format: broker/command and broker/state combine the fields, as
-// docs/formats.md defines. The reader is strict, because what it accepts is replicated: a uvarint
-// that is longer than necessary is an error, and so are bytes left over.
+// docs/reference/formats.md defines. The reader is strict, because what it accepts is replicated: a
+// uvarint that is longer than necessary is an error, and so are bytes left over.
 package wire
 
 import (

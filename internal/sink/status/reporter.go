@@ -2,7 +2,8 @@
 // lines (contract S12). Each event is a method of Reporter or Queue. Events take only the locks of
 // this package, so they may be reported while any lock is held.
 //
-// Scripts parse the log messages that docs/contract.md lists, so their wording must not change.
+// Scripts parse the log messages that docs/reference/contract.md lists, so their wording must not
+// change.
 package status
 
 import (

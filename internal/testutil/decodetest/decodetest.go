@@ -1,5 +1,5 @@
 // Package decodetest reads data objects back, for the tests of the encoders. Its decoders are
-// strict: they accept only what docs/formats.md section 7 allows a writer to produce.
+// strict: they accept only what docs/reference/formats.md section 7 allows a writer to produce.
 //
 // The tests and fuzz targets that cover it are next to the encoders, in encode/codec and
 // encode/jsonl.
