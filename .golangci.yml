@@ -144,6 +144,7 @@ linters:
           list-mode: lax
           files:
             - "${base-path}/internal/**"
+            - "!${base-path}/internal/client/**"
             - "!${base-path}/internal/config/**"
             - "!${base-path}/internal/controlplane/**"
             - "!${base-path}/internal/lake/**"

@@ -7,10 +7,8 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,7 +17,9 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/snapshot"
+	"queen/internal/client"
 	"queen/internal/durable"
+	"queen/internal/terminal"
 )
 
 const backupHelp = `Save a consistent backup of a running node to FILE, or to standard output if FILE is -.
@@ -37,85 +37,80 @@ Start a single node on it, or the first node of a new cluster (docs/recovery.md)
 const backupStallTimeout = 5 * time.Minute
 
 func newBackupCommand(environ []string) *cobra.Command {
-	var flags clientFlags
 	var stale bool
-	cmd := &cobra.Command{
+	cmd := withJSON(&cobra.Command{
 		Use:     "backup FILE",
 		Short:   "Save a backup of a running node",
 		Long:    backupHelp,
-		Example: "  queen backup queen.backup --broker http://10.0.0.1:6632\n  queen backup - | zstd > backup.zst",
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			client, err := flags.newClient(environ)
-			if err != nil {
-				return err
-			}
-			return runTransfer(cmd, func(ctx context.Context) (*snapshot.Manifest, error) {
-				if args[0] == "-" {
-					return downloadBackup(ctx, client, stale, cmd.OutOrStdout())
-				}
-				return saveBackup(ctx, client, stale, args[0])
-			})
-		},
-	}
-	flags.register(cmd, defaultBrokerURL, "`URL` of the node")
+		Example: "  queen backup queen.backup --broker 10.0.0.1:6632\n  queen backup - | zstd > backup.zst",
+		Args:    exactArgs(0, "FILE"),
+	})
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
-	return cmd
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) error {
+		if args[0] == "-" && wantsJSON(cmd) {
+			return usagef("--json needs a FILE other than -, because both would go to standard output")
+		}
+		return runTransfer(cmd, 0, func(progress io.Writer) (*snapshot.Manifest, error) {
+			download := func(to io.Writer) (*snapshot.Manifest, error) {
+				return downloadBackup(ctx, from, stale, io.MultiWriter(to, progress))
+			}
+			if args[0] == "-" {
+				return download(cmd.OutOrStdout())
+			}
+			return saveBackup(args[0], download)
+		})
+	})
 }
 
 func newRestoreCommand() *cobra.Command {
 	var dir string
-	cmd := &cobra.Command{
+	cmd := withJSON(&cobra.Command{
 		Use:     "restore FILE --dir DIRECTORY",
 		Short:   "Verify a backup and make a data directory from it",
 		Long:    restoreHelp,
 		Example: "  queen restore queen.backup --dir queen-data",
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		Args:    exactArgs(0, "FILE"),
+		RunE: action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 			if dir == "" {
-				return errors.New("restore needs --dir: the data directory to make")
+				return usagef("restore needs --dir: the data directory to make")
 			}
-			return runTransfer(cmd, func(ctx context.Context) (*snapshot.Manifest, error) {
-				in := cmd.InOrStdin()
-				if args[0] != "-" {
-					f, err := os.Open(args[0])
-					if err != nil {
-						return nil, err
-					}
-					defer f.Close()
-					in = f
-				}
-				return broker.Restore(ctx, dir, readerFunc(func(b []byte) (int, error) {
+			in, size, err := openInput(cmd, args[0])
+			if err != nil {
+				return fmt.Errorf("restore failed: %w", err)
+			}
+			defer in.Close()
+			return runTransfer(cmd, size, func(progress io.Writer) (*snapshot.Manifest, error) {
+				return broker.Restore(ctx, dir, io.TeeReader(readerFunc(func(b []byte) (int, error) {
 					if ctx.Err() != nil {
 						return 0, context.Cause(ctx)
 					}
 					return in.Read(b)
-				}))
+				}), progress))
 			})
-		},
-	}
+		}),
+	})
 	cmd.Flags().StringVar(&dir, "dir", "", "the data `directory` to make (required)")
 	return cmd
 }
 
-// runTransfer runs a backup or a restore and reports the result on standard error. The first signal
-// cancels it, so that it can clean up; the second ends the process.
-func runTransfer(cmd *cobra.Command, transfer func(context.Context) (*snapshot.Manifest, error)) error {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	context.AfterFunc(ctx, stop)
-	m, err := transfer(ctx)
+// runTransfer runs a backup or a restore of size bytes, or of an unknown size if that is 0. The
+// result in text goes to standard error, because standard output may have the backup.
+func runTransfer(cmd *cobra.Command, size int64, transfer func(progress io.Writer) (*snapshot.Manifest, error)) error {
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), cmd.Name(), size, terminal.Bytes)
+	m, err := transfer(bar)
+	bar.Close()
 	if err != nil {
-		fmt.Fprintf(cmd.ErrOrStderr(), "queen: %s failed: %v\n", cmd.Name(), err)
-		return exitWith(exitFailed)
+		return fmt.Errorf("%s failed: %w", cmd.Name(), err)
 	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "ok: %s of cluster %x at entry %d, %d bytes\n",
-		cmd.Name(), m.ClusterID, m.Applied, snapshot.StreamSize(m))
-	return nil
+	cluster := fmt.Sprintf("%x", m.ClusterID)
+	size = snapshot.StreamSize(m)
+	return report(cmd, map[string]any{"clusterId": cluster, "entry": m.Applied, "bytes": size}, func(io.Writer) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "ok: %s of cluster %s at entry %d, %d bytes\n", cmd.Name(), cluster, m.Applied, size)
+	})
 }
 
 // saveBackup replaces path with a backup, atomically and durably. Only its owner can read the file.
-func saveBackup(ctx context.Context, from *brokerClient, stale bool, path string) (*snapshot.Manifest, error) {
+func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error)) (*snapshot.Manifest, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output", path)
 	}
@@ -123,7 +118,7 @@ func saveBackup(ctx context.Context, from *brokerClient, stale bool, path string
 	if err != nil {
 		return nil, err
 	}
-	m, err := downloadBackup(ctx, from, stale, f)
+	m, err := download(f)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -137,14 +132,14 @@ func saveBackup(ctx context.Context, from *brokerClient, stale bool, path string
 }
 
 // downloadBackup copies a backup to w and verifies its checksums on the way.
-func downloadBackup(ctx context.Context, from *brokerClient, stale bool, w io.Writer) (*snapshot.Manifest, error) {
+func downloadBackup(ctx context.Context, from *client.Client, stale bool, w io.Writer) (*snapshot.Manifest, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stalled := time.AfterFunc(backupStallTimeout, func() {
 		cancel(fmt.Errorf("no progress for %s", backupStallTimeout))
 	})
 	defer stalled.Stop()
-	resp, err := from.do(ctx, http.MethodGet, api.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
+	resp, err := from.Do(ctx, http.MethodGet, api.BackupPath+"?stale="+strconv.FormatBool(stale), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +150,7 @@ func downloadBackup(ctx context.Context, from *brokerClient, stale bool, w io.Wr
 	}), w))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = fmt.Errorf("the connection to %s ended before the backup was complete: see the node's log",
-			from.url.Host)
+			from.URL().Host)
 	}
 	return m, err
 }

@@ -1,60 +1,59 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"net/url"
-	"os"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
-	"queen/broker/api"
+	"queen/internal/client"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/secret"
 )
 
-const defaultBrokerURL = "http://localhost:6632"
-
 // clientFlags are the flags of every command that sends requests to a broker.
 type clientFlags struct {
-	url, token, tokenFile, caFile string
+	address, token, tokenFile, caFile string
+	tenant                            string // set by commands that have such a flag
 }
 
-// register adds the flags to cmd. defaultURL and usage are those of --broker.
-func (f *clientFlags) register(cmd *cobra.Command, defaultURL, usage string) {
+// register adds the flags to cmd.
+func (f *clientFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.url, "broker", defaultURL, usage)
+	flags.StringVar(&f.address, "broker", "",
+		"`address` of any node, as HOST:PORT or a URL (default: QUEEN_BROKER, or "+client.DefaultAddress+")")
 	flags.StringVar(&f.token, "token", "", "JWT or API key; other users can see it in ps (default: QUEEN_TOKEN)")
 	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
-	cmd.PreRunE = normalizeBrokerFlag
 	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
-}
-
-// normalizeBrokerFlag trims and checks --broker. A blank value is an
-// error: an audit would silently skip the comparison with the broker.
-func normalizeBrokerFlag(cmd *cobra.Command, _ []string) error {
-	flag := cmd.Flags().Lookup("broker")
-	if !flag.Changed {
+	// A blank --broker is an error too: a script with an unset variable would use another broker.
+	cmd.PreRunE = func(*cobra.Command, []string) error {
+		if _, err := client.ParseAddress(f.address); err != nil && flags.Changed("broker") {
+			return fmt.Errorf("--broker is invalid: %w", err)
+		}
 		return nil
 	}
-	value := strings.TrimRight(strings.TrimSpace(flag.Value.String()), "/")
-	if u, err := url.Parse(value); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return errors.New("--broker must be a URL such as " + defaultBrokerURL)
-	}
-	return flag.Value.Set(value)
+}
+
+// brokerAction is the body of a command that sends requests to a broker.
+type brokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
+
+// withBroker adds the client flags to cmd, and makes it run do as an action.
+func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Command {
+	var flags clientFlags
+	flags.register(cmd)
+	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		broker, err := flags.newClient(environ)
+		if err != nil {
+			return err
+		}
+		return do(ctx, cmd, broker, args)
+	})
+	return cmd
 }
 
 // addTenantFlag adds --tenant to cmd. It stores a lower-case UUID in tenant.
@@ -69,35 +68,17 @@ func addTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 	})
 }
 
-// brokerClient sends requests to one broker or proxy.
-type brokerClient struct {
-	url       *url.URL
-	token     secret.String
-	tenant    string // sent as record.TenantHeader, unless empty
-	transport *http.Transport
-}
-
 // newClient returns a client for the flags, which take precedence over the environment.
-func (f *clientFlags) newClient(environ []string) (*brokerClient, error) {
-	u, err := url.Parse(f.url)
+func (f *clientFlags) newClient(environ []string) (_ *client.Client, err error) {
+	opts := client.Options{Tenant: f.tenant, CAFile: cmp.Or(f.caFile, config.ClientCAFile(environ))}
+	opts.URL, err = client.ParseAddress(cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress))
 	if err != nil {
+		return nil, exitError{code: exitConfig, err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}
+	}
+	if opts.Token, err = f.readToken(environ); err != nil {
 		return nil, err
 	}
-	c := &brokerClient{url: u, transport: http.DefaultTransport.(*http.Transport).Clone()}
-	if c.token, err = f.readToken(environ); err != nil {
-		return nil, err
-	}
-	if path := cmp.Or(f.caFile, config.ClientCAFile(environ)); path != "" {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return nil, fmt.Errorf("read the CA file: %w", err)
-		}
-		c.transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		if !c.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
-			return nil, fmt.Errorf("the CA file %s has no PEM certificate", path)
-		}
-	}
-	return c, nil
+	return client.New(opts)
 }
 
 func (f *clientFlags) readToken(environ []string) (secret.String, error) {
@@ -112,64 +93,4 @@ func (f *clientFlags) readToken(environ []string) (secret.String, error) {
 		return "", fmt.Errorf("--token-file: %w", err)
 	}
 	return token, nil
-}
-
-// RoundTrip sends a request with the token and the tenant. It fails for a redirect to another
-// server, which must not receive them.
-func (c *brokerClient) RoundTrip(req *http.Request) (*http.Response, error) {
-	if req.Response != nil && (req.URL.Scheme != c.url.Scheme || req.URL.Host != c.url.Host) {
-		return nil, errors.New("redirected to another server: pass its URL as --broker")
-	}
-	req = req.Clone(req.Context())
-	if c.token.Set() {
-		req.Header.Set("Authorization", "Bearer "+c.token.Reveal())
-	}
-	if c.tenant != "" {
-		req.Header.Set(record.TenantHeader, c.tenant)
-	}
-	resp, err := c.transport.RoundTrip(req)
-	if errors.As(err, new(x509.UnknownAuthorityError)) {
-		err = fmt.Errorf("%w: set --ca-file or QUEEN_CA_FILE", err)
-	}
-	return resp, err
-}
-
-// do sends a request with a JSON body, which may be nil. target is a path with an optional query.
-// Any status but 200 is an error. The caller closes the response's body.
-func (c *brokerClient) do(ctx context.Context, method, target string, body []byte) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, c.url.String()+target, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := (&http.Client{Transport: c}).Do(req)
-	if err != nil || resp.StatusCode == http.StatusOK {
-		return resp, err
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1000))
-	failure := api.ErrorResponse{Error: api.Text(bytes.TrimSpace(text))}
-	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
-	if resp.StatusCode == http.StatusUnauthorized && !c.token.Set() {
-		failure.Error += ": set QUEEN_TOKEN or --token-file"
-	}
-	return nil, fmt.Errorf("%s returned %s: %s", req.URL.Redacted(), resp.Status, failure.Error)
-}
-
-// resolveTenant asks the broker which tenant the client acts as. It fails if that is not the
-// requested one.
-func (c *brokerClient) resolveTenant(ctx context.Context) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	resp, err := c.do(ctx, http.MethodGet, "/api/v1/resources/queues?stats=lanes", nil)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	tenant := cmp.Or(resp.Header.Get(record.TenantHeader), record.DefaultTenant)
-	if c.tenant != "" && c.tenant != tenant {
-		return "", fmt.Errorf("the broker serves tenant %s to this client, not %s: "+
-			"use the proxy's URL and an API key of that tenant", tenant, c.tenant)
-	}
-	return tenant, nil
 }

@@ -38,10 +38,6 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Use:   "lake",
 		Short: "Inspect, verify and resume a lake",
 		Long:  "Inspect, verify and resume a lake.\n\n" + targetHelp,
-		Args:  cobra.NoArgs,
-		RunE: func(*cobra.Command, []string) error {
-			return errors.New("lake requires a command: ls, cat, stats, ddl, verify or resume")
-		},
 	}
 	var a lakeArgs
 	add := func(verb, summary string) *cobra.Command {
@@ -81,19 +77,12 @@ func newLakeCommand(environ []string) *cobra.Command {
 	completeFlag(ddl, "for", lake.Engines())
 
 	verify := add("verify", "Audit a lake, and exit with code 1 if it has errors")
-	a.broker.register(verify, "", "compare the records of the caller's tenant with the broker or proxy at this `URL`")
+	a.broker.register(verify)
+	verify.Flag("broker").Usage = "compare the records of the caller's tenant with the broker or proxy at this `address`"
 	verify.Flags().StringVar(&a.align, "align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newResumeCommand(environ))
 	return parent
-}
-
-// completeFlag registers the values that shell completion offers for a flag.
-func completeFlag(cmd *cobra.Command, name string, values []string) {
-	complete := cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp)
-	if err := cmd.RegisterFlagCompletionFunc(name, complete); err != nil {
-		panic(err) // the flag is not defined
-	}
 }
 
 // validate checks and normalizes the arguments.
@@ -177,16 +166,16 @@ func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
 
 // connect sets the log to compare with and its tenant, if --broker was given.
 func (a *lakeArgs) connect(ctx context.Context, environ []string, opts *lake.Options) error {
-	if a.broker.url == "" {
+	if a.broker.address == "" {
 		return nil
 	}
+	a.broker.tenant = a.tenant
 	client, err := a.broker.newClient(environ)
 	if err != nil {
 		return err
 	}
-	client.tenant = a.tenant
-	opts.Log = lake.HTTPLog{URL: a.broker.url, Client: &http.Client{Transport: client, Timeout: time.Minute}}
-	opts.Tenant, err = client.resolveTenant(ctx)
+	opts.Log = lake.HTTPLog{URL: client.URL().String(), Client: &http.Client{Transport: client, Timeout: time.Minute}}
+	opts.Tenant, err = client.ResolveTenant(ctx)
 	return err
 }
 

@@ -7,7 +7,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -20,38 +19,12 @@ import (
 	"queen/internal/node"
 )
 
-// Exit codes, following sysexits.h where it has a suitable one.
-const (
-	exitOK     = 0
-	exitFailed = 1  // the command failed, or an audit found errors
-	exitUsage  = 64 // EX_USAGE
-	exitConfig = config.ExitCode
-)
-
 const rootHelp = `Queen is a message broker with an exactly-once S3 sink.
 
 Without a command, queen runs the broker. It is configured by environment variables;
 see "queen settings".
 
-Exit codes:
-   0  success
-   1  failure, or errors found in a lake
-  64  invalid arguments
-  78  missing or invalid setting`
-
-// exitError is the exit code of a command that has already reported its failure. Any other error
-// from a command is a usage error.
-type exitError int
-
-func (e exitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
-
-// exitWith converts an exit code to the result of a command.
-func exitWith(code int) error {
-	if code == exitOK {
-		return nil
-	}
-	return exitError(code)
-}
+` + exitCodesHelp
 
 func main() {
 	trimExternalSettings()
@@ -76,16 +49,10 @@ func run(args, environ []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	addBuiltinCommands(root)
 	cmd, err := root.ExecuteC()
-	var code exitError
-	switch {
-	case err == nil:
-		return exitOK
-	case errors.As(err, &code):
-		return int(code)
+	if err != nil {
+		return printError(cmd, err)
 	}
-	// Only point to the help: a full page of it would bury the error.
-	fmt.Fprintf(stderr, "queen: %v (see %s --help)\n", err, cmd.CommandPath())
-	return exitUsage
+	return exitOK
 }
 
 func newRootCommand(environ []string) *cobra.Command {
@@ -94,48 +61,40 @@ func newRootCommand(environ []string) *cobra.Command {
 		Use:           "queen",
 		Long:          rootHelp,
 		Example:       "  PORT=6632 queen\n  queen lake verify s3://lake --broker http://localhost:6632",
-		Args:          cobra.NoArgs,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if showVersion {
-				printVersion(cmd, args)
-				return nil
+				return printVersion(cmd, args)
 			}
 			return exitWith(serve(environ, cmd.ErrOrStderr()))
 		},
 	}
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 	root.AddCommand(
+		newServeCommand(environ),
 		newBackupCommand(environ),
 		newRestoreCommand(),
 		newLakeCommand(environ),
 		newSettingsCommand(),
-		&cobra.Command{Use: "version", Short: "Print the version", Args: cobra.NoArgs, Run: printVersion},
+		newVersionCommand(),
 	)
 	return root
 }
 
-// addBuiltinCommands adds cobra's help and completion commands, and makes them reject unknown
-// arguments, for which they would print help and succeed. The output of root must already be set.
+// addBuiltinCommands adds cobra's help and completion commands, and makes all commands reject unknown
+// subcommands. The output of root must already be set.
 func addBuiltinCommands(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
-	for _, cmd := range root.Commands() {
-		switch cmd.Name() {
-		case "completion":
-			cmd.RunE = func(*cobra.Command, []string) error {
-				return errors.New("completion requires a shell: bash, fish, powershell or zsh")
-			}
-		case "help":
-			cmd.Args = func(_ *cobra.Command, args []string) error {
-				topic, rest, err := root.Find(args)
-				if err != nil {
-					return err
-				}
-				return cobra.NoArgs(topic, rest)
-			}
+	rejectUnknownCommands(root)
+	help, _, _ := root.Find([]string{"help"}) // it was just added
+	help.Args = func(_ *cobra.Command, args []string) error {
+		topic, rest, err := root.Find(args)
+		if err != nil {
+			return err
 		}
+		return unknownCommand(topic, rest)
 	}
 }
 
@@ -157,8 +116,20 @@ func newSettingsCommand() *cobra.Command {
 	return cmd
 }
 
-func printVersion(cmd *cobra.Command, _ []string) {
-	fmt.Fprintln(cmd.OutOrStdout(), "queen "+version())
+func newVersionCommand() *cobra.Command {
+	return withJSON(&cobra.Command{
+		Use:     "version",
+		Short:   "Print the version",
+		Example: "  queen version",
+		Args:    cobra.NoArgs,
+		RunE:    printVersion,
+	})
+}
+
+func printVersion(cmd *cobra.Command, _ []string) error {
+	return report(cmd, map[string]string{"version": node.Version, "build": version()}, func(w io.Writer) {
+		fmt.Fprintln(w, "queen "+version())
+	})
 }
 
 // version returns the version, with the VCS revision if the build recorded it.

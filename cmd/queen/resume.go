@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/client"
 	"queen/internal/sinkapi"
 )
 
@@ -28,56 +30,42 @@ lake are left alone, and the command can be repeated. See docs/recovery.md.
 It needs the client port, also with --tenant, and with authentication the admin role.`
 
 func newResumeCommand(environ []string) *cobra.Command {
-	var flags clientFlags
 	var req sinkapi.ResumeRequest
-	cmd := &cobra.Command{
+	cmd := withJSON(&cobra.Command{
 		Use:     "resume",
 		Short:   "Continue mirroring after the last window of the lake",
 		Long:    resumeHelp,
-		Example: "  queen lake resume --dry-run\n  queen lake resume --broker http://10.0.0.1:6632 --queue orders",
+		Example: "  queen lake resume --dry-run\n  queen lake resume --broker 10.0.0.1:6632 --queue orders",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			client, err := flags.newClient(environ)
-			if err != nil {
-				return err
-			}
-			resp, err := requestResume(cmd.Context(), client, req)
-			if err == nil {
-				err = printResume(cmd.OutOrStdout(), resp)
-			}
-			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "queen: %v\n", err)
-				return exitWith(exitFailed)
-			}
-			return nil
-		},
-	}
-	flags.register(cmd, defaultBrokerURL, "`URL` of any node that runs the sink")
+	})
 	addTenantFlag(cmd, &req.Tenant, "resume the sink of the tenant with this `UUID`, not the default tenant's")
 	cmd.Flags().StringVar(&req.Queue, "queue", "", "resume only this queue")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
-	return cmd
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		body, err := json.Marshal(req)
+		if err != nil {
+			return err
+		}
+		resp, err := c.Do(ctx, http.MethodPost, sinkapi.ResumePath, body) // unlike Call, it has no time limit
+		if err != nil {
+			return err
+		}
+		defer resp.Body.Close()
+		var result sinkapi.ResumeResponse
+		if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
+			return err
+		}
+		err = report(cmd, result, func(w io.Writer) { printResume(w, result) })
+		if slices.ContainsFunc(result.Queues, func(q sinkapi.ResumedQueue) bool { return q.Error != "" }) {
+			return errors.New("some queues cannot be resumed")
+		}
+		return err
+	})
 }
 
-func requestResume(
-	ctx context.Context, client *brokerClient, req sinkapi.ResumeRequest,
-) (out sinkapi.ResumeResponse, err error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return out, err
-	}
-	resp, err := client.do(ctx, http.MethodPost, sinkapi.ResumePath, body)
-	if err != nil {
-		return out, err
-	}
-	defer resp.Body.Close()
-	err = json.NewDecoder(resp.Body).Decode(&out)
-	return out, err
-}
-
-// printResume prints the result for each queue. It returns an error if any of them failed.
-func printResume(w io.Writer, resp sinkapi.ResumeResponse) (err error) {
+// printResume prints the result for each queue.
+func printResume(w io.Writer, resp sinkapi.ResumeResponse) {
 	resumed, skipped := "resumed", "skipped"
 	if resp.DryRun {
 		resumed, skipped = "would resume", "would skip"
@@ -90,7 +78,6 @@ func printResume(w io.Writer, resp sinkapi.ResumeResponse) (err error) {
 	for _, q := range resp.Queues {
 		if q.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot resume: %s\n", q.Queue, q.Error)
-			err = errors.New("some queues cannot be resumed")
 		} else {
 			fmt.Fprintf(w, "queue %q: the broker's last window is %d; %s after the lake's window %d, at %s\n",
 				q.Queue, q.BrokerK, resumed, q.LakeK, q.TEnd)
@@ -109,5 +96,4 @@ func printResume(w io.Writer, resp sinkapi.ResumeResponse) (err error) {
 	case resp.DryRun:
 		fmt.Fprintln(w, "dry run: nothing was changed")
 	}
-	return err
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"github.com/spf13/cobra"
 
 	"queen/internal/config"
 	"queen/internal/logline"
@@ -26,6 +27,25 @@ const (
 	restartGrace = 2 * time.Second  // for the sink, before an in-process restart; its leases then expire
 	stopGrace    = time.Minute      // after a signal, in addition to the sink's grace period
 )
+
+const serveHelp = `Run the broker, and the S3 sink if QUEEN_S3_EMBEDDED is true. This is the default command.
+
+Settings are environment variables: "queen settings" lists them, and "queen check" tests them.
+The first SIGINT or SIGTERM starts a graceful shutdown, and a second one exits at once.`
+
+func newServeCommand(environ []string) *cobra.Command {
+	return &cobra.Command{
+		Use:        "serve",
+		SuggestFor: []string{"start", "run"},
+		Short:      "Run the broker (the default)",
+		Long:       serveHelp,
+		Example:    "  queen serve\n  PORT=7000 QUEEN_RAFT_DIR=/var/lib/queen queen serve",
+		Args:       cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return exitWith(serve(environ, cmd.ErrOrStderr()))
+		},
+	}
+}
 
 // serve runs a node until a signal or an error ends it.
 func serve(environ []string, stderr io.Writer) int {

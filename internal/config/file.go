@@ -74,9 +74,13 @@ func (env environment) readFile(name string) error {
 
 // Variables of the commands that send requests to a broker. The broker ignores them.
 const (
+	brokerVar = "QUEEN_BROKER"
 	tokenVar  = "QUEEN_TOKEN"
 	caFileVar = "QUEEN_CA_FILE"
 )
+
+// ClientBroker returns QUEEN_BROKER, or "" if it is not set.
+func ClientBroker(environ []string) string { return parseEnviron(environ)[brokerVar] }
 
 // ClientToken returns QUEEN_TOKEN or the content of QUEEN_TOKEN_FILE, or "" if neither is set.
 func ClientToken(environ []string) (secret.String, error) {

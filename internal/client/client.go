@@ -1,0 +1,202 @@
+// Package client is the HTTP client of the command line. It sends requests to one broker or proxy,
+// and turns error responses into messages that say what to do.
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"queen/broker/api"
+	"queen/internal/record"
+	"queen/internal/secret"
+)
+
+const defaultPort = "6632"
+
+// DefaultAddress is where a broker without settings listens.
+const DefaultAddress = "127.0.0.1:" + defaultPort
+
+// callTimeout limits a Call. It is longer than the broker's own timeouts, which say more.
+const callTimeout = 150 * time.Second
+
+// ParseAddress parses HOST, HOST:PORT, or an http or https URL. Without a scheme it is http, and
+// the port defaults to that of a broker.
+func ParseAddress(address string) (*url.URL, error) {
+	address = strings.TrimSpace(address)
+	bare := !strings.Contains(address, "://")
+	if bare {
+		address = "http://" + address
+	}
+	u, err := url.Parse(strings.TrimRight(address, "/"))
+	if err != nil || u.Hostname() == "" || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
+		return nil, errors.New("use HOST:PORT or a URL, such as " + DefaultAddress + " or https://queen.example.com")
+	}
+	if bare && u.Port() == "" {
+		u.Host = net.JoinHostPort(u.Hostname(), defaultPort)
+	}
+	return u, nil
+}
+
+// Options configure a Client. Only URL is required.
+type Options struct {
+	URL    *url.URL
+	Token  secret.String // a JWT or an API key
+	Tenant string        // a UUID, sent as record.TenantHeader
+	CAFile string        // PEM certificates that replace those of the system
+}
+
+// Client sends requests to one broker or proxy. It is safe for concurrent use.
+type Client struct {
+	opts      Options
+	transport *http.Transport
+}
+
+// New returns a client. It does not connect.
+func New(opts Options) (*Client, error) {
+	c := &Client{opts: opts, transport: http.DefaultTransport.(*http.Transport).Clone()}
+	if opts.CAFile != "" {
+		text, err := os.ReadFile(opts.CAFile)
+		if err != nil {
+			return nil, fmt.Errorf("read the CA file: %w", err)
+		}
+		c.transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !c.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("the CA file %s has no PEM certificate", opts.CAFile)
+		}
+	}
+	return c, nil
+}
+
+// URL returns the address of the broker. The caller must not modify it.
+func (c *Client) URL() *url.URL { return c.opts.URL }
+
+// RoundTrip sends a request with the token and the tenant. It fails for a redirect to another
+// server, which must not receive them.
+func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
+	if req.Response != nil && (req.URL.Scheme != c.opts.URL.Scheme || req.URL.Host != c.opts.URL.Host) {
+		return nil, errors.New("redirected to another server: pass its URL as --broker")
+	}
+	req = req.Clone(req.Context())
+	if c.opts.Token.Set() {
+		req.Header.Set("Authorization", "Bearer "+c.opts.Token.Reveal())
+	}
+	if c.opts.Tenant != "" {
+		req.Header.Set(record.TenantHeader, c.opts.Tenant)
+	}
+	resp, err := c.transport.RoundTrip(req)
+	if errors.As(err, new(x509.UnknownAuthorityError)) {
+		err = fmt.Errorf("%w: set --ca-file or QUEEN_CA_FILE", err)
+	}
+	return resp, err
+}
+
+// Error is a response with a status other than 2xx.
+type Error struct {
+	Status  int
+	Code    api.Code // empty if the route has none
+	Message string
+}
+
+func (e *Error) Error() string {
+	return fmt.Sprintf("the broker returned %d %s: %s", e.Status, http.StatusText(e.Status), e.Message)
+}
+
+// HasStatus reports whether err is an Error with this HTTP status.
+func HasStatus(err error, status int) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == status
+}
+
+// Do sends a request with a JSON body, which may be nil. target is a path with an optional query.
+// Any status but 2xx is an *Error. The caller closes the response's body.
+func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*http.Response, error) {
+	req, err := http.NewRequestWithContext(ctx, method, c.opts.URL.String()+target, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := (&http.Client{Transport: c}).Do(req)
+	if netErr, ok := errors.AsType[*net.OpError](err); ok && netErr.Op == "dial" && ctx.Err() == nil {
+		return nil, fmt.Errorf("cannot reach the broker: %w: start it, or set --broker or QUEEN_BROKER", netErr)
+	}
+	if err != nil || resp.StatusCode/100 == 2 {
+		return resp, err
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 2000))
+	var failure struct {
+		api.ErrorResponse
+		Detail api.Text `json:"detail"` // of an api.KVErrorResponse
+	}
+	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
+	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
+	if resp.StatusCode == http.StatusUnauthorized && !c.opts.Token.Set() {
+		message += ": set QUEEN_TOKEN or --token-file"
+	}
+	return nil, &Error{Status: resp.StatusCode, Code: failure.Code, Message: message}
+}
+
+// Call sends request as JSON and decodes the response into response. Either may be nil. A request
+// of type []byte is sent unchanged, as any with payloads must be.
+func (c *Client) Call(ctx context.Context, method, target string, request, response any) (err error) {
+	body, ok := request.([]byte)
+	if !ok && request != nil {
+		if body, err = json.Marshal(request); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	resp, err := c.Do(ctx, method, target, body)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return &url.Error{Op: method, URL: resp.Request.URL.Redacted(), Err: err}
+	}
+	if response == nil {
+		return nil
+	}
+	if err := json.Unmarshal(text, response); err != nil {
+		return fmt.Errorf("%s did not respond like a broker: %w", c.opts.URL.Redacted(), err)
+	}
+	return nil
+}
+
+// Get decodes the response to a GET into response.
+func (c *Client) Get(ctx context.Context, target string, response any) error {
+	return c.Call(ctx, http.MethodGet, target, nil, response)
+}
+
+// ResolveTenant asks the broker which tenant the client acts as. It fails if that is not the
+// requested one.
+func (c *Client) ResolveTenant(ctx context.Context) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	resp, err := c.Do(ctx, http.MethodGet, "/api/v1/resources/queues?stats=lanes", nil)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	tenant := cmp.Or(resp.Header.Get(record.TenantHeader), record.DefaultTenant)
+	if c.opts.Tenant != "" && c.opts.Tenant != tenant {
+		return "", fmt.Errorf("the broker serves tenant %s to this client, not %s: "+
+			"use the proxy's URL and an API key of that tenant", tenant, c.opts.Tenant)
+	}
+	return tenant, nil
+}

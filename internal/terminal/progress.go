@@ -1,0 +1,70 @@
+package terminal
+
+import (
+	"io"
+	"time"
+
+	"github.com/schollz/progressbar/v3"
+)
+
+// Bytes is the unit of a Progress that is shown in kB, MB and so on.
+const Bytes = "bytes"
+
+// Progress is a progress bar. It shows nothing unless its output is a terminal.
+type Progress struct {
+	bar *progressbar.ProgressBar // nil without a terminal
+}
+
+// NewProgress starts a bar that counts up to total units, such as "records" or Bytes. If total is
+// not positive, it shows only the count and the rate. The caller must call Close.
+func NewProgress(w io.Writer, label string, total int64, unit string) Progress {
+	if !Is(w) {
+		return Progress{}
+	}
+	if total <= 0 {
+		total = -1
+	}
+	rate := progressbar.OptionShowIts()
+	if unit == Bytes {
+		rate = progressbar.OptionShowBytes(true)
+	}
+	return Progress{bar: progressbar.NewOptions64(total, rate,
+		progressbar.OptionSetWriter(w),
+		progressbar.OptionSetDescription(Escape(label)),
+		progressbar.OptionSetItsString(" "+unit),
+		progressbar.OptionSetWidth(20),
+		progressbar.OptionShowCount(),
+		progressbar.OptionShowTotalBytes(total > 0),
+		progressbar.OptionThrottle(100*time.Millisecond),
+		progressbar.OptionSetSpinnerChangeInterval(0), // or it starts a goroutine
+		progressbar.OptionClearOnFinish(),
+	)}
+}
+
+// Add counts n more units.
+func (p Progress) Add(n int64) {
+	if p.bar != nil {
+		_ = p.bar.Add64(n) // a command does not fail for its bar
+	}
+}
+
+// Write counts the bytes of b, for io.TeeReader and io.MultiWriter.
+func (p Progress) Write(b []byte) (int, error) {
+	p.Add(int64(len(b)))
+	return len(b), nil
+}
+
+// Clear erases the bar until the next Add, so that a line can be printed.
+func (p Progress) Clear() {
+	if p.bar != nil {
+		_ = p.bar.Clear()
+	}
+}
+
+// Close erases the bar for good.
+func (p Progress) Close() {
+	if p.bar != nil {
+		_ = p.bar.Finish()
+		p.Clear()
+	}
+}

@@ -1,0 +1,95 @@
+// Package terminal formats output for people: tables, progress bars, and text from which control
+// characters are escaped. Names and payloads come from any client of a broker, and a terminal would
+// execute the escape sequences in them.
+package terminal
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"unicode"
+	"unicode/utf8"
+
+	"golang.org/x/term"
+)
+
+// Is reports whether a reader or writer is a terminal.
+func Is(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// Escape returns s as one line that is safe to print. Control characters, including those that
+// reorder text, become \uXXXX, and invalid UTF-8 becomes U+FFFD.
+func Escape(s string) string { return string(appendEscaped(nil, []byte(s), "")) }
+
+func appendEscaped(dst, text []byte, except string) []byte {
+	for _, r := range string(text) {
+		if unicode.IsControl(r) && !strings.ContainsRune(except, r) || r > 0xff && unicode.Is(unicode.Bidi_Control, r) {
+			dst = fmt.Appendf(dst, `\u%04x`, r)
+		} else {
+			dst = utf8.AppendRune(dst, r)
+		}
+	}
+	return dst
+}
+
+// NewWriter returns a writer that escapes like Escape, but keeps line feeds and tabs. JSON without
+// carriage returns keeps its meaning.
+func NewWriter(w io.Writer) io.Writer { return &escapingWriter{to: w} }
+
+type escapingWriter struct {
+	to      io.Writer
+	partial []byte // the start of a character whose end has not been written yet
+}
+
+func (w *escapingWriter) Write(p []byte) (int, error) {
+	text := append(w.partial, p...)
+	end := len(text)
+	for i := max(0, len(text)-utf8.UTFMax+1); i < end; i++ {
+		if !utf8.FullRune(text[i:]) {
+			end = i
+		}
+	}
+	w.partial = text[end:]
+	if _, err := w.to.Write(appendEscaped(nil, text[:end], "\n\t")); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// Table aligns rows in columns. Nothing is written before Flush.
+type Table struct{ w *tabwriter.Writer }
+
+// NewTable starts a table with a row of column names, or without one if there are none.
+func NewTable(w io.Writer, columns ...any) Table {
+	t := Table{w: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
+	if len(columns) > 0 {
+		t.Row(columns...)
+	}
+	return t
+}
+
+// Row adds a row. Cells are formatted by fmt.Sprint and escaped; an empty one is shown as "-".
+func (t Table) Row(cells ...any) {
+	texts := make([]string, len(cells))
+	for i, cell := range cells {
+		if texts[i] = Escape(fmt.Sprint(cell)); texts[i] == "" {
+			texts[i] = "-"
+		}
+	}
+	fmt.Fprintln(t.w, strings.Join(texts, "\t"))
+}
+
+// Flush writes the table.
+func (t Table) Flush() { t.w.Flush() }
+
+// Count returns a number with a noun that has a regular plural: "1 queue", "2 queues".
+func Count[N int | int64](n N, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
