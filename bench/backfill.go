@@ -187,6 +187,11 @@ func (b *bench) backfill(
 	if !t.pushes { // pushes take memory of their own
 		s.MemoryMiB = seen.peakMiB - d.offMiB[bin.name]
 	}
+	if t.settings["QUEEN_S3_ICEBERG"] != "" { // or the result would be that of a backfill without a table
+		if err := waitPublished(ctx, p, seen.windows); err != nil {
+			return s, err
+		}
+	}
 	return s, p.stop()
 }
 

@@ -259,6 +259,10 @@ type sinkStatus struct {
 		OwnedHere  bool
 		K          int
 		LagSeconds *float64
+		Iceberg    struct {
+			K, MissingWindows, ExcludedRecords int
+			LastError                          string
+		}
 	}
 }
 

@@ -78,15 +78,15 @@ var golden = map[string]string{
 	jsonlEncoder + "zstd default w512k jobs":  "9b59ad31010882cf1bb4e54c1bd04cf20376df7b7eac135578a6188ca0c77e13",
 	jsonlEncoder + "zstd fastest w512k jobs":  "9cb6fd905fabe1e31cbf85a37e602ff99ffa5a2f05328e531d90d810c44590a5",
 	"jsonl/1 plain":                           "ffc580731c47a6d2f03e4db1e2e88aab2849a786baa8e322ad6e1ce9e4821a38",
-	parquetEncoder + "snappy amd64":           "94b55d472de2c0b1a78478fd1e3f0b610468f746e6e7de6f10913b9e0b8aac6e",
-	parquetEncoder + "zstd better w1m pages":  "cb8ecdab9a7e783b2141012a342fbf97b8dea4ab9c5f39f6be98fc27b6837954",
-	parquetEncoder + "zstd default w1m pages": "d0069460feb5cb532d99726ace8a6f4924d59e83dc020635f8356c44cf03dd98",
-	parquetEncoder + "zstd fastest w1m pages": "89e4dddd7532294f2a211bc01a2340945bbd5cd550ba78993a89bb8c72dadedc",
+	parquetEncoder + "snappy amd64":           "4903964cdd870b7594d128a8530092898dd7d73075aa22201177f6656c0bcaac",
+	parquetEncoder + "zstd better w1m pages":  "3170c174e5a7cb003d3760ba97284f798556700ef7d5a1e27cc4795f8d491d6a",
+	parquetEncoder + "zstd default w1m pages": "84fccd8bbc09e50a14abb3fcce410ea17de608e6b7f1085b0b122cb6e8d34053",
+	parquetEncoder + "zstd fastest w1m pages": "f97ae99c6149a0b19f2bf092bb4cd864e2a57eb467377aa7e731188f9881cd17",
 }
 
 const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 
-const parquetEncoder = "parquet/1 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
+const parquetEncoder = "parquet/2 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
 // P19: the same rows give the same bytes, equal to the golden ones, for any number of workers and

@@ -190,7 +190,7 @@ func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) e
 	block, hasCount := bytes.CutPrefix(block, binary.AppendVarint(nil, n))
 	block, hasMarker := bytes.CutSuffix(block, []byte(syncMarker))
 	size, width := binary.Varint(block)
-	if !ok || !hasCount || !hasMarker || width <= 0 || size != int64(len(block)-width) {
+	if !ok || n <= 0 || !hasCount || !hasMarker || width <= 0 || size != int64(len(block)-width) {
 		return errForeignFile
 	}
 	rest := block[width:]

@@ -46,8 +46,9 @@ type state struct {
 	pointer      sinkapi.Pointer // K is 0 if no window is committed
 }
 
-// errConflict means that another publisher has changed the entry.
-var errConflict = errors.New("the entry has changed")
+// errChanged means that the next step has to start from the entry as it is now, usually because
+// another publisher has changed it.
+var errChanged = errors.New("the entry has changed")
 
 // EntryKey returns the KV key of the table's entry.
 func (t Table) EntryKey() string { return sinkapi.TableKeyPrefix + sinkapi.TableName(t.Queue) }
@@ -66,7 +67,7 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 		s.Location = p.Table.Location()
 		s.reset()
 	}
-	if err = p.step(ctx, s); errors.Is(err, errConflict) {
+	if err = p.step(ctx, s); errors.Is(err, errChanged) {
 		return false, nil
 	}
 	return err == nil && s.Published.K == s.pointer.K && s.Intent == nil && !s.dropPending(), err
@@ -97,7 +98,7 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		default:
 			err = p.step(ctx, s)
 		}
-		if err != nil && !errors.Is(err, errConflict) {
+		if err != nil && !errors.Is(err, errChanged) {
 			return 0, err
 		}
 	}
@@ -323,7 +324,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		return err
 	}
 	p.Notice(fmt.Sprintf("the bucket has version %d, which this broker did not know; continuing after it", version))
-	return nil
+	return errChanged // its windows and the hint are not checked yet
 }
 
 // readHint returns the version that the hint names, or 0 if it is missing or is no number.
@@ -365,7 +366,7 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-// store writes the table's entry, or returns errConflict. If the outcome is unknown, the next step
+// store writes the table's entry, or returns errChanged. If the outcome is unknown, the next step
 // finds it out.
 func (p *Publisher) store(ctx context.Context, s *state) error {
 	value, err := sinkapi.MarshalEntry(s.Table)
@@ -384,7 +385,7 @@ func (p *Publisher) store(ctx context.Context, s *state) error {
 	case err != nil:
 		return fmt.Errorf("write KV entry %s: %w", p.Table.EntryKey(), err)
 	case conflict != nil:
-		return errConflict
+		return errChanged
 	}
 	s.entryVersion = results[0].Entry.Version
 	return nil

@@ -26,12 +26,12 @@ func TestLayout(t *testing.T) {
 		codec := strings.ToUpper(f.Compression())
 		want := `version 1 by queen-s3, [queen.envelope queen.queue queen.tenant] = [1 orders 00000000-0000-0000-0000-000000000001]
 required group field_id=-1 queen_record {
-  required byte_array field_id=-1 partition (String);
-  required int64 field_id=-1 offset;
-  required byte_array field_id=-1 transaction_id (String);
-  required int64 field_id=-1 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, ` +
+  required byte_array field_id=1 partition (String);
+  required int64 field_id=2 offset;
+  required byte_array field_id=3 transaction_id (String);
+  required int64 field_id=4 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, ` +
 			`is_from_converted_type=false, force_set_converted_type=false));
-  optional byte_array field_id=-1 payload (String);
+  optional byte_array field_id=5 payload (String);
 }
 group 0: 3 rows
  partition CODEC [PLAIN_DICTIONARY PLAIN RLE] "a" to "\u00e9", 0 null; pages 0:PLAIN_DICTIONARY:2 1:PLAIN_DICTIONARY:3

@@ -19,12 +19,13 @@ func TestTenantDocumentEqualsTheSameVariables(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, err := FromEnv(append(common, "QUEEN_S3_QUEUES=a,b", "QUEEN_S3_ACCESS_KEY=id", "QUEEN_S3_SECRET_KEY=hidden",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_TARGET_MB=7", "QUEEN_S3_FORMAT=parquet"))
-	if err != nil {
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_TARGET_MB=7", "QUEEN_S3_FORMAT=parquet", "QUEEN_S3_ICEBERG=true"))
+	if err != nil || !want.Sink.Iceberg {
 		t.Fatal(err)
 	}
 	want.Sink.Tenant = "t"
-	document := `{` + tenantFields + `,"pathStyle":true,"targetMb":7,"format":" Parquet\n","sse":null,"prefix":""}`
+	document := `{` + tenantFields + `,"pathStyle":true,"targetMb":7,"format":" Parquet\n","sse":null,"prefix":"",
+		"iceberg":true}`
 	if got, err := node.Sink.ForTenant("t", []byte(document), "hidden\n"); !reflect.DeepEqual(got, want.Sink) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want.Sink)
 	}
@@ -51,6 +52,9 @@ func TestInvalidTenantDocumentNamesTheField(t *testing.T) {
 		`"Bucket":"b"`:        "the fields are queues, endpoint,",
 		`"":"b"`:              "is not a setting",
 		`"format":"hidden"`:   "format=***",
+		`"iceberg":true`:      "iceberg=true needs Parquet objects, but the format is jsonl: set format=parquet",
+
+		`"iceberg":true,"format":"parquet","align":"none"`: "the alignment is none: set align to hour or day",
 	} {
 		_, err := Sink{}.ForTenant("t", []byte(`{`+tenantFields+`,`+field+`}`), "hidden")
 		if !strings.Contains(fmt.Sprint(err), want) {

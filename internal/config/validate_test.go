@@ -50,6 +50,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_PARQUET_CODEC=gzip", sink + "QUEEN_S3_PARQUET_CODEC=gzip is not a codec: zstd *"},
 		{"QUEEN_S3_LAYOUT=split", sink + "QUEEN_S3_LAYOUT=split is not a layout: merged *"},
 		{"QUEEN_S3_ALIGN=week", sink + "QUEEN_S3_ALIGN=week is not an alignment: hour *"},
+		{"QUEEN_S3_ICEBERG=true", sink + "QUEEN_S3_ICEBERG=true needs Parquet objects, but the format is jsonl: *"},
 		{"QUEEN_S3_START=yesterday", sink + "QUEEN_S3_START=yesterday is not a start: latest *"},
 		{"QUEEN_S3_SSE=rot13", sink + "QUEEN_S3_SSE=rot13 is not a mode: AES256 *"},
 		{"QUEEN_S3_CRASH_AT=always", sink + "QUEEN_S3_CRASH_AT=always is not a fault point: never *"},

@@ -349,6 +349,7 @@ func nodeCases() map[string][]settingCase {
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS": {{nil, "", "30", polls}, {nil, "10000", "6", polls}},
 		"QUEEN_S3_LEASE_TTL_MS": {{nil, "", "30s every 10s", leaseTTL},
 			{nil, "60000", "1m0s every 20s", leaseTTL}},
+		"QUEEN_S3_ICEBERG":  {{nil, "", "no table", hint}, {[]string{"QUEEN_S3_FORMAT=parquet"}, "true", "1", hint}},
 		"QUEEN_S3_INSTANCE": {{nil, "", "node-1@h", owner}, {nil, "blue", "blue/node-1", owner}},
 		"QUEEN_S3_CRASH_AT": {{nil, "", "1", crashOutcome},
 			{nil, "after_intent", "dead with an intent and 0 objects", crashOutcome},
@@ -383,6 +384,16 @@ func leaseTTL(r *settingsFixture) string {
 	mu.Lock()
 	defer mu.Unlock()
 	return fmt.Sprintf("%v every %v", ttl, at[len(at)-1].Sub(at[len(at)-2]))
+}
+
+// hint returns the version of the table after one window.
+func hint(r *settingsFixture) string {
+	r.broker.push("orders", "p", 1)
+	r.first().stop()
+	if version, ok := r.s3.Object(hintKey); ok {
+		return string(version)
+	}
+	return "no table"
 }
 
 func owner(r *settingsFixture) string {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"queen/internal/testutil/tabletest"
 	"queen/test/harness"
 )
 
@@ -243,6 +244,37 @@ func (c *cluster) waitMirrored(
 	return windows
 }
 
+// auditTables waits until each Iceberg table has all committed windows, and checks that every
+// snapshot that was ever written holds exactly the windows up to some k.
+func (c *cluster) auditTables(t testing.TB, limit time.Duration) {
+	t.Helper()
+	committed := map[string]int64{}
+	for _, q := range mirroredQueues() {
+		harness.Eventually(t, limit, func() (bool, string) {
+			for _, n := range c.nodes {
+				statuses, _ := n.queueStatuses(c.clients.slow) // describeSinks shows the error
+				for _, s := range statuses {
+					if s.Name == q && s.OwnedHere && s.K > 0 && s.Iceberg.K == s.K {
+						committed[q] = s.K
+						return true, ""
+					}
+				}
+			}
+			return false, fmt.Sprintf("the table of %s lags\n%s", q, c.describeSinks())
+		})
+	}
+	heads, err := tabletest.Check(tabletest.Dir(c.lake))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for q, k := range committed {
+		if head := heads[q]; int64(head.K) < k || head.Records == 0 {
+			t.Errorf("the hint of %s names %+v, but %d windows are published", q, head, k)
+		}
+	}
+	t.Logf("the tables: %+v", heads)
+}
+
 // describeSinks returns what each node's sink reports about itself.
 func (c *cluster) describeSinks() string {
 	var b strings.Builder
@@ -251,6 +283,7 @@ func (c *cluster) describeSinks() string {
 		fmt.Fprintf(&b, "node %d: %v", n.id, err)
 		for _, r := range statuses {
 			fmt.Fprintf(&b, " %s:%s own=%v k=%d", r.Name, r.State, r.OwnedHere, r.K)
+			fmt.Fprintf(&b, " table=%+v", r.Iceberg)
 			if r.LastError != nil {
 				fmt.Fprintf(&b, " (%s)", r.LastError.Message)
 			}

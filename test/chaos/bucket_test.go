@@ -154,14 +154,14 @@ func (d *responseBuffer) Header() http.Header         { return d.header }
 func (d *responseBuffer) WriteHeader(status int)      { d.status = status }
 func (d *responseBuffer) Write(p []byte) (int, error) { return d.body.Write(p) }
 
-// rewritten returns the keys that were sent with more than one body, except for checkpoints, which
-// may change.
+// rewritten returns the keys that were sent with more than one body, except for checkpoints and
+// version hints, which may change.
 func (b *bucket) rewritten() (keys []string, objects int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for key, sums := range b.bodies {
 		objects++
-		if len(sums) > 1 && !strings.Contains(key, "/checkpoint/") {
+		if len(sums) > 1 && !strings.Contains(key, "/checkpoint/") && !strings.HasSuffix(key, "/version-hint.text") {
 			keys = append(keys, key)
 		}
 	}

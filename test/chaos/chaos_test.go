@@ -178,6 +178,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	auditKV(t, l.kv)
 	maps.Copy(log, c.auditConsumers(t, l.consumers))
 	windows := c.waitMirrored(t, log, drainLimit)
+	c.auditTables(t, drainLimit)
 	harness.MustBeClean(t, c.lake, c.nodes[0].url) // the logs are equal
 	problems, objects := c.bucket.audit()
 	problems.report(t)

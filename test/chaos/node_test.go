@@ -190,6 +190,7 @@ type queueStatus struct {
 	K             int64
 	BufferedBytes int64
 	LastError     *struct{ Message string }
+	Iceberg       harness.TableStatus
 }
 
 func (n *node) queueStatuses(c *http.Client) ([]queueStatus, error) {

@@ -203,6 +203,13 @@ type QueueStatus struct {
 	BufferedBytes    int64
 	Redo             bool
 	LastError        *struct{ Message string }
+	Iceberg          TableStatus
+}
+
+// TableStatus is the status of a queue's Iceberg table.
+type TableStatus struct {
+	Version, K, Records int64
+	LastError           string
 }
 
 // QueueStatus returns the status of a queue of the environment's sink.
@@ -227,6 +234,15 @@ func (b *Broker) QueueStatus(queue string) (QueueStatus, error) {
 		}
 	}
 	return QueueStatus{}, fmt.Errorf("no status for %s in %s", queue, out)
+}
+
+// WaitTable waits until the Iceberg table of a queue has window k.
+func (b *Broker) WaitTable(t testing.TB, queue string, k int64, limit time.Duration) {
+	t.Helper()
+	Eventually(t, limit, func() (bool, string) {
+		status, err := b.QueueStatus(queue)
+		return status.Iceberg.K >= k, fmt.Sprintf("%+v, %v", status, err)
+	})
 }
 
 // WaitWindows waits until the sink's pointer of a queue is at k or beyond.

@@ -4,17 +4,19 @@ What the format fixes is asked for: footer, schema, encodings, codec, where row 
 """
 
 import io
+import re
 
 GROUP_ROWS, GROUP_WEIGHT = 100_000, 16 << 20
 COLUMNS = ["partition", "offset", "transaction_id", "ts", "payload"]
 STATISTICS = {"partition", "offset", "ts"}
 SCHEMA = """required group field_id=-1 queen_record {
-  required binary field_id=-1 partition (String);
-  required int64 field_id=-1 offset;
-  required binary field_id=-1 transaction_id (String);
-  required int64 field_id=-1 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, force_set_converted_type=false));
-  optional binary field_id=-1 payload (String);
+  required binary field_id=1 partition (String);
+  required int64 field_id=2 offset;
+  required binary field_id=3 transaction_id (String);
+  required int64 field_id=4 ts (Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, force_set_converted_type=false));
+  optional binary field_id=5 payload (String);
 }"""
+SCHEMA_WITHOUT_IDS = re.sub(r"field_id=\d", "field_id=-1", SCHEMA)  # version 1 of the layout
 
 
 class FormatError(Exception):
@@ -46,7 +48,7 @@ def checked(f, compression, tenant, queue):
     pairs = {b"queen.envelope": b"1", b"queen.queue": queue.encode(), b"queen.tenant": tenant.encode()}
     if m.metadata != pairs:  # pyarrow does not show their order
         raise FormatError("the footer's pairs are %s" % m.metadata)
-    if SCHEMA not in str(f.schema):
+    if SCHEMA not in str(f.schema) and SCHEMA_WITHOUT_IDS not in str(f.schema):
         raise FormatError("the schema is %s" % f.schema)
     last, odd, named = None, False, 0
     for g in range(m.num_row_groups):

@@ -14,6 +14,8 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/testutil/tabletest"
 )
 
 // bucketLake exposes the fake bucket to the lake audit.
@@ -54,6 +56,7 @@ func (sim *simulation) check() {
 			sim.fail("node %d and node 1 differ:\n%s", id, firstDifference(logs[0], logs[id-1]))
 		}
 	}
+	heads := sim.checkTables()
 	sim.checkFinalStates()
 	sim.checkHistory()
 	sim.checkTimestamps()
@@ -79,6 +82,9 @@ func (sim *simulation) check() {
 			!mayLose(queue) && (sum.Lost != 0 || sum.Compared != sum.Records) {
 			sim.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, sim.history.total[queue])
 		}
+		if sim.hasTables() && heads[queue].Records != sum.Records {
+			sim.fail("the table of %s is %+v, but the lake has %s", queue, heads[queue], sum)
+		}
 		windows += sum.Windows
 		records += sum.Records
 		lost += sum.Lost
@@ -88,6 +94,42 @@ func (sim *simulation) check() {
 	sim.counts["windows"] = windows
 	sim.counts["records"] = int(records)
 	sim.counts["lost"] = int(lost)
+}
+
+// checkTables waits until the Iceberg tables have caught up, and checks that every snapshot that
+// was ever written holds exactly the windows up to some k.
+func (sim *simulation) checkTables() map[string]tabletest.Head {
+	for range 600 {
+		if !slices.ContainsFunc(sim.machines[:], (*machine).tablesLag) {
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	heads, err := tabletest.Check(sim.s3)
+	if err != nil {
+		sim.fail("%v", err)
+	}
+	sim.countMu.Lock()
+	defer sim.countMu.Unlock()
+	for _, head := range heads {
+		sim.counts["table versions"] += int(head.Version)
+	}
+	return heads
+}
+
+// tablesLag reports whether the node has a queue without an owner, or with windows to commit or to
+// publish.
+func (m *machine) tablesLag() bool {
+	proc := m.running()
+	if proc == nil || !m.sim.hasTables() {
+		return false
+	}
+	proc.mu.Lock()
+	s := proc.sink
+	proc.mu.Unlock()
+	return s == nil || slices.ContainsFunc(s.Status().Sinks[0].Queues, func(q status.QueueReport) bool {
+		return q.State != status.Held && (q.State != status.Filling || q.Redo || q.Iceberg.LagWindows > 0)
+	})
 }
 
 // waitForConvergence waits until every node has applied the log, and every acknowledged record is
@@ -200,11 +242,13 @@ func (sim *simulation) checkTimestamps() {
 	}
 }
 
-// checkPuts checks that all uploads to one key had the same body.
+// checkPuts checks that all uploads to one key had the same body, except for checkpoints and
+// version hints.
 func (sim *simulation) checkPuts() {
 	sums := map[string]string{}
 	for _, r := range sim.s3.Requests() {
 		if r.Op != "put" || r.SHA256 == "" || strings.Contains(r.Key, "/checkpoint/") ||
+			strings.HasSuffix(r.Key, "/version-hint.text") ||
 			r.Header.Get("Content-Length") != fmt.Sprint(r.Bytes) {
 			continue
 		}

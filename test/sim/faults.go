@@ -66,6 +66,20 @@ var faults = append(aheadFaults(), []fault{
 	{name: "manifests", inject: func(sim *simulation, _ context.Context, _ *machine) {
 		sim.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
+	// One kind of a table's files is stored without a response, or late, while a sink stalls.
+	{name: "tables", inject: func(sim *simulation, _ context.Context, m *machine) {
+		rule := fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeResponse}
+		if sim.randInt(2) == 0 {
+			rule = fakes3.Rule{Op: "put", Delay: 8 * time.Second, SkipEvery: 2}
+		}
+		rule.Key = []string{"m-*.avro", "snap-*.avro", "v*.metadata.json", "version-hint.text"}[sim.randInt(4)]
+		sim.s3.Script(rule)
+		time.Sleep(sim.randDuration(time.Second, 5*time.Second))
+		if proc := m.running(); proc != nil {
+			proc.stall(sim.randDuration(4*time.Second, 9*time.Second))
+		}
+		sim.resetBucket()
+	}},
 	{name: "voters", inject: func(sim *simulation, ctx context.Context, m *machine) {
 		rest := slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == m.id })
 		sim.changeVoters(ctx, rest)

@@ -149,7 +149,7 @@ func (proc *process) runSink(ctx context.Context) {
 		return
 	}
 	s, err := sink.New(sink.Options{
-		Config:  sinkConfig(proc.machine.id),
+		Config:  sinkConfig(proc.machine.id, proc.machine.sim.hasTables()),
 		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
 		KV:      faultyKV{KV: proc.broker.KV(record.DefaultTenant), proc: proc},
 		Applied: proc.broker.LocalKV(record.DefaultTenant),
@@ -172,7 +172,11 @@ func (proc *process) runSink(ctx context.Context) {
 	}
 }
 
-func sinkConfig(id int) *config.Sink {
+func sinkConfig(id int, tables bool) *config.Sink {
+	format := "jsonl"
+	if tables {
+		format = "parquet"
+	}
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
 		Name:               "default",
@@ -184,8 +188,10 @@ func sinkConfig(id int) *config.Sink {
 		AccessKey:          "key",
 		SecretKey:          secret,
 		PathStyle:          true,
-		Format:             "jsonl",
+		Format:             format,
 		Compression:        "zstd",
+		ParquetCodec:       "snappy",
+		Iceberg:            tables,
 		Layout:             "merged",
 		Align:              "hour",
 		Start:              "earliest",

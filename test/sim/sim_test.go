@@ -72,6 +72,16 @@ func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
 	}
 }
 
+func TestTakeoversWhileTablesArePublished(t *testing.T) {
+	chosen, err := parseFaultMix("tables,tables,crash")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if counts := run(t, 1, chosen, false); counts["table versions"] < 100 {
+		t.Errorf("too few versions: %v", counts)
+	}
+}
+
 func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts map[string]int) {
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {

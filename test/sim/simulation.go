@@ -61,6 +61,10 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	return sim
 }
 
+// hasTables reports whether the sinks write Parquet and publish Iceberg tables. That needs a bucket
+// that can be read, which only odd seeds have.
+func (sim *simulation) hasTables() bool { return sim.seed%2 == 1 }
+
 // newRand returns the random source of one fault.
 func (sim *simulation) newRand() *rand.Rand {
 	return rand.New(rand.NewPCG(sim.seed, uint64(sim.randInt(1<<30))))

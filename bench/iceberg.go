@@ -1,0 +1,230 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+var withTables = settings{"QUEEN_S3_ICEBERG": "true"}
+
+// iceberg measures what publishing Iceberg tables costs a backfill, and whether the cost of a window
+// grows with its table.
+func (b *bench) iceberg(ctx context.Context, bin build) ([]row, error) {
+	s := newMetadataStore()
+	defer s.Close()
+	parquet := parquetZstd.with(s.settings())
+	trials := []trial{
+		{name: parquetName + ", no table", shape: oneQueue, settings: parquet},
+		{name: parquetName + ", Iceberg table", shape: oneQueue, settings: parquet.with(withTables)},
+	}
+	if err := b.repeat(ctx, trials, []build{bin}); err != nil {
+		return nil, err
+	}
+	off := b.report.Samples[bin.name].summary(trials[0].name)
+	on := b.report.Samples[bin.name].summary(trials[1].name)
+	backfill := row{Name: trials[1].name, Value: on.MBPerSecond, Unit: "MB/s", Cores: on.Cores}
+
+	few, many := b.SizeMB, 100*b.SizeMB // windows
+	early, err := b.windowCost(ctx, bin, few)
+	if err != nil {
+		return nil, err
+	}
+	late, err := b.windowCost(ctx, bin, many)
+	if err != nil {
+		return nil, err
+	}
+	growth := func(what, unit string, value, reference float64) row {
+		r := row{Name: fmt.Sprintf("publish a window after %d, %s", many, what), Value: value, Unit: unit}
+		return r.atMost(2, reference, fmt.Sprint("after ", few))
+	}
+	return []row{
+		backfill.atLeast(0.95, off.MBPerSecond, "no table"),
+		growth("time", "ms", late.ms, early.ms),
+		growth("requests", "requests", late.requests, early.requests),
+		growth("read and written", "kB", late.kB, early.kB),
+		{Name: fmt.Sprintf("catch up with %d windows", many), Value: late.catchUpSeconds, Unit: "s"},
+	}, nil
+}
+
+// publishCost is the average cost of publishing one window.
+type publishCost struct {
+	ms, requests, kB float64
+	catchUpSeconds   float64 // for all earlier windows
+}
+
+// windowCost lets a new broker continue a lake that has this many windows, and measures the next
+// ones, each in a version of its own.
+func (b *bench) windowCost(ctx context.Context, bin build, history int) (cost publishCost, err error) {
+	b.logf("publishing after %d windows", history)
+	const queue = "live-0"
+	s := newMetadataStore()
+	defer s.Close()
+	sink := b.newSink(s.settings(), queue)
+	s.addHistory(sink["QUEEN_S3_PREFIX"], queue, history)
+	dir, err := os.MkdirTemp(b.work, "iceberg-")
+	if err != nil {
+		return cost, err
+	}
+	p, err := start(ctx, bin, dir, noWaits.with(sink, parquetZstd, withTables))
+	if err != nil {
+		return cost, err
+	}
+	defer p.kill()
+	if _, err := request(ctx, http.MethodPost, p.url+"/api/v1/system/s3/resume", nil, []byte(`{}`)); err != nil {
+		return cost, err
+	}
+
+	producer := b.liveProducer(p)
+	measured := min(64, max(4, b.SizeMB/10))
+	for i := 0; i <= measured; i++ {
+		if err := producer.push(ctx, i, 1); err != nil {
+			return cost, err
+		}
+		if err := waitPublished(ctx, p, history+i+1); err != nil {
+			return cost, err
+		}
+		if i == 0 {
+			cost.catchUpSeconds = time.Since(p.observed().firstWork.wall).Seconds()
+			s.takeUsage()
+		}
+	}
+	usage, n := s.takeUsage(), float64(measured)
+	cost.ms = usage.busy.Seconds() * 1000 / n
+	cost.requests = float64(usage.requests) / n
+	cost.kB = float64(usage.bytes) / 1000 / n
+	return cost, p.stop()
+}
+
+// waitPublished waits until the table of the only queue has this many windows.
+func waitPublished(ctx context.Context, p *process, windows int) error {
+	return p.wait(ctx, "the table has caught up", func() (bool, error) {
+		sinks, err := p.sinks(ctx)
+		if err != nil || len(sinks) == 0 || len(sinks[0].Queues) == 0 {
+			return false, err
+		}
+		table := sinks[0].Queues[0].Iceberg
+		if table.LastError != "" || table.MissingWindows+table.ExcludedRecords > 0 {
+			return false, p.errorf("the table is %+v", table)
+		}
+		return table.K >= windows, nil
+	})
+}
+
+// metadataStore is an instant store that keeps the objects below _queen/, which the publisher reads.
+type metadataStore struct {
+	store
+
+	mu      sync.Mutex
+	objects map[string][]byte
+	usage   tableUsage
+	began   time.Time // of the current version
+}
+
+// tableUsage counts the requests for the files of tables.
+type tableUsage struct {
+	requests, bytes int
+	busy            time.Duration // from reading the hint to writing it: the first and last request of a version
+}
+
+func newMetadataStore() *metadataStore {
+	s := &metadataStore{objects: map[string][]byte{}}
+	s.Server = httptest.NewServer(s)
+	return s
+}
+
+func (s *metadataStore) takeUsage() (usage tableUsage) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	usage, s.usage = s.usage, tableUsage{}
+	return usage
+}
+
+func (s *metadataStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	key, query := strings.TrimPrefix(r.URL.Path, "/"+benchBucket+"/"), r.URL.Query()
+	if query.Has("list-type") {
+		s.list(w, query.Get("prefix"), query.Get("start-after"))
+		return
+	}
+	if !strings.Contains(key, "/_queen/") {
+		s.store.ServeHTTP(w, r)
+		return
+	}
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return
+	}
+	data, found := s.access(r.Method, key, body)
+	if r.Method == http.MethodGet && found {
+		w.Write(data)
+		return
+	}
+	s.store.ServeHTTP(w, r)
+}
+
+// access stores the body of a PUT, counts the request, and returns the object.
+func (s *metadataStore) access(method, key string, body []byte) (data []byte, found bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if method == http.MethodPut {
+		s.objects[key] = body
+	}
+	data, found = s.objects[key]
+	if strings.Contains(key, "/iceberg/") {
+		s.usage.requests++
+		s.usage.bytes += len(data)
+	}
+	if isHint := strings.HasSuffix(key, "/version-hint.text"); isHint && method == http.MethodPut {
+		s.usage.busy += time.Since(s.began)
+	} else if isHint {
+		s.began = time.Now()
+	}
+	return data, found
+}
+
+// list responds with all matching keys in one page.
+func (s *metadataStore) list(w io.Writer, prefix, after string) {
+	var keys []string
+	s.mu.Lock()
+	for key := range s.objects {
+		if strings.HasPrefix(key, prefix) && key > after {
+			keys = append(keys, key)
+		}
+	}
+	s.mu.Unlock()
+	slices.Sort(keys)
+	fmt.Fprint(w, `<ListBucketResult>`)
+	for _, key := range keys {
+		fmt.Fprintf(w, `<Contents><Key>%s</Key></Contents>`, key)
+	}
+	fmt.Fprint(w, `</ListBucketResult>`)
+}
+
+// addHistory adds the manifests of five-minute windows that end an hour ago. Their data objects are
+// not needed, because publishing reads none.
+func (s *metadataStore) addHistory(prefix, queue string, windows int) {
+	const tenant = "00000000-0000-0000-0000-000000000001"
+	const length = 5 * time.Minute
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	begin := time.Now().UTC().Add(-time.Hour - time.Duration(windows)*length).Truncate(length)
+	for k := 1; k <= windows; k, begin = k+1, begin.Add(length) {
+		start, end := begin.UnixMicro(), begin.Add(length).UnixMicro()
+		object := fmt.Sprintf("%s/tenant=%s/queue=%s/%s/w-%010d-%016d-%016d.parquet",
+			prefix, tenant, queue, begin.Format("dt=2006-01-02/hour=15"), k, start, end)
+		key := fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/%010d.json", prefix, tenant, queue, k)
+		s.objects[key] = fmt.Appendf(nil, `{"sink":"default","tenant":%q,"queue":%q,"k":%d,"tStart":%d,"tEnd":%d,`+
+			`"format":"parquet","compression":"zstd","layout":"merged",`+
+			`"objects":[{"key":%q,"bytes":30000000,"records":400000,"sha256":"%064d"}],`+
+			`"records":400000,"bytes":30000000,"partitions":10,"minTs":%d,"maxTs":%d,"lost":[],`+
+			`"writer":"bench","committedAt":%q}`,
+			tenant, queue, k, start, end, object, 0, start, end-1, begin.Format(time.RFC3339))
+	}
+}

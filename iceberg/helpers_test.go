@@ -1,0 +1,218 @@
+package iceberg
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
+	"queen/internal/testutil/tabletest"
+)
+
+const pointerKey = "s3:default:orders:committed"
+
+// fixture is the lake and the KV store of the queue orders. It fails the test if a key other than
+// the hint is ever sent with two different bodies.
+type fixture struct {
+	t       testing.TB
+	table   Table
+	kv      *committest.KV
+	objects map[string][]byte
+	sent    map[string][]byte
+	windows map[uint64]*Window
+	k       uint64
+	clock   record.Micros // the end of window k
+
+	// intercept, if set, is called in place of each request to the lake or the KV store.
+	intercept     func(request func()) error
+	notices       []string
+	requests, put int // put is in bytes
+}
+
+func newFixture(t testing.TB) *fixture {
+	return &fixture{
+		t:       t,
+		table:   Table{Bucket: "lake", Prefix: "queen", Tenant: record.DefaultTenant, Queue: "orders"},
+		kv:      committest.New(time.Now),
+		objects: map[string][]byte{},
+		sent:    map[string][]byte{},
+		windows: map[uint64]*Window{},
+		clock:   record.MicrosOf(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)),
+	}
+}
+
+func (f *fixture) manifestKey(k uint64) string {
+	return fmt.Sprintf("queen/_queen/tenant=%s/queue=orders/windows/%010d.json", f.table.Tenant, k)
+}
+
+// commit commits a window of this length with objects of ten records. Several are per partition.
+func (f *fixture) commit(format string, length time.Duration, objects int) {
+	f.k++
+	w := &Window{Start: f.clock, End: f.clock.Add(length), Format: format, Records: int64(10 * objects)}
+	w.MinTS, w.MaxTS, f.clock = w.Start+1, w.End-1, w.End
+	var list []Object
+	for i := range objects {
+		o := Object{Key: fmt.Sprintf("queen/queue=orders/w-%d-%d-%d.%s", f.k, w.End, i, format), Bytes: 900, Records: 10}
+		if objects > 1 {
+			o.PerPartition, o.Partition, o.FirstOffset, o.LastOffset = true, fmt.Sprint("p/é ", i), 20, 29
+		}
+		list = append(list, o)
+	}
+	w.Memory = int64(min(objects*500, MaxWindowMemory))
+	f.objects[f.manifestKey(f.k)], _ = json.Marshal(map[string]any{
+		"format": format, "records": w.Records, "minTs": w.MinTS, "maxTs": w.MaxTS, "objects": list,
+	})
+	w.Objects = func(yield func(Object, error) bool) {
+		for _, o := range list {
+			if !yield(o, nil) {
+				return
+			}
+		}
+	}
+	f.windows[f.k] = w
+	f.setPointer()
+}
+
+func (f *fixture) setPointer() {
+	value, _ := sinkapi.Pointer{K: f.k, End: f.clock}.Encode()
+	f.kv.Put(pointerKey, string(value), 0)
+}
+
+// addDays commits and publishes a window for each of n days.
+func (f *fixture) addDays(n int) {
+	for range n {
+		f.commit("parquet", 24*time.Hour, 1)
+		f.publish()
+	}
+}
+
+func (f *fixture) removeWindow(k uint64) {
+	delete(f.windows, k)
+	delete(f.objects, f.manifestKey(k))
+}
+
+// removeFiles deletes the table's files whose names begin with prefix.
+func (f *fixture) removeFiles(prefix string) {
+	maps.DeleteFunc(f.objects, func(key string, _ []byte) bool {
+		return strings.HasPrefix(key, f.table.key("%s", prefix))
+	})
+}
+
+func (f *fixture) publisher() *Publisher {
+	return &Publisher{
+		Table:      f.table,
+		Lake:       f,
+		KV:         f,
+		PointerKey: pointerKey,
+		WithMemory: func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
+		Hook:       func(string) {},
+		Notice:     func(message string) { f.notices = append(f.notices, message) },
+	}
+}
+
+// tryPublish steps until the table has caught up.
+func (f *fixture) tryPublish() error {
+	for range 1000 {
+		if caughtUp, err := f.publisher().Step(f.t.Context()); caughtUp || err != nil {
+			return err
+		}
+	}
+	return fmt.Errorf("no progress: %+v", f.entry())
+}
+
+func (f *fixture) publish() {
+	f.t.Helper()
+	if err := f.tryPublish(); err != nil {
+		f.t.Fatal(err)
+	}
+}
+
+func (f *fixture) drop(date string, dryRun bool) int64 {
+	f.t.Helper()
+	records, err := f.publisher().DropDays(f.t.Context(), date, dryRun)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return records
+}
+
+func (f *fixture) entry() sinkapi.Table {
+	table, _ := sinkapi.ParseTable(f.kv.Get(f.table.EntryKey()).Value)
+	return table
+}
+
+// check checks all versions, and that the hint and the entry name one with the last window and
+// these records.
+func (f *fixture) check(records int64) {
+	f.t.Helper()
+	heads, err := tabletest.Check(f)
+	want := tabletest.Head{Version: f.entry().Published.Version, K: f.k, Records: records}
+	if err != nil || heads["orders"] != want {
+		f.t.Fatalf("the hint names %+v, want %+v; %v", heads["orders"], want, err)
+	}
+}
+
+func (f *fixture) do(request func()) error {
+	f.requests++
+	if f.intercept != nil {
+		return f.intercept(request)
+	}
+	request()
+	return nil
+}
+
+func (f *fixture) Keys() []string { return slices.Sorted(maps.Keys(f.objects)) }
+
+func (f *fixture) Object(key string) ([]byte, bool) {
+	data, ok := f.objects[key]
+	return data, ok
+}
+
+func (f *fixture) Get(_ context.Context, key string) (data []byte, found bool, err error) {
+	if err := f.do(func() { data, found = f.objects[key] }); err != nil {
+		return nil, false, err
+	}
+	return data, found, nil
+}
+
+func (f *fixture) Put(_ context.Context, key, _ string, data []byte) error {
+	if before, ok := f.sent[key]; ok && key != f.table.hintKey() && !bytes.Equal(before, data) {
+		f.t.Errorf("%s was sent with two different bodies", key)
+	}
+	f.sent[key] = data
+	f.put += len(data)
+	return f.do(func() { f.objects[key] = data })
+}
+
+func (f *fixture) Window(_ context.Context, k uint64) (w *Window, err error) {
+	if err := f.do(func() { w = f.windows[k] }); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+func (f *fixture) NextWindow(_ context.Context, after uint64) (next uint64, err error) {
+	err = f.do(func() {
+		for k := f.k; k > after; k-- {
+			if f.windows[k] != nil {
+				next = k
+			}
+		}
+	})
+	return next, err
+}
+
+func (f *fixture) Batch(ctx context.Context, ops []sinkapi.Op) (r []sinkapi.Result, c *sinkapi.Conflict, err error) {
+	if err := f.do(func() { r, c, err = f.kv.Batch(ctx, ops) }); err != nil {
+		return nil, nil, err
+	}
+	return r, c, err
+}

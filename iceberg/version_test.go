@@ -1,0 +1,141 @@
+package iceberg
+
+import (
+	"bytes"
+	"flag"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/testutil/tabletest"
+)
+
+var update = flag.Bool("update", false, "write the golden files again")
+
+// If this fails, increment writer. Version 2 merges a manifest, and version 3 drops a day.
+func TestVersionsMatchGoldenBytes(t *testing.T) {
+	f := newFixture(t)
+	f.commit("jsonl", 24*time.Hour, 1)
+	f.commit("parquet", 24*time.Hour, 1)
+	f.publish()
+	f.commit("parquet", time.Hour, 2)
+	f.publish()
+	f.drop("2026-01-03", false)
+	f.check(20)
+
+	files := 0
+	for key, got := range f.sent {
+		name := filepath.Join("testdata", "golden", path.Base(key))
+		if got = f.objects[key]; *update {
+			if err := os.WriteFile(name, got, 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if want, err := os.ReadFile(name); !bytes.Equal(got, want) {
+			t.Errorf("%s differs (%v):\n%q", name, err, got)
+		}
+		files++
+	}
+	if all, _ := os.ReadDir(filepath.Join("testdata", "golden")); len(all) != files {
+		t.Errorf("%d files were written, want %d", files, len(all))
+	}
+}
+
+func TestManifestsAreMergedAndSnapshotsExpire(t *testing.T) {
+	f := newFixture(t)
+	for range 255 {
+		f.commit("parquet", time.Hour, 1)
+		f.publish()
+	}
+	if n := f.entry().Published.Manifests; n != 8 {
+		t.Errorf("255 windows are in %d manifests", n)
+	}
+	f.commit("parquet", time.Hour, 1)
+	f.publish()
+	m, v, err := parseMetadata(f.objects[f.table.MetadataKey(256)], 256)
+	if err != nil || v.Manifests != 1 || len(m.Snapshots) != 16 {
+		t.Errorf("%+v with %d snapshots: %v", v, len(m.Snapshots), err)
+	}
+	f.check(2560)
+}
+
+func TestLargeWindowsAreSplitIntoBoundedFiles(t *testing.T) {
+	f := newFixture(t)
+	for _, objects := range []int{1, 15_000, 0, 3} {
+		f.commit("parquet", time.Hour, objects)
+	}
+	f.publish()
+	f.check(150_040)
+	for key, data := range f.sent {
+		if len(data) > maxManifestBytes+8<<10 {
+			t.Errorf("%s has %d bytes", key, len(data))
+		}
+	}
+	if v := f.entry().Published; v.Version != 2 || v.Manifests < 3 {
+		t.Errorf("a large window must end its version, and fill several manifests: %+v", v)
+	}
+}
+
+// This counts requests and bytes; `make bench` measures a real process.
+func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
+	f := newFixture(t)
+	costAfter := func(windows uint64) (requests, put int) {
+		for f.k < windows {
+			f.commit("parquet", 5*time.Minute, 1)
+		}
+		f.publish()
+		f.requests, f.put = 0, 0
+		for range 256 {
+			f.commit("parquet", 5*time.Minute, 1)
+			f.publish()
+		}
+		return f.requests / 256, f.put / 256
+	}
+	requests, put := costAfter(1000)
+	laterRequests, laterPut := costAfter(30_000)
+	if requests > 13 || laterRequests > 13 || laterPut > put*5/4 {
+		t.Errorf("per window: %d requests and %d bytes, later %d and %d", requests, put, laterRequests, laterPut)
+	}
+}
+
+// The check that the other tests, the simulation and the chaos test rely on must be able to fail.
+func TestCheckFindsWrongTables(t *testing.T) {
+	for want, damage := range map[string]func(f *fixture){
+		"is not listed":   func(f *fixture) { f.objects[f.table.listKey(3)] = f.objects[f.table.listKey(2)] },
+		"no such window":  func(f *fixture) { f.objects[f.table.listKey(2)] = f.objects[f.table.listKey(3)] },
+		"has 0 bytes":     func(f *fixture) { f.removeFiles("m-1-") },
+		"snap-1.avro":     func(f *fixture) { f.removeFiles("snap-1.") },
+		"v4.metadata":     func(f *fixture) { f.objects[f.table.hintKey()] = []byte("4") },
+		"is listed twice": func(f *fixture) { f.windows[3] = f.windows[2]; f.removeFiles(""); clear(f.sent); f.publish() },
+	} {
+		f := newFixture(t)
+		f.addDays(3)
+		damage(f)
+		if _, err := tabletest.Check(f); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
+
+// No file makes a decoder panic, and one that decodes has the entries that its list promises.
+func FuzzDecodeFile(f *testing.F) {
+	for _, name := range []string{"m-2-0.avro", "snap-2.avro", "v3.metadata.json"} {
+		file, err := os.ReadFile(filepath.Join("testdata", "golden", name))
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(file, int64(3))
+		f.Add(file, int64(1))
+	}
+	f.Fuzz(func(t *testing.T, file []byte, n int64) {
+		_, _, _ = parseMetadata(file, n)
+		_ = decodeFile(listContainer(), file, n, func(m manifestFile) error { m.startsBefore(0); return nil })
+		var b manifestBuffer
+		if decodeFile(manifestContainer(), file, n, b.add) == nil && b.summary.files() != n {
+			t.Errorf("%d entries, want %d", b.summary.files(), n)
+		}
+	})
+}

@@ -1,0 +1,281 @@
+package sink
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/tabletest"
+	"queen/upload"
+)
+
+var hintKey = sinkapi.TableRoot("queen", record.DefaultTenant, "orders") + "/metadata/version-hint.text"
+
+func withIceberg(c *config.Sink) {
+	c.Format, c.ParquetCodec, c.Align, c.Iceberg = "parquet", "snappy", "hour", true
+}
+
+// table returns the status of the table of orders.
+func (l *process) table() status.TableReport {
+	if table := l.queue("orders").Iceberg; table != nil {
+		return *table
+	}
+	return status.TableReport{}
+}
+
+// mirror pushes records to orders, and waits until they are committed in one more window.
+func (l *process) mirror(records int) {
+	l.w.t.Helper()
+	windows := l.queue("orders").WindowsCommitted
+	l.w.broker.push("orders", "p", records)
+	l.w.waitFor(time.Minute, "a window", func() bool { return l.queue("orders").WindowsCommitted > windows })
+}
+
+// waitForTable waits until the status shows these records in the table, and checks the bucket.
+func (l *process) waitForTable(records int64) {
+	l.w.t.Helper()
+	l.w.waitFor(5*time.Minute, fmt.Sprint(records, " records in the table"), func() bool {
+		return l.table().Records == records && l.table().K == l.k("orders") && l.table().LastError == ""
+	})
+	l.w.checkTable(records)
+}
+
+func (w *fixture) checkTable(records int64) {
+	w.t.Helper()
+	if heads, err := tabletest.Check(w.s3); err != nil || heads["orders"].Records != records {
+		w.t.Errorf("the table is %+v, want %d records; %v", heads["orders"], records, err)
+	}
+}
+
+func TestTableCatchesUpWithAnExistingLake(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(nil)
+		l.mirror(1)
+		l.mirror(2)
+		if l.queue("orders").Iceberg != nil {
+			t.Error("the status shows a table")
+		}
+		l.stop()
+		l = w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg = false })
+		l.mirror(4)
+		l.stop()
+		w.s3.Delete(upload.ManifestKey("queen", record.DefaultTenant, "orders", 1))
+
+		l = w.start(withIceberg)
+		defer l.stop()
+		l.waitForTable(4)
+		want := status.TableReport{Table: "orders", Version: 1, K: 3, Records: 4, ExcludedRecords: 2, MissingWindows: 1}
+		if got := l.table(); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+		for _, series := range []string{"excluded_records{queue=\"orders\"} 2", "missing_windows{queue=\"orders\"} 1"} {
+			if !strings.Contains(metricsText(t, l.s), "queen_s3_iceberg_"+series+"\n") {
+				t.Errorf("no %s", series)
+			}
+		}
+	})
+}
+
+func TestPublishingNeverBlocksMirroring(t *testing.T) {
+	for name, rule := range map[string]fakes3.Rule{
+		"denied":    {Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"},
+		"hung":      {Op: "put", Key: "*.avro", Delay: time.Hour},
+		"no access": {Op: "get", Key: "version-hint.text", Status: 403, Code: "AccessDenied"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				w.s3.Script(rule)
+				// A window needs all the memory, and so waits for the publisher's.
+				l := w.start(func(c *config.Sink) { withIceberg(c); c.MemoryBytes = 16 << 20 })
+				defer l.stop()
+				began := time.Now()
+				for range 4 {
+					l.mirror(1)
+				}
+				took := time.Since(began)
+				table := l.table()
+				if took > 4*12*time.Second || !l.report().OK || l.queue("orders").LastError != nil {
+					t.Errorf("four windows took %v: %+v", took, l.report())
+				}
+				if table.LagWindows != 4 || table.LagSeconds < 25 || table.LastError == "" || table.Version != 0 {
+					t.Errorf("%+v", table)
+				}
+				for _, series := range []string{"failing{queue=\"orders\"} 1", "lag_windows{queue=\"orders\"} 4"} {
+					if !strings.Contains(metricsText(t, l.s), "queen_s3_iceberg_"+series+"\n") {
+						t.Errorf("no %s", series)
+					}
+				}
+				w.s3.ClearRules()
+				l.waitForTable(4)
+				if table := l.table(); table.LagSeconds != 0 || l.report().Memory.BufferedBytes != 0 {
+					t.Errorf("%+v, %+v", table, l.report().Memory)
+				}
+			})
+		})
+	}
+}
+
+func TestNextOwnerFinishesAVersion(t *testing.T) {
+	for _, point := range []string{"manifest", "list", "metadata", "hint"} {
+		t.Run(point, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				w.broker.push("orders", "p", 5)
+				<-w.start(func(c *config.Sink) { withIceberg(c); c.CrashAt = "after_iceberg_" + point }).ended
+				w.checkTable(map[string]int64{"hint": 5}[point])
+
+				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
+				defer l.stop()
+				if _, _, err := l.s.LoadTable(w.t.Context(), "orders"); !errors.Is(err, sinkapi.ErrNoTable) {
+					t.Errorf("the catalog before the takeover: %v", err)
+				}
+				l.waitForTable(5)
+				table, metadata, err := l.s.LoadTable(w.t.Context(), "orders")
+				if stored, _ := w.s3.Object(strings.TrimPrefix(table.MetadataLocation(), "s3://lake/")); err != nil ||
+					string(metadata) != string(stored) || table.Published.Version != 1 {
+					t.Errorf("the catalog has %+v: %v", table, err)
+				}
+				w.report(w.uploadProblems())
+			})
+		})
+	}
+}
+
+func TestLastWindowsArePublished(t *testing.T) {
+	t.Run("at shutdown", func(t *testing.T) {
+		withFixture(t, func(w *fixture) {
+			l := w.start(func(c *config.Sink) { withIceberg(c); c.MaxWindow = time.Minute })
+			w.broker.push("orders", "p", 3)
+			elapse(30 * time.Second)
+			l.stop()
+			w.checkTable(3)
+		})
+	})
+	t.Run("of a deleted queue", func(t *testing.T) {
+		withFixture(t, func(w *fixture) {
+			w.s3.Script(fakes3.Rule{Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"})
+			l := w.start(func(c *config.Sink) { withIceberg(c); c.All, c.Queues = true, nil })
+			defer l.stop()
+			l.mirror(3)
+			w.broker.drop("orders")
+			elapse(time.Minute)
+			w.s3.ClearRules()
+			w.waitFor(2*time.Minute, "removed", func() bool { return len(l.report().Queues) == 0 })
+			w.checkTable(3)
+
+			l.mirror(1) // a new queue with that name continues the table
+			l.waitForTable(4)
+		})
+	})
+}
+
+func TestHungPublisherHardlyDelaysShutdown(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.s3.Script(fakes3.Rule{Op: "put", Key: "*.avro", Delay: time.Hour})
+		l := w.start(withIceberg)
+		l.mirror(1)
+		began := time.Now()
+		if l.stop(); time.Since(began) > tableDrainTimeout {
+			t.Errorf("the drain took %v", time.Since(began))
+		}
+	})
+}
+
+func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { withIceberg(c); c.LeaseTTL = time.Hour; c.DiscoveryInterval = 10 * time.Second })
+		defer l.stop()
+		l.mirror(1)
+		l.waitForTable(1)
+		l.mirror(1)
+		l.waitForTable(2)
+		for _, wait := range []time.Duration{requestDeadline + time.Second, idleCheckInterval} {
+			w.s3.Put(hintKey, []byte("1")) // a late PUT
+			elapse(wait)
+			w.checkTable(2)
+		}
+		stacks := make([]byte, 1<<20)
+		if strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "tableRunner") {
+			t.Error("the table has a goroutine")
+		}
+	})
+}
+
+func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		owner := w.start(withIceberg)
+		defer owner.stop()
+		owner.mirror(3)
+		w.broker.advanceClock(24 * time.Hour)
+		w.broker.push("orders", "p", 2)
+		w.broker.advanceClock(time.Minute)
+		owner.waitForTable(5)
+		other := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
+		defer other.stop()
+
+		req := sinkapi.DropRequest{Before: "2000-01-02"}
+		want := sinkapi.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
+		if resp, err := other.s.DropDays(w.t.Context(), req); err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
+			t.Errorf("%+v, %v", resp, err)
+		}
+		w.checkTable(2)
+		if table := owner.table(); table.Records != 2 || table.DroppedBefore != "2000-01-02" {
+			t.Errorf("the owner shows %+v", table)
+		}
+		req.Queue = "Orders"
+		if _, err := other.s.DropDays(w.t.Context(), req); !errors.Is(err, sinkapi.ErrNoTable) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestNewPrefixGetsANewTable(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		for i, c := range []struct {
+			prefix           string
+			records, missing int64
+		}{{"queen", 1, 0}, {"other", 2, 1}, {"queen", 1 + 3, 1}} {
+			l := w.start(func(cfg *config.Sink) { withIceberg(cfg); cfg.Prefix = c.prefix })
+			l.mirror(i + 1)
+			elapse(2 * time.Second)
+			tables, err := l.s.Tables(w.t.Context())
+			if err != nil || len(tables) != 1 || !strings.HasPrefix(tables[0].Location, "s3://lake/"+c.prefix) ||
+				tables[0].Published.Records != c.records || tables[0].Published.MissingWindows != c.missing {
+				t.Errorf("%s: %+v, %v", c.prefix, tables, err)
+			}
+			l.stop()
+		}
+		w.checkTable(4)
+	})
+}
+
+func TestResumedLakeContinuesItsTable(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(withIceberg)
+		l.mirror(1)
+		l.waitForTable(1)
+		restore, entry := w.backupEntries(), w.broker.kv.Get("iceberg:orders")
+		l.mirror(2)
+		l.mirror(4)
+		l.stop()
+		restore()
+		w.broker.kv.Put(entry.Key, string(entry.Value), 0)
+		puts := w.requests("put")
+
+		l = w.start(withIceberg)
+		defer l.stop()
+		if elapse(5 * time.Minute); w.requests("put") != puts {
+			t.Error("a stopped queue has written to the bucket")
+		}
+		l.resume(false)
+		l.mirror(8)
+		l.waitForTable(15)
+	})
+}

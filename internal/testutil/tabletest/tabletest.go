@@ -1,0 +1,278 @@
+// Package tabletest checks the Iceberg tables in a bucket as a reader sees them. It shares no code
+// with the writer, and checks every version that was ever written, not only the published one.
+package tabletest
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/avro"
+	"github.com/twmb/avro/ocf"
+
+	"queen/internal/record"
+)
+
+// Bucket is the objects of a bucket. A *fakes3.Server is one.
+type Bucket interface {
+	Keys() []string
+	Object(key string) (data []byte, found bool)
+}
+
+// Dir is a bucket whose objects are the files below a directory.
+type Dir string
+
+// Keys implements Bucket.
+func (d Dir) Keys() (keys []string) {
+	_ = fs.WalkDir(os.DirFS(string(d)), ".", func(key string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			keys = append(keys, key)
+		}
+		return nil // temporary files of the server come and go
+	})
+	return keys
+}
+
+// Object implements Bucket.
+func (d Dir) Object(key string) ([]byte, bool) {
+	data, err := os.ReadFile(filepath.Join(string(d), key))
+	return data, err == nil
+}
+
+// Head is the version of a table that its hint names.
+type Head struct {
+	Version int64
+	K       uint64
+	Records int64
+}
+
+// Check returns the heads of all tables by queue. It returns an error unless every snapshot of
+// every metadata file lists exactly the objects of the windows up to its queen.k, each once, apart
+// from those that cannot be in a table or were dropped.
+func Check(b Bucket) (map[string]Head, error) {
+	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
+	heads := map[string]Head{}
+	for _, key := range b.Keys() {
+		if !strings.Contains(key, "/_queen/iceberg/") {
+			continue
+		}
+		isHint := path.Base(key) == "version-hint.text"
+		if isHint {
+			hint, _ := b.Object(key)
+			key = fmt.Sprintf("%s/v%s.metadata.json", path.Dir(key), hint)
+		}
+		if strings.HasSuffix(key, ".metadata.json") {
+			queue, head, problem := c.checkMetadata(key)
+			if problem != nil {
+				return nil, fmt.Errorf("%s: %w", key, problem)
+			}
+			if isHint {
+				heads[queue] = head
+			}
+		}
+	}
+	return heads, nil
+}
+
+type checker struct {
+	bucket  Bucket
+	checked map[string]bool    // snapshots, as text
+	windows map[string]*window // by key; nil if there is no such manifest
+	entries map[string][]entry // by the URL of a manifest file
+}
+
+type snapshot struct {
+	ID      int64             `json:"snapshot-id"`
+	List    string            `json:"manifest-list"`
+	Summary map[string]string `json:"summary"`
+}
+
+type window struct {
+	Format       string
+	Records      int64
+	MinTS, MaxTS int64
+	Objects      []struct {
+		Key            string
+		Bytes, Records int64
+	}
+}
+
+// The fields that are read.
+var (
+	listSchema = avro.MustParse(`{"type":"record","name":"manifest_file","fields":[
+		{"name":"manifest_path","type":"string"},{"name":"manifest_length","type":"long"}]}`)
+	entrySchema = avro.MustParse(`{"type":"record","name":"manifest_entry","fields":[
+		{"name":"status","type":"int"},
+		{"name":"data_file","type":{"type":"record","name":"r2","fields":[
+			{"name":"file_path","type":"string"},
+			{"name":"partition","type":{"type":"record","name":"r102","fields":[
+				{"name":"ts_day","type":["null",{"type":"int","logicalType":"date"}]}]}},
+			{"name":"record_count","type":"long"},{"name":"file_size_in_bytes","type":"long"}]}}]}`)
+)
+
+type entry struct {
+	Status int32 `avro:"status"`
+	File   struct {
+		Path      string `avro:"file_path"`
+		Partition struct {
+			Day time.Time `avro:"ts_day"`
+		} `avro:"partition"`
+		Records int64 `avro:"record_count"`
+		Bytes   int64 `avro:"file_size_in_bytes"`
+	} `avro:"data_file"`
+}
+
+// object is what both a table and a window say about a data object.
+type object struct {
+	day            string
+	bytes, records int64
+}
+
+func (c checker) checkMetadata(key string) (queue string, head Head, err error) {
+	var m struct {
+		Properties map[string]string
+		Current    int64 `json:"current-snapshot-id"`
+		Snapshots  []snapshot
+	}
+	text, _ := c.bucket.Object(key)
+	if err := json.Unmarshal(text, &m); err != nil {
+		return "", head, err
+	}
+	queue = m.Properties["queen.queue"]
+	prefix, _, _ := strings.Cut(key, "/_queen/iceberg/")
+	windows := fmt.Sprintf("%s/_queen/tenant=%s/queue=%s/windows/",
+		prefix, m.Properties["queen.tenant"], record.EscapeName(queue))
+	for _, s := range m.Snapshots {
+		if s.ID == m.Current {
+			head = Head{Version: s.ID, K: uint64(s.number("queen.k")), Records: s.number("total-records")}
+		}
+		if id := fmt.Sprint(s); !c.checked[id] {
+			c.checked[id] = true
+			if err := c.checkSnapshot(s, windows); err != nil {
+				return "", head, fmt.Errorf("snapshot %d: %w", s.ID, err)
+			}
+		}
+	}
+	if head.Version == 0 {
+		return "", head, errors.New("no current snapshot")
+	}
+	return queue, head, nil
+}
+
+func (s snapshot) number(name string) int64 {
+	n, _ := strconv.ParseInt(s.Summary[name], 10, 64)
+	return n
+}
+
+func (c checker) checkSnapshot(s snapshot, windows string) error {
+	want := map[string]object{}
+	counts := map[string]int64{
+		"total-records": 0, "queen.excluded-records": 0, "queen.dropped-records": 0, "queen.missing-windows": 0,
+	}
+	for k := range s.number("queen.k") {
+		w := c.window(fmt.Sprintf("%s%010d.json", windows, k+1))
+		switch {
+		case w == nil:
+			counts["queen.missing-windows"]++
+		case w.Format != "parquet" || date(w.MinTS) != date(w.MaxTS):
+			counts["queen.excluded-records"] += w.Records
+		case date(w.MinTS) < s.Summary["queen.dropped-before"]:
+			counts["queen.dropped-records"] += w.Records
+		default:
+			counts["total-records"] += w.Records
+			for _, o := range w.Objects {
+				if o.Records > 0 {
+					want[o.Key] = object{day: date(w.MinTS), bytes: o.Bytes, records: o.Records}
+				}
+			}
+		}
+	}
+	if err := c.checkObjects(s.List, want); err != nil {
+		return err
+	}
+	for name := range counts {
+		if s.number(name) != counts[name] {
+			return fmt.Errorf("%s is %d, want %d", name, s.number(name), counts[name])
+		}
+	}
+	return nil
+}
+
+// checkObjects compares the objects of a manifest list with want, which it empties.
+func (c checker) checkObjects(list string, want map[string]object) error {
+	type manifest struct {
+		Path   string `avro:"manifest_path"`
+		Length int    `avro:"manifest_length"`
+	}
+	manifests, err := decode[manifest](c.bucket, list, listSchema)
+	if err != nil {
+		return err
+	}
+	for _, m := range manifests {
+		if file, _ := c.bucket.Object(keyOf(m.Path)); len(file) != m.Length {
+			return fmt.Errorf("%s has %d bytes, the list says %d", m.Path, len(file), m.Length)
+		}
+		if c.entries[m.Path] == nil {
+			if c.entries[m.Path], err = decode[entry](c.bucket, m.Path, entrySchema); err != nil {
+				return err
+			}
+		}
+		for _, e := range c.entries[m.Path] {
+			key := keyOf(e.File.Path)
+			got := object{day: date(e.File.Partition.Day.UnixMicro()), bytes: e.File.Bytes, records: e.File.Records}
+			if got != want[key] || e.Status > 1 {
+				return fmt.Errorf("%s is listed twice, is in no such window, or is not %+v", key, got)
+			}
+			delete(want, key)
+		}
+	}
+	for key := range want {
+		return fmt.Errorf("%s is not listed", key)
+	}
+	return nil
+}
+
+func (c checker) window(key string) *window {
+	w, cached := c.windows[key]
+	if !cached {
+		text, _ := c.bucket.Object(key)
+		_ = json.Unmarshal(text, &w) // without a manifest, w stays nil
+		c.windows[key] = w
+	}
+	return w
+}
+
+func date(micros int64) string { return time.UnixMicro(micros).UTC().Format(time.DateOnly) }
+
+func keyOf(url string) string {
+	_, key, _ := strings.Cut(strings.TrimPrefix(url, "s3://"), "/")
+	return key
+}
+
+// decode returns the records of an Avro file.
+func decode[T any](b Bucket, url string, schema *avro.Schema) (records []T, err error) {
+	file, _ := b.Object(keyOf(url))
+	r, err := ocf.NewReader(bytes.NewReader(file), ocf.WithReaderSchema(schema))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", url, err)
+	}
+	defer r.Close()
+	for {
+		var v T
+		if err := r.Decode(&v); errors.Is(err, io.EOF) {
+			return records, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("%s: %w", url, err)
+		}
+		records = append(records, v)
+	}
+}

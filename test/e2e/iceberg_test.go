@@ -1,0 +1,102 @@
+package e2e
+
+import (
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/tabletest"
+	"queen/test/harness"
+)
+
+func icebergEnv(s3 string) harness.Env {
+	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true",
+		"QUEEN_S3_MAX_WINDOW_MS", "100", "QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20")
+}
+
+// tableOfOrders checks every snapshot in the lake, and returns the version that the hint names.
+func tableOfOrders(t *testing.T, lake string) tabletest.Head {
+	t.Helper()
+	heads, err := tabletest.Check(tabletest.Dir(lake))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return heads["orders"]
+}
+
+// TestCrashPointsOfTables aborts a broker after each PUT of a version, twice: in the first version,
+// and in one that merges its manifest with the first.
+func TestCrashPointsOfTables(t *testing.T) {
+	for _, point := range []string{"manifest", "list", "metadata", "hint"} {
+		t.Run(point, func(t *testing.T) {
+			t.Parallel()
+			dir := filepath.Join(t.TempDir(), "data")
+			g := harness.StartStore(t, t.TempDir(), "lake")
+			lake, env := g.Lake("lake"), icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition")
+			for k := int64(1); k <= 2; k++ {
+				b := harness.StartBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", "after_iceberg_"+point))
+				if err := b.Push(
+					harness.Item{Queue: "orders", Partition: "a", TxID: fmt.Sprint(k), Payload: "1"},
+					harness.Item{Queue: "orders", Partition: "b", TxID: fmt.Sprint(k), Payload: "2"},
+				); err != nil {
+					t.Fatal(err)
+				}
+				if code, err := b.Wait(time.Minute); err != nil || code != 128+6 {
+					t.Fatalf("exit %d (want SIGABRT), %v", code, err)
+				}
+				visible := k - 1
+				if point == "hint" {
+					visible = k
+				}
+				if got := tableOfOrders(t, lake); got.Records != 2*visible {
+					t.Errorf("after crash %d: %+v", k, got)
+				}
+				before := harness.Keys(t, lake)
+
+				b = harness.StartBroker(t, dir, env)
+				b.WaitTable(t, "orders", k, time.Minute)
+				if got, want := tableOfOrders(t, lake), (tabletest.Head{Version: k, K: uint64(k), Records: 2 * k}); got != want {
+					t.Errorf("after restart %d: %+v, want %+v", k, got, want)
+				}
+				after := harness.Keys(t, lake)
+				for key, sum := range before {
+					if after[key] != sum && !strings.HasSuffix(key, "/version-hint.text") {
+						t.Errorf("%s has changed", key)
+					}
+				}
+				b.Kill()
+			}
+		})
+	}
+}
+
+func TestDropRoute(t *testing.T) {
+	g := harness.StartStore(t, t.TempDir(), "lake")
+	b := harness.StartBroker(t, filepath.Join(t.TempDir(), "data"), icebergEnv(g.URL))
+	if err := b.Push(harness.Item{Queue: "orders", Partition: "a", TxID: "1", Payload: "1"}); err != nil {
+		t.Fatal(err)
+	}
+	b.WaitTable(t, "orders", 1, time.Minute)
+	for body, want := range map[string]string{
+		`{"before":"2020-01-01"}`:                  `200 {"dryRun":false,"tables":[{"queue":"orders","table":"orders","records":0}]}`,
+		`{}`:                                       `not a date`,
+		`{"before":"2020-1-1"}`:                    `not a date`,
+		`{"before":"2999-01-01"}`:                  `after today`,
+		`{"before":"2020-01-01","dryrn":true}`:     `dryrn`,
+		`{"before":"2020-01-01","queue":"Orders"}`: `no such table`,
+		`{"before":"2020-01-01","tenant":"00000000-0000-0000-0000-000000000002"}`: `runs no sink`,
+	} {
+		status, text, err := b.Do(http.MethodPost, sinkapi.DropPath, []byte(body))
+		got := fmt.Sprint(status, " ", string(text))
+		if err != nil || !strings.Contains(got, want) || status != http.StatusBadRequest && !strings.HasPrefix(want, "200") {
+			t.Errorf("%s: %s, %v", body, got, err)
+		}
+	}
+	if got := tableOfOrders(t, g.Lake("lake")); got.Version != 2 || got.Records != 1 {
+		t.Errorf("%+v", got)
+	}
+}
