@@ -209,6 +209,10 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !caller.operator && caller.Tenant != "" {
 		w.Header().Set(record.TenantHeader, caller.Tenant)
 	}
+	if route == nil && IsIceberg(r) {
+		rejectIceberg(w, r)
+		return
+	}
 	if route == nil {
 		if len(allow) == 0 {
 			formatNoRoute.write(w, r, newError(codeNoRoute, ""))

@@ -46,6 +46,7 @@ const (
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
 	codeBackupRunning  Code = "backup_running"
+	codeBucket         Code = "bucket_unavailable"
 	codeInternal       Code = "internal"
 )
 
@@ -91,6 +92,7 @@ func errorTable() []errorSpec {
 		{codeEncryption, http.StatusConflict, 0,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{codeBackupRunning, http.StatusConflict, 0, "this node is already sending a backup: wait until it is done"},
+		{codeBucket, http.StatusServiceUnavailable, 1, "the Iceberg catalog cannot read the bucket: try again"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }
@@ -101,7 +103,7 @@ type Error struct {
 	Status     int
 	Text       string // human-readable message
 	RetryAfter int    // seconds; 0: no header
-	Reason     string // more specific code, for the routes of KV and timers
+	Reason     string // more specific code, for the routes of KV, timers and the catalog
 }
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
@@ -170,6 +172,7 @@ const (
 	formatTransaction                    // {"success":false,"reason":code,"error":text}
 	formatTimers                         // formatKV, with timers_bad_request for a 400
 	formatLocks                          // formatKV, with locks_bad_request for a 400
+	formatIceberg                        // {"error":{"message":text,"type":exception,"code":status}}
 )
 
 // write sends e in this format.
@@ -186,6 +189,9 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	}
 	if e.Code == codePushBlocked { // clients know it in the format of the proxy
 		f = formatStandard
+	}
+	if IsIceberg(r) { // denials too
+		f = formatIceberg
 	}
 	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}
 	switch f {
@@ -206,6 +212,10 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		}
 	case formatTransaction:
 		resp = RollbackResponse{Reason: cmp.Or(e.Reason, string(e.Code)), Error: Text(e.Text)}
+	case formatIceberg:
+		body := NewIcebergError(e.Status, e.Text)
+		body.Error.Type = cmp.Or(e.Reason, body.Error.Type)
+		resp = body
 	case formatTimers, formatLocks:
 		code := e.Code
 		if e.Status == http.StatusBadRequest {

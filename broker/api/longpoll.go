@@ -9,7 +9,7 @@ import (
 	"queen/broker/watch"
 )
 
-// longPoll is the waiting of a fetch or a pop.
+// longPoll is the waiting of a fetch or a pop for records, or of the catalog for the bucket.
 type longPoll struct {
 	server  *server
 	ctx     context.Context // ends with the request or the timeout
@@ -23,22 +23,30 @@ func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
 	return &longPoll{server: s, ctx: ctx, cancel: cancel}
 }
 
+// count counts the request as waiting, once, and fails if too many are. A waiting request occupies
+// a connection, and some must remain for other requests. The embedded proxy has its own connections
+// and its own limit.
+func (l *longPoll) count() error {
+	if l.counted || l.ctx.Value(principalKey{}) != nil {
+		return nil
+	}
+	l.counted = true
+	if limit := int64(l.server.opts.MaxLongPolls); l.server.longPolls.Add(1) > limit && limit > 0 {
+		return newError(codeOverloaded, fmt.Sprintf(
+			"%d fetches and pops are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
+	}
+	return nil
+}
+
 // wait waits for the waiter. It returns false if the time is up, the client has left or the node
 // stops, and fails if too many requests are waiting.
 func (l *longPoll) wait() (woken bool, err error) {
-	s := l.server
-	// A waiting request occupies a connection, and some must remain for other requests. The
-	// embedded proxy has its own connections and its own limit.
-	if !l.counted && l.ctx.Value(principalKey{}) == nil {
-		l.counted = true
-		if limit := int64(s.opts.MaxLongPolls); s.longPolls.Add(1) > limit && limit > 0 {
-			return false, newError(codeOverloaded, fmt.Sprintf(
-				"%d fetches and pops are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
-		}
+	if err := l.count(); err != nil {
+		return false, err
 	}
 	select {
 	case <-l.waiter.C:
-	case <-s.opts.Stop:
+	case <-l.server.opts.Stop:
 	case <-l.ctx.Done():
 	}
 	return !l.isOver(), nil

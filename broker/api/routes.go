@@ -72,6 +72,14 @@ func Routes() []Route {
 			(*server).handleDeleteQueue},
 		{"GET", "/api/v1/resources/queues/:queue/depth", AccessReadOnly, ScopeTenant, formatPlain,
 			(*server).handleDepth},
+		{"GET", IcebergPath + "/v1/config", AccessReadOnly, ScopeTenant, formatIceberg, (*server).handleIcebergConfig},
+		{"GET", namespacesPath, AccessReadOnly, ScopeTenant, formatIceberg, (*server).handleListNamespaces},
+		{"GET", namespacesPath + "/:namespace", AccessReadOnly, ScopeTenant, formatIceberg,
+			(*server).handleGetNamespace},
+		{"GET", namespacesPath + "/:namespace/tables", AccessReadOnly, ScopeTenant, formatIceberg,
+			(*server).handleListTables},
+		{"GET", namespacesPath + "/:namespace/tables/:table", AccessReadOnly, ScopeTenant, formatIceberg,
+			(*server).handleLoadTable},
 		{"GET", BackupPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleBackup},
 		{"GET", membershipPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleMembership},
 		{"POST", membershipPath + "/learners", AccessAdmin, ScopeNode, formatStandard, (*server).handleAddLearner},
@@ -101,7 +109,8 @@ const membershipPath = "/api/v1/system/raft/membership"
 // until the node has replayed its log after startup. The membership routes work before that, or no
 // node could ever be added.
 func (r *Route) needsState() bool {
-	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath)
+	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) ||
+		strings.HasPrefix(r.Pattern, namespacesPath)
 }
 
 // routesFor leaves out routes that this node cannot serve.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/api"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
@@ -65,7 +66,7 @@ type ErrorResponse struct {
 }
 
 // WriteError sends err to the client. An unexpected error is logged, and its text is not sent.
-func WriteError(w http.ResponseWriter, log zerolog.Logger, err error) {
+func WriteError(w http.ResponseWriter, r *http.Request, log zerolog.Logger, err error) {
 	var e *clientError
 	switch {
 	case errors.As(err, &e):
@@ -81,7 +82,11 @@ func WriteError(w http.ResponseWriter, log zerolog.Logger, err error) {
 	if e.code == CodeUnavailable || e.code == CodeRateLimited {
 		w.Header().Set("Retry-After", "1")
 	}
-	_ = writeJSON(w, e.code.Status, ErrorResponse{Error: e.text, Code: e.code.Name}) // strings always encode
+	var body any = ErrorResponse{Error: e.text, Code: e.code.Name}
+	if api.IsIceberg(r) {
+		body = api.NewIcebergError(e.code.Status, e.text)
+	}
+	_ = writeJSON(w, e.code.Status, body) // strings always encode
 }
 
 // isTransient reports whether a retry, maybe on another node, can succeed.

@@ -87,12 +87,12 @@ func NewHandler(store *Store, token secret.String, broker http.Handler) http.Han
 	for _, route := range Routes() {
 		h.mux.HandleFunc(route.Method+" "+PathPrefix+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := h.serveRoute(route, w, r); err != nil {
-				WriteError(w, h.log, err)
+				WriteError(w, r, h.log, err)
 			}
 		})
 	}
-	h.mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
-		WriteError(w, h.log, CodeNotFound.Errorf("no route has this method and path: see docs/tenants.md"))
+	h.mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		WriteError(w, r, h.log, CodeNotFound.Errorf("no route has this method and path: see docs/tenants.md"))
 	})
 	return h
 }
@@ -113,7 +113,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Connection", "close")
-	WriteError(w, h.log, err)
+	WriteError(w, r, h.log, err)
 }
 
 // serveRoute runs a route after a barrier, so that it sees all earlier requests to any node.

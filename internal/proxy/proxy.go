@@ -70,7 +70,7 @@ func (p *proxy) reject(w http.ResponseWriter, r *http.Request, reason error) {
 	w.Header().Set("Connection", "close")
 	conn := http.NewResponseController(w)
 	duplex := conn.EnableFullDuplex() == nil
-	controlplane.WriteError(w, p.opts.Log, reason)
+	controlplane.WriteError(w, r, p.opts.Log, reason)
 	if conn.Flush() == nil && duplex {
 		api.ConnOf(r.Context()).Drain(drainTimeout)
 		_, _ = io.Copy(io.Discard, r.Body) // the connection is closed in any case

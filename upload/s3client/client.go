@@ -5,7 +5,7 @@
 // throttling, credential reloading, and errors that tell an operator what to do.
 //
 // The sink uses only PUT, GET, HEAD and multipart uploads (contract S2); List and Open are for
-// tools that read a lake. The client cannot delete objects.
+// tools that read a lake, and Delete is for `queen lake gc`.
 package s3client
 
 import (

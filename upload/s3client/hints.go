@@ -230,6 +230,8 @@ func requiredPermission(op Op) string {
 		return "s3:GetObject"
 	case OpList:
 		return "s3:ListBucket"
+	case OpDelete:
+		return "s3:DeleteObject"
 	case OpMultipartAbort:
 		return "s3:AbortMultipartUpload"
 	default:

@@ -11,6 +11,7 @@ import (
 	"io"
 	"iter"
 	"net/http"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -138,10 +139,24 @@ func (c *Client) Head(ctx context.Context, key string) (size int64, found bool, 
 	return size, err == nil, err
 }
 
+// Delete removes an object. A missing object is not an error.
+func (c *Client) Delete(ctx context.Context, key string) error {
+	err := c.retry(ctx, OpDelete, key, func(ctx context.Context) error {
+		in := &s3.DeleteObjectInput{Bucket: aws.String(c.opts.Bucket), Key: aws.String(key)}
+		_, err := c.api.DeleteObject(ctx, in)
+		return err
+	})
+	if IsNotFound(err) {
+		return nil
+	}
+	return err
+}
+
 // ObjectInfo is one object of a listing.
 type ObjectInfo struct {
-	Key  string
-	Size int64
+	Key      string
+	Size     int64
+	Modified time.Time // on the store's clock
 }
 
 // List yields the objects under a prefix in key order, starting after the key `after`. Exactly-once
@@ -168,7 +183,8 @@ func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 			}
 			for _, o := range out.Contents {
 				after = aws.ToString(o.Key)
-				if !yield(ObjectInfo{Key: after, Size: aws.ToInt64(o.Size)}, nil) {
+				info := ObjectInfo{Key: after, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)}
+				if !yield(info, nil) {
 					return
 				}
 			}

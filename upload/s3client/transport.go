@@ -21,7 +21,7 @@ const (
 	OpGet               Op = "get"
 	OpHead              Op = "head"
 	OpList              Op = "list"
-	OpDelete            Op = "delete" // never sent: the sink deletes nothing
+	OpDelete            Op = "delete" // the sink deletes nothing
 	OpMultipartCreate   Op = "multipart_create"
 	OpMultipartPart     Op = "multipart_part"
 	OpMultipartComplete Op = "multipart_complete"
