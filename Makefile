@@ -120,7 +120,7 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat ## read every format with DuckDB, ClickHouse, Polars, pandas, pyarrow and parquet-go
+compat: .venv/compat ## read every format with DuckDB, ClickHouse, Spark, Polars, pandas, pyarrow and parquet-go (needs Java 17)
 	cd test && $(GO) test -count=1 -timeout 20m -v ./compat
 
 clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md

@@ -66,12 +66,10 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 			t.first = "2000-01-01"
 		}
 		base := t.name
-		for n := 2; slices.ContainsFunc(t.names(), func(name string) bool { return names[name] }); n++ {
+		for n := 2; names[t.name]; n++ {
 			t.name = fmt.Sprintf("%s_%d", base, n)
 		}
-		for _, name := range t.names() {
-			names[name] = true
-		}
+		names[t.name] = true
 		if _, err := fmt.Fprintf(to, "-- %s\n%s\n", q, write(t)); err != nil {
 			return a.summary, err
 		}
@@ -134,21 +132,13 @@ func (t *table) globAll(s shape) string {
 	return s.glob(t.shapes[s][0])
 }
 
-// suffix tells the tables of one queue apart where an engine needs one for each shape.
-func (t *table) suffix(s shape) string {
-	if len(t.shapes) == 1 {
-		return ""
+// sourceName names the table over the objects of one shape, where an engine needs one below the
+// view. It is unique, since no identifier begins with an underscore.
+func (t *table) sourceName(s shape) string {
+	if s.hour {
+		return "_" + t.name + "_" + s.format
 	}
-	suffix := "_" + s.format
-	if !s.hour {
-		suffix += "_by_day"
-	}
-	return suffix
-}
-
-// names returns all names that the queue may get, whatever the engine.
-func (t *table) names() []string {
-	return append(t.eachShape(func(s shape) string { return t.name + t.suffix(s) }), t.name)
+	return "_" + t.name + "_" + s.format + "_by_day"
 }
 
 func (t *table) eachShape(write func(s shape) string) []string {
@@ -171,33 +161,6 @@ func (t *table) singleTable(engine string, write func(s shape) string) string {
 	return strings.Join(t.eachShape(write), "")
 }
 
-// idColumn returns the column of the transaction id in a format.
-func (s shape) idColumn() string {
-	if s.format == "parquet" {
-		return "transaction_id"
-	}
-	return "transactionId"
-}
-
-// typeNames are an engine's names for the kinds of columns that there are.
-type typeNames struct{ text, integer, timestamp, json, before, between, after string }
-
-// columns lists the columns of an object, each as the engine writes it: before, name, between,
-// type, after.
-func (s shape) columns(y typeNames) string {
-	timestamp := y.timestamp
-	if s.format == "jsonl" && timestamp == "" {
-		timestamp = y.text
-	}
-	var out []string
-	for _, c := range [][2]string{
-		{"partition", y.text}, {"offset", y.integer}, {s.idColumn(), y.text}, {"ts", timestamp}, {"payload", y.json},
-	} {
-		out = append(out, y.before+c[0]+y.between+c[1]+y.after)
-	}
-	return strings.Join(out, ", ")
-}
-
 // partitions returns the columns that come from the path.
 func (s shape) partitions() []string {
 	if s.hour {
@@ -206,65 +169,91 @@ func (s shape) partitions() []string {
 	return []string{"dt"}
 }
 
-func view(t *table, selects []string) string {
-	return "CREATE OR REPLACE VIEW \"" + t.name + "\" AS\n" + strings.Join(selects, "\nUNION ALL\n") + ";\n"
+// hourOr returns the column hour, or what stands in for it if the path has none.
+func (s shape) hourOr(null string) string {
+	if s.hour {
+		return "hour"
+	}
+	return null + " AS hour"
 }
 
+// No engine gets to parse a whole line of JSONL. Their parsers reject or drop valid payloads (an
+// unpaired surrogate, deep nesting, a long string or number) and change others. So a view reads
+// lines as text and cuts each at the first payloadKey: the head before it is parsed, and the payload
+// after it stays text, as in Parquet. No string can contain payloadKey, as its quotes are escaped.
+const payloadKey = `,"payload":`
+
+// cutLine returns the columns head and payload of the column line. find is the engine's function
+// for the position of a string in another.
+func cutLine(find string) string {
+	at := find + "(line, " + quoted(payloadKey) + ")"
+	return fmt.Sprintf("concat(substr(line, 1, %[1]s - 1), '}') AS head,\n"+
+		"      substr(line, %[1]s + %[2]d, length(line) - %[1]s - %[2]d) AS payload", at, len(payloadKey))
+}
+
+func view(name string, selects []string) string {
+	return "CREATE OR REPLACE " + name + " AS\n" + strings.Join(selects, "\nUNION ALL\n") + ";\n"
+}
+
+// duckDBPayload casts the text in the column payload to JSON. DuckDB rejects unpaired surrogates,
+// so they become U+FFFD. Its regular expressions cannot look around: the pattern also matches
+// escaped backslashes and pairs, which it keeps, and chr(1) marks the end of each match.
+const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload`
+
+// duckDBMaxLine is more than the longest line: a request has at most 48 MiB.
+const duckDBMaxLine = 64 << 20
+
 func duckDB(t *table) string {
-	return view(t, t.eachShape(func(s shape) string {
-		hour := "NULL::VARCHAR AS hour"
-		hive := "hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
-		if s.hour {
-			hour = "hour"
-			hive = hive + ", hour: VARCHAR"
-		}
+	return view(`VIEW "`+t.name+`"`, t.eachShape(func(s shape) string {
 		var globs []string
 		for _, ext := range t.shapes[s] {
 			globs = append(globs, quoted(t.url("s3")+s.glob(ext)))
 		}
-		read := "read_parquet([" + strings.Join(globs, ", ") + "]"
-		if s.format == "jsonl" {
-			read = "read_json([" + strings.Join(globs,
-				", ") + "], format = 'newline_delimited', maximum_object_size = 134217728,\n    columns = {" +
-				s.columns(typeNames{
-					text:      "VARCHAR",
-					integer:   "BIGINT",
-					timestamp: "TIMESTAMPTZ",
-					json:      "JSON",
-					before:    "\"",
-					between:   "\": '",
-					after:     "'",
-				}) + "}"
+		files := "[" + strings.Join(globs, ", ") + "],\n      " +
+			"hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
+		if s.hour {
+			files += ", hour: VARCHAR"
 		}
-		return fmt.Sprintf("SELECT partition, \"offset\", %s AS transaction_id, ts, payload::JSON AS payload, dt, "+
-			"%s\n  FROM %s,\n    %s})", s.idColumn(), hour, read, hive)
+		files += "}"
+		rest := duckDBPayload + ", dt, " + s.hourOr("NULL::VARCHAR")
+		if s.format == "parquet" {
+			return fmt.Sprintf(`SELECT partition, "offset", transaction_id, ts,
+    %s
+  FROM read_parquet(%s)`, rest, files)
+		}
+		return fmt.Sprintf(`SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    %s
+  FROM (SELECT *, %s
+    FROM read_csv(%s,
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = %[4]d, buffer_size = %[4]d))`, rest, cutLine("strpos"), files, duckDBMaxLine)
 	}))
 }
 
 func clickHouse(t *table) string {
-	return view(t, t.eachShape(func(s shape) string {
+	return view(`VIEW "`+t.name+`"`, t.eachShape(func(s shape) string {
 		source := "file(" + quoted(t.url("")+t.globAll(s))
-		format := "JSONEachRow"
 		if t.location.Bucket != "" {
 			// a key is part of a URL there
 			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.globAll(s))
 		}
+		const path = "extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour"
 		if s.format == "parquet" {
-			format = "Parquet"
+			return fmt.Sprintf(`SELECT partition, offset, transaction_id, ts, payload,
+    %s
+  FROM %s, 'Parquet',
+    'partition String, offset Int64, transaction_id String, ts DateTime64(6, ''UTC''), payload Nullable(String)')`,
+				path, source)
 		}
-		columns := s.columns(typeNames{
-			text:      "String",
-			integer:   "Int64",
-			timestamp: "DateTime64(6, 'UTC')",
-			json:      "Nullable(String)",
-			before:    "",
-			between:   " ",
-			after:     "",
-		})
-		return fmt.Sprintf("SELECT partition, offset, %s AS transaction_id, ts, payload, extract(_path, "+
-			"'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour\n"+
-			"  FROM %s, '%s', %s)\n  SETTINGS date_time_input_format = 'best_effort'", s.idColumn(), source, format,
-			quoted(columns))
+		return fmt.Sprintf(`SELECT JSONExtractString(head, 'partition') AS partition,
+    JSONExtractInt(head, 'offset') AS offset, JSONExtractString(head, 'transactionId') AS transaction_id,
+    parseDateTime64BestEffort(JSONExtractString(head, 'ts'), 6, 'UTC') AS ts, payload, dt, hour
+  FROM (SELECT %s,
+      %s
+    FROM %s, 'LineAsString', 'line String'))`, cutLine("position"), path, source)
 	}))
 }
 
@@ -277,37 +266,40 @@ func (p Location) address() string {
 }
 
 func spark(t *table) string {
-	return strings.Join(t.eachShape(func(s shape) string {
-		using := map[string]string{"jsonl": "json", "parquet": "parquet"}[s.format]
-		columns := s.columns(typeNames{
-			text:      "STRING",
-			integer:   "BIGINT",
-			timestamp: "TIMESTAMP",
-			json:      "STRING",
-			before:    "`",
-			between:   "` ",
-			after:     "",
-		})
+	sources := t.eachShape(func(s shape) string {
+		columns := "line STRING"
+		using := "text"
+		if s.format == "parquet" {
+			columns = "`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING"
+			using = "parquet"
+		}
+		columns += ", dt DATE"
+		if s.hour {
+			columns += ", hour STRING"
+		}
 		return fmt.Sprintf("CREATE OR REPLACE TEMPORARY VIEW `%s` (%s)\nUSING %s\nOPTIONS (path %s,\n  basePath %s);\n",
-			t.name+t.suffix(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
-	}), "")
+			t.sourceName(s), columns, using, quoted(t.url("s3a")+t.globAll(s)), quoted(t.url("s3a")))
+	})
+	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.eachShape(func(s shape) string {
+		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)")
+		if s.format == "parquet" {
+			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`", rest, t.sourceName(s))
+		}
+		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
+			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+
+			"ts TIMESTAMP') AS r\n    FROM (SELECT *, %s\n      FROM `%s`))", rest, cutLine("instr"), t.sourceName(s))
+	}))
 }
 
 func athena(t *table) string {
 	return t.singleTable("Athena", func(s shape) string {
-		kind := "ROW FORMAT SERDE 'org.openx.data.jsonserde.JsonSerDe'"
-		y := typeNames{
-			text:      "string",
-			integer:   "bigint",
-			timestamp: "",
-			json:      "string",
-			before:    "`",
-			between:   "` ",
-			after:     "",
-		}
-		if s.format == "parquet" {
-			kind = "STORED AS PARQUET"
-			y.timestamp = "timestamp"
+		name := t.name
+		columns := "`partition` string, `offset` bigint, `transaction_id` string, `ts` timestamp, `payload` string"
+		format := "PARQUET"
+		if s.format == "jsonl" {
+			name = t.sourceName(s)
+			columns = "`line` string"
+			format = "TEXTFILE"
 		}
 		template := t.url("s3") + "/dt=${dt}"
 		projected := "\n  'projection.enabled' = 'true', 'projection.dt.type' = 'date', " +
@@ -317,33 +309,41 @@ func athena(t *table) string {
 			projected += "\n  'projection.hour.type' = 'integer', 'projection.hour.range' = '0,23', " +
 				"'projection.hour.digits' = '2',"
 		}
-		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\n%s\nLOCATION "+
+		return fmt.Sprintf("CREATE EXTERNAL TABLE `%s` (%s)\nPARTITIONED BY (%s string)\nSTORED AS %s\nLOCATION "+
 			"%s\nTBLPROPERTIES (%s\n  'storage.location.template' = %s);\n",
-			t.name, s.columns(y), strings.Join(s.partitions(), " string, "), kind, quoted(t.url("s3")+"/"), projected,
-			quoted(template+"/"))
+			name, columns, strings.Join(s.partitions(), " string, "), format, quoted(t.url("s3")+"/"), projected,
+			quoted(template+"/")) + trinoView(t, s, "")
 	})
 }
 
 func trino(t *table) string {
 	return t.singleTable("Trino", func(s shape) string {
-		format := "OPENX_JSON"
-		y := typeNames{
-			text:      "varchar",
-			integer:   "bigint",
-			timestamp: "",
-			json:      "varchar",
-			before:    "\"",
-			between:   "\" ",
-			after:     "",
-		}
-		if s.format == "parquet" {
-			format = "PARQUET"
-			y.timestamp = "timestamp(6)"
+		name := t.name
+		columns := `"partition" varchar, "offset" bigint, transaction_id varchar, ts timestamp(6), payload varchar`
+		format := "PARQUET"
+		if s.format == "jsonl" {
+			name = t.sourceName(s)
+			columns = "line varchar"
+			format = "TEXTFILE"
 		}
 		return fmt.Sprintf("CREATE TABLE hive.default.\"%s\" (%s, %s varchar)\nWITH (external_location = %s, "+
 			"format = '%s', partitioned_by = ARRAY['%s']);\n"+
 			"CALL hive.system.sync_partition_metadata('default', '%s', 'ADD');\n",
-			t.name, s.columns(y), strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format,
-			strings.Join(s.partitions(), "', '"), t.name)
+			name, columns, strings.Join(s.partitions(), " varchar, "), quoted(t.url("s3")), format,
+			strings.Join(s.partitions(), "', '"), name) + trinoView(t, s, "hive.default.")
 	})
+}
+
+// trinoView returns the view over a table of JSONL lines, for Trino and Athena. Parquet needs none.
+func trinoView(t *table, s shape, schema string) string {
+	if s.format == "parquet" {
+		return ""
+	}
+	return view(`VIEW `+schema+`"`+t.name+`"`, []string{fmt.Sprintf(
+		`SELECT json_extract_scalar(head, '$.partition') AS "partition",
+    CAST(json_extract_scalar(head, '$.offset') AS bigint) AS "offset",
+    json_extract_scalar(head, '$.transactionId') AS transaction_id, json_extract_scalar(head, '$.ts') AS ts,
+    payload, %s
+  FROM (SELECT *, %s
+    FROM %s"%s")`, strings.Join(s.partitions(), ", "), cutLine("strpos"), schema, t.sourceName(s))})
 }

@@ -44,7 +44,7 @@ func TestStats(t *testing.T) {
 }
 
 // TestDDL checks the statements for every engine, for a lake with several queues, formats and
-// alignments. test/compat runs those for DuckDB and ClickHouse.
+// alignments. test/compat runs those for DuckDB, ClickHouse and Spark.
 func TestDDL(t *testing.T) {
 	m := validLake(t)
 	for key, data := range validLake(t) { // more queues whose names give the same identifier; one has no hours
@@ -61,8 +61,6 @@ func TestDDL(t *testing.T) {
 	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) {
 		m[asQueue(key, "events")] = []byte(asQueue(string(data), "events"))
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(data), "mixed"))
-		// the name of one half of it for Spark
-		m[asQueue(key, "mixed_parquet")] = []byte(asQueue(string(data), "mixed_parquet"))
 	}
 	for _, key := range []string{key2, manifestDir + "0000000002.json"} {
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(m[key]), "mixed"))

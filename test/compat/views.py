@@ -1,68 +1,101 @@
 #!/usr/bin/env python3
-"""Runs the statements of `queen lake ddl` in the engine that they are for, and asks its views for the rows that the lake must hold.
+"""Runs the statements of `queen lake ddl` in the engine that they are for, and compares its views with what the lake must hold.
 
-    views.py ENGINE STATEMENTS WANT
+    views.py ENGINE STATEMENTS WANT...
 
-WANT is that of read.py. The engines are duckdb and clickhouse (chdb). It prints "ok ..." or "FAIL ..." and ends with 1 when it failed.
+ENGINE is duckdb, clickhouse (chdb) or spark. Each WANT is as for read.py. It prints one line for each, "ok ..." or "FAIL ...".
 """
 
 import json
+import re
 import sys
 
-from read import ODD, Mismatch, same, shown_by_clickhouse
+from read import Mismatch, same
+
+# Each engine returns a function that runs a query, the columns of a row with its times as text, and
+# its usual expression for the member x of the payload.
 
 
-def name(queue):
-    return "".join(c if c.isalnum() else "_" for c in queue)
-
-
-def duckdb(statements, want):
+def duckdb(statements):
     import duckdb
     db = duckdb.connect()
     db.execute("SET TimeZone = 'UTC'")
     db.execute(statements)
-    for queue in want:
-        if queue == ODD:
-            continue  # it rejects a lone surrogate, which JSON has and no text
-        got = db.sql("""SELECT partition, "offset", transaction_id, strftime(ts, '%%Y-%%m-%%dT%%H:%%M:%%S.%%fZ'), strftime(dt, '%%Y-%%m-%%d'), hour FROM %s"""
-                     % name(queue)).fetchall()
-        same("rows of " + queue, sorted(got), sorted(row(r) + (r["ts"][:10], r["ts"][11:13]) for r in want[queue]))
-    return duckdb.__version__
+    columns = """partition, "offset", transaction_id, strftime(ts, '%Y-%m-%dT%H:%M:%S.%fZ'), dt::VARCHAR, hour, payload"""
+    return lambda query: db.sql(query).fetchall(), columns, "(payload->>'x')"
 
 
-def clickhouse(statements, want):
+def clickhouse(statements):
     import chdb.session
     db = chdb.session.Session()
-    for statement in statements.split(";\n"):
-        if statement.strip():
-            db.query(statement)
-    for queue in want:
-        if queue == ODD:
-            continue
-        text = str(db.query("SELECT partition, offset, transaction_id, formatDateTime(ts, '%%Y-%%m-%%dT%%H:%%i:%%S.%%fZ', 'UTC'), dt, hour, payload FROM %s"
-                            % name(queue), "JSONCompactEachRow"))
-        got = [tuple(json.loads(r)) for r in text.rstrip("\n").split("\n")]
-        got = [(r[0], int(r[1])) + r[2:] for r in got]
-        rows = [row(r) + (r["ts"][:10], r["ts"][11:13], shown_by_clickhouse(r["payload"])) for r in want[queue]]
-        same("rows of " + queue, sorted(got, key=str), sorted(rows, key=str))
-    return chdb.__version__
+    for statement in split(statements):
+        db.query(statement)
+    db.query("SET output_format_json_quote_64bit_integers = 0")
+    columns = "partition, offset, transaction_id, formatDateTime(ts, '%Y-%m-%dT%H:%i:%S.%fZ', 'UTC'), dt, hour, payload"
+    return lambda query: [json.loads(r) for r in str(db.query(query, "JSONCompactEachRow")).split("\n")[:-1]], columns, "JSONExtractString(payload, 'x')"
 
 
-def row(r):
-    return (r["partition"], r["offset"], r["transactionId"], r["ts"])
+def spark(statements):
+    from pyspark.sql import SparkSession
+    db = SparkSession.builder.master("local[2]").config(map={
+        "spark.ui.enabled": False, "spark.driver.memory": "3g", "spark.driver.host": "127.0.0.1", "spark.sql.session.timeZone": "UTC",
+    }).getOrCreate()
+    for statement in split(statements):
+        db.sql(statement)
+    columns = """partition, offset, transaction_id, date_format(ts, "yyyy-MM-dd'T'HH:mm:ss.SSSSSS'Z'"), string(dt), hour, payload"""
+    return lambda query: db.sql(query).collect(), columns, "get_json_object(payload, '$.x')"
+
+
+def split(statements):
+    return [s for s in statements.split(";\n") if s.strip()]
+
+
+def without_unpaired_surrogates(text):
+    """What the view of DuckDB shows: each escape of an unpaired surrogate is that of U+FFFD."""
+    def run(match):
+        escapes = re.findall(r"\\u....", match[0])
+        out = ""
+        for c in json.loads('"' + match[0] + '"'):
+            escape = escapes.pop(0) + (escapes.pop(0) if ord(c) > 0xFFFF else "")
+            out += r"\ufffd" if 0xD800 <= ord(c) <= 0xDFFF else escape
+        return out
+    return re.sub(r"((?:\\u....)+)|\\.", lambda m: run(m) if m[1] else m[0], text)
+
+
+def read_views(engine, statements, queues):
+    query, columns, x = {"duckdb": duckdb, "clickhouse": clickhouse, "spark": spark}[engine](statements)
+    views = {}
+    for queue in queues:
+        name = re.sub(r"\W", "_", queue)
+        views[queue] = (
+            sorted(map(tuple, query("SELECT %s FROM %s" % (columns, name)))),
+            sorted(map(tuple, query("SELECT partition, transaction_id FROM %s WHERE %s = 'found'" % (name, x)))))
+    return views
+
+
+def compare(engine, views, want):
+    shown = without_unpaired_surrogates if engine == "duckdb" else str
+    for queue, (rows, found) in views.items():
+        same("rows of " + queue, rows, sorted(
+            (r["partition"], r["offset"], r["transactionId"], r["ts"], r["ts"][:10], r["ts"][11:13], shown(r["payload"])) for r in want[queue]))
+        same("search in " + queue, found, sorted(
+            (r["partition"], r["transactionId"]) for r in want[queue] if r["payload"] == '{"x":"found"}'))
 
 
 def main():
-    engine, statements, want = sys.argv[1:]
+    engine, statements, *names = sys.argv[1:]
+    wants = []
+    for name in names:
+        with open(name) as f:
+            wants.append(json.load(f))
     with open(statements) as f:
-        statements = f.read()
-    with open(want) as f:
-        want = json.load(f)
-    try:
-        print("ok", engine, {"duckdb": duckdb, "clickhouse": clickhouse}[engine](statements, want))
-    except Exception as e:
-        print("FAIL", engine, type(e).__name__ if not isinstance(e, Mismatch) else "", e)
-        sys.exit(1)
+        views = read_views(engine, f.read(), wants[0])
+    for want in wants:
+        try:
+            compare(engine, views, want)
+            print("ok %s, %d records" % (engine, sum(map(len, want.values()))))
+        except Mismatch as e:
+            print("FAIL", engine, e)
 
 
 if __name__ == "__main__":

@@ -1,73 +1,143 @@
 package compat
 
 import (
+	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"queen/test/harness"
 )
 
-// TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in the engines of this
-// machine, and checks that their views show every record, from the directory, and for ClickHouse
-// also from the bucket. A view of a lake that lacks a record must fail the check.
+// difficultPayloads returns valid payloads that exceed a limit of some engine's JSON parser, and one
+// that views.py searches for among them.
+func difficultPayloads() []string {
+	return []string{
+		`{"x":"found"}`,
+		`"cut \ud83d"`, `{"x":"cut \ud83d"}`, `{"\udc00":1,"x":2}`, `"\ude00\ud83d"`,
+		`{"x":"\\ud83d \\\ud83d \ud83d\ude00 \uD83D\uD83D\uDE00\uDE00\ud83d\u0041 \\u\ud83d\\ude00"}`,
+		`{"x":"a\u0000b","\u0000":1}`, "{\t\"x\":\"\ufeff\uffff\"}", `{"a":0,"payload":{"x":1,"x":2}}`,
+		`{"x":1e400}`, `{"x":-1e-400}`, `1e999999999999999999999`, `{"x":` + strings.Repeat("9", 5000) + `}`,
+		strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000),
+		strings.Repeat(`{"x":`, 10_000) + "1" + strings.Repeat("}", 10_000),
+		`{"x":"` + strings.Repeat("z", 47<<20) + `"}`, // close to the highest QUEEN_MAX_BODY_BYTES
+	}
+}
+
+// TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in each engine, on
+// queues with both formats. Their views must show every record with the text of its payload, and no
+// payload may break a search. A view that differs from the expected rows must fail the check.
 func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
 		t.Fatal(err)
 	}
 	g := harness.StartGateway(t, t.TempDir(), "views")
-	want := fill(t, g, "views", "zstd")
-	text, err := json.Marshal(want)
+	want, err := json.Marshal(fillBothFormats(t, bins, g, "views"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ engine, target string }{
-		{"duckdb", g.Lake("views")}, {"clickhouse", g.Lake("views")}, {"clickhouse", "s3://views"},
+	right := writeFile(t, want)
+	wrong := writeFile(t, bytes.Replace(want, []byte("42.00"), []byte("42.0"), 1))
+	for _, c := range []struct{ name, engine, target string }{
+		{name: "duckdb", engine: "duckdb", target: g.Lake("views")},
+		{name: "clickhouse", engine: "clickhouse", target: g.Lake("views")},
+		{name: "clickhouse-s3", engine: "clickhouse", target: "s3://views"},
+		{name: "spark", engine: "spark", target: g.Lake("views")},
 	} {
-		ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
-		ddl.Env = harness.SinkEnv(g.URL, "views").List()
-		statements, err := ddl.Output()
-		if err != nil {
-			t.Fatalf("%s, %s: %v", c.engine, c.target, err)
-		}
-		if strings.HasPrefix(c.target, "s3:") {
-			statements = withKeys(t, statements)
-		}
-		checkView(t, bins, c.engine, statements, text, true)
-		checkView(t, bins, c.engine, statements, []byte(strings.Replace(string(text), `"offset":0`, `"offset":9`, 1)),
-			false)
+		t.Run(c.name, func(t *testing.T) {
+			ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
+			ddl.Env = harness.SinkEnv(g.URL, "views").List()
+			// ClickHouse takes the keys after the URL.
+			statements := regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(output(t, ddl),
+				[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
+			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
+				writeFile(t, statements), right, wrong)
+			views.Dir = t.TempDir()
+			out := output(t, views)
+			if !regexp.MustCompile(`^ok .*\nFAIL .*42\.0.*\n$`).Match(out) {
+				t.Errorf("want ok for the right rows and FAIL for the wrong ones:\n%s", out)
+			}
+			t.Logf("\n%s", out)
+		})
 	}
 }
 
-// withKeys adds the gateway's keys to each s3() of ClickHouse.
-func withKeys(t *testing.T, statements []byte) []byte {
+// fillBothFormats mirrors the same payloads as JSONL and then as Parquet, and returns the expected
+// content of the lake, by queue.
+func fillBothFormats(t *testing.T, bins harness.Binaries, g *harness.Gateway, bucket string) map[string][]row {
 	t.Helper()
-	const format = "', 'JSONEachRow', "
-	keyed := strings.ReplaceAll(string(statements), format, "', '"+harness.AccessKey+"', '"+harness.SecretKey+format)
-	if n := strings.Count(string(statements), format); n == 0 || n != strings.Count(string(statements), "FROM s3(") {
-		t.Fatalf("no place for the keys in:\n%s", statements)
+	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
+		"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100", "QUEEN_MAX_BODY_BYTES", "50331648")
+	queues := map[string][]string{
+		"a/b 100%": typedPayloads(), oddQueue: slices.Concat(textOnlyPayloads(), difficultPayloads()),
 	}
-	return []byte(keyed)
-}
-
-func checkView(t *testing.T, bins harness.Binaries, engine string, statements, want []byte, wantMatch bool) {
-	t.Helper()
+	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", `,"payload":`, "007"}
+	payloads := map[string]string{}
 	dir := t.TempDir()
-	for name, data := range map[string][]byte{"statements.sql": statements, "want.json": want} {
-		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
-			t.Fatal(err)
+	for round, format := range []string{"jsonl", "parquet"} {
+		b := harness.StartBroker(t, dir, env.With("QUEEN_S3_FORMAT", format))
+		for queue, texts := range queues {
+			for i, text := range texts {
+				id := fmt.Sprintf(`%s %d/%d é,"payload":`, queue, round, i)
+				item := harness.Item{Queue: queue, Partition: partitions[i%len(partitions)], TxID: id, Payload: text}
+				if err := b.Push(item); err != nil {
+					t.Fatal(err)
+				}
+				if format == "jsonl" {
+					text = strings.NewReplacer("\r", " ", "\n", " ").Replace(text)
+				}
+				payloads[id] = text
+			}
+			harness.Eventually(t, 2*time.Minute, func() (bool, string) {
+				status, err := b.QueueStatus(queue)
+				return err == nil && status.Records == int64(len(texts)), fmt.Sprintf("%+v %v", status, err)
+			})
+		}
+		b.Kill()
+	}
+	out := map[string][]row{}
+	for queue, texts := range queues {
+		for line := range bytes.Lines(output(t, exec.Command(bins.Queen, "lake", "cat", "--queue", queue, g.Lake(bucket)))) {
+			head, _, _ := strings.Cut(string(line), `,"payload":`)
+			var r row
+			if err := json.Unmarshal([]byte(head+"}"), &r); err != nil {
+				t.Fatal(err)
+			}
+			r.Payload = payloads[r.TxID]
+			out[queue] = append(out[queue], r)
+		}
+		if len(out[queue]) != 2*len(texts) {
+			t.Fatalf("the lake has %d records of %s, %d were pushed", len(out[queue]), queue, 2*len(texts))
 		}
 	}
-	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "views.py"), engine,
-		filepath.Join(dir, "statements.sql"), filepath.Join(dir, "want.json"))
-	cmd.Env = append(os.Environ(), "PYTHONDONTWRITEBYTECODE=1")
-	out, err := cmd.CombinedOutput()
-	if (err == nil) != wantMatch ||
-		!strings.HasPrefix(string(out), map[bool]string{true: "ok ", false: "FAIL "}[wantMatch]) {
-		t.Errorf("%v\n%s\n%.2000s", err, out, statements)
+	return out
+}
+
+// output runs a command that must succeed, and returns its standard output.
+func output(t *testing.T, cmd *exec.Cmd) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%.5000s", cmd, err, &stderr)
 	}
+	return out
+}
+
+func writeFile(t *testing.T, data []byte) string {
+	t.Helper()
+	name := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(name, data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return name
 }

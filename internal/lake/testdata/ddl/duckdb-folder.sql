@@ -1,63 +1,112 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
 CREATE OR REPLACE VIEW "a_b_c" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.zst'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.zst'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
 CREATE OR REPLACE VIEW "a_b_c_2" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, NULL::VARCHAR AS hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.zst'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE})
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, NULL::VARCHAR AS hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.zst'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864))
 UNION ALL
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
 CREATE OR REPLACE VIEW "a_b_c_2_2" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.zst'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.zst'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
 CREATE OR REPLACE VIEW "events" AS
-SELECT partition, "offset", transaction_id AS transaction_id, ts, payload::JSON AS payload, dt, hour
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet'],
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR})
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864))
 UNION ALL
-SELECT partition, "offset", transaction_id AS transaction_id, ts, payload::JSON AS payload, dt, hour
+SELECT partition, "offset", transaction_id, ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet'],
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet
-CREATE OR REPLACE VIEW "mixed_parquet_2" AS
-SELECT partition, "offset", transaction_id AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_parquet(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet/dt=*/hour=*/w-*.parquet'],
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.zst'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.zst'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
 CREATE OR REPLACE VIEW "orders" AS
-SELECT partition, "offset", transactionId AS transaction_id, ts, payload::JSON AS payload, dt, hour
-  FROM read_json(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'], format = 'newline_delimited', maximum_object_size = 134217728,
-    columns = {"partition": 'VARCHAR', "offset": 'BIGINT', "transactionId": 'VARCHAR', "ts": 'TIMESTAMPTZ', "payload": 'JSON'},
-    hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
+    head->>'transactionId' AS transaction_id, (head->>'ts')::TIMESTAMPTZ AS ts,
+    coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
+    replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
+      '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
+  FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
+      substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
+    FROM read_csv(['/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.gz', '/data/it''s a lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'],
+      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
+      max_line_size = 67108864, buffer_size = 67108864));
 

@@ -1,56 +1,98 @@
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c
-CREATE OR REPLACE TEMPORARY VIEW `a_b_c` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c');
+CREATE OR REPLACE TEMPORARY VIEW `a_b_c` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_a_b_c_jsonl`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c
-CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_jsonl_by_day` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_2_jsonl_by_day` (line STRING, dt DATE)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.{jsonl.gz,jsonl.zst}',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c');
-CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_jsonl` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_2_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c');
+CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, CAST(NULL AS STRING) AS hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_a_b_c_2_jsonl_by_day`))
+UNION ALL
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_a_b_c_2_jsonl`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2
-CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_2` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_a_b_c_2_2_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2');
+CREATE OR REPLACE TEMPORARY VIEW `a_b_c_2_2` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_a_b_c_2_2_jsonl`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=events
-CREATE OR REPLACE TEMPORARY VIEW `events` (`partition` STRING, `offset` BIGINT, `transaction_id` STRING, `ts` TIMESTAMP, `payload` STRING)
+CREATE OR REPLACE TEMPORARY VIEW `_events_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, dt DATE, hour STRING)
 USING parquet
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events');
+CREATE OR REPLACE TEMPORARY VIEW `events` AS
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
+  FROM `_events_parquet`;
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
-CREATE OR REPLACE TEMPORARY VIEW `mixed_jsonl` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_mixed_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed');
-CREATE OR REPLACE TEMPORARY VIEW `mixed_parquet` (`partition` STRING, `offset` BIGINT, `transaction_id` STRING, `ts` TIMESTAMP, `payload` STRING)
+CREATE OR REPLACE TEMPORARY VIEW `_mixed_parquet` (`partition` STRING, `offset` BIGINT, transaction_id STRING, ts TIMESTAMP, payload STRING, dt DATE, hour STRING)
 USING parquet
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed');
-
--- tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet
-CREATE OR REPLACE TEMPORARY VIEW `mixed_parquet_2` (`partition` STRING, `offset` BIGINT, `transaction_id` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING parquet
-OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet/dt=*/hour=*/w-*.parquet',
-  basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed_parquet');
+CREATE OR REPLACE TEMPORARY VIEW `mixed` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_mixed_jsonl`))
+UNION ALL
+SELECT `partition`, `offset`, transaction_id, ts, payload, dt, hour
+  FROM `_mixed_parquet`;
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
-CREATE OR REPLACE TEMPORARY VIEW `order` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_order_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order');
+CREATE OR REPLACE TEMPORARY VIEW `order` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_order_jsonl`));
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=orders
-CREATE OR REPLACE TEMPORARY VIEW `orders` (`partition` STRING, `offset` BIGINT, `transactionId` STRING, `ts` TIMESTAMP, `payload` STRING)
-USING json
+CREATE OR REPLACE TEMPORARY VIEW `_orders_jsonl` (line STRING, dt DATE, hour STRING)
+USING text
 OPTIONS (path 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.{jsonl,jsonl.gz,jsonl.zst}',
   basePath 's3a://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders');
+CREATE OR REPLACE TEMPORARY VIEW `orders` AS
+SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, payload, dt, hour
+  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, ts TIMESTAMP') AS r
+    FROM (SELECT *, concat(substr(line, 1, instr(line, ',"payload":') - 1), '}') AS head,
+      substr(line, instr(line, ',"payload":') + 11, length(line) - instr(line, ',"payload":') - 11) AS payload
+      FROM `_orders_jsonl`));
 
