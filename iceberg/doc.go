@@ -16,8 +16,8 @@ import (
 
 // Lake is the bucket, as far as one table needs it.
 type Lake interface {
-	// Get reads an object. A missing one is not an error.
-	Get(ctx context.Context, key string) (data []byte, found bool, err error)
+	// Get reads an object, and fails if it has more than limit bytes. A missing one is not an error.
+	Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error)
 	Put(ctx context.Context, key, contentType string, data []byte) error
 	// Window returns window k of the queue, or nil if it has no manifest.
 	Window(ctx context.Context, k uint64) (*Window, error)

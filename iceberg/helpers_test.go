@@ -176,9 +176,12 @@ func (f *fixture) Object(key string) ([]byte, bool) {
 	return data, ok
 }
 
-func (f *fixture) Get(_ context.Context, key string) (data []byte, found bool, err error) {
+func (f *fixture) Get(_ context.Context, key string, limit int64) (data []byte, found bool, err error) {
 	if err := f.do(func() { data, found = f.objects[key] }); err != nil {
 		return nil, false, err
+	}
+	if int64(len(data)) > limit {
+		return nil, false, fmt.Errorf("%s has more than %d bytes", key, limit)
 	}
 	return data, found, nil
 }

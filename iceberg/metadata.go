@@ -202,7 +202,7 @@ func parseMetadata(file []byte, version int64) (*metadata, sinkapi.TableVersion,
 	for name, field := range summaryFields(&v) {
 		err = errors.Join(err, json.Unmarshal([]byte(summary[name]), field))
 	}
-	if err != nil {
+	if err != nil || v.Manifests < 0 || v.Manifests > 2*maxManifests {
 		return nil, v, errForeignFile
 	}
 	return &m, v, nil

@@ -9,8 +9,12 @@ import (
 	"queen/internal/sinkapi"
 )
 
-// maxWindows limits how many windows one version adds.
-const maxWindows = 256
+const (
+	// maxWindows limits how many windows one version adds, and so how long it holds its memory.
+	maxWindows = 64
+	// maxProbes limits how many unknown versions one step looks for.
+	maxProbes = 100
+)
 
 // Publisher moves the table of one queue towards its commit pointer. It keeps no state: each step
 // starts from the KV entries and the bucket.
@@ -88,7 +92,8 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 			first = new(*s)
 		}
 		switch {
-		case s.Published.DroppedBefore >= date:
+		case s.Published.DroppedBefore >= date && s.Published.K >= min(first.Published.K, s.pointer.K):
+			// The second condition is false while a table that had lost a file is built again.
 			return max(0, s.Published.DroppedRecords-first.Published.DroppedRecords), nil
 		case dryRun:
 			return p.countBefore(ctx, s.Published, date)
@@ -155,7 +160,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	if hint >= s.Published.Version {
 		return nil
 	}
-	switch _, found, err := p.Lake.Get(ctx, p.Table.MetadataKey(s.Published.Version)); {
+	switch _, found, err := p.readMetadata(ctx, s.Published.Version); {
 	case err != nil:
 		return err
 	case !found:
@@ -197,9 +202,12 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 // has to be built again.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
 	in := sinkapi.TableIntent{Writer: writer}
-	if s.dropPending() {
+	switch {
+	case s.dropPending():
 		in.DropBefore = s.DropBefore
-	} else {
+	case s.Published.Manifests >= maxManifests:
+		return nil, fmt.Errorf("the table is full, with %d objects: drop old days from it", s.Published.Files)
+	default:
 		if in.From, windows, err = p.readUnpublished(ctx, s.Published.K, s.pointer.K); err != nil {
 			return nil, err
 		}
@@ -291,18 +299,23 @@ func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error 
 
 // findNewest returns the last version in the bucket that follows a given one without a gap.
 func (p *Publisher) findNewest(ctx context.Context, version int64) (int64, error) {
-	for ; ; version++ {
-		if _, found, err := p.Lake.Get(ctx, p.Table.MetadataKey(version+1)); !found || err != nil {
+	for range maxProbes {
+		if _, found, err := p.readMetadata(ctx, version+1); !found || err != nil {
 			return version, err
 		}
+		version++
 	}
+	return version, nil
+}
+
+func (p *Publisher) readMetadata(ctx context.Context, version int64) (file []byte, found bool, err error) {
+	return p.Lake.Get(ctx, p.Table.MetadataKey(version), MaxMetadataBytes)
 }
 
 // adopt continues from a version that the entry does not know, because the broker was restored or
 // has lost its data.
 func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
-	key := p.Table.MetadataKey(version)
-	file, found, err := p.Lake.Get(ctx, key)
+	file, found, err := p.readMetadata(ctx, version)
 	if err != nil {
 		return err
 	}
@@ -310,7 +323,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 	if found {
 		m, v, err := parseMetadata(file, version)
 		if err != nil {
-			return p.Table.unreadable(key, err)
+			return p.Table.unreadable(p.Table.MetadataKey(version), err)
 		}
 		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
 		if m.Location == s.Location {
@@ -329,7 +342,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 
 // readHint returns the version that the hint names, or 0 if it is missing or is no number.
 func (p *Publisher) readHint(ctx context.Context) (int64, error) {
-	text, _, err := p.Lake.Get(ctx, p.Table.hintKey())
+	text, _, err := p.Lake.Get(ctx, p.Table.hintKey(), 1<<10)
 	version, parseErr := strconv.ParseUint(string(text), 10, 48)
 	if parseErr != nil {
 		return 0, err

@@ -102,7 +102,7 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	}
 	f.publish()
 	f.check(5960)
-	if v := f.entry().Published; v.ExcludedRecords != 50 || v.MissingWindows != 5 || v.Version != 4 {
+	if v := f.entry().Published; v.ExcludedRecords != 50 || v.MissingWindows != 5 || v.Version != 12 {
 		t.Errorf("%+v", v)
 	}
 	f.commit("parquet", time.Minute, 1)
@@ -193,6 +193,15 @@ func TestTableIsRebuiltIfAFileIsMissing(t *testing.T) {
 		if len(f.notices) != 1 {
 			t.Errorf("%s: notices %q", file, f.notices)
 		}
+	}
+}
+
+func TestDropFinishesARebuild(t *testing.T) {
+	f := newFixture(t)
+	f.addDays(3)
+	f.removeFiles("m-")
+	if n := f.drop("2026-01-03", false); n != 20 || f.entry().Published.Records != 10 {
+		t.Errorf("%d records, %+v", n, f.entry())
 	}
 }
 

@@ -23,11 +23,21 @@ const (
 	maxManifestBytes = 1 << 20
 )
 
+// These limit memory, whatever a bucket contains.
+const (
+	// MaxMetadataBytes limits a metadata file that is read. Ours have about 15 KB.
+	MaxMetadataBytes = 1 << 20
+	// maxManifests is the length of the manifest list at which a table takes no more windows. It
+	// then has tens of millions of objects.
+	maxManifests = 1 << 15
+	// listBytesPerManifest covers a line of the list in the old file, decoded, and in the new file.
+	listBytesPerManifest = 2 << 10
+)
+
 // versionMemory returns how many bytes it takes to write the version after base: the windows, a
 // manifest file that is read and one that is written, the metadata file, and the manifest list.
 func versionMemory(base sinkapi.TableVersion) int64 {
-	const perManifest = 2 << 10 // in the old list, decoded, and in the new list
-	return 3*MaxWindowMemory + 5*maxManifestBytes + base.Manifests*perManifest
+	return 3*MaxWindowMemory + 5*maxManifestBytes + base.Manifests*listBytesPerManifest
 }
 
 // errFileMissing means that a file of the previous version is not in the bucket.
@@ -74,7 +84,7 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if w.base.Version == 0 {
 		return nil
 	}
-	err := w.read(ctx, w.table.MetadataKey(w.base.Version), func(file []byte) error {
+	err := w.read(ctx, w.table.MetadataKey(w.base.Version), MaxMetadataBytes, func(file []byte) error {
 		m, v, err := parseMetadata(file, w.base.Version)
 		if err != nil {
 			return err
@@ -88,7 +98,8 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.read(ctx, w.table.listKey(w.base.Version), func(file []byte) error {
+	limit := int64(len(listContainer().header)) + w.base.Manifests*listBytesPerManifest
+	return w.read(ctx, w.table.listKey(w.base.Version), limit, func(file []byte) error {
 		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
 			w.list = append(w.list, m)
 			return nil
@@ -210,7 +221,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 
 // readManifest calls visit with the entries of an earlier version's manifest file.
 func (w *versionWriter) readManifest(ctx context.Context, m manifestFile, visit func(manifestEntry) error) error {
-	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), func(file []byte) error {
+	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), 2*maxManifestBytes, func(file []byte) error {
 		return decodeFile(manifestContainer(), file, m.files(), func(e manifestEntry) error {
 			e.Status = statusExisting
 			return visit(e)
@@ -268,8 +279,8 @@ func (w *versionWriter) put(ctx context.Context, key, contentType string, file [
 }
 
 // read passes a file to parse.
-func (w *versionWriter) read(ctx context.Context, key string, parse func(file []byte) error) error {
-	file, found, err := w.lake.Get(ctx, key)
+func (w *versionWriter) read(ctx context.Context, key string, limit int64, parse func(file []byte) error) error {
+	file, found, err := w.lake.Get(ctx, key, limit)
 	switch {
 	case err != nil:
 		return err

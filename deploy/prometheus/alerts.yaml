@@ -106,6 +106,15 @@ groups:
           summary: The latest sink settings of tenant {{ $labels.tenant }} are unusable.
           description: Read error in /status. Earlier settings stay in use only until a restart.
 
+      - alert: QueenIcebergTableBehind
+        expr: max by (job, tenant, queue) (queen_s3_iceberg_lag_seconds) > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The Iceberg table of {{ $labels.queue }} has been behind its lake for over 15 minutes.
+          description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
+
       # The series does not exist before the first loss, which increase() would therefore miss.
       # This selects series that are new or have changed, and tolerates gaps between scrapes.
       - alert: QueenRecordsLost

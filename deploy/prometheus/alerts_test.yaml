@@ -209,6 +209,23 @@ tests:
               summary: The latest sink settings of tenant t1 are unusable.
               description: Read error in /status. Earlier settings stay in use only until a restart.
 
+  - name: one table is not published
+    interval: 1m
+    input_series:
+      - series: queen_s3_iceberg_lag_seconds{job="queen", instance="n1", queue="orders"}
+        values: 0+60x30
+      - series: queen_s3_iceberg_lag_seconds{job="queen", instance="n1", queue="clicks"}
+        values: 1x30
+    alert_rule_test:
+      - {alertname: QueenIcebergTableBehind, eval_time: 20m, exp_alerts: []}
+      - alertname: QueenIcebergTableBehind
+        eval_time: 22m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: orders}
+            exp_annotations:
+              summary: The Iceberg table of orders has been behind its lake for over 15 minutes.
+              description: Read iceberg.lastError of the queue in /status. Mirroring is not affected.
+
   - name: the first loss alerts, and so does the next
     interval: 1m
     input_series:

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"queen/iceberg"
 	"queen/internal/sinkapi"
 	"queen/stages"
 )
@@ -98,16 +99,13 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 		return table, nil, err
 	}
 	key := s.output.table(table.Queue).MetadataKey(table.Published.Version)
-	metadata, found, err := s.output.client.Get(ctx, key, maxMetadataFile)
+	metadata, found, err := s.output.client.Get(ctx, key, iceberg.MaxMetadataBytes)
 	if err == nil && !found {
 		err = fmt.Errorf("%s is not in the bucket; the queue's owner builds the table again "+
 			"with its next window", key)
 	}
 	return table, metadata, err
 }
-
-// maxMetadataFile limits what one request to the catalog reads. Such a file has about 15 KB.
-const maxMetadataFile = 1 << 20
 
 // DropDays removes old days from one table or from all. It fails with sinkapi.ErrNoTable if req
 // names a queue without a table; the failures of single tables are in the response.

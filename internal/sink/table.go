@@ -28,8 +28,6 @@ const (
 	idleCheckInterval = time.Hour
 	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
 	tableDrainTimeout = 2 * time.Second
-	// maxTableFile limits the size of a metadata file that is read.
-	maxTableFile = 256 << 20
 )
 
 var errPublishStalled = errors.New("the bucket was slow while others waited for memory, so publishing gave way: " +
@@ -106,14 +104,19 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	// A deleted queue has no owner, but its last windows belong in the table.
 	_, exists := out.catalog.Find(out.name)
 	responsible := !exists || out.lease.Held()
-	var caughtUp bool
+	var caughtUp, startedOver bool
 	var err error
 	if exists && responsible {
 		err = out.lease.Check()
 	}
 	if responsible && err == nil {
 		err = stages.CatchPanic(func() (err error) {
-			caughtUp, err = out.publisher(out.name).Step(ctx)
+			publisher := out.publisher(out.name)
+			publisher.Notice = func(message string) {
+				startedOver = true
+				out.reporter.TableNotice(out.name, message)
+			}
+			caughtUp, err = publisher.Step(ctx)
 			return err
 		})
 	}
@@ -134,6 +137,8 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	case err != nil:
 		t.sleepLocked(out.backoff.Delay(t.failures))
 		t.failures++
+	case startedOver: // a bucket that loses files must not cause a busy loop
+		t.sleepLocked(publishInterval)
 	case responsible && !caughtUp:
 		return !t.task.Yield()
 	case t.task.Notified() && out.lifecycle.isStopping():
@@ -272,10 +277,10 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 // tableLake implements iceberg.Lake.
 type tableLake struct{ history upload.History }
 
-func (l tableLake) Get(ctx context.Context, key string) ([]byte, bool, error) {
-	data, found, err := l.history.Client.Get(ctx, key, maxTableFile)
+func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bool, error) {
+	data, found, err := l.history.Client.Get(ctx, key, limit)
 	if s3client.IsAccessDenied(err) {
-		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell that an object is missing", err)
+		err = fmt.Errorf("%w; Iceberg tables need s3:GetObject, and s3:ListBucket to tell what is missing", err)
 	}
 	return data, found, err
 }

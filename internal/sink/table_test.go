@@ -84,6 +84,35 @@ func TestTableCatchesUpWithAnExistingLake(t *testing.T) {
 	})
 }
 
+func TestWindowWithThousandsOfObjectsIsPublishedWithinTheBudget(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg, c.Layout = false, "per-partition" })
+		l.mirror(1)
+		l.stop()
+		key := upload.ManifestKey("queen", record.DefaultTenant, "orders", 1)
+		text, _ := w.s3.Object(key)
+		m, err := upload.ParseManifest(text)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for m.Records < 10_000 { // publishing reads no data object
+			object := m.Objects[0]
+			object.Key += fmt.Sprint(m.Records)
+			m.Objects = append(m.Objects, object)
+			m.Records++
+		}
+		w.s3.Put(key, m.Append(nil))
+
+		var peak int64
+		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Held: func(bytes int64) { peak = max(peak, bytes) }})
+		l = w.start(withIceberg)
+		l.waitForTable(10_000)
+		if l.stop(); peak != 8<<20 {
+			t.Errorf("%d bytes were reserved", peak)
+		}
+	})
+}
+
 func TestPublishingNeverBlocksMirroring(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"denied":    {Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"},

@@ -20,7 +20,7 @@ import (
 
 // mutation is one change that breaks an invariant.
 type mutation struct {
-	invariant   string // of docs/DESIGN.md section 3, or consumers
+	invariant   string // of docs/DESIGN.md section 3, consumers or tables
 	description string // the bug that it introduces
 	file        string // from the root of the repository
 	from, to    string // from must occur once in file

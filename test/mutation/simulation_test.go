@@ -14,6 +14,10 @@ import (
 // simulationTable breaks invariants in simulated clusters, where no test targets the changed line.
 // Each entry selects the faults that expose it, so that a few seeds are enough.
 var simulationTable = []mutation{
+	{invariant: tables, description: "a redo takes in the windows that were committed after its intent",
+		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
+		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
+		pkg: "test/sim", test: "TestSim", wantMessage: "is listed twice", faults: "tables,tables,crash"},
 	{invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", from: "m.now = max(proposed, before+1)", to: "m.now = proposed",
 		pkg: "test/sim", test: "TestSim", wantMessage: "share timestamp", faults: "clock,crash,partition"},

@@ -12,8 +12,22 @@ const (
 // consumers stands for the rules that internal/testutil/consumetest checks.
 const consumers = "consumers"
 
+// tables stands for the rule that a snapshot holds exactly the windows up to some k.
+const tables = "tables"
+
 // table lists the mutations that unit tests must detect.
 var table = []mutation{
+	{
+		invariant: tables, description: "a publisher that is out of date may write the table's entry",
+		file: "iceberg/publisher.go", from: "Expect:   new(s.entryVersion),", to: "Expect: nil,",
+		pkg: "iceberg", test: "TestStalePublisherWritesTheSameBytes", wantMessage: "was sent with two different bodies",
+	},
+	{
+		invariant: tables, description: "a redo takes in the windows that were committed after its intent",
+		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
+		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
+		pkg: "iceberg", test: "TestCrashBeforeOrAfterAnyRequestLeavesWholeVersions", wantMessage: "is listed twice",
+	},
 	{
 		invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", from: "m.now = max(proposed, before+1)", to: "m.now = proposed",
