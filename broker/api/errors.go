@@ -46,7 +46,6 @@ const (
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
 	codeBackupRunning  Code = "backup_running"
-	codeBucket         Code = "bucket_unavailable"
 	codeInternal       Code = "internal"
 )
 
@@ -92,7 +91,6 @@ func errorTable() []errorSpec {
 		{codeEncryption, http.StatusConflict, 0,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{codeBackupRunning, http.StatusConflict, 0, "this node is already sending a backup: wait until it is done"},
-		{codeBucket, http.StatusServiceUnavailable, 1, "the Iceberg catalog cannot read the bucket: try again"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -23,6 +22,8 @@ const (
 
 	// loadTableTimeout limits the wait for the bucket.
 	loadTableTimeout = 10 * time.Second
+	// listedTableBytes is the approximate memory of one table in a response.
+	listedTableBytes = 256
 )
 
 // IsIceberg reports whether a request is for the catalog, whose errors are IcebergErrorResponse.
@@ -107,50 +108,34 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
-func noSuchNamespace(namespace string) error {
-	e := newError(codeNotFound, fmt.Sprintf("namespace %.128q does not exist", namespace))
+// catalogError converts an error of sinkapi.Tables. The text of one from the bucket has no secret,
+// and /status shows the same to the same callers.
+func catalogError(err error) error {
+	if errors.Is(err, sinkapi.ErrNoIceberg) {
+		return newError(codeNotFound, err.Error())
+	}
+	return newError(codeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
+}
+
+// checkNamespace fails unless namespace is the only one, which exists even without tables.
+func checkNamespace(namespace string) error {
+	if namespace == sinkapi.TableNamespace {
+		return nil
+	}
+	e := newError(codeNotFound,
+		fmt.Sprintf("namespace %.128q does not exist: all tables are in %q", namespace, sinkapi.TableNamespace))
 	e.Reason = "NoSuchNamespaceException"
 	return e
 }
 
-func noSuchTable(name sinkapi.TableName) error {
-	e := newError(codeNotFound, fmt.Sprintf(
-		"table %.128q does not exist in namespace %.128q: a queue gets its table when its first window is published",
-		name.Name, name.Namespace))
+// noSuchTable is also the error for a table in an unknown namespace. Spark asks for the table
+// "snapshots" in the namespace "queen.orders", and only after this error for those of "orders".
+func noSuchTable(namespace, table string) error {
+	e := newError(codeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
+		"a queue is %s.%s once its first window is published", table, namespace,
+		sinkapi.TableNamespace, sinkapi.TableName(table)))
 	e.Reason = "NoSuchTableException"
 	return e
-}
-
-// catalog returns the catalog once this node has caught up, so that a reader that changes nodes
-// does not see a table go back.
-func (s *server) catalog(r *http.Request) (sinkapi.Catalog, error) {
-	if s.opts.Catalog == nil {
-		return nil, newError(codeNotFound,
-			"this node runs no S3 sink: use a node with QUEEN_S3_EMBEDDED=true and QUEEN_S3_ICEBERG=true")
-	}
-	return s.opts.Catalog, s.opts.Broker.CatchUp(r.Context())
-}
-
-// tables returns the caller's tables.
-func (s *server) tables(r *http.Request) ([]sinkapi.TableName, error) {
-	catalog, err := s.catalog(r)
-	if err != nil {
-		return nil, err
-	}
-	return catalog.Tables(r.Context(), callerOf(r.Context()).Tenant)
-}
-
-// tablesIn returns the caller's tables in a namespace, which exists only if it has any.
-func (s *server) tablesIn(r *http.Request, namespace string) ([]sinkapi.TableName, error) {
-	tables, err := s.tables(r)
-	if err != nil {
-		return nil, err
-	}
-	tables = slices.DeleteFunc(tables, func(t sinkapi.TableName) bool { return t.Namespace != namespace })
-	if len(tables) == 0 {
-		return nil, noSuchNamespace(namespace)
-	}
-	return tables, nil
 }
 
 // handleIcebergConfig serves GET /iceberg/v1/config.
@@ -165,27 +150,19 @@ func (s *server) handleIcebergConfig(w http.ResponseWriter, _ *http.Request, _ [
 
 // handleListNamespaces serves GET /iceberg/v1/namespaces.
 func (s *server) handleListNamespaces(w http.ResponseWriter, r *http.Request, _ []string) error {
-	resp := IcebergNamespacesResponse{Namespaces: [][]string{}}
-	if parent := r.URL.Query().Get("parent"); parent != "" { // namespaces are not nested
-		if _, err := s.tablesIn(r, parent); err != nil {
+	namespaces := [][]string{{sinkapi.TableNamespace}}
+	if parent := r.URL.Query().Get("parent"); parent != "" {
+		if err := checkNamespace(parent); err != nil {
 			return err
 		}
-		return writeJSON(w, http.StatusOK, resp)
+		namespaces = [][]string{}
 	}
-	tables, err := s.tables(r)
-	if err != nil {
-		return err
-	}
-	for _, t := range tables {
-		resp.Namespaces = append(resp.Namespaces, []string{t.Namespace})
-	}
-	resp.Namespaces = slices.CompactFunc(resp.Namespaces, slices.Equal)
-	return writeJSON(w, http.StatusOK, resp)
+	return writeJSON(w, http.StatusOK, IcebergNamespacesResponse{Namespaces: namespaces})
 }
 
 // handleGetNamespace serves GET /iceberg/v1/namespaces/:namespace.
-func (s *server) handleGetNamespace(w http.ResponseWriter, r *http.Request, params []string) error {
-	if _, err := s.tablesIn(r, params[0]); err != nil {
+func (s *server) handleGetNamespace(w http.ResponseWriter, _ *http.Request, params []string) error {
+	if err := checkNamespace(params[0]); err != nil {
 		return err
 	}
 	return writeJSON(w, http.StatusOK, IcebergNamespaceResponse{Namespace: params})
@@ -193,54 +170,60 @@ func (s *server) handleGetNamespace(w http.ResponseWriter, r *http.Request, para
 
 // handleListTables serves GET /iceberg/v1/namespaces/:namespace/tables.
 func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params []string) error {
-	tables, err := s.tablesIn(r, params[0])
+	if err := checkNamespace(params[0]); err != nil {
+		return err
+	}
+	if s.opts.Tables == nil {
+		return catalogError(sinkapi.ErrNoIceberg)
+	}
+	resp, err := loadReserved(s, r, func() (IcebergTablesResponse, int, error) {
+		tables, err := s.opts.Tables.Tables(r.Context(), callerOf(r.Context()).Tenant)
+		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
+		if err != nil {
+			return resp, 0, catalogError(err)
+		}
+		for i, t := range tables {
+			resp.Identifiers[i] = IcebergIdentifier{Namespace: params, Name: sinkapi.TableName(t.Queue)}
+		}
+		return resp, len(tables) * listedTableBytes, nil
+	})
 	if err != nil {
 		return err
-	}
-	if err := s.reserveResponse(r, len(tables)*listedTableBytes); err != nil {
-		return err
-	}
-	var resp IcebergTablesResponse
-	for _, t := range tables {
-		resp.Identifiers = append(resp.Identifiers, IcebergIdentifier{Namespace: params, Name: t.Name})
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// listedTableBytes is the approximate memory of one table in a response.
-const listedTableBytes = 256
-
 // handleLoadTable serves GET /iceberg/v1/namespaces/:namespace/tables/:table.
 func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params []string) error {
-	catalog, err := s.catalog(r)
-	if err != nil {
-		return err
+	namespace, name := params[0], params[1]
+	if namespace != sinkapi.TableNamespace {
+		return noSuchTable(namespace, name)
 	}
-	tenant := callerOf(r.Context()).Tenant
-	name := sinkapi.TableName{Namespace: params[0], Name: params[1]}
-	location, err := catalog.FindTable(r.Context(), tenant, name)
-	if errors.Is(err, sinkapi.ErrNoTable) {
-		// Even for an unknown namespace: Spark asks for the table "snapshots" in the namespace
-		// "queen.orders", and only after this error for the snapshots of "orders".
-		return noSuchTable(name)
-	}
-	if err != nil {
-		return err
+	if s.opts.Tables == nil {
+		return catalogError(sinkapi.ErrNoIceberg)
 	}
 	poll := s.newLongPoll(r, loadTableTimeout)
 	defer poll.close()
 	if err := poll.count(); err != nil {
 		return err
 	}
-	metadata, err := loadReserved(s, r, func() ([]byte, int, error) {
-		metadata, err := catalog.ReadMetadata(poll.ctx, tenant, location)
-		if err != nil {
-			return nil, 0, newError(codeBucket, fmt.Sprintf("cannot read the table's metadata: %.1024s", err.Error()))
+	resp, err := loadReserved(s, r, func() (resp IcebergTableResponse, size int, _ error) {
+		table, metadata, err := s.opts.Tables.LoadTable(poll.ctx, callerOf(r.Context()).Tenant, name)
+		switch {
+		case errors.Is(err, sinkapi.ErrNoTable):
+			return resp, 0, noSuchTable(namespace, name)
+		case err != nil && errors.Is(poll.ctx.Err(), context.DeadlineExceeded):
+			return resp, 0, catalogError(fmt.Errorf("no result within %v, see /status: %w", loadTableTimeout, err))
+		case err != nil:
+			return resp, 0, catalogError(err)
+		case !json.Valid(metadata):
+			return resp, 0, catalogError(fmt.Errorf("%s is not JSON: run queen lake verify", table.MetadataLocation()))
 		}
-		return metadata, 2 * len(metadata), nil
+		resp = IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
+		return resp, 2 * len(metadata), nil
 	})
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, IcebergTableResponse{MetadataLocation: location, Metadata: metadata})
+	return writeJSON(w, http.StatusOK, resp)
 }

@@ -97,6 +97,10 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	if err != nil {
 		return table, nil, err
 	}
+	if err := s.catalogReads.Acquire(ctx, 1); err != nil {
+		return table, nil, fmt.Errorf("wait for other reads from the bucket: %w", err)
+	}
+	defer s.catalogReads.Release(1)
 	key := s.output.table(table.Queue).MetadataKey(table.Published.Version)
 	metadata, found, err := s.output.client.Get(ctx, key, maxMetadataFile)
 	if err == nil && !found {

@@ -73,6 +73,7 @@ type Sink struct {
 	placer    *placer
 
 	tableWorkers int
+	catalogReads *semaphore.Weighted // keeps readers of the catalog from taking the connections of uploads
 	tablePool    *scheduler.Pool
 
 	cancelWork    context.CancelCauseFunc // cancels the queues only; set before running
@@ -134,6 +135,7 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		stuck:  make(chan struct{}),
 	}
 	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
+	s.catalogReads = semaphore.NewWeighted(int64(s.tableWorkers))
 	s.tablePool = scheduler.NewPool(s.tableWorkers, lifecycle.abortOnPanic)
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
 	if err != nil {
