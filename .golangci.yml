@@ -143,7 +143,7 @@ linters:
         lake:
           list-mode: lax
           files: ["${base-path}/internal/lake/**", "!$test"]
-          allow: [queen/internal/record, queen/internal/parquetfile, queen/upload/s3client]
+          allow: [queen/internal/record, queen/internal/sinkapi, queen/internal/parquetfile, queen/upload/s3client]
           deny:
             - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
         utilities:

@@ -28,3 +28,6 @@ func (b Bucket) List(ctx context.Context, prefix string) iter.Seq2[Object, error
 func (b Bucket) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return b.Client.Open(ctx, key)
 }
+
+// Delete removes one object. A missing one is not an error.
+func (b Bucket) Delete(ctx context.Context, key string) error { return b.Client.Delete(ctx, key) }

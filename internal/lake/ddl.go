@@ -13,10 +13,11 @@ import (
 
 // Location is where a reader finds a lake.
 type Location struct {
-	Bucket   string // "" = a directory
-	Endpoint string // of the store, https://...; "" = AWS
-	Region   string
-	Dir      string // path of the directory, where Bucket is ""
+	Bucket    string // "" = a directory
+	Endpoint  string // of the store, https://...; "" = AWS
+	Region    string
+	PathStyle bool   // the bucket is in the path of a URL, not in its host name
+	Dir       string // path of the directory, where Bucket is ""
 }
 
 // Engines returns the engines that DDL supports, by the names that --for takes.

@@ -59,10 +59,18 @@ func (f Dir) object(path string, entry fs.DirEntry) (Object, error) {
 	if err != nil {
 		return Object{}, err
 	}
-	return Object{Key: filepath.ToSlash(key), Size: info.Size()}, nil
+	return Object{Key: filepath.ToSlash(key), Size: info.Size(), Modified: info.ModTime()}, nil
 }
 
 // Open implements Store.
 func (f Dir) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return os.Open(filepath.Join(string(f), filepath.FromSlash(key)))
+}
+
+// Delete removes one object. A missing one is not an error.
+func (f Dir) Delete(_ context.Context, key string) error {
+	if err := os.Remove(filepath.Join(string(f), filepath.FromSlash(key))); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }

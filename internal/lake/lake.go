@@ -2,9 +2,10 @@
 // a directory (docs/reference/formats.md section 7). List says what is there; Verify audits all of
 // it, and can compare each record with the broker's log (contract B12).
 //
-// It writes nothing, and on purpose shares no code with the writer but the escaping of names
-// (record.EscapeName): it has its own rules for keys, manifests and lines, so that a mistake of the
-// writer cannot hide itself. Read verify.go for the order of an audit.
+// Only GC changes a lake. On purpose, the package shares no code with the writer but the names of
+// queues and tables (record.EscapeName, sinkapi.TableName): it has its own rules for keys,
+// manifests, lines and Iceberg metadata, so that a mistake of the writer cannot hide itself. Read
+// verify.go for the order of an audit.
 package lake
 
 import (
@@ -12,12 +13,14 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"time"
 )
 
 // Object is one object of the store.
 type Object struct {
-	Key  string
-	Size int64 // bytes
+	Key      string
+	Size     int64 // bytes
+	Modified time.Time
 }
 
 // Store holds a lake. Keys are as in the bucket, with slashes.
@@ -40,6 +43,7 @@ func (f Problem) String() string { return f.Where + ": " + f.What }
 type Summary struct {
 	Queues, Windows, Objects int
 	Checkpoints, Resumes     int
+	Tables                   int   // Iceberg tables that were audited
 	Expired                  int64 // windows before the first complete one: expired, or under another prefix
 	Records, Bytes, Lost     int64 // Bytes: stored, after compression
 	Compared                 int64 // records that were compared with the log
@@ -54,6 +58,9 @@ func (s Summary) String() string {
 		count(s.Objects, "data object"), count64(s.Records, "record"), count64(s.Bytes, "byte"), fmt.Sprint(s.Lost))
 	if s.Checkpoints > 0 {
 		text += ", " + count(s.Checkpoints, "checkpoint")
+	}
+	if s.Tables > 0 {
+		text += ", " + count(s.Tables, "Iceberg table")
 	}
 	if s.Expired > 0 {
 		text += ", " + count64(s.Expired, "earlier window") + " expired or stored elsewhere"

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Align is the boundary that the lake's windows must not cross.
@@ -48,7 +49,8 @@ const maxManifest = 512 << 20
 // there is no object that no manifest names; checkpoints can be read and belong to their windows.
 // With a log, the windows reach up to the commit pointer, every record equals the log's, and what
 // the log has below the last end is in the lake. Records of a queue that was deleted and created
-// again since, or from before a resume, may be only in the lake, and are counted.
+// again since, or from before a resume, may be only in the lake, and are counted. Then each
+// Iceberg table is compared with the manifests (tableAudit).
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	if o.Log != nil && o.Tenant == "" {
 		o.Tenant = record.DefaultTenant
@@ -63,6 +65,11 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 			return a.summary, err
 		}
 	}
+	for _, t := range a.tables.sorted() {
+		if err := a.checkTable(ctx, t); err != nil {
+			return a.summary, err
+		}
+	}
 	err = a.checkUnlistedQueues(ctx, queues)
 	return a.summary, err
 }
@@ -72,6 +79,7 @@ type audit struct {
 	options Options
 	report  func(Problem)
 	summary Summary
+	tables  tableSet // set by list
 }
 
 // queueKeys is what was listed of one queue.
@@ -104,12 +112,16 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 	prefix := a.options.Prefix + "/"
 	found := map[string]*queueKeys{}
 	otherTenants := map[string]bool{}
+	a.tables = tableSet{}
 	for object, err := range a.store.List(ctx, prefix) {
 		if err != nil {
 			return nil, err
 		}
 		if object.Key == prefix && object.Size == 0 {
 			continue // a directory, as S3 consoles and the probe of the sink create it
+		}
+		if a.tables.add(a.options, object) {
+			continue
 		}
 		p := parseKey(prefix, object.Key)
 		if p.kind == unknownKey {
@@ -156,8 +168,13 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 	names := slices.Sorted(maps.Keys(found))
 	out := make([]*queueKeys, len(names))
 	for i, name := range names {
-		out[i] = found[name]
-		if err := a.dropExpired(ctx, out[i]); err != nil {
+		q := found[name]
+		out[i] = q
+		if t := a.tables[sinkapi.TableRoot(a.options.Prefix, unescapeName(q.tenant), unescapeName(q.queue))]; t != nil {
+			t.manifests = maps.Clone(q.manifests)
+			t.data = maps.Clone(q.data)
+		}
+		if err := a.dropExpired(ctx, q); err != nil {
 			return nil, err
 		}
 	}

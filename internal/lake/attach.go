@@ -1,0 +1,181 @@
+package lake
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// This file prints how readers open Iceberg tables. docs/iceberg.md shows the same statements.
+
+// icebergReader has the statements of one reader.
+type icebergReader struct {
+	comment string // begins a comment line
+	// catalog attaches the REST catalog at uri, under the name lake.
+	catalog   func(at Location, uri string) string
+	reference string // the format of a table's name in a query after that
+	// setUp and open make a table available without the catalog. open is nil if that is impossible.
+	setUp func(at Location) string
+	open  func(at Location, name, root string) string
+}
+
+func icebergReaders() map[string]icebergReader {
+	const namespace = sinkapi.TableNamespace
+	return map[string]icebergReader{
+		"pyiceberg": {
+			comment:   "#",
+			catalog:   pyIcebergCatalog,
+			reference: `lake.load_table("` + namespace + `.%s")`,
+			setUp: func(at Location) string {
+				return "from pyiceberg.table import StaticTable\n\n" + pyIcebergStore(at) + "tables = {}\n"
+			},
+			open: func(at Location, name, root string) string {
+				return fmt.Sprintf("tables[%q] = StaticTable.from_metadata(\n    %q, s3)\n", name, at.s3URL(root))
+			},
+		},
+		"duckdb": {
+			comment:   "--",
+			catalog:   duckDBCatalog,
+			reference: "lake." + namespace + `."%s"`,
+			setUp:     duckDBStore,
+			open: func(at Location, name, root string) string {
+				return view(`VIEW "`+name+`"`, []string{"FROM iceberg_scan(" + quoted(at.s3URL(root)) + ")"})
+			},
+		},
+		"clickhouse": {
+			comment:   "--",
+			catalog:   clickHouseCatalog,
+			reference: `lake."` + namespace + `.%s"`,
+			setUp:     func(Location) string { return "" },
+			open: func(at Location, name, root string) string {
+				return fmt.Sprintf("CREATE OR REPLACE TABLE \"%s\" ENGINE = IcebergS3(\n  %s,\n"+
+					"  '<ACCESS_KEY>', '<SECRET_KEY>');\n", name, quoted(at.address()+"/"+root))
+			},
+		},
+		"spark": {comment: "--", catalog: sparkCatalog, reference: "lake." + namespace + ".`%s`"},
+	}
+}
+
+// IcebergReaders returns the readers that Attach supports, by the names that --for takes.
+func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders())) }
+
+// Attach prints the statements with which a reader opens the Iceberg tables of a bucket: through
+// the REST catalog with the URI catalog, or directly if that is "". They have placeholders for the
+// credentials.
+func Attach(ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer) error {
+	r, ok := icebergReaders()[reader]
+	if !ok || catalog == "" && r.open == nil {
+		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
+	}
+	tables, err := listTables(ctx, store, o)
+	if err != nil {
+		return err
+	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s Replace <ACCESS_KEY> and <SECRET_KEY> with keys that can only read the bucket.\n", r.comment)
+	if catalog == "" {
+		b.WriteString(r.setUp(at))
+	} else {
+		fmt.Fprintf(&b, "%s Replace <TOKEN> if the broker requires one.\n%s", r.comment, r.catalog(at, catalog))
+	}
+	names := map[string]bool{}
+	for _, t := range tables {
+		version := t.newestVersion(anyFile)
+		if version == 0 {
+			continue
+		}
+		m, err := tableReader{tableKeys: t, store: store}.readMetadata(ctx, version)
+		if err != nil {
+			return err
+		}
+		queue := record.EscapeName(m.Properties["queen.queue"])
+		if catalog != "" {
+			fmt.Fprintf(&b, "%s queue=%s is "+r.reference+"\n", r.comment, queue, t.name)
+			continue
+		}
+		name := t.name
+		for n := 2; names[name]; n++ { // tenants may have queues of the same name
+			name = fmt.Sprintf("%s_%d", t.name, n)
+		}
+		names[name] = true
+		fmt.Fprintf(&b, "%s tenant=%s/queue=%s\n%s", r.comment, t.tenant, queue, r.open(at, name, t.root))
+	}
+	_, err = io.WriteString(to, b.String())
+	return err
+}
+
+func (p Location) s3URL(key string) string { return "s3://" + p.Bucket + "/" + key }
+
+// endpoint returns the URL of the store, without a final slash.
+func (p Location) endpoint() string {
+	if p.Endpoint == "" {
+		return "https://s3." + p.Region + ".amazonaws.com"
+	}
+	return strings.TrimSuffix(p.Endpoint, "/")
+}
+
+func pyIcebergStore(at Location) string {
+	virtual := ""
+	if !at.PathStyle {
+		virtual = "    \"s3.force-virtual-addressing\": \"true\",\n"
+	}
+	return fmt.Sprintf(`s3 = {
+    "s3.endpoint": %q,
+    "s3.region": %q,
+%s    "s3.access-key-id": "<ACCESS_KEY>",
+    "s3.secret-access-key": "<SECRET_KEY>",
+}
+`, at.endpoint(), at.Region, virtual)
+}
+
+func pyIcebergCatalog(at Location, uri string) string {
+	return "from pyiceberg.catalog import load_catalog\n\n" + pyIcebergStore(at) +
+		fmt.Sprintf("lake = load_catalog(\"lake\", uri=%q, token=\"<TOKEN>\", **s3)\n", uri)
+}
+
+func duckDBStore(at Location) string {
+	endpoint, _ := url.Parse(at.endpoint()) // the settings are valid
+	style := "vhost"
+	if at.PathStyle {
+		style = "path"
+	}
+	return fmt.Sprintf(`CREATE OR REPLACE SECRET lake (TYPE s3, KEY_ID '<ACCESS_KEY>', SECRET '<SECRET_KEY>',
+  ENDPOINT %s, USE_SSL %t, URL_STYLE '%s', REGION %s);
+`, quoted(endpoint.Host), endpoint.Scheme == "https", style, quoted(at.Region))
+}
+
+func duckDBCatalog(at Location, uri string) string {
+	return duckDBStore(at) + fmt.Sprintf(`ATTACH '' AS lake (TYPE iceberg, ENDPOINT %s, TOKEN '<TOKEN>',
+  ACCESS_DELEGATION_MODE 'none');
+`, quoted(uri))
+}
+
+func clickHouseCatalog(at Location, uri string) string {
+	return fmt.Sprintf(`SET allow_experimental_database_iceberg = 1;
+CREATE DATABASE lake ENGINE = DataLakeCatalog(%s, '<ACCESS_KEY>', '<SECRET_KEY>')
+SETTINGS catalog_type = 'rest', warehouse = 'lake', auth_header = 'Authorization: Bearer <TOKEN>',
+  storage_endpoint = %s, vended_credentials = 0;
+`, quoted(uri), quoted(at.address()))
+}
+
+func sparkCatalog(at Location, uri string) string {
+	return fmt.Sprintf(`SET spark.sql.catalog.lake = org.apache.iceberg.spark.SparkCatalog;
+SET spark.sql.catalog.lake.type = rest;
+SET spark.sql.catalog.lake.uri = %s;
+SET spark.sql.catalog.lake.token = <TOKEN>;
+SET spark.sql.catalog.lake.cache-enabled = false;
+SET spark.sql.catalog.lake.io-impl = org.apache.iceberg.aws.s3.S3FileIO;
+SET spark.sql.catalog.lake.client.region = %s;
+SET spark.sql.catalog.lake.s3.endpoint = %s;
+SET spark.sql.catalog.lake.s3.path-style-access = %t;
+SET spark.sql.catalog.lake.s3.access-key-id = <ACCESS_KEY>;
+SET spark.sql.catalog.lake.s3.secret-access-key = <SECRET_KEY>;
+`, uri, at.Region, at.endpoint(), at.PathStyle)
+}

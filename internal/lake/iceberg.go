@@ -1,0 +1,311 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/avro"
+	"github.com/twmb/avro/ocf"
+
+	"queen/internal/sinkapi"
+	"queen/upload/s3client"
+)
+
+// This file reads the Iceberg tables of a lake (docs/iceberg.md). Iceberg has manifests too; here
+// they are "manifest files", and a "manifest" is always that of a window.
+
+// tableFileKind is the kind of a file of a table. A file names only files of later kinds.
+type tableFileKind uint8
+
+const (
+	hintFile     tableFileKind = iota // version-hint.text
+	metadataFile                      // v<version>.metadata.json
+	listFile                          // snap-<version>.avro
+	manifestFile                      // m-<version>-<n>.avro
+)
+
+const hintName = "version-hint.text"
+
+// The groups after the table's name are the version, in the order of tableFileKind.
+var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/metadata/(?:` +
+	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|snap-([1-9]\d{0,17})\.avro|m-([1-9]\d{0,17})-\d+\.avro)$`)
+
+// tableFile is a listed file of a table.
+type tableFile struct {
+	Object
+	kind    tableFileKind
+	version int64 // that wrote it; 0 for the hint
+}
+
+// tableKeys is what was listed of one table.
+type tableKeys struct {
+	root         string // the key below which it is, without a final slash
+	tenant, name string
+	files        []tableFile
+	// The keys of its queue, including those of windows that have partly expired.
+	manifests map[uint64]string
+	data      map[string]Object
+}
+
+// tableSet has tables by their root.
+type tableSet map[string]*tableKeys
+
+// add reports whether an object is a file of a table, and keeps it if o selects that table.
+func (s tableSet) add(o Options, object Object) bool {
+	m := tableFilePattern.FindStringSubmatch(strings.TrimPrefix(object.Key, o.Prefix+"/"))
+	if m == nil {
+		return false
+	}
+	tenant, name := strings.ReplaceAll(m[1], "_", "-"), m[2]
+	if o.Tenant != "" && tenant != o.Tenant || o.Queue != "" && name != sinkapi.TableName(o.Queue) {
+		return true
+	}
+	file := tableFile{Object: object}
+	for i, digits := range m[3:] {
+		if digits != "" {
+			file.kind = metadataFile + tableFileKind(i)
+			file.version, _ = strconv.ParseInt(digits, 10, 64) // 18 digits fit
+		}
+	}
+	root := object.Key[:strings.LastIndex(object.Key, "/metadata/")]
+	if s[root] == nil {
+		s[root] = &tableKeys{root: root, tenant: tenant, name: name}
+	}
+	s[root].files = append(s[root].files, file)
+	return true
+}
+
+func (s tableSet) sorted() []*tableKeys {
+	return slices.SortedFunc(maps.Values(s), func(a, b *tableKeys) int { return strings.Compare(a.root, b.root) })
+}
+
+// listTables lists only the tables of a lake. It fails if there is none.
+func listTables(ctx context.Context, store Store, o Options) ([]*tableKeys, error) {
+	tables := tableSet{}
+	for object, err := range store.List(ctx, o.Prefix+"/_queen/iceberg/") {
+		if err != nil {
+			return nil, err
+		}
+		tables.add(o, object)
+	}
+	if len(tables) == 0 {
+		return nil, fmt.Errorf("no Iceberg table under %s/: check the prefix and the queue, "+
+			"and that the sink runs with QUEEN_S3_ICEBERG=true", o.Prefix)
+	}
+	return tables.sorted(), nil
+}
+
+// newestVersion returns the highest version whose metadata file matches, or 0.
+func (t *tableKeys) newestVersion(match func(tableFile) bool) (version int64) {
+	for _, f := range t.files {
+		if f.kind == metadataFile && match(f) {
+			version = max(version, f.version)
+		}
+	}
+	return version
+}
+
+func anyFile(tableFile) bool { return true }
+
+func (t *tableKeys) key(name string) string { return t.root + "/metadata/" + name }
+
+func (t *tableKeys) metadataKey(version int64) string {
+	return t.key(fmt.Sprintf("v%d.metadata.json", version))
+}
+
+// tableMetadata is a metadata file.
+type tableMetadata struct {
+	FormatVersion int    `json:"format-version"`
+	Location      string `json:"location"`
+	Schemas       []struct {
+		Fields []struct {
+			ID         int
+			Name, Type string
+		}
+	} `json:"schemas"`
+	Specs []struct {
+		Fields []struct {
+			Source    int `json:"source-id"`
+			Transform string
+		}
+	} `json:"partition-specs"`
+	Properties map[string]string `json:"properties"`
+	Current    int64             `json:"current-snapshot-id"`
+	Refs       struct {
+		Main struct {
+			ID int64 `json:"snapshot-id"`
+		}
+	} `json:"refs"`
+	Snapshots []snapshot `json:"snapshots"` // oldest first
+
+	bucketURL string // s3://bucket/, according to Location
+}
+
+type snapshot struct {
+	ID      int64             `json:"snapshot-id"` // the version that added it
+	Parent  int64             `json:"parent-snapshot-id"`
+	List    string            `json:"manifest-list"`
+	Summary map[string]string `json:"summary"`
+}
+
+func (m *tableMetadata) current() snapshot { return m.Snapshots[len(m.Snapshots)-1] }
+
+// listEntry describes a manifest file, in a manifest list.
+type listEntry struct {
+	Path            string `avro:"manifest_path"`
+	Length          int64  `avro:"manifest_length"`
+	Content         int32  `avro:"content"` // 0: data
+	AddedFiles      int64  `avro:"added_files_count"`
+	ExistingFiles   int64  `avro:"existing_files_count"`
+	AddedRecords    int64  `avro:"added_rows_count"`
+	ExistingRecords int64  `avro:"existing_rows_count"`
+	Days            []struct {
+		Lower []byte `avro:"lower_bound"`
+		Upper []byte `avro:"upper_bound"`
+	} `avro:"partitions"`
+}
+
+// fileEntry describes a data object, in a manifest file.
+type fileEntry struct {
+	Status int32 `avro:"status"` // 0: existing, 1: added, 2: deleted
+	File   struct {
+		Content   int32  `avro:"content"` // 0: data
+		Path      string `avro:"file_path"`
+		Format    string `avro:"file_format"`
+		Partition struct {
+			Day int32 `avro:"ts_day"`
+		} `avro:"partition"`
+		Records int64   `avro:"record_count"`
+		Bytes   int64   `avro:"file_size_in_bytes"`
+		Lower   []bound `avro:"lower_bounds"`
+		Upper   []bound `avro:"upper_bounds"`
+	} `avro:"data_file"`
+}
+
+type bound struct {
+	Column int32  `avro:"key"`
+	Value  []byte `avro:"value"`
+}
+
+// damage is an error in a file of a table, as opposed to one in reading the store.
+type damage struct {
+	Problem
+	missing bool
+}
+
+func (d damage) Error() string { return d.String() }
+
+func damagef(key, format string, args ...any) damage {
+	return damage{Problem: Problem{Where: key, What: fmt.Sprintf(format, args...)}}
+}
+
+func isMissing(err error) bool {
+	d, ok := errors.AsType[damage](err)
+	return ok && d.missing
+}
+
+// tableReader reads the files of one table. It does not consult the listing, which may have passed
+// a file before it was written.
+type tableReader struct {
+	*tableKeys
+	store Store
+}
+
+// maxTableFile bounds what is read of a file of a table, in bytes.
+const maxTableFile = 64 << 20
+
+func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
+	body, err := r.store.Open(ctx, key)
+	if errors.Is(err, fs.ErrNotExist) || s3client.IsNotFound(err) {
+		return nil, damage{Problem: Problem{Where: key, What: "is part of the table but does not exist"}, missing: true}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", key, err)
+	}
+	defer body.Close()
+	file, err := io.ReadAll(io.LimitReader(body, maxTableFile))
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", key, err)
+	}
+	return file, nil
+}
+
+// readHint returns the version that readers without a catalog use.
+func (r tableReader) readHint(ctx context.Context) (int64, error) {
+	text, err := r.read(ctx, r.key(hintName))
+	if err != nil {
+		return 0, err
+	}
+	version, err := strconv.ParseInt(string(text), 10, 64)
+	if err != nil || version < 1 {
+		return 0, damagef(r.key(hintName), "is %.30q, not a version number", text)
+	}
+	return version, nil
+}
+
+// readMetadata returns a metadata file that has at least one snapshot, the last of which is current
+// and is that of the version.
+func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMetadata, error) {
+	key := r.metadataKey(version)
+	file, err := r.read(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	m := new(tableMetadata)
+	if err := json.Unmarshal(file, m); err != nil {
+		return nil, damagef(key, "is not Iceberg metadata: %v", err)
+	}
+	if len(m.Snapshots) == 0 || m.current().ID != version || m.Current != version || m.Refs.Main.ID != version ||
+		m.current().Parent >= version {
+		return nil, damagef(key, "does not have %d as its last and current snapshot: another program wrote it", version)
+	}
+	bucketURL, ok := strings.CutSuffix(m.Location, r.root)
+	if m.bucketURL = bucketURL; !ok || !strings.HasPrefix(bucketURL, "s3://") || strings.Count(bucketURL, "/") != 3 {
+		return nil, damagef(key, "has the location %q: a table cannot be copied or moved", m.Location)
+	}
+	return m, nil
+}
+
+// readAvro returns the records and the size of the Avro file of a table that has this URL.
+func readAvro[T any](ctx context.Context, r tableReader, m *tableMetadata, url string) ([]T, int64, error) {
+	name, ok := strings.CutPrefix(url, m.Location+"/metadata/")
+	if !ok || strings.Contains(name, "/") {
+		return nil, 0, damagef(r.metadataKey(m.Current), "leads to %q, which is outside the table", url)
+	}
+	file, err := r.read(ctx, r.key(name))
+	if err != nil {
+		return nil, 0, err
+	}
+	records, err := decodeAvro[T](file)
+	if err != nil {
+		return nil, 0, damagef(r.key(name), "is not the Avro file that Iceberg requires: %v", err)
+	}
+	return records, int64(len(file)), nil
+}
+
+func decodeAvro[T any](file []byte) (records []T, err error) {
+	reader, err := ocf.NewReader(bytes.NewReader(file), ocf.WithDecodeOpts(avro.SkipUnknown()))
+	if err != nil {
+		return nil, err
+	}
+	defer reader.Close()
+	for {
+		var record T
+		if err := reader.Decode(&record); errors.Is(err, io.EOF) {
+			return records, nil
+		} else if err != nil {
+			return nil, err
+		}
+		records = append(records, record)
+	}
+}

@@ -1,0 +1,441 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"queen/encode"
+	"queen/iceberg"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/committest"
+)
+
+const (
+	tableDir = "queen/_queen/iceberg/00000000_0000_0000_0000_000000000001/orders/metadata/"
+	hour     = record.Micros(3600e6)
+	firstDay = record.Micros(1790985600e6) // 2026-10-03
+)
+
+// tableLake is a lake with the queue orders, whose table the real publisher writes.
+type tableLake struct {
+	memStore
+	t         *testing.T
+	kv        *committest.KV
+	publisher *iceberg.Publisher
+	windows   []Manifest
+	now       time.Time
+	modified  map[string]time.Time
+	// distort changes what the publisher is told about window k.
+	distort func(k uint64, w *iceberg.Window, objects []iceberg.Object) []iceberg.Object
+}
+
+func newTableLake(t *testing.T) *tableLake {
+	l := &tableLake{memStore: memStore{}, t: t, now: time.Unix(1e9, 0), modified: map[string]time.Time{}}
+	l.kv = committest.New(func() time.Time { return l.now })
+	l.publisher = &iceberg.Publisher{
+		Table:      iceberg.Table{Bucket: "lake", Prefix: "queen", Tenant: tenant, Queue: "orders"},
+		Lake:       l,
+		KV:         l.kv,
+		PointerKey: "pointer",
+		WithMemory: func(ctx context.Context, _ int64, fn func(context.Context) error) error { return fn(ctx) },
+		Hook:       func(string) {},
+		Notice:     func(message string) { t.Errorf("the publisher says: %s", message) },
+	}
+	return l
+}
+
+// commit adds a window with one record. Each day has two, and the layouts alternate.
+func (l *tableLake) commit() {
+	k := len(l.windows) + 1
+	start := firstDay + record.Micros(k-1)*12*hour
+	row := Row{Partition: "p", Offset: int64(k - 1), TxID: "tx", TS: start + 1, Payload: []byte("1")}
+	data := packParquet(l.t, "snappy", "orders", []Row{row})
+	format, _ := encode.Lookup("parquet", "snappy")
+	m := Manifest{
+		Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(k), Start: start, End: start + hour,
+		Format: "parquet", Compression: "snappy", Layout: "merged", Records: 1, Bytes: int64(len(data)),
+		Partitions: 1, MinTS: &row.TS, MaxTS: &row.TS, Writer: format.Writer(), CommittedAt: iso(start),
+	}
+	o := DataObject{Bytes: m.Bytes, Records: 1, SHA256: fmt.Sprintf("%x", sha256.Sum256(data))}
+	if k%2 == 0 {
+		m.Layout = "per-partition"
+		o.Partition = &row.Partition
+		o.First = &row.Offset
+		o.Last = &row.Offset
+	}
+	o.Key = m.key("queen", o, true)
+	m.Objects = []DataObject{o}
+	l.windows = append(l.windows, m)
+	l.memStore[o.Key] = data
+	l.memStore[l.manifestKey(k)] = m.bytes()
+	pointer, _ := sinkapi.Pointer{K: m.K, End: m.End}.Encode()
+	l.kv.Put("pointer", string(pointer), 0)
+}
+
+// publish commits n windows, and publishes each as a version, a minute after the previous one.
+func (l *tableLake) publish(n int) {
+	l.t.Helper()
+	for range n {
+		l.commit()
+		l.now = l.now.Add(time.Minute)
+		if done, err := l.publisher.Step(l.t.Context()); !done || err != nil {
+			l.t.Fatalf("publish window %d: %v, %v", len(l.windows), done, err)
+		}
+	}
+}
+
+func (l *tableLake) drop(date string) {
+	l.t.Helper()
+	if _, err := l.publisher.DropDays(l.t.Context(), date, false); err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+func (l *tableLake) manifestKey(k int) string { return fmt.Sprintf("%s%010d.json", manifestDir, k) }
+func (l *tableLake) dataKey(k int) string     { return l.windows[k-1].Objects[0].Key }
+
+// replace changes a file of the table.
+func (l *tableLake) replace(name, from, to string) {
+	l.t.Helper()
+	if !bytes.Contains(l.memStore[tableDir+name], []byte(from)) {
+		l.t.Fatalf("%s does not contain %s:\n%s", name, from, l.memStore[tableDir+name])
+	}
+	l.memStore[tableDir+name] = bytes.ReplaceAll(l.memStore[tableDir+name], []byte(from), []byte(to))
+}
+
+func (l *tableLake) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		for o, err := range l.memStore.List(ctx, prefix) {
+			if o.Modified = l.modified[o.Key]; !yield(o, err) {
+				return
+			}
+		}
+	}
+}
+
+func (l *tableLake) Get(_ context.Context, key string) ([]byte, bool, error) {
+	data, found := l.memStore[key]
+	return data, found, nil
+}
+
+func (l *tableLake) Put(_ context.Context, key, _ string, data []byte) error {
+	l.memStore[key] = data
+	l.modified[key] = l.now
+	return nil
+}
+
+func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error) {
+	m := l.windows[k-1]
+	o := m.Objects[0]
+	objects := []iceberg.Object{{Key: o.Key, Bytes: o.Bytes, Records: o.Records}}
+	if o.Partition != nil {
+		objects[0].PerPartition = true
+		objects[0].Partition = *o.Partition
+		objects[0].FirstOffset = *o.First
+		objects[0].LastOffset = *o.Last
+	}
+	w := &iceberg.Window{
+		Start: m.Start, End: m.End, Format: m.Format, Records: m.Records, MinTS: *m.MinTS, MaxTS: *m.MaxTS,
+	}
+	if l.distort != nil {
+		objects = l.distort(k, w, objects)
+	}
+	w.Objects = func(yield func(iceberg.Object, error) bool) {
+		for _, o := range objects {
+			if !yield(o, nil) {
+				return
+			}
+		}
+	}
+	return w, nil
+}
+
+func (l *tableLake) NextWindow(_ context.Context, k uint64) (uint64, error) { return k + 1, nil }
+
+// audit returns the problems and the warnings of the lake, one per line.
+func (l *tableLake) audit() (problems, warnings string) {
+	l.t.Helper()
+	s, found := verify(l.t, l, Options{Warn: func(p Problem) { warnings += p.String() + "\n" }})
+	if s.Tables != 1 {
+		l.t.Errorf("audited %d tables", s.Tables)
+	}
+	return strings.Join(found, "\n"), warnings
+}
+
+func (l *tableLake) mustBeClean() {
+	l.t.Helper()
+	if problems, _ := l.audit(); problems != "" {
+		l.t.Fatal(problems)
+	}
+}
+
+// gc removes the files that were superseded at least age ago.
+func (l *tableLake) gc(age time.Duration) Garbage {
+	l.t.Helper()
+	var mu sync.Mutex
+	results, err := GC(l.t.Context(), l, Options{Prefix: "queen"}, GCOptions{
+		Cutoff: l.now.Add(-age),
+		Delete: func(_ context.Context, key string) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if !strings.HasPrefix(key, tableDir) {
+				l.t.Errorf("gc removed %s", key)
+			}
+			delete(l.memStore, key)
+			return nil
+		},
+	})
+	if err != nil || len(results) != 1 {
+		l.t.Fatalf("gc: %+v, %v", results, err)
+	}
+	return results[0]
+}
+
+func TestTableIsValidAfterEveryPut(t *testing.T) {
+	l := newTableLake(t)
+	l.publisher.Hook = func(string) { l.mustBeClean() }
+	l.publish(4)
+	l.drop("2026-10-04")
+	l.publish(1)
+	if problems, warnings := l.audit(); problems+warnings != "" {
+		t.Error(problems, warnings)
+	}
+	for _, o := range []Options{{Queue: "other"}, {Tenant: record.ProxyTenant}} {
+		if s, problems := verify(t, l, o); s.Tables != 0 || len(problems) > 0 {
+			t.Errorf("%+v: %s, %q", o, s, problems)
+		}
+	}
+}
+
+// The tables here are consistent in themselves: only the manifests show that they are wrong.
+func TestTableThatDiffersFromManifestsIsReported(t *testing.T) {
+	type objects = []iceberg.Object
+	var l *tableLake
+	for want, distort := range map[string]func(w *iceberg.Window, o objects) objects{
+		"so readers miss 1 record":    func(*iceberg.Window, objects) objects { return nil },
+		"see its records twice":       func(_ *iceberg.Window, o objects) objects { return append(o, o...) },
+		"is not an object of its":     func(_ *iceberg.Window, o objects) objects { o[0].Key += "x"; return o },
+		"with 2 records, its":         func(_ *iceberg.Window, o objects) objects { o[0].Records++; return o },
+		"with 7 bytes, but it has":    func(_ *iceberg.Window, o objects) objects { o[0].Bytes = 7; return o },
+		"with other bounds than its":  func(w *iceberg.Window, o objects) objects { w.MinTS++; return o },
+		"with other bounds than its ": func(_ *iceberg.Window, o objects) objects { o[0].LastOffset--; return o },
+		"under the wrong day": func(w *iceberg.Window, o objects) objects {
+			w.MinTS += 24 * hour
+			w.MaxTS += 24 * hour
+			return o
+		},
+		`queen.excluded-records "1", not 0`: func(w *iceberg.Window, o objects) objects { w.Format = "jsonl"; return o },
+		"after its last window, 2": func(_ *iceberg.Window, o objects) objects {
+			l.commit()
+			return append(o, iceberg.Object{Key: l.dataKey(3), Bytes: l.windows[2].Bytes, Records: 1})
+		},
+	} {
+		l = newTableLake(t)
+		l.publish(1)
+		l.distort = func(_ uint64, w *iceberg.Window, o objects) objects { return distort(w, o) }
+		l.publish(1)
+		if problems, _ := l.audit(); !strings.Contains(problems, want) {
+			t.Errorf("want %q, got:\n%s", want, problems)
+		}
+	}
+}
+
+func TestDamagedTableIsReported(t *testing.T) {
+	const newest = "v5.metadata.json"
+	remove := func(name string) func(*tableLake) {
+		return func(l *tableLake) { delete(l.memStore, tableDir+name) }
+	}
+	replace := func(name, from, to string) func(*tableLake) {
+		return func(l *tableLake) { l.replace(name, from, to) }
+	}
+	for want, damage := range map[string]func(*tableLake){
+		"m-5-0.avro: is part of the table but does not exist":  remove("m-5-0.avro"),
+		"snap-2.avro: is part of the table but does not exist": remove("snap-2.avro"), // for time travel
+		"v5.metadata.json: is part of the table but does not":  remove(newest),
+		"version-hint.text: is part of the table but does not": remove(hintName),
+		"not a version number":                                 replace(hintName, "5", "five"),
+		"is not Iceberg metadata":                              replace(newest, `{"format`, `"format`),
+		"another program wrote it": replace(newest,
+			`"current-snapshot-id":5`, `"current-snapshot-id":4`),
+		"cannot be copied or moved":       replace(newest, `"s3://lake/queen/`, `"s3://lake/old/`),
+		"which is outside the table":      replace(newest, "metadata/snap-5", "snap-5"),
+		"has the schemas":                 replace(newest, `"timestamptz"`, `"timestamp"`),
+		"has the partition specs":         replace(newest, `"transform":"day"`, `"transform":"hour"`),
+		`property gc.enabled "true"`:      replace(newest, `"gc.enabled":"false"`, `"gc.enabled":"true"`),
+		"has the queue of table":          replace(newest, `"queen.queue":"orders"`, `"queen.queue":"other"`),
+		"has no name mapping":             replace(newest, "name-mapping", "names"),
+		`has total-records "4", not 5`:    replace(newest, `"total-records":"5"`, `"total-records":"4"`),
+		"is of a day that was dropped":    replace(newest, `"queen.k":`, `"queen.dropped-before":"2026-10-04","queen.k":`),
+		"m-5-0.avro: is not the Avro":     replace("m-5-0.avro", "Obj", "Job"),
+		"not as a Parquet data file":      replace("m-5-0.avro", "s3://lake/", "s3://pond/"),
+		"outside the bounds in the":       replace("snap-5.avro", "\x08\xfb\x50\x00\x00", "\x08\x00\x00\x00\x00"),
+		"its manifest list says":          replace("snap-5.avro", "m-5-0", "m-4-0"),
+		"which no manifest names":         func(l *tableLake) { delete(l.memStore, l.manifestKey(5)) },
+		"drop its day with queen lake":    func(l *tableLake) { delete(l.memStore, l.dataKey(1)) },
+		"00001-x.metadata.json: is not a": func(l *tableLake) { l.memStore[tableDir+"00001-x.metadata.json"] = nil },
+		"snap-5.avro: is not the Avro": func(l *tableLake) {
+			file := l.memStore[tableDir+"snap-5.avro"]
+			l.memStore[tableDir+"snap-5.avro"] = file[:len(file)-20]
+		},
+	} {
+		l := newTableLake(t)
+		l.publish(5)
+		damage(l)
+		if problems, _ := l.audit(); !strings.Contains(problems, want) {
+			t.Errorf("want %q, got:\n%s", want, problems)
+		}
+	}
+}
+
+func TestTableSurvivesLifecycleRuleAfterDrop(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(5)
+	l.drop("2026-10-04")
+	delete(l.memStore, l.dataKey(1))
+	delete(l.memStore, l.dataKey(2))
+	l.mustBeClean()
+	for k := 1; k <= 3; k++ { // the table does not need manifests
+		delete(l.memStore, l.manifestKey(k))
+		l.mustBeClean()
+	}
+}
+
+func TestTableThatLagsIsOnlyAWarning(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(3)
+	l.commit()
+	l.replace(hintName, "3", "1")
+	problems, warnings := l.audit()
+	if problems != "" || !strings.Contains(warnings, "has windows up to 3 of 4") ||
+		!strings.Contains(warnings, "names version 1 of 3") {
+		t.Errorf("problems:\n%s\nwarnings:\n%s", problems, warnings)
+	}
+}
+
+// checkVersionsAreComplete audits each metadata file that is left as if it were the newest.
+func (l *tableLake) checkVersionsAreComplete() (versions []int) {
+	l.t.Helper()
+	store := maps.Clone(l.memStore)
+	for v := len(l.windows); v > 0; v-- {
+		if key := fmt.Sprintf("%sv%d.metadata.json", tableDir, v); store[key] != nil {
+			store[tableDir+hintName] = fmt.Append(nil, v)
+			if _, problems := verify(l.t, store, Options{}); len(problems) > 0 {
+				l.t.Errorf("version %d: %q", v, problems)
+			}
+			delete(store, key)
+			versions = append(versions, v)
+		}
+	}
+	return versions
+}
+
+func TestGCKeepsWhatReadersNeed(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(24)
+	before := len(l.memStore)
+	dry, err := GC(t.Context(), l, Options{Prefix: "queen"}, GCOptions{Cutoff: l.now.Add(-2 * time.Minute)})
+	if err != nil || len(l.memStore) != before {
+		t.Fatalf("the dry run removed %d files: %v", before-len(l.memStore), err)
+	}
+	if g := l.gc(time.Hour); g.Files != 0 {
+		t.Errorf("removed files of the last hour: %+v", g)
+	}
+	// Version 22 was written two minutes ago, when the catalog may still have served 21.
+	if g := l.gc(2 * time.Minute); g != dry[0] || g.Files != before-len(l.memStore) {
+		t.Errorf("removed %d files; reported %+v, and in the dry run %+v", before-len(l.memStore), g, dry)
+	}
+	if versions := l.checkVersionsAreComplete(); !slices.Equal(versions, []int{24, 23, 22, 21}) {
+		t.Errorf("versions %v are left", versions)
+	}
+	for name, want := range map[string]bool{"snap-5.avro": false, "snap-6.avro": true, "m-1-0.avro": false} {
+		if _, kept := l.memStore[tableDir+name]; kept != want {
+			t.Errorf("%s is kept: %v", name, kept)
+		}
+	}
+	for _, age := range []time.Duration{2 * time.Minute, 3 * time.Minute} {
+		if g := l.gc(age); g.Files != 0 || g.Error != "" {
+			t.Errorf("second run: %+v", g)
+		}
+	}
+}
+
+func TestGCKeepsTheVersionOfAStaleHint(t *testing.T) {
+	l := newTableLake(t)
+	l.publish(20)
+	l.replace(hintName, "20", "2")
+	l.gc(0)
+	if versions := l.checkVersionsAreComplete(); !slices.Equal(versions, []int{20, 19, 2}) {
+		t.Errorf("versions %v are left", versions)
+	}
+}
+
+// A publisher that misses a file builds the table again, which fails the test through Notice.
+func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
+	l := newTableLake(t)
+	removed := 0
+	l.publisher.Hook = func(point string) {
+		g := l.gc(0)
+		removed += g.Files
+		entry, _ := sinkapi.ParseTable(l.kv.Get(sinkapi.TableKeyPrefix + "orders").Value)
+		served := strings.TrimPrefix(entry.MetadataLocation(), "s3://lake/")
+		if g.Error != "" || entry.Published.Version > 0 && l.memStore[served] == nil {
+			t.Fatalf("%s: the catalog serves %s; %+v", point, served, g)
+		}
+	}
+	for i := range 24 {
+		if l.publish(1); i == 19 {
+			l.drop("2026-10-05")
+		}
+		l.mustBeClean()
+	}
+	if removed < 40 {
+		t.Errorf("removed only %d files", removed)
+	}
+}
+
+func TestGCLeavesADamagedTableAlone(t *testing.T) {
+	for name, damage := range map[string]func(*tableLake){
+		"missing list": func(l *tableLake) { delete(l.memStore, tableDir+"snap-3.avro") },
+		"another writer": func(l *tableLake) {
+			l.replace("v6.metadata.json", `"current-snapshot-id":6`, `"current-snapshot-id":4242424242`)
+		},
+	} {
+		l := newTableLake(t)
+		l.publish(6)
+		damage(l)
+		before := len(l.memStore)
+		if g := l.gc(time.Minute); g.Error == "" || len(l.memStore) != before {
+			t.Errorf("%s: %+v", name, g)
+		}
+	}
+}
+
+// `make compat` runs what Attach prints, so this makes the page show tested statements.
+func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
+	page, err := os.ReadFile("../../docs/iceberg.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := newTableLake(t)
+	l.publish(1)
+	at := Location{Bucket: "lake", Endpoint: "http://127.0.0.1:9000", Region: "us-east-1", PathStyle: true}
+	for _, reader := range IcebergReaders() {
+		var out bytes.Buffer
+		err := Attach(t.Context(), l, Options{Prefix: "queen"}, reader, at, "http://127.0.0.1:6632/iceberg", &out)
+		_, statements, _ := bytes.Cut(out.Bytes(), []byte("requires one.\n"))
+		if err != nil || len(statements) == 0 || !bytes.Contains(page, statements) {
+			t.Errorf("%s: %v; the page must contain\n%s", reader, err, statements)
+		}
+	}
+}

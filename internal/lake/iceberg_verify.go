@@ -1,0 +1,354 @@
+package lake
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// The ids of the columns that may have bounds.
+const (
+	partitionColumn = 1
+	offsetColumn    = 2
+	tsColumn        = 4
+)
+
+// tableAudit compares a table with the manifests of its queue.
+//
+// A snapshot must list, once each, the objects with records of all windows up to its queen.k,
+// except those of windows that cannot be in a table or whose day was dropped. Snapshots are audited
+// from the newest to the oldest, up to the first with a problem: they share most of their files.
+type tableAudit struct {
+	tableReader
+	audit *audit
+
+	windows []*Manifest             // the valid manifests, in order
+	objects map[string]windowObject // those with records, by key
+	// checked has the manifest files that were audited, by URL, because snapshots share them.
+	checked  map[string]*checkedFile
+	problems int
+}
+
+type windowObject struct {
+	DataObject
+	window *Manifest
+}
+
+// checkedFile is the content of a manifest file.
+type checkedFile struct {
+	entry listEntry // by which it was audited
+	keys  []string
+	bytes int64 // of the data objects
+}
+
+// checkTable audits the newest version of a table, and the one that its hint names.
+func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
+	t := &tableAudit{
+		tableReader: tableReader{tableKeys: keys, store: a.store},
+		audit:       a,
+		objects:     map[string]windowObject{},
+		checked:     map[string]*checkedFile{},
+	}
+	a.summary.Tables++
+	err := t.check(ctx)
+	if d, ok := errors.AsType[damage](err); ok {
+		t.reportf(d.Where, "%s", d.What)
+		err = nil
+	}
+	if t.problems > maxLineProblems {
+		a.reportf(t.root, "has %s more (not shown)", count(t.problems-maxLineProblems, "problem"))
+	}
+	return err
+}
+
+func (t *tableAudit) reportf(where, format string, args ...any) {
+	if t.problems++; t.problems <= maxLineProblems {
+		t.audit.reportf(where, format, args...)
+	}
+}
+
+func (t *tableAudit) check(ctx context.Context) error {
+	newest := t.newestVersion(anyFile)
+	if newest == 0 && !slices.ContainsFunc(t.files, func(f tableFile) bool { return f.kind == hintFile }) {
+		t.audit.warnf(t.root, "has no version yet")
+		return nil
+	}
+	var parent int64
+	if newest > 0 {
+		if err := t.readWindows(ctx); err != nil {
+			return err
+		}
+		m, err := t.checkVersion(ctx, newest)
+		if err != nil || t.problems > 0 {
+			return err
+		}
+		t.warnIfIncomplete(m.current())
+		parent = m.current().Parent
+	}
+	hint, err := t.readHint(ctx)
+	switch {
+	case isMissing(err) && parent == 0: // the first version is being published
+		return nil
+	case err != nil:
+		return err
+	case hint > newest: // published since the listing, so its windows may not be listed either
+		_, err = t.readMetadata(ctx, hint)
+	case hint < newest:
+		_, err = t.checkVersion(ctx, hint)
+	}
+	if err == nil && hint < parent {
+		t.audit.warnf(t.key(hintName), "names version %d of %d, so readers without the catalog see an older table "+
+			"until the sink corrects it", hint, newest)
+	}
+	return err
+}
+
+func (t *tableAudit) readWindows(ctx context.Context) error {
+	for _, k := range slices.Sorted(maps.Keys(t.manifests)) {
+		text, err := t.audit.read(ctx, t.manifests[k])
+		if err != nil {
+			return err
+		}
+		m, err := parseManifest(text)
+		if err != nil || m.K != k || m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil) {
+			continue // the audit of the queue has reported it
+		}
+		t.windows = append(t.windows, &m)
+		for _, o := range m.Objects {
+			if o.Records > 0 && m.Records > 0 {
+				t.objects[o.Key] = windowObject{DataObject: o, window: &m}
+			}
+		}
+	}
+	return nil
+}
+
+// warnIfIncomplete warns of records that readers of the lake see, and readers of the table do not.
+func (t *tableAudit) warnIfIncomplete(s snapshot) {
+	if n := len(t.windows); n > 0 && int64(t.windows[n-1].K) > s.number("queen.k") {
+		t.audit.warnf(t.root, "has windows up to %d of %d; the sink has not published the rest yet",
+			s.number("queen.k"), t.windows[n-1].K)
+	}
+	if n := s.number("queen.excluded-records"); n > 0 {
+		t.audit.warnf(t.root, "leaves out %s of windows that are not Parquet or span days", count64(n, "record"))
+	}
+	if n := s.number("queen.missing-windows"); n > 0 {
+		t.audit.warnf(t.root, "leaves out %s whose manifests were not in this lake", count64(n, "window"))
+	}
+}
+
+// number returns a number of the summary, or -1.
+func (s snapshot) number(name string) int64 {
+	n, err := strconv.ParseInt(s.Summary[name], 10, 64)
+	if err != nil {
+		return -1
+	}
+	return n
+}
+
+func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMetadata, error) {
+	m, err := t.readMetadata(ctx, version)
+	if err != nil {
+		return nil, err
+	}
+	queue := m.Properties["queen.queue"]
+	for _, c := range []struct{ what, got, want string }{
+		{"format version", strconv.Itoa(m.FormatVersion), "2"},
+		{"schemas", fmt.Sprint(m.Schemas),
+			"[{[{1 partition string} {2 offset long} {3 transaction_id string} {4 ts timestamptz} {5 payload string}]}]"},
+		{"partition specs", fmt.Sprint(m.Specs), "[{[{4 day}]}]"},
+		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
+		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},
+		{"queue of table", sinkapi.TableName(queue), t.name},
+	} {
+		if c.got != c.want {
+			t.reportf(t.metadataKey(version), "has the %s %q, not %q", c.what, c.got, c.want)
+		}
+	}
+	if m.Properties["schema.name-mapping.default"] == "" {
+		t.reportf(t.metadataKey(version), "has no name mapping, so older objects may be read as NULL")
+	}
+	for _, s := range slices.Backward(m.Snapshots) {
+		if t.problems > 0 {
+			break
+		}
+		if err := t.checkSnapshot(ctx, m, s); err != nil {
+			return nil, err
+		}
+	}
+	return m, nil
+}
+
+func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snapshot) error {
+	list, _, err := readAvro[listEntry](ctx, t.tableReader, m, s.List)
+	if err != nil {
+		return err
+	}
+	where := strings.TrimPrefix(s.List, m.bucketURL)
+	totals := map[string]int64{"total-records": 0, "total-data-files": 0, "total-files-size": 0}
+	listed := map[string]bool{}
+	for _, entry := range list {
+		file, err := t.checkManifestFile(ctx, m, entry)
+		if err != nil {
+			return err
+		}
+		totals["total-records"] += entry.AddedRecords + entry.ExistingRecords
+		totals["total-data-files"] += int64(len(file.keys))
+		totals["total-files-size"] += file.bytes
+		for _, key := range file.keys {
+			if listed[key] {
+				t.reportf(where, "lists %s twice, so readers see its records twice", key)
+			}
+			listed[key] = true
+			if int64(parseKey(t.audit.options.Prefix+"/", key).k) > s.number("queen.k") {
+				t.reportf(where, "lists %s, which is after its last window, %d", key, s.number("queen.k"))
+			}
+		}
+	}
+	t.checkWindows(s, where, listed, totals)
+	for _, name := range slices.Sorted(maps.Keys(totals)) {
+		if s.number(name) != totals[name] {
+			t.reportf(t.metadataKey(m.Current), "says that snapshot %d has %s %q, not %d",
+				s.ID, name, s.Summary[name], totals[name])
+		}
+	}
+	return nil
+}
+
+// checkWindows checks that a snapshot lists the objects that belong in it, and none of its other
+// windows. If all of its manifests are left, it adds the records that it leaves out to totals.
+func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bool, totals map[string]int64) {
+	leftOut := map[string]int64{"queen.excluded-records": 0, "queen.dropped-records": 0}
+	last := s.number("queen.k")
+	var windows int64
+	for _, w := range t.windows {
+		if int64(w.K) > last {
+			break
+		}
+		windows++
+		var reason string
+		switch {
+		case w.Records == 0:
+			continue
+		case w.Format != "parquet" || dayOf(*w.MinTS, false) != dayOf(*w.MaxTS, false):
+			leftOut["queen.excluded-records"] += w.Records
+			reason = "is not Parquet or spans days"
+		case dayOf(*w.MinTS, false) < s.Summary["queen.dropped-before"]:
+			leftOut["queen.dropped-records"] += w.Records
+			reason = "is of a day that was dropped"
+		}
+		for _, o := range w.Objects {
+			if listed[o.Key] && reason != "" {
+				t.reportf(where, "lists %s, which %s", o.Key, reason)
+			} else if !listed[o.Key] && reason == "" && o.Records > 0 {
+				t.reportf(where, "does not list %s, so readers miss %s", o.Key, count64(o.Records, "record"))
+			}
+		}
+	}
+	if windows == last {
+		maps.Copy(totals, leftOut)
+	}
+}
+
+// checkManifestFile audits a manifest file and its entry in a list.
+func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in listEntry) (*checkedFile, error) {
+	if file := t.checked[in.Path]; file != nil && reflect.DeepEqual(file.entry, in) {
+		return file, nil
+	}
+	entries, size, err := readAvro[fileEntry](ctx, t.tableReader, m, in.Path)
+	if err != nil {
+		return nil, err
+	}
+	where := strings.TrimPrefix(in.Path, m.bucketURL)
+	file := &checkedFile{entry: in}
+	t.checked[in.Path] = file
+	var records int64
+	for _, e := range entries {
+		key, inBucket := strings.CutPrefix(e.File.Path, m.bucketURL)
+		if !inBucket || in.Content != 0 || e.File.Content != 0 || e.Status > 1 || e.File.Format != "PARQUET" {
+			t.reportf(where, "lists %s, but not as a Parquet data file in this bucket", e.File.Path)
+			continue
+		}
+		file.keys = append(file.keys, key)
+		file.bytes += e.File.Bytes
+		records += e.File.Records
+		if !in.hasDay(e.File.Partition.Day) {
+			t.reportf(where, "lists %s, whose day is outside the bounds in the manifest list", key)
+		}
+		if problem := t.checkEntry(key, e); problem != "" {
+			t.reportf(where, "lists %s, %s", key, problem)
+		}
+	}
+	got := [...]int64{size, int64(len(entries)), records}
+	want := [...]int64{in.Length, in.AddedFiles + in.ExistingFiles, in.AddedRecords + in.ExistingRecords}
+	if got != want {
+		t.reportf(where, "has %d bytes, objects and records, its manifest list says %d", got, want)
+	}
+	return file, nil
+}
+
+// hasDay reports whether readers open the manifest file if they look for a day.
+func (l listEntry) hasDay(day int32) bool {
+	if len(l.Days) != 1 || len(l.Days[0].Lower) != 4 || len(l.Days[0].Upper) != 4 {
+		return false
+	}
+	return int32(binary.LittleEndian.Uint32(l.Days[0].Lower)) <= day &&
+		day <= int32(binary.LittleEndian.Uint32(l.Days[0].Upper))
+}
+
+// checkEntry returns what is wrong with the entry of a data object, or "".
+func (t *tableAudit) checkEntry(key string, e fileEntry) string {
+	object, exists := t.data[key]
+	o := t.objects[key]
+	w := o.window
+	k := parseKey(t.audit.options.Prefix+"/", key).k
+	switch {
+	case !exists:
+		return "which is not an object of its queue, so queries fail " +
+			"(if it has expired, drop its day with queen lake drop)"
+	case w == nil && len(t.windows) > 0 && k >= t.windows[0].K:
+		return "which no manifest names"
+	case object.Size != e.File.Bytes:
+		return fmt.Sprintf("with %d bytes, but it has %d", e.File.Bytes, object.Size)
+	case w == nil: // its manifest has expired
+		return ""
+	}
+	lower := map[int32][]byte{tsColumn: longBound(int64(*w.MinTS))}
+	upper := map[int32][]byte{tsColumn: longBound(int64(*w.MaxTS))}
+	if o.Partition != nil {
+		lower[partitionColumn] = []byte(*o.Partition)
+		upper[partitionColumn] = []byte(*o.Partition)
+		lower[offsetColumn] = longBound(*o.First)
+		upper[offsetColumn] = longBound(*o.Last)
+	}
+	const microsPerDay = 24 * 60 * 60 * 1e6
+	switch {
+	case o.Records != e.File.Records:
+		return fmt.Sprintf("with %s, its manifest says %d", count64(e.File.Records, "record"), o.Records)
+	case record.Micros(e.File.Partition.Day) != *w.MinTS/microsPerDay:
+		return "under the wrong day, so filters miss its records"
+	case !equalBounds(e.File.Lower, lower) || !equalBounds(e.File.Upper, upper):
+		return "with other bounds than its manifest, so filters may miss its records"
+	}
+	return ""
+}
+
+func longBound(v int64) []byte { return binary.LittleEndian.AppendUint64(nil, uint64(v)) }
+
+func equalBounds(got []bound, want map[int32][]byte) bool {
+	byColumn := map[int32][]byte{}
+	for _, b := range got {
+		byColumn[b.Column] = b.Value
+	}
+	return maps.EqualFunc(byColumn, want, bytes.Equal)
+}
