@@ -10,10 +10,12 @@ CHAOS ?= 5m
 
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
+ICEBERG_VERSION     := 1.12.0
 MINIO_VERSION       := 2025.01.20.14.49.07
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
 MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
+MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
 
 VERSION      := $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' internal/node/node.go)
@@ -120,8 +122,8 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat ## read every format with DuckDB, ClickHouse, Spark, Polars, pandas, pyarrow and parquet-go (needs Java 17)
-	cd test && $(GO) test -count=1 -timeout 20m -v ./compat
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read every format, and Iceberg tables, with DuckDB, ClickHouse, Spark, Polars, pandas, pyarrow and parquet-go (needs Java 17)
+	cd test && $(GO) test -count=1 -timeout 30m -v ./compat
 
 clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
 	cp test/clients/conftest.py bin/clients/source/tests/
@@ -163,6 +165,22 @@ bin/clients/ready: test/clients/requirements.txt test/clients/source.txt
 	$(@D)/venv/bin/pip download --quiet --retries 10 --no-deps --no-build-isolation -d $(@D) -r test/clients/source.txt
 	mkdir $(@D)/source
 	tar -xzf $(@D)/queen_mq-*.tar.gz -C $(@D)/source --strip-components 1
+	touch $@
+
+bin/iceberg/jars/ready: test/compat/jars.sha256
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && for jar in iceberg-spark-runtime-4.1_2.13 iceberg-aws-bundle; do \
+		curl -fsSLO --retry 5 $(MAVEN_URL)/org/apache/iceberg/$$jar/$(ICEBERG_VERSION)/$$jar-$(ICEBERG_VERSION).jar || exit; \
+	done
+	cd $(@D) && $$(command -v sha256sum || echo shasum -a 256) -c "$(CURDIR)/$<"
+	touch $@
+
+# DuckDB downloads its extensions from its own server. Where that cannot be reached, the test uses
+# the older DuckDB for which a third party has put them on PyPI. DuckDB checks their signatures.
+bin/iceberg/duckdb/ready: .venv/compat test/compat/duckdb-fallback.txt
+	rm -rf $(@D) && mkdir -p $(@D)
+	.venv/bin/python -c 'import duckdb; duckdb.sql("INSTALL httpfs; INSTALL avro; INSTALL iceberg")' 2>/dev/null || \
+		{ $(PYTHON) -m venv $(@D) && $(@D)/bin/pip install --quiet --retries 10 -r test/compat/duckdb-fallback.txt; }
 	touch $@
 
 # conda-forge has no promtool. Before Debian 13, it is part of the package prometheus.

@@ -130,7 +130,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 		}
 	}
 	harness.MustBeClean(t, g.Lake(bucket), b.URL)
-	out := fetchLog(t, b, partitions)
+	out := fetchLog(t, b, []string{"orders", "a/b 100%", oddQueue}, partitions)
 	for name, rows := range out {
 		if int64(len(rows)) != counts[name] {
 			t.Fatalf("the log of %s has %d records, %d were pushed", name, len(rows), counts[name])
@@ -190,10 +190,10 @@ func corruptExpected(t *testing.T, text []byte, want string) {
 
 // fetchLog fetches partition, offset, transaction id and timestamp of all records, by queue and in
 // timestamp order.
-func fetchLog(t *testing.T, b *harness.Broker, partitions []string) map[string][]row {
+func fetchLog(t *testing.T, b *harness.Broker, queues, partitions []string) map[string][]row {
 	t.Helper()
 	out := map[string][]row{}
-	for _, queue := range []string{"orders", "a/b 100%", oddQueue} {
+	for _, queue := range queues {
 		entries := []map[string]any{}
 		for _, p := range partitions {
 			entries = append(entries, map[string]any{"queue": queue, "partition": p, "offset": 0, "maxBytes": 8 << 20})

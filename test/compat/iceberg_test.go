@@ -1,0 +1,422 @@
+package compat
+
+import (
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+// tableReader has the queries of one reader. Each is a format whose first argument is a table.
+type tableReader struct {
+	name    string
+	all     string
+	since   string // the rows from a timestamp on
+	version string // the rows of a snapshot
+	list    string // the names of all tables; takes no argument
+	write   string // tries to change the catalog
+}
+
+func tableReaders() []tableReader {
+	const (
+		duckDB = `SELECT partition, "offset", transaction_id, ts::TIMESTAMP, payload FROM %s`
+		house  = "SELECT partition, offset, transaction_id, " +
+			"formatDateTime(ts, '%%Y-%%m-%%dT%%H:%%i:%%S.%%fZ', 'UTC'), payload FROM %s"
+		spark = "SELECT * FROM %s"
+	)
+	return []tableReader{{
+		name:    "pyiceberg",
+		all:     "%s.scan()",
+		since:   `%s.scan(row_filter="ts >= '%s'")`,
+		version: "%s.scan(snapshot_id=%d)",
+		list:    `[name[1:] for name in lake.list_tables("queen")]`,
+		write:   "lake.drop_table(%s.name())",
+	}, {
+		name:    "duckdb",
+		all:     duckDB,
+		since:   duckDB + " WHERE ts >= TIMESTAMPTZ '%s'",
+		version: duckDB + " AT (VERSION => %d)",
+		list:    "SELECT table_name FROM duckdb_tables() WHERE database_name = 'lake'",
+		write:   "DROP TABLE %s",
+	}, {
+		name:    "clickhouse",
+		all:     house,
+		since:   house + " WHERE ts >= parseDateTime64BestEffort('%s', 6)",
+		version: house + " SETTINGS iceberg_snapshot_id = %d",
+		list:    "SHOW TABLES FROM lake",
+		write:   "DROP TABLE %s",
+	}, {
+		name:    "spark",
+		all:     spark,
+		since:   spark + " WHERE ts >= TIMESTAMP '%s'",
+		version: spark + " VERSION AS OF %d",
+		list:    "SHOW TABLES IN lake.queen",
+		write:   "DROP TABLE %s PURGE",
+	}}
+}
+
+// TestIcebergTablesShowEveryRecord reads tables with the statements of `queen lake ddl`. Each
+// reader must return exactly the pushed records, through the catalog and with a token.
+func TestIcebergTablesShowEveryRecord(t *testing.T) {
+	f := newTableFixture(t)
+	f.pushDay(t, "2026-01-10")
+	firstDay, firstVersions := maps.Clone(f.rows), maps.Clone(f.versions)
+	f.pushDay(t, "2026-01-11")
+	f.pushDay(t, "2026-01-12")
+	harness.MustBeClean(t, f.lake, "")
+
+	timeTravel := func(r tableReader, tables map[string]string) (checks []check) {
+		for queue, table := range tables {
+			checks = append(checks, wantRows(firstDay[queue], r.version, table, firstVersions[queue]))
+		}
+		return checks
+	}
+	everything := func(r tableReader, tables map[string]string) (checks []check) {
+		for queue, table := range tables {
+			checks = append(checks, wantRows(f.rows[queue], r.all, table))
+		}
+		return checks
+	}
+
+	b := f.startWithAuthentication(t)
+	t.Run("catalog", func(t *testing.T) {
+		before := harness.Keys(t, f.lake)
+		f.read(t, b, func(r tableReader, tables map[string]string) []check {
+			write := check{query: fmt.Sprintf(r.write, tables["orders"]), fails: true}
+			list := check{query: r.list, count: len(f.rows)}
+			return slices.Concat([]check{write, list}, everything(r, tables), timeTravel(r, tables))
+		})
+		if !maps.Equal(before, harness.Keys(t, f.lake)) {
+			t.Error("a reader has changed the lake")
+		}
+	})
+
+	t.Run("gc and filters", func(t *testing.T) {
+		f.gc(t)
+		// A reader that opens one of the hidden objects fails. They include one of the same day.
+		objects := f.objects(t, "queue="+bothLayouts, "dt=*")
+		last := filepath.Base(objects[len(objects)-1])[:len("w-0000000001")]
+		for _, object := range objects {
+			if !strings.HasPrefix(filepath.Base(object), last) {
+				move(t, object, object+".hidden")
+				defer move(t, object+".hidden", object)
+			}
+		}
+		newest := slices.MaxFunc(f.rows[bothLayouts], func(a, b row) int { return strings.Compare(a.TS, b.TS) }).TS
+		f.read(t, b, func(r tableReader, tables map[string]string) []check {
+			table := tables[bothLayouts]
+			delete(tables, bothLayouts)
+			return slices.Concat(everything(r, tables), timeTravel(r, tables), []check{
+				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, newest),
+				{query: fmt.Sprintf(r.all, table), fails: true},
+			})
+		})
+	})
+
+	// The first day is dropped, and then deleted as by a lifecycle rule.
+	t.Logf("%s", f.queen(t, "lake", "drop", "--before", "2026-01-11", "--yes",
+		"--broker", b.URL, "--token", signToken("admin")))
+	stop(t, b)
+	f.pushDay(t, "2026-01-13")
+	for _, object := range f.objects(t, "queue=*", "dt=2026-01-10") {
+		move(t, object, filepath.Join(t.TempDir(), "expired"))
+	}
+	for queue, rows := range f.rows {
+		f.rows[queue] = rowsSince(rows, "2026-01-11")
+	}
+	f.gc(t)
+	b = f.startWithAuthentication(t)
+	t.Run("dropped day", func(t *testing.T) { f.read(t, b, everything) })
+	stop(t, b)
+	t.Run("no broker", func(t *testing.T) { f.read(t, nil, everything) })
+}
+
+// bothLayouts is the queue that has windows of both layouts.
+const bothLayouts = "both"
+
+// tableFixture is a lake that a broker fills on simulated days.
+type tableFixture struct {
+	bins      harness.Binaries
+	env       harness.Env
+	lake, dir string
+	pushed    map[string]harness.Item // by transaction id
+	rows      map[string][]row        // what each queue's table must have
+	versions  map[string]int64        // the current snapshot of each
+}
+
+func newTableFixture(t *testing.T) *tableFixture {
+	bins, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
+	if err != nil {
+		t.Fatal(err)
+	}
+	g := harness.StartGateway(t, t.TempDir(), "tables")
+	return &tableFixture{
+		bins: bins,
+		env: harness.SinkEnv(g.URL, "tables").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
+			"QUEEN_S3_SAFE_GUARD_MS", "50", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "100", "QUEEN_S3_FORMAT", "parquet",
+			"QUEEN_S3_ICEBERG", "true", "CHAOS_CLOCK_FILE", filepath.Join(t.TempDir(), "clock")),
+		lake:     g.Lake("tables"),
+		dir:      t.TempDir(),
+		pushed:   map[string]harness.Item{},
+		rows:     map[string][]row{},
+		versions: map[string]int64{},
+	}
+}
+
+// start starts the build with the adjustable clock; the shell ignores the harness's own.
+func (f *tableFixture) start(t *testing.T, settings ...string) *harness.Broker {
+	return harness.StartBroker(t, f.dir, f.env.With(settings...), "sh", "-c", `exec "$0"`, f.bins.Queen)
+}
+
+func stop(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	b.Signal(syscall.SIGTERM)
+	if code, err := b.Wait(time.Minute); code != 0 || err != nil {
+		t.Fatalf("stop the broker: exit code %d, %v", code, err)
+	}
+}
+
+const jwtSecret = "a-secret-of-at-least-thirty-two-bytes"
+
+func signToken(role string) string {
+	encode := base64.RawURLEncoding.EncodeToString
+	text := encode([]byte(`{"alg":"HS256","typ":"JWT"}`)) + "." + encode([]byte(`{"role":"`+role+`"}`))
+	mac := hmac.New(sha256.New, []byte(jwtSecret))
+	mac.Write([]byte(text))
+	return text + "." + encode(mac.Sum(nil))
+}
+
+func (f *tableFixture) startWithAuthentication(t *testing.T) *harness.Broker {
+	b := f.start(t, "JWT_ENABLED", "true", "JWT_SECRET", jwtSecret)
+	if status, text, err := b.Do("GET", "/iceberg/v1/config", nil); status != 401 {
+		t.Fatalf("without a token: %d %s %v", status, text, err)
+	}
+	return b
+}
+
+// pushDay publishes one window of each queue on a date, and two of bothLayouts.
+func (f *tableFixture) pushDay(t *testing.T, date string) {
+	noon, err := time.Parse(time.DateTime, date+" 12:00:00")
+	if err == nil {
+		err = os.WriteFile(f.env["CHAOS_CLOCK_FILE"], fmt.Append(nil, int64(time.Until(noon).Seconds())), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	partitions := []string{"Default", "клиент/1", "a \"quoted\\ name\t", "a+b@c.d 100%"}
+	payloads := append(typedPayloads(), textOnlyPayloads()[:9]...)
+	for _, run := range []struct {
+		layout string
+		queues []string
+	}{
+		{layout: "merged", queues: []string{"orders", "Or.ders", "or ders/é", bothLayouts}},
+		{layout: "per-partition", queues: []string{"select", "a/b 100%", "7+ключ?#=", bothLayouts}},
+	} {
+		b := f.start(t, "QUEEN_S3_LAYOUT", run.layout)
+		var items []harness.Item
+		for _, queue := range run.queues {
+			for i, payload := range payloads {
+				id := fmt.Sprintf("tx %d \"é", len(f.pushed))
+				f.pushed[id] = harness.Item{
+					Queue: queue, Partition: partitions[i%len(partitions)], TxID: id, Payload: payload,
+				}
+				items = append(items, f.pushed[id])
+			}
+		}
+		if err := b.Push(items...); err != nil {
+			t.Fatal(err)
+		}
+		for queue, rows := range fetchLog(t, b, run.queues, partitions) {
+			if len(rows) != len(f.rows[queue])+len(payloads) {
+				t.Fatalf("the log of %s has %d records", queue, len(rows))
+			}
+			for i := range rows {
+				rows[i].Payload = f.pushed[rows[i].TxID].Payload
+			}
+			f.rows[queue] = rows
+			f.versions[queue] = waitForTable(t, b, queue)
+		}
+		stop(t, b)
+	}
+}
+
+// waitForTable waits until this process has committed and published a window of a queue, and
+// returns the table's version.
+func waitForTable(t *testing.T, b *harness.Broker, queue string) (version int64) {
+	t.Helper()
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		var status struct {
+			S3 struct {
+				Sinks []struct {
+					Queues []struct {
+						Name       string
+						K, Records int64
+						Iceberg    struct{ K, Version int64 }
+					}
+				}
+			}
+		}
+		_, text, err := b.Do("GET", "/status", nil)
+		if err == nil && json.Unmarshal(text, &status) == nil {
+			for _, q := range status.S3.Sinks[0].Queues {
+				if q.Name == queue && q.Records > 0 && q.Iceberg.K == q.K {
+					version = q.Iceberg.Version
+				}
+			}
+		}
+		return version > 0, fmt.Sprintf("%s %v", text, err)
+	})
+	return version
+}
+
+// queen runs a command that must succeed.
+func (f *tableFixture) queen(t *testing.T, args ...string) []byte {
+	t.Helper()
+	cmd := exec.Command(f.bins.Queen, args...)
+	cmd.Env = f.env.With("CHAOS_CLOCK_FILE", "").List()
+	return output(t, cmd)
+}
+
+// gc removes all superseded files, of which there must be some, and audits the lake.
+func (f *tableFixture) gc(t *testing.T) {
+	t.Helper()
+	before := harness.Keys(t, f.lake)
+	f.queen(t, "lake", "gc", "s3://tables", "--min-age", "0s")
+	f.queen(t, "lake", "gc", "s3://tables", "--delete")
+	if !maps.Equal(before, harness.Keys(t, f.lake)) {
+		t.Error("gc has removed files in a dry run, or young ones")
+	}
+	t.Logf("\n%s", f.queen(t, "lake", "gc", "s3://tables", "--min-age", "0s", "--delete"))
+	if len(harness.Keys(t, f.lake)) >= len(before) {
+		t.Error("gc has removed nothing")
+	}
+	t.Logf("%s", f.queen(t, "lake", "verify", "s3://tables"))
+}
+
+// objects returns the files of data objects, sorted.
+func (f *tableFixture) objects(t *testing.T, queue, day string) []string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(f.lake, "queen", "tenant=*", queue, day, "hour=*", "*.parquet"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no objects in %s/%s: %v", queue, day, err)
+	}
+	return files
+}
+
+func move(t *testing.T, from, to string) {
+	t.Helper()
+	if err := os.Rename(from, to); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func rowsSince(rows []row, ts string) []row {
+	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.TS < ts })
+}
+
+// check is a query and what it must do: fail, or return count rows, which are rows if that is set.
+type check struct {
+	query string
+	fails bool
+	count int
+	rows  [][]string // sorted
+}
+
+func wantRows(rows []row, format string, args ...any) check {
+	c := check{query: fmt.Sprintf(format, args...), count: len(rows)}
+	for _, r := range rows {
+		c.rows = append(c.rows, []string{r.Partition, fmt.Sprint(r.Offset), r.TxID, r.TS, r.Payload})
+	}
+	slices.SortFunc(c.rows, slices.Compare)
+	return c
+}
+
+// read runs checks in each reader: through the catalog of b, or without a catalog if b is nil.
+// tables has the reader's expression for the table of each queue.
+func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableReader, map[string]string) []check) {
+	for _, r := range tableReaders() {
+		if b == nil && r.name == "spark" { // it needs a catalog
+			continue
+		}
+		t.Run(r.name, func(t *testing.T) {
+			args := []string{"lake", "ddl", "s3://tables", "--iceberg", "--for", r.name}
+			names := regexp.MustCompile(`queue=(\S+)\n.*?(tables\["\w+"\]|"\w+")`)
+			if b != nil {
+				args = append(args, "--broker", b.URL)
+				names = regexp.MustCompile(`queue=(\S+) is (.*)`)
+			}
+			statements := string(f.queen(t, args...))
+			tables := map[string]string{}
+			for _, m := range names.FindAllStringSubmatch(statements, -1) {
+				queue, _ := url.PathUnescape(m[1])
+				tables[queue] = m[2]
+			}
+			if !slices.Equal(slices.Sorted(maps.Keys(tables)), slices.Sorted(maps.Keys(f.rows))) {
+				t.Fatalf("not one table for each queue:\n%s", statements)
+			}
+			f.run(t, r.name, statements, checks(r, tables))
+		})
+	}
+}
+
+func (f *tableFixture) run(t *testing.T, reader, statements string, checks []check) {
+	statements = strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey,
+		"<TOKEN>", signToken("read-only")).Replace(statements)
+	var queries []string
+	for _, c := range checks {
+		queries = append(queries, c.query)
+	}
+	input, _ := json.Marshal(queries)
+	python := f.bins.Python
+	if fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python"); err == nil && reader == "duckdb" {
+		python = fallback
+	}
+	resultFile := writeFile(t, nil)
+	cmd := exec.Command(python, "-B", filepath.Join(f.bins.Root, "test", "compat", "tables.py"), reader,
+		writeFile(t, []byte(statements)), writeFile(t, input), resultFile)
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "TZ=UTC", "AWS_EC2_METADATA_DISABLED=true")
+	output(t, cmd)
+	var results []struct {
+		Rows  [][]string
+		Error string
+	}
+	text, err := os.ReadFile(resultFile)
+	if err != nil || json.Unmarshal(text, &results) != nil || len(results) != len(checks) {
+		t.Fatalf("results: %v %.300s", err, text)
+	}
+	rows := 0
+	for i, c := range checks {
+		got := results[i]
+		slices.SortFunc(got.Rows, slices.Compare)
+		rows += len(c.rows)
+		switch {
+		case c.fails && got.Error != "":
+			t.Logf("fails as it should: %.60s: %.300q", c.query, got.Error)
+		case c.fails, got.Error != "", len(got.Rows) != c.count, c.count == 0:
+			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s", c.query, len(got.Rows), c.count, c.fails, got.Error)
+		default:
+			for j, want := range c.rows {
+				if !slices.Equal(got.Rows[j], want) {
+					t.Errorf("%s: got %.100q, want %.100q", c.query, got.Rows[j], want)
+					break
+				}
+			}
+		}
+	}
+	t.Logf("compared %d rows of %d queries", rows, len(checks))
+}
