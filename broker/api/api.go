@@ -201,6 +201,8 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	policy := &Route{Access: AccessReadWrite, Scope: ScopeTenant} // for requests without a route
 	if route != nil {
 		policy = &route.Route
+	} else if IsIceberg(r) { // so that readers learn why they cannot write
+		policy.Access = AccessReadOnly
 	}
 	caller, denied := s.authorize(r, policy)
 	if denied != nil {

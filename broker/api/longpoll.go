@@ -33,7 +33,7 @@ func (l *longPoll) count() error {
 	l.counted = true
 	if limit := int64(l.server.opts.MaxLongPolls); l.server.longPolls.Add(1) > limit && limit > 0 {
 		return newError(codeOverloaded, fmt.Sprintf(
-			"%d fetches and pops are already waiting for records (see QUEEN_MAX_CONNECTIONS): try again", limit))
+			"%d requests are already waiting for records or the bucket (see QUEEN_MAX_CONNECTIONS): try again", limit))
 	}
 	return nil
 }

@@ -29,5 +29,5 @@ func (b Bucket) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return b.Client.Open(ctx, key)
 }
 
-// Delete removes one object. A missing one is not an error.
+// Delete implements Deleter.
 func (b Bucket) Delete(ctx context.Context, key string) error { return b.Client.Delete(ctx, key) }

@@ -67,7 +67,7 @@ func (f Dir) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return os.Open(filepath.Join(string(f), filepath.FromSlash(key)))
 }
 
-// Delete removes one object. A missing one is not an error.
+// Delete implements Deleter.
 func (f Dir) Delete(_ context.Context, key string) error {
 	if err := os.Remove(filepath.Join(string(f), filepath.FromSlash(key))); !errors.Is(err, fs.ErrNotExist) {
 		return err

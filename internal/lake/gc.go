@@ -13,6 +13,13 @@ import (
 // maxConcurrentDeletes limits the requests of GC.
 const maxConcurrentDeletes = 32
 
+// Deleter is a store that can remove objects. A missing one is not an error.
+type Deleter interface {
+	Delete(ctx context.Context, key string) error
+}
+
+var _, _ Deleter = Bucket{}, Dir("")
+
 // GCOptions say what GC does.
 type GCOptions struct {
 	// Cutoff protects running readers: every version that was the newest at this time or later

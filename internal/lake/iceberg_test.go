@@ -429,7 +429,7 @@ func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 	}
 	l := newTableLake(t)
 	l.publish(1)
-	at := Location{Bucket: "lake", Endpoint: "http://127.0.0.1:9000", Region: "us-east-1", PathStyle: true}
+	at := Location{Bucket: "lake", Endpoint: "http://127.0.0.1:6639", Region: "us-east-1", PathStyle: true}
 	for _, reader := range IcebergReaders() {
 		var out bytes.Buffer
 		err := Attach(t.Context(), l, Options{Prefix: "queen"}, reader, at, "http://127.0.0.1:6632/iceberg", &out)

@@ -181,7 +181,9 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 			path, body := exampleRequest(route)
 			resp := f.withKey(key, route.Method, path, body, "Host", "acme.example.com")
 			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
-			if !allowed && route.Access != api.AccessPublic {
+			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // its errors have no code of ours
+				resp.expect(denial[:3], `"code":`+denial[:3])
+			} else if !allowed && route.Access != api.AccessPublic {
 				resp.expect(denial)
 			} else if resp.outcome != "201" && resp.outcome != "204" && !isMissingResource(resp) {
 				resp.expect("200")

@@ -105,7 +105,8 @@ func openSecureNode(t *testing.T, settings ...string) *Node {
 
 // routePath returns a path of a route that names queue q or KV entry n/k.
 func routePath(route api.Route) string {
-	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x").Replace(route.Pattern)
+	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x", ":namespace", "queen").
+		Replace(route.Pattern)
 }
 
 // rolesFor returns the roles that may use a route, or nil if it is public. It follows
@@ -148,7 +149,9 @@ func TestEveryRouteEnforcesItsAccessLevel(t *testing.T) {
 		for reason, id := range invalid {
 			if roles == nil {
 				id.expect(t, 200, route.Method, path, "")
-			} else if text := id.expect(t, 401, route.Method, path, ""); text != `{"error":"`+reason+`"}` {
+			} else if text := id.expect(t, 401, route.Method, path, ""); strings.HasPrefix(path, api.IcebergPath) {
+				checkIcebergError(t, text, 401, "NotAuthorizedException", reason)
+			} else if text != `{"error":"`+reason+`"}` {
 				t.Errorf("%s %s: got %s, want %s", route.Method, path, text, reason)
 			}
 		}

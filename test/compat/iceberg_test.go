@@ -248,39 +248,14 @@ func (f *tableFixture) pushDay(t *testing.T, date string) {
 				rows[i].Payload = f.pushed[rows[i].TxID].Payload
 			}
 			f.rows[queue] = rows
-			f.versions[queue] = waitForTable(t, b, queue)
+			harness.Eventually(t, time.Minute, func() (bool, string) {
+				s, err := b.QueueStatus(queue)
+				f.versions[queue] = s.Iceberg.Version
+				return s.Records > 0 && s.Iceberg.K == s.K, fmt.Sprintf("%+v %v", s, err)
+			})
 		}
 		stop(t, b)
 	}
-}
-
-// waitForTable waits until this process has committed and published a window of a queue, and
-// returns the table's version.
-func waitForTable(t *testing.T, b *harness.Broker, queue string) (version int64) {
-	t.Helper()
-	harness.Eventually(t, time.Minute, func() (bool, string) {
-		var status struct {
-			S3 struct {
-				Sinks []struct {
-					Queues []struct {
-						Name       string
-						K, Records int64
-						Iceberg    struct{ K, Version int64 }
-					}
-				}
-			}
-		}
-		_, text, err := b.Do("GET", "/status", nil)
-		if err == nil && json.Unmarshal(text, &status) == nil {
-			for _, q := range status.S3.Sinks[0].Queues {
-				if q.Name == queue && q.Records > 0 && q.Iceberg.K == q.K {
-					version = q.Iceberg.Version
-				}
-			}
-		}
-		return version > 0, fmt.Sprintf("%s %v", text, err)
-	})
-	return version
 }
 
 // queen runs a command that must succeed.

@@ -1,0 +1,216 @@
+package node
+
+import (
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker/api"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+)
+
+const tablesPath = "/iceberg/v1/namespaces/queen/tables"
+
+func openBucket(t *testing.T, secret string) (store *fakes3.Server, endpoint string) {
+	store = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
+	t.Cleanup(store.Close)
+	endpoint, err := store.ListenTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return store, endpoint
+}
+
+// waitUntil polls until done returns true.
+func waitUntil(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !done(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("timed out waiting until", what)
+		}
+	}
+}
+
+// openCatalog starts a node that has published the table orders, and returns a client that may only
+// read.
+func openCatalog(t *testing.T, settings ...string) (*Node, identity, *fakes3.Server) {
+	store, endpoint := openBucket(t, "hunter2")
+	n := openSecureNode(t, append(settings, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_REGION=r",
+		"QUEEN_S3_ENDPOINT="+endpoint, "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
+		"QUEEN_S3_SECRET_KEY=hunter2", "QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100",
+		"QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20", "QUEEN_S3_FORMAT=parquet",
+		"QUEEN_S3_ICEBERG=true")...)
+	reader := withRole(t, n, "read-only")
+	reader.expect(t, 200, "GET", tablesPath, "")
+	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", guidePush)
+	waitUntil(t, "the table is published", func() bool {
+		status, _ := reader.send(t, "HEAD", tablesPath+"/orders", "")
+		return status == 200
+	})
+	return n, reader, store
+}
+
+// checkIcebergError checks that text is an error in the shape of the REST specification.
+func checkIcebergError(t *testing.T, text string, status int, exception, message string) {
+	t.Helper()
+	var body struct {
+		Error struct {
+			Message, Type string
+			Code          int
+		}
+	}
+	err := json.Unmarshal([]byte(text), &body)
+	if e := body.Error; err != nil || e.Code != status || e.Type != exception || !strings.Contains(e.Message, message) {
+		t.Errorf("got %s, want %d %s with %q", text, status, exception, message)
+	}
+}
+
+func TestCatalogServesThePublishedVersion(t *testing.T) {
+	n, reader, store := openCatalog(t)
+	for path, want := range map[string]string{
+		"/iceberg/v1/namespaces":              `{"namespaces":[["queen"]]}`,
+		"/iceberg/v1/namespaces?parent=queen": `{"namespaces":[]}`,
+		"/iceberg/v1/namespaces/queen":        `{"namespace":["queen"],"properties":{}}`,
+		tablesPath:                            `{"identifiers":[{"namespace":["queen"],"name":"orders"}]}`,
+	} {
+		if got := reader.expect(t, 200, "GET", path, ""); got != want {
+			t.Errorf("%s: got %s, want %s", path, got, want)
+		}
+	}
+	load := func() (table api.IcebergTableResponse) {
+		if err := json.Unmarshal([]byte(reader.expect(t, 200, "GET", tablesPath+"/orders", "")), &table); err != nil {
+			t.Fatal(err)
+		}
+		return table
+	}
+	first := load()
+	key := strings.TrimPrefix(first.MetadataLocation, "s3://lake/")
+	if file, _ := store.Object(key); string(file) != string(first.Metadata) {
+		t.Errorf("%s is\n%s\nbut the catalog returns\n%s", key, file, first.Metadata)
+	}
+
+	// The next version is in the bucket before the KV entry publishes it.
+	release := make(chan struct{})
+	store.Script(fakes3.Rule{Op: "put", Key: "version-hint.text", Hold: release})
+	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", guidePush)
+	waitUntil(t, "version 2 is written", func() bool {
+		_, ok := store.Object(strings.Replace(key, "/v1.", "/v2.", 1))
+		return ok
+	})
+	if got := load(); !reflect.DeepEqual(got, first) {
+		t.Errorf("the catalog serves %s before it is published", got.MetadataLocation)
+	}
+	close(release)
+	waitUntil(t, "version 2 is served", func() bool {
+		return strings.Contains(string(load().Metadata), `"total-records":"6"`)
+	})
+}
+
+func TestCatalogErrors(t *testing.T) {
+	n, reader, store := openCatalog(t)
+	admin := withRole(t, n, "admin")
+	const noTable, unsupported = "NoSuchTableException", "UnsupportedOperationException"
+	for _, c := range []struct {
+		caller             identity
+		method, path       string
+		status             int
+		exception, message string
+	}{
+		{identity{url: n.URL()}, "GET", tablesPath, 401, "NotAuthorizedException", "Authentication required"},
+		{withRole(t, n, "write-only"), "GET", tablesPath, 403, "ForbiddenException", "permissions"},
+		{reader, "GET", "/iceberg/v1/namespaces/x/tables", 404, "NoSuchNamespaceException", `are in "queen"`},
+		{reader, "GET", "/iceberg/v1/namespaces?parent=x", 404, "NoSuchNamespaceException", ""},
+		{reader, "GET", "/iceberg/v1/namespaces/queen%1Forders/tables/snapshots", 404, noTable, ""},
+		{reader, "GET", tablesPath + "/Or.ders", 404, noTable, sinkapi.TableName("Or.ders")},
+		{reader, "GET", tablesPath + "/" + strings.Repeat("x", 5000), 404, noTable, ""},
+		{reader, "GET", tablesPath + "/%ff", 400, "BadRequestException", "UTF-8"},
+		{reader, "GET", "/iceberg/v1/v1/config", 404, "NotFoundException", "without /v1"},
+		{reader, "POST", tablesPath + "/orders", 405, unsupported, "read-only"},
+		{admin, "POST", tablesPath, 405, unsupported, "read-only"},
+		{admin, "DELETE", tablesPath + "/orders?purgeRequested=true", 405, unsupported, "read-only"},
+		{admin, "POST", "/iceberg/v1/transactions/commit", 405, unsupported, "read-only"},
+	} {
+		checkIcebergError(t, c.caller.expect(t, c.status, c.method, c.path, ""), c.status, c.exception, c.message)
+	}
+
+	unavailable := func(message string) {
+		t.Helper()
+		checkIcebergError(t, reader.expect(t, 503, "GET", tablesPath+"/orders", ""), 503,
+			"ServiceUnavailableException", message)
+	}
+	key := sinkapi.TableRoot("queen", "00000000-0000-0000-0000-000000000001", "orders") + "/metadata/v1.metadata.json"
+	store.Put(key, []byte(`{"cut`))
+	unavailable("is not JSON")
+	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Status: 403, Code: "AccessDenied"})
+	unavailable("s3:GetObject")
+
+	off, _ := openNode(t, t.TempDir())
+	checkIcebergError(t, identity{url: off.URL()}.expect(t, 404, "GET", tablesPath, ""), 404, "NotFoundException",
+		"QUEEN_S3_ICEBERG=true")
+}
+
+func TestHungBucketDoesNotLetTheCatalogTakeAllConnections(t *testing.T) {
+	n, reader, store := openCatalog(t, "QUEEN_MAX_CONNECTIONS=8")
+	release := make(chan struct{})
+	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Hold: release})
+	const mayWait, requests = 6, 7
+	statuses := make(chan int, requests)
+	for range requests {
+		go func() {
+			status, _ := reader.send(t, "GET", tablesPath+"/orders", "")
+			statuses <- status
+		}()
+	}
+	if status := <-statuses; status != 429 {
+		t.Errorf("request %d got %d", requests, status)
+	}
+	withRole(t, n, "write-only").expect(t, 201, "POST", "/api/v1/push", `{"items":[{"queue":"other","payload":1}]}`)
+	reader.expect(t, 200, "GET", tablesPath, "")
+	close(release)
+	for range mayWait {
+		if status := <-statuses; status != 200 {
+			t.Errorf("a waiting request got %d", status)
+		}
+	}
+}
+
+// The tenants share a bucket and a prefix, so only the catalog separates them.
+func TestTenantSeesOnlyItsOwnTables(t *testing.T) {
+	_, endpoint := openBucket(t, s3Secret)
+	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20",
+		"QUEEN_TENANCY_HEADER=true", "QUEEN_KV_TRUSTED_PROXY=1")
+	keys, tenants := map[string]string{}, map[string]string{}
+	for _, name := range []string{"acme", "globex"} {
+		key, cluster := f.provision(name)
+		keys[name] = key
+		tenants[name] = cluster.BrokerTenant.String()
+		f.control("PUT", "clusters/"+name+"/s3", fmt.Sprintf(`{"endpoint":%q,"region":"r","bucket":"lake",`+
+			`"pathStyle":true,"accessKey":"queen","queues":"*","start":"earliest","maxWindowMs":100,`+
+			`"format":"parquet","iceberg":true%s}`, endpoint, withSecret)).expect("200")
+		f.withKey(key, "POST", "/api/v1/push",
+			`{"items":[{"queue":"orders","payload":1},{"queue":"`+name+`","payload":1}]}`).expect("201")
+	}
+	for name, key := range keys {
+		waitUntil(t, name+" has its tables", func() bool {
+			return strings.Count(f.withKey(key, "GET", tablesPath, "").body, `"name"`) == 2
+		})
+	}
+	for name, other := range map[string]string{"acme": "globex", "globex": "acme"} {
+		get := func(path string) proxyResponse {
+			return f.withKey(keys[name], "GET", path, "", "X-Queen-Tenant", tenants[other])
+		}
+		seen := get(tablesPath).expect("200", `"`+name+`"`).body +
+			get(tablesPath+"/orders").expect("200", tenants[name]).body
+		if strings.Contains(seen, other) || strings.Contains(seen, tenants[other]) {
+			t.Errorf("%s sees %s", name, seen)
+		}
+		get(tablesPath+"/"+other).expect("404", "NoSuchTableException")
+		get(tablesPath + "/..%2F" + strings.ReplaceAll(tenants[other], "-", "_") + "%2Forders").expect("404")
+	}
+	checkIcebergError(t, f.withKey("wrong", "GET", tablesPath, "").body, 401, "NotAuthorizedException", "API key")
+	f.withKey(keys["acme"], "DELETE", tablesPath+"/orders", "").expect("405", "read-only")
+}
