@@ -27,7 +27,7 @@ CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
-	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat clients mutation chaos sim fuzz
+	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat openapi clients mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -43,9 +43,10 @@ static: ## build bin/queen-static, the binary of the image
 demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
 	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
-generate: ## regenerate docs/reference/settings.md
+generate: ## regenerate docs/reference/settings.md and the derived schemas of openapi.yaml
 	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
 	mv docs/reference/settings.md.new docs/reference/settings.md
+	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
 bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
 	$(GO) run ./bench $(BENCH)
@@ -87,7 +88,7 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make clients" "make mutation" \
+	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
 		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
@@ -122,6 +123,9 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 
 compat: .venv/compat ## read every format with DuckDB, ClickHouse, Spark, Polars, pandas, pyarrow and parquet-go (needs Java 17)
 	cd test && $(GO) test -count=1 -timeout 20m -v ./compat
+
+openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
+	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
 
 clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
 	cp test/clients/conftest.py bin/clients/source/tests/
@@ -180,4 +184,8 @@ bin/promtool:
 # The readers take over a gigabyte, so only `make compat` installs them.
 .venv/compat: .venv/ready test/compat/requirements.txt
 	.venv/bin/pip install --quiet --retries 10 -r test/compat/requirements.txt
+	touch $@
+
+.venv/openapi: .venv/ready test/openapi/requirements.txt
+	.venv/bin/pip install --quiet --retries 10 -r test/openapi/requirements.txt
 	touch $@

@@ -1,0 +1,3896 @@
+openapi: 3.1.0
+info:
+  title: Queen
+  version: 0.1.0
+  summary: A message broker that mirrors its queues to S3, exactly once.
+  description: |
+    Any node of a cluster accepts any request. Bodies are JSON in UTF-8, and may be compressed (`Content-Encoding: gzip`
+    or `zstd`). Percent-encode names in a path, including slashes. HEAD works wherever GET does, except for pops.
+    Later versions may add members to responses, and values to their enumerations.
+
+    Besides those that it lists, any operation can return these errors:
+
+    | status | |
+    |---|---|
+    | 401, 403 | The token is missing or does not allow the request, or the host or origin is not accepted. |
+    | 408, 413, 415 | The body stalled; it or a name is too large; its encoding is not supported. |
+    | 421 | On the proxy port, the host names no cluster. |
+    | 429, 503 | Send the request again after `Retry-After`. With `outcome_unknown`, it may have been applied. |
+    | 500 | An internal error; see the log of the node. |
+    | 507 | The disk is full. |
+servers:
+  - {url: 'http://localhost:6632', description: The client port}
+  - {url: 'http://localhost:6711', description: 'The proxy port, for tenants with an API key'}
+tags:
+  - {name: Records, description: Write the log and read it by offset.}
+  - {name: Queues, description: Queues and their options.}
+  - {name: Consumers, description: Lease and acknowledge messages.}
+  - {name: Groups, description: The positions of consumer groups.}
+  - {name: Messages, description: Look up messages and dead letters.}
+  - {name: Timers, description: Messages that are pushed later.}
+  - {name: Documents, description: 'A replicated, versioned key-value store, and locks.'}
+  - {name: Node, description: 'Health, status, metrics, backup and recovery.'}
+  - {name: Membership, description: The nodes of a cluster. A node without QUEEN_RAFT_PEERS returns 404.}
+  - {name: Control plane, description: 'Tenants, their clusters, API keys and sinks.'}
+
+paths:
+  /api/v1/push:
+    post:
+      operationId: push
+      tags: [Records]
+      summary: Push records
+      description: >-
+        Stores all records or none, and creates their queues and partitions. Set a `transactionId` on every record that
+        you may have to send again.
+      security: [{token: [write-only]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [items]
+              properties:
+                items: {type: array, items: {$ref: '#/components/schemas/PushItem'}}
+            example:
+              items:
+                - {queue: orders, partition: cust-1, payload: {order: 1, total: 42.5}, transactionId: o-1}
+      responses:
+        '201':
+          description: The records are on disk, in a cluster on a majority of the nodes. One result per item.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: '#/components/schemas/PushResult'}
+              example:
+                - index: 0
+                  message_id: 01a0fc0e-7100-7000-8000-000000000001
+                  transaction_id: o-1
+                  queueName: orders
+                  status: queued
+                  offset: 0
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/fetch:
+    post:
+      operationId: fetch
+      tags: [Records]
+      summary: Read records by offset
+      description: The broker keeps no position. To continue, ask for the last offset that you received plus 1.
+      security: [{token: [read-only]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [entries]
+              properties:
+                entries: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/FetchEntry'}}
+                maxBytes: {type: integer, format: int64, description: Limits the payloads of all entries together.}
+                maxWaitMs: {type: integer, default: 0, description: How long to wait for minBytes; 30000 at most.}
+                minBytes: {type: integer, default: 1}
+            example: {entries: [{queue: orders, partition: cust-1, offset: 0}]}
+      responses:
+        '200':
+          description: One result per entry.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [entries]
+                properties:
+                  entries: {type: array, items: {$ref: '#/components/schemas/FetchResult'}}
+              example:
+                entries:
+                  - queue: orders
+                    partition: cust-1
+                    records:
+                      - {offset: 0, transactionId: o-1, payload: {order: 1}, ts: '2026-10-02T10:00:01.000000Z'}
+                    highWatermark: 1
+                    logStartOffset: 0
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/fetch/offsets:
+    post:
+      operationId: findOffsets
+      tags: [Records]
+      summary: Find the first offset at or after a time
+      security: [{token: [read-only]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [entries]
+              properties:
+                entries: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/OffsetEntry'}}
+            example: {entries: [{queue: orders, partition: cust-1, timestamp: '2026-10-02T10:00:00Z'}]}
+      responses:
+        '200':
+          description: One result per entry.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [entries]
+                properties:
+                  entries: {type: array, items: {$ref: '#/components/schemas/OffsetResult'}}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/partitions/changed:
+    post:
+      operationId: listPartitions
+      tags: [Records]
+      summary: List the partitions of queues, or those written since a time
+      security: [{token: [read-only]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [entries]
+              properties:
+                entries: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/ChangedEntry'}}
+            example: {entries: [{queue: orders, since: '2026-10-02T10:00:00Z', limit: 100}]}
+      responses:
+        '200':
+          description: One page per entry. No record with a timestamp at or before safeTime is missing.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [safeTime, safeTimeDegraded, entries]
+                properties:
+                  safeTime: {$ref: '#/components/schemas/Timestamp'}
+                  safeTimeDegraded: {const: false}
+                  entries: {type: array, items: {$ref: '#/components/schemas/ChangedResult'}}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/configure:
+    post:
+      operationId: configureQueue
+      tags: [Queues]
+      summary: Create a queue or change its options
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ConfigureRequest'}
+            example: {queue: orders, options: {retentionEnabled: true, retentionSeconds: 604800}}
+      responses:
+        '200':
+          description: The queue with all its options.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.ConfigureResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/queues:
+    get:
+      operationId: listQueues
+      tags: [Queues]
+      summary: List queues
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/stats'}
+      responses:
+        '200': {$ref: '#/components/responses/Queues'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/queues/{queue}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+    get:
+      operationId: getQueue
+      tags: [Queues]
+      summary: Get a queue with its options and partitions
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The queue.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.QueueDetailResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteQueue
+      tags: [Queues]
+      summary: Delete a queue
+      description: Deletes its records, groups, timers and dead letters, but nothing in the bucket.
+      security: [{token: [admin]}]
+      responses:
+        '200':
+          description: The queue does not exist any more.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DeleteQueueResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/queues/{queue}/depth:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+    get:
+      operationId: getQueueDepth
+      tags: [Queues]
+      summary: Count the open messages of each partition
+      security: [{token: [read-only]}]
+      parameters:
+        - name: group
+          in: query
+          description: By default, the group that is furthest behind.
+          schema: {type: string}
+      responses:
+        '200':
+          description: The counts.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DepthResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/pop:
+    get:
+      operationId: popAny
+      tags: [Consumers]
+      summary: Lease messages of any queue of a namespace or task
+      description: At least one of `namespace` and `task` is required.
+      security: [{token: [consume]}]
+      parameters:
+        - {$ref: '#/components/parameters/namespace'}
+        - {$ref: '#/components/parameters/task'}
+        - {$ref: '#/components/parameters/consumerGroup'}
+        - {$ref: '#/components/parameters/subscriptionMode'}
+        - {$ref: '#/components/parameters/subscriptionFrom'}
+        - {$ref: '#/components/parameters/conflation'}
+        - {$ref: '#/components/parameters/batch'}
+        - {$ref: '#/components/parameters/partitions'}
+        - {$ref: '#/components/parameters/autopilot'}
+        - {$ref: '#/components/parameters/wait'}
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/leaseSeconds'}
+        - {$ref: '#/components/parameters/autoAck'}
+        - {$ref: '#/components/parameters/commitOnDelivery'}
+      responses:
+        '200': {$ref: '#/components/responses/Messages'}
+        '204':
+          description: There are no messages.
+        '400': {$ref: '#/components/responses/PopBadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/pop/queue/{queue}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+    get:
+      operationId: pop
+      tags: [Consumers]
+      summary: Lease the next messages of a queue
+      description: The first pop of a group creates it, and the queue too.
+      security: [{token: [consume]}]
+      parameters:
+        - {$ref: '#/components/parameters/consumerGroup'}
+        - {$ref: '#/components/parameters/subscriptionMode'}
+        - {$ref: '#/components/parameters/subscriptionFrom'}
+        - {$ref: '#/components/parameters/conflation'}
+        - {$ref: '#/components/parameters/batch'}
+        - {$ref: '#/components/parameters/partitions'}
+        - {$ref: '#/components/parameters/autopilot'}
+        - {$ref: '#/components/parameters/wait'}
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/leaseSeconds'}
+        - {$ref: '#/components/parameters/autoAck'}
+        - {$ref: '#/components/parameters/commitOnDelivery'}
+      responses:
+        '200': {$ref: '#/components/responses/Messages'}
+        '204':
+          description: There are no messages.
+        '400': {$ref: '#/components/responses/PopBadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/pop/queue/{queue}/partition/{partition}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+      - {$ref: '#/components/parameters/partition'}
+    get:
+      operationId: popPartition
+      tags: [Consumers]
+      summary: Lease the next messages of a partition
+      security: [{token: [consume]}]
+      parameters:
+        - {$ref: '#/components/parameters/consumerGroup'}
+        - {$ref: '#/components/parameters/subscriptionMode'}
+        - {$ref: '#/components/parameters/subscriptionFrom'}
+        - {$ref: '#/components/parameters/conflation'}
+        - {$ref: '#/components/parameters/batch'}
+        - {$ref: '#/components/parameters/partitions'}
+        - {$ref: '#/components/parameters/autopilot'}
+        - {$ref: '#/components/parameters/wait'}
+        - {$ref: '#/components/parameters/timeout'}
+        - {$ref: '#/components/parameters/leaseSeconds'}
+        - {$ref: '#/components/parameters/autoAck'}
+        - {$ref: '#/components/parameters/commitOnDelivery'}
+      responses:
+        '200': {$ref: '#/components/responses/Messages'}
+        '204':
+          description: There are no messages.
+        '400': {$ref: '#/components/responses/PopBadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/ack:
+    post:
+      operationId: ack
+      tags: [Consumers]
+      summary: Report the status of a message
+      security: [{token: [consume]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/Ack'}
+            example:
+              consumerGroup: billing
+              partitionId: '3'
+              transactionId: o-1
+              leaseId: 01a0fc0e-7100-7004-8000-000000000005
+              status: completed
+      responses:
+        '200': {$ref: '#/components/responses/Acks'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/ack/batch:
+    post:
+      operationId: ackBatch
+      tags: [Consumers]
+      summary: Report the status of several messages
+      security: [{token: [consume]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [acknowledgments]
+              properties:
+                consumerGroup: {type: string, description: For the acks that name none.}
+                acknowledgments: {type: array, maxItems: 50000, items: {$ref: '#/components/schemas/Ack'}}
+            example:
+              consumerGroup: billing
+              acknowledgments:
+                - {partitionId: '3', transactionId: o-1, leaseId: 01a0fc0e-7100-7004-8000-000000000005}
+      responses:
+        '200': {$ref: '#/components/responses/Acks'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/lease/{leaseId}/extend:
+    parameters:
+      - name: leaseId
+        in: path
+        required: true
+        schema: {type: string, format: uuid}
+        example: 01a0fc0e-7100-7004-8000-000000000005
+    post:
+      operationId: extendLease
+      tags: [Consumers]
+      summary: Extend a lease
+      security: [{token: [consume]}]
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                seconds: {type: integer, minimum: 1, maximum: 31622400, default: 60}
+            example: {seconds: 120}
+      responses:
+        '200':
+          description: Check `success`, which is false if the lease is over.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.ExtendResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/transaction:
+    post:
+      operationId: transact
+      tags: [Consumers]
+      summary: Push, ack, write documents and schedule timers atomically
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                operations:
+                  type: array
+                  maxItems: 50000
+                  items:
+                    anyOf:
+                      - {$ref: '#/components/schemas/PushOperation'}
+                      - {$ref: '#/components/schemas/AckOperation'}
+                requiredLeases:
+                  type: array
+                  maxItems: 1024
+                  items: {format: uuid, type: string}
+                  description: Leases that must be live.
+                kv:
+                  type: array
+                  maxItems: 64
+                  items: {$ref: '#/components/schemas/KVOperation'}
+                  description: Any operations but getPrefix.
+                timers: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/TimerOperation'}}
+            example:
+              operations:
+                - {type: push, items: [{queue: orders, payload: {order: 2}, transactionId: o-2}]}
+              kv:
+                - {op: incr, ns: jobs, key: orders, delta: 1, forever: true}
+              timers:
+                - {op: schedule, queue: orders, timerKey: remind-2, delayMs: 60000, payload: eyJvcmRlciI6Mn0=}
+      responses:
+        '200':
+          description: Check `success`. After a rollback, `reason` is `rejected_ack`, `duplicate` or `kv_precondition`.
+          content:
+            application/json:
+              schema:
+                anyOf:
+                  - {$ref: '#/components/schemas/TransactionResponse'}
+                  - {$ref: '#/components/schemas/api.RollbackResponse'}
+        '400': &transactionRejected
+          description: The request is invalid, or with 409, conflicts with a limit or an encryption key.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.RollbackResponse'}
+        '409': *transactionRejected
+        default: {$ref: '#/components/responses/TransactionError'}
+
+  /api/v1/consumer-groups:
+    get:
+      operationId: listGroups
+      tags: [Groups]
+      summary: List the groups of all queues with their lag
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: One element per group and queue.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: '#/components/schemas/api.GroupInfo'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/lagging:
+    get:
+      operationId: listLaggingPartitions
+      tags: [Groups]
+      summary: List the partitions in which a group lags
+      security: [{token: [read-only]}]
+      parameters:
+        - name: minLagSeconds
+          in: query
+          description: The least age of the oldest open message.
+          schema: {type: integer, minimum: 0, default: 3600}
+      responses:
+        '200':
+          description: One element per group and partition.
+          content:
+            application/json:
+              schema:
+                type: array
+                items: {$ref: '#/components/schemas/api.LaggingPartition'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/{group}:
+    parameters:
+      - {$ref: '#/components/parameters/group'}
+    get:
+      operationId: getGroup
+      tags: [Groups]
+      summary: Get the positions of a group
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The positions, by the name of the queue.
+          content:
+            application/json:
+              schema:
+                type: object
+                additionalProperties: {$ref: '#/components/schemas/api.GroupDetail'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteGroup
+      tags: [Groups]
+      summary: Delete a group from all queues
+      security: [{token: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/deleteMetadata'}
+      responses:
+        '200':
+          description: >-
+            `queues` is empty if there was no such group.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DeleteGroupResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/{group}/queues/{queue}:
+    parameters:
+      - {$ref: '#/components/parameters/group'}
+      - {$ref: '#/components/parameters/queue'}
+    delete:
+      operationId: deleteGroupOfQueue
+      tags: [Groups]
+      summary: Delete a group from one queue
+      security: [{token: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/deleteMetadata'}
+      responses:
+        '200':
+          description: >-
+            `queues` is empty if there was no such group.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DeleteGroupResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/{group}/subscription:
+    parameters:
+      - {$ref: '#/components/parameters/group'}
+    post:
+      operationId: seekGroup
+      tags: [Groups]
+      summary: Move a group in all its queues
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [subscriptionTimestamp]
+              properties:
+                subscriptionTimestamp: {$ref: '#/components/schemas/TimeOrMillis'}
+            example: {subscriptionTimestamp: '2026-10-02T10:00:00Z'}
+      responses:
+        '200':
+          description: The group was moved.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.SeekResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/{group}/queues/{queue}/seek:
+    parameters:
+      - {$ref: '#/components/parameters/group'}
+      - {$ref: '#/components/parameters/queue'}
+    post:
+      operationId: seekQueue
+      tags: [Groups]
+      summary: Move a group in one queue
+      security: [{token: [read-write]}]
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SeekRequest'}
+            example: {timestamp: '2026-10-02T10:00:00Z'}
+      responses:
+        '200':
+          description: The group was moved.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.SeekResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/consumer-groups/{group}/queues/{queue}/partitions/{partition}/seek:
+    parameters:
+      - {$ref: '#/components/parameters/group'}
+      - {$ref: '#/components/parameters/queue'}
+      - {$ref: '#/components/parameters/partition'}
+    post:
+      operationId: seekPartition
+      tags: [Groups]
+      summary: Move a group in one partition
+      security: [{token: [read-write]}]
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SeekRequest'}
+            example: {toEnd: true}
+      responses:
+        '200':
+          description: The group was moved.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.SeekResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/messages:
+    get:
+      operationId: listMessages
+      tags: [Messages]
+      summary: List messages
+      description: Oldest first, one queue after the other. By default, `from` is an hour ago.
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/queueFilter'}
+        - {$ref: '#/components/parameters/partitionFilter'}
+        - {$ref: '#/components/parameters/namespace'}
+        - {$ref: '#/components/parameters/task'}
+        - name: status
+          in: query
+          schema: {type: string, enum: [pending, processing, completed]}
+        - {$ref: '#/components/parameters/from'}
+        - {$ref: '#/components/parameters/to'}
+        - name: limit
+          in: query
+          description: 1000 at most.
+          schema: {type: integer, minimum: 1, default: 200}
+        - {$ref: '#/components/parameters/offset'}
+      responses:
+        '200':
+          description: A page. `total` is the number of messages on it.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [messages, total, pagination]
+                properties:
+                  messages: {type: array, items: {$ref: '#/components/schemas/api.MessageInfo'}}
+                  total: {type: integer, format: int64}
+                  pagination: {$ref: '#/components/schemas/api.Pagination'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/messages/{partitionId}/{transactionId}:
+    parameters:
+      - {$ref: '#/components/parameters/partitionId'}
+      - {$ref: '#/components/parameters/transactionId'}
+    get:
+      operationId: getMessage
+      tags: [Messages]
+      summary: Get a message, and where each group stands
+      description: >-
+        Finds a message while its transaction id is remembered for deduplication, or while it has a dead letter.
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The message.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.MessageInfo'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteDeadLettersOfMessage
+      tags: [Messages]
+      summary: Delete the dead letters of a message
+      description: The message stays in the log.
+      security: [{token: [read-write]}]
+      responses:
+        '200':
+          description: They were deleted.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DeleteLettersResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/messages/{partitionId}/{transactionId}/retry:
+    parameters:
+      - {$ref: '#/components/parameters/partitionId'}
+      - {$ref: '#/components/parameters/transactionId'}
+    post:
+      operationId: replayMessage
+      tags: [Messages]
+      summary: Replay the newest dead letter of a message
+      security: [{token: [read-write]}]
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ReplayRequest'}
+            example: {partition: retries}
+      responses:
+        '200':
+          description: The message was pushed again, and its dead letter removed.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.ReplayResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/DeadLetterGone'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/dlq:
+    get:
+      operationId: listDeadLetters
+      tags: [Messages]
+      summary: List dead letters, newest first
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/queueFilter'}
+        - {$ref: '#/components/parameters/groupFilter'}
+        - {$ref: '#/components/parameters/partitionFilter'}
+        - {$ref: '#/components/parameters/from'}
+        - {$ref: '#/components/parameters/to'}
+        - name: limit
+          in: query
+          description: 1000 at most.
+          schema: {type: integer, minimum: 1, default: 100}
+        - {$ref: '#/components/parameters/offset'}
+      responses:
+        '200':
+          description: A page. `total` is the number of all matching dead letters.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [messages, total, pagination]
+                properties:
+                  messages: {type: array, items: {$ref: '#/components/schemas/api.DeadLetterInfo'}}
+                  total: {type: integer, format: int64}
+                  pagination: {$ref: '#/components/schemas/api.Pagination'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: deleteDeadLetters
+      tags: [Messages]
+      summary: Delete dead letters of a queue
+      description: After an error, some may have been deleted.
+      security: [{token: [admin]}]
+      parameters:
+        - name: queue
+          in: query
+          required: true
+          schema: {$ref: '#/components/schemas/Name'}
+          example: orders
+        - {$ref: '#/components/parameters/groupFilter'}
+        - {$ref: '#/components/parameters/partitionFilter'}
+        - {$ref: '#/components/parameters/from'}
+        - {$ref: '#/components/parameters/to'}
+      responses:
+        '200':
+          description: They were deleted.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.DeleteLettersResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/dlq/{id}/replay:
+    parameters:
+      - name: id
+        in: path
+        required: true
+        schema: {type: string, format: uuid}
+        example: 00000000-0000-0001-0000-000000000001
+    post:
+      operationId: replayDeadLetter
+      tags: [Messages]
+      summary: Replay a dead letter
+      security: [{token: [read-write]}]
+      requestBody:
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ReplayRequest'}
+            example: {partition: retries}
+      responses:
+        '200':
+          description: The message was pushed again, and its dead letter removed.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.ReplayResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/DeadLetterGone'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/timers:
+    post:
+      operationId: changeTimers
+      tags: [Timers]
+      summary: Schedule or cancel delayed messages
+      description: Applies all operations or none.
+      security: [{token: [write-only]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [operations]
+              properties:
+                operations: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/TimerOperation'}}
+            example:
+              operations:
+                - {op: schedule, queue: orders, timerKey: remind-1, delayMs: 60000, payload: eyJvcmRlciI6MX0=}
+      responses:
+        '200':
+          description: One result per operation.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [results]
+                properties:
+                  results: {type: array, items: {$ref: '#/components/schemas/api.TimerResult'}}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        '409': {$ref: '#/components/responses/KVConflict'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /api/v1/timers/{queue}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+    get:
+      operationId: listTimers
+      tags: [Timers]
+      summary: List the timers that have not fired
+      security: [{token: [read-only]}]
+      parameters:
+        - name: limit
+          in: query
+          description: 1000 at most.
+          schema: {type: integer, minimum: 1, default: 100}
+        - name: after
+          in: query
+          description: >-
+            `nextAfter` of the previous page.
+          schema: {type: string}
+      responses:
+        '200':
+          description: A page, which may be shorter than `limit`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.TimerListResponse'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /api/v1/timers/{queue}/{key}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+      - {$ref: '#/components/parameters/key'}
+    get:
+      operationId: getTimer
+      tags: [Timers]
+      summary: Get a timer
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: Check `found`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.TimerInfo'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+    delete:
+      operationId: cancelTimer
+      tags: [Timers]
+      summary: Cancel a timer
+      security: [{token: [read-write]}]
+      parameters:
+        - name: txn
+          in: query
+          description: Returned as `txn` if there is no such timer.
+          schema: {type: string}
+      responses:
+        '200':
+          description: >-
+            `status` is `cancelled`, or `absent` if it may have fired.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.TimerResult'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /api/v1/kv:
+    post:
+      operationId: applyKV
+      tags: [Documents]
+      summary: Apply operations on documents atomically
+      description: >-
+        They run in order, except that `getMany` and `getPrefix` run last. Clients can read the namespace `queen-s3` of
+        the sink, but not write it.
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [operations]
+              properties:
+                operations: {type: array, maxItems: 256, items: {$ref: '#/components/schemas/KVOperation'}}
+            example:
+              operations:
+                - {op: putIfAbsent, ns: jobs, key: nightly, value: {owner: worker-1}, ttlSeconds: 60}
+                - {op: getPrefix, ns: jobs, prefix: night}
+      responses:
+        '200':
+          description: One result per operation, or the required operation that failed, in which case none was applied.
+          content:
+            application/json:
+              schema:
+                anyOf:
+                  - {$ref: '#/components/schemas/KVResults'}
+                  - {$ref: '#/components/schemas/KVPreconditionFailed'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /api/v1/kv/{ns}/{key}:
+    parameters:
+      - name: ns
+        in: path
+        required: true
+        schema: {$ref: '#/components/schemas/Namespace'}
+        example: jobs
+      - {$ref: '#/components/parameters/key'}
+    get:
+      operationId: getDocument
+      tags: [Documents]
+      summary: Get a document
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: Check `found`.
+          headers:
+            ETag: {description: The version in quotes; only if it was found., schema: {type: string}}
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/KVResult'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+    put:
+      operationId: putDocument
+      tags: [Documents]
+      summary: Write a document
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [value]
+              properties:
+                value: {description: Any JSON of up to 64 KiB.}
+                ttlSeconds: {type: integer, minimum: 1, maximum: 3162240000, description: Either this or forever.}
+                forever: {type: boolean}
+                expect: {$ref: '#/components/schemas/ExpectedVersion'}
+                required: {type: boolean}
+            example: {value: {owner: worker-1}, ttlSeconds: 60}
+      responses:
+        '200':
+          description: Check `applied`.
+          content:
+            application/json:
+              schema:
+                anyOf:
+                  - {$ref: '#/components/schemas/KVResult'}
+                  - {$ref: '#/components/schemas/KVPreconditionFailed'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+    delete:
+      operationId: deleteDocument
+      tags: [Documents]
+      summary: Delete a document
+      security: [{token: [read-write]}]
+      requestBody:
+        content:
+          application/json:
+            schema:
+              type: object
+              properties:
+                expect: {$ref: '#/components/schemas/ExpectedVersion'}
+                required: {type: boolean}
+            example: {expect: 7}
+      responses:
+        '200':
+          description: Check `applied`.
+          content:
+            application/json:
+              schema:
+                anyOf:
+                  - {$ref: '#/components/schemas/KVResult'}
+                  - {$ref: '#/components/schemas/KVPreconditionFailed'}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /api/v1/locks:
+    post:
+      operationId: applyLocks
+      tags: [Documents]
+      summary: Acquire, renew, release or inspect locks and semaphores
+      description: The operations are independent of each other. Each renewal returns a new token.
+      security: [{token: [read-write]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [operations]
+              properties:
+                operations: {type: array, maxItems: 64, items: {$ref: '#/components/schemas/LockOperation'}}
+            example: {operations: [{op: acquire, name: report, owner: worker-1, ttlSeconds: 30}]}
+      responses:
+        '200':
+          description: One result per operation.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [results]
+                properties:
+                  results: {type: array, items: {$ref: '#/components/schemas/api.LockResult'}}
+        '400': {$ref: '#/components/responses/KVBadRequest'}
+        default: {$ref: '#/components/responses/KVError'}
+
+  /health:
+    get:
+      operationId: getHealth
+      tags: [Node]
+      summary: Check whether this node accepts requests
+      security: []
+      responses:
+        '200':
+          description: It does. `status` is `healthy` or `storage_full`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.HealthResponse'}
+        '503':
+          description: It does not. `status` is `settling`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.HealthResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /livez:
+    get:
+      operationId: getLiveness
+      tags: [Node]
+      summary: Check whether the process serves HTTP
+      security: []
+      responses:
+        '200':
+          description: It does, with or without a quorum.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.LivenessResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /status:
+    get:
+      operationId: getStatus
+      tags: [Node]
+      summary: Get the status of the sinks on this node
+      description: A tenant sees only its own sink.
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The status.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.StatusResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /metrics:
+    get:
+      operationId: getMetrics
+      tags: [Node]
+      summary: Get a few metrics as JSON
+      description: Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default.
+      security: [{operatorToken: [read-only]}]
+      responses:
+        '200':
+          description: The metrics.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.MetricsResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /metrics/prometheus:
+    get:
+      operationId: getPrometheusMetrics
+      tags: [Node]
+      summary: Get all metrics for Prometheus
+      description: Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default.
+      security: [{operatorToken: [read-only]}]
+      responses:
+        '200':
+          description: The text exposition format.
+          content:
+            text/plain:
+              schema: {type: string}
+        default: {$ref: '#/components/responses/Error'}
+
+  /:
+    get:
+      operationId: getRoot
+      tags: [Node]
+      summary: Get the name and version
+      security: []
+      responses:
+        '200':
+          description: One line.
+          content:
+            text/plain:
+              schema: {type: string}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/backup:
+    get:
+      operationId: getBackup
+      tags: [Node]
+      summary: Download a backup
+      description: It has every write that was acknowledged before the request.
+      security: [{operatorToken: [admin]}]
+      parameters:
+        - name: stale
+          in: query
+          description: Take what this node has applied, which needs no quorum.
+          schema: {type: boolean, default: false}
+      responses:
+        '200':
+          description: What `queen backup` saves. A body that is shorter than its Content-Length is incomplete.
+          content:
+            application/octet-stream:
+              schema: {type: string, format: binary}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/s3/resume:
+    post:
+      operationId: resumeLake
+      tags: [Node]
+      summary: Continue after the last window of a lake that is ahead of the broker
+      description: Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.ResumeRequest'}
+            example: {queue: orders, dryRun: true}
+      responses:
+        '200':
+          description: Check `error` of each queue.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.ResumeResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/raft/membership:
+    get:
+      operationId: getMembership
+      tags: [Membership]
+      summary: Get the members as this node knows them
+      security: [{operatorToken: [admin]}]
+      responses:
+        '200': {$ref: '#/components/responses/Membership'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/raft/membership/learners:
+    post:
+      operationId: addLearner
+      tags: [Membership]
+      summary: Add a node without a vote
+      security: [{operatorToken: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/timeoutMs'}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [id, raft, http]
+              properties:
+                id: {$ref: '#/components/schemas/NodeID'}
+                raft: {type: string, description: 'Its raft port as host:port.'}
+                http: {type: string, description: 'Its client port as host:port.'}
+            example: {id: 4, raft: '10.0.0.4:7400', http: '10.0.0.4:6632'}
+      responses:
+        '200': {$ref: '#/components/responses/Membership'}
+        '400': {$ref: '#/components/responses/MembershipRejected'}
+        '409': {$ref: '#/components/responses/MembershipRejected'}
+        '504': {$ref: '#/components/responses/MembershipTimeout'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/raft/membership/promote:
+    post:
+      operationId: promoteLearners
+      tags: [Membership]
+      summary: Give learners a vote
+      security: [{operatorToken: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/timeoutMs'}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [ids]
+              properties:
+                ids: {type: array, minItems: 1, items: {$ref: '#/components/schemas/NodeID'}}
+                force: {type: boolean, description: Also promote a learner that is behind.}
+            example: {ids: [4]}
+      responses:
+        '200': {$ref: '#/components/responses/Membership'}
+        '400': {$ref: '#/components/responses/MembershipRejected'}
+        '409': {$ref: '#/components/responses/MembershipRejected'}
+        '504': {$ref: '#/components/responses/MembershipTimeout'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/raft/membership/voters:
+    put:
+      operationId: setVoters
+      tags: [Membership]
+      summary: Set which members vote
+      security: [{operatorToken: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/timeoutMs'}
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [voters]
+              properties:
+                voters: {type: array, minItems: 1, items: {$ref: '#/components/schemas/NodeID'}}
+                force: {type: boolean, description: Also promote a learner that is behind.}
+            example: {voters: [1, 2, 3]}
+      responses:
+        '200': {$ref: '#/components/responses/Membership'}
+        '400': {$ref: '#/components/responses/MembershipRejected'}
+        '409': {$ref: '#/components/responses/MembershipRejected'}
+        '504': {$ref: '#/components/responses/MembershipTimeout'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/raft/membership/members/{id}:
+    parameters:
+      - name: id
+        in: path
+        required: true
+        schema: {$ref: '#/components/schemas/NodeID'}
+        example: 4
+    delete:
+      operationId: removeMember
+      tags: [Membership]
+      summary: Remove a member
+      security: [{operatorToken: [admin]}]
+      parameters:
+        - {$ref: '#/components/parameters/timeoutMs'}
+      responses:
+        '200': {$ref: '#/components/responses/Membership'}
+        '400': {$ref: '#/components/responses/MembershipRejected'}
+        '409': {$ref: '#/components/responses/MembershipRejected'}
+        '504': {$ref: '#/components/responses/MembershipTimeout'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/cp/provision:
+    servers: &proxyPort
+      - {url: 'http://localhost:6711', description: The proxy port}
+    post:
+      operationId: provision
+      tags: [Control plane]
+      summary: Create a tenant, a cluster and a key
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.ProvisionRequest'}
+            example: {tenant_slug: acme}
+      responses:
+        '201':
+          description: All three were created.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ProvisionResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/bootstrap:
+    servers: *proxyPort
+    post:
+      operationId: bootstrap
+      tags: [Control plane]
+      summary: Provision, unless the tenant and the cluster exist
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.ProvisionRequest'}
+            example: {tenant_slug: acme}
+      responses:
+        '200':
+          description: Both existed. There is no `key`.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ProvisionResponse'}
+        '201':
+          description: All three were created.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ProvisionResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/tenants:
+    servers: *proxyPort
+    get:
+      operationId: listTenants
+      tags: [Control plane]
+      summary: List tenants
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: All tenants.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.TenantList'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+    post:
+      operationId: createTenant
+      tags: [Control plane]
+      summary: Create a tenant
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.TenantRequest'}
+            example: {slug: globex, name: Globex}
+      responses:
+        '201':
+          description: The tenant.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.Tenant'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/tenants/{ref}:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: getTenant
+      tags: [Control plane]
+      summary: Get a tenant
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The tenant.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.Tenant'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+    delete:
+      operationId: deleteTenant
+      tags: [Control plane]
+      summary: Delete a purged tenant with its clusters and keys
+      security: [{controlPlaneToken: []}]
+      parameters:
+        - name: force
+          in: query
+          description: Purge it in the background, if it is not purged yet.
+          schema: {type: boolean, default: false}
+      responses:
+        '200':
+          description: It was deleted.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.DeleteResponse'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/tenants/{ref}/status:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    put:
+      operationId: setTenantStatus
+      tags: [Control plane]
+      summary: Set the status of a tenant
+      description: Any status but `push_blocked`.
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.StatusRequest'}
+            example: {status: active}
+      responses:
+        '200':
+          description: The tenant.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.Tenant'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/tenants/{ref}/purge:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    post:
+      operationId: purgeTenant
+      tags: [Control plane]
+      summary: Remove the data of a tenant whose status is deleting
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: Repeat the request until `done` is true.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.PurgeResponse'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters:
+    servers: *proxyPort
+    get:
+      operationId: listClusters
+      tags: [Control plane]
+      summary: List clusters
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: All clusters.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ClusterList'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+    post:
+      operationId: createCluster
+      tags: [Control plane]
+      summary: Create a cluster
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.ClusterRequest'}
+            example: {tenant_id: acme, slug: acme-staging}
+      responses:
+        '201':
+          description: The cluster.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ClusterInfo'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: getCluster
+      tags: [Control plane]
+      summary: Get a cluster
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The cluster.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ClusterInfo'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/status:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    put:
+      operationId: setClusterStatus
+      tags: [Control plane]
+      summary: Set the status of a cluster
+      description: Any status but `grace`.
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.StatusRequest'}
+            example: {status: active}
+      responses:
+        '200':
+          description: The cluster.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ClusterInfo'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/queues:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: listClusterQueues
+      tags: [Control plane]
+      summary: List the queues of a cluster
+      security: [{controlPlaneToken: []}]
+      parameters:
+        - {$ref: '#/components/parameters/stats'}
+      responses:
+        '200': {$ref: '#/components/responses/Queues'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/configure:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    post:
+      operationId: configureClusterQueue
+      tags: [Control plane]
+      summary: Create a queue of a cluster or change its options
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/ConfigureRequest'}
+            example: {queue: orders, options: {retentionEnabled: true, retentionSeconds: 604800}}
+      responses:
+        '200':
+          description: The queue with all its options.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.ConfigureResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/usage:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: getClusterUsage
+      tags: [Control plane]
+      summary: Get what a cluster stores
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The usage.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.Usage'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/keys:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: listKeys
+      tags: [Control plane]
+      summary: List the API keys of a cluster
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The keys, without their secrets.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.KeyList'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/clusters/{ref}/s3:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    get:
+      operationId: getSink
+      tags: [Control plane]
+      summary: Get the sink of a cluster
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The sink, without its secret key.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.SinkResponse'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+    put:
+      operationId: setSink
+      tags: [Control plane]
+      summary: Create or replace the sink of a cluster
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/SinkRequest'}
+            example:
+              endpoint: https://s3.eu-west-1.amazonaws.com
+              region: eu-west-1
+              bucket: acme-lake
+              accessKey: the-access-key
+              secretKey: the-secret-key
+              queues: '*'
+      responses:
+        '200':
+          description: The sink, without its secret key.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.SinkResponse'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+    delete:
+      operationId: deleteSink
+      tags: [Control plane]
+      summary: Remove the sink of a cluster
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: The cluster has no sink. Its bucket is unchanged.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.DeleteSinkResponse'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/keys:
+    servers: *proxyPort
+    post:
+      operationId: createKey
+      tags: [Control plane]
+      summary: Create an API key
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.KeyRequest'}
+            example: {cluster_id: acme, name: shop, scopes: [produce]}
+      responses:
+        '201':
+          description: The key. `api_key` cannot be shown again.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.CreatedKey'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/StateConflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+  /api/cp/keys/{ref}:
+    servers: *proxyPort
+    parameters:
+      - name: ref
+        in: path
+        required: true
+        description: The ID of the key.
+        schema: {type: string, format: uuid}
+        example: 01a0fc0e-7100-7000-8000-000000000009
+    delete:
+      operationId: deleteKey
+      tags: [Control plane]
+      summary: Delete an API key
+      security: [{controlPlaneToken: []}]
+      responses:
+        '200':
+          description: It was deleted.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.DeleteResponse'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
+components:
+  securitySchemes:
+    token:
+      type: http
+      scheme: bearer
+      description: >-
+        On the client port a JWT, if `JWT_ENABLED` is set; otherwise no token is needed there. On the proxy port an API
+        key. Each operation names its access level: `read-write` includes `read-only`, `write-only` and `consume`, and
+        `admin` includes all.
+    operatorToken:
+      type: http
+      scheme: bearer
+      bearerFormat: JWT
+      description: Like token, but only on the client port, and not on behalf of a tenant.
+    controlPlaneToken:
+      type: apiKey
+      in: header
+      name: X-Queen-Cp-Token
+      description: The value of `QUEEN_PROXY_CP_TOKEN`.
+
+  parameters:
+    queue:
+      name: queue
+      in: path
+      required: true
+      schema: {$ref: '#/components/schemas/Name'}
+      example: orders
+    partition:
+      name: partition
+      in: path
+      required: true
+      schema: {$ref: '#/components/schemas/Name'}
+      example: cust-1
+    group:
+      name: group
+      in: path
+      required: true
+      schema: {$ref: '#/components/schemas/Name'}
+      example: billing
+    key:
+      name: key
+      in: path
+      required: true
+      description: The rest of the path. Its slashes need not be encoded.
+      schema: {$ref: '#/components/schemas/Key'}
+      example: nightly
+    partitionId:
+      name: partitionId
+      in: path
+      required: true
+      description: As a pop returns it, or the UUID that the routes of queues show.
+      schema: {type: string}
+      example: '3'
+    transactionId:
+      name: transactionId
+      in: path
+      required: true
+      schema: {type: string}
+      example: o-1
+    ref:
+      name: ref
+      in: path
+      required: true
+      description: The slug or the ID.
+      schema: {type: string}
+      example: acme
+    consumerGroup:
+      name: consumerGroup
+      in: query
+      description: The default group starts with the oldest message.
+      schema: {type: string, default: __QUEUE_MODE__}
+    subscriptionMode:
+      name: subscriptionMode
+      in: query
+      description: Where a group starts, at its first pop. The last two are other names for the first two.
+      schema: {type: string, enum: [new, all, new-only, from_beginning], default: new}
+    subscriptionFrom:
+      name: subscriptionFrom
+      in: query
+      description: Where a group starts, at its first pop, instead of `subscriptionMode`.
+      schema: {anyOf: [{const: now}, {$ref: '#/components/schemas/Time'}]}
+    conflation:
+      name: conflation
+      in: query
+      description: At the first pop of a group, whether it gets only the newest message of each partition.
+      schema: {type: boolean, default: false}
+    batch:
+      name: batch
+      in: query
+      description: The most messages in total; 10000 at most.
+      schema: {type: integer, minimum: 1, default: 200}
+    partitions:
+      name: partitions
+      in: query
+      description: The most partitions; 64 at most.
+      schema: {type: integer, minimum: 0, default: 1}
+    autopilot:
+      name: autopilot
+      in: query
+      description: The broker chooses `partitions` unless it is given.
+      schema: {type: boolean, default: false}
+    wait:
+      name: wait
+      in: query
+      description: Wait for messages, until `timeout`.
+      schema: {type: boolean, default: false}
+    timeout:
+      name: timeout
+      in: query
+      description: In milliseconds; 60000 at most.
+      schema: {type: integer, minimum: 0, default: 30000}
+    leaseSeconds:
+      name: leaseSeconds
+      in: query
+      description: By default, `leaseTime` of the queue.
+      schema: {type: integer, minimum: 0}
+    autoAck:
+      name: autoAck
+      in: query
+      description: Complete the messages at once.
+      schema: {type: boolean, default: false}
+    commitOnDelivery:
+      name: commitOnDelivery
+      in: query
+      description: The same as `autoAck`.
+      schema: {type: boolean, default: false}
+    namespace:
+      name: namespace
+      in: query
+      description: Only queues of this namespace, which by default is their name up to the first dot.
+      schema: {type: string}
+    task:
+      name: task
+      in: query
+      description: Only queues of this task, which by default is the second part of their name.
+      schema: {type: string}
+    to:
+      name: to
+      in: query
+      description: Only before this time.
+      schema: {$ref: '#/components/schemas/Time'}
+    offset:
+      name: offset
+      in: query
+      description: How many to skip.
+      schema: {type: integer, minimum: 0, maximum: 100000, default: 0}
+    stats:
+      name: stats
+      in: query
+      description: Leave out options and message counts, which is faster.
+      schema: {type: string, enum: [lanes]}
+    deleteMetadata:
+      name: deleteMetadata
+      in: query
+      description: With false, the group stays and starts over.
+      schema: {type: boolean, default: true}
+    timeoutMs:
+      name: timeoutMs
+      in: query
+      description: How long to wait for the change.
+      schema: {type: integer, minimum: 1, maximum: 120000, default: 30000}
+    from:
+      name: from
+      in: query
+      description: Only at or after this time.
+      schema: {$ref: '#/components/schemas/Time'}
+    queueFilter:
+      name: queue
+      in: query
+      description: Only this queue.
+      schema: {type: string}
+    partitionFilter:
+      name: partition
+      in: query
+      description: Only this partition.
+      schema: {type: string}
+    groupFilter:
+      name: consumerGroup
+      in: query
+      description: Only this group.
+      schema: {type: string}
+
+  responses:
+    Messages:
+      description: The messages. A pop with conflation gets this response even if there are none.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/PopResponse'}
+    Acks:
+      description: One result per ack. Check `success` of each.
+      content:
+        application/json:
+          schema:
+            type: array
+            items: {$ref: '#/components/schemas/AckResult'}
+          example:
+            - {index: 0, transactionId: o-1, success: true, error: null, leaseReleased: true, dlq: false, noop: false}
+    Queues:
+      description: All queues; with `stats=lanes` in the second form.
+      content:
+        application/json:
+          schema:
+            anyOf:
+              - {$ref: '#/components/schemas/api.QueueListResponse'}
+              - {$ref: '#/components/schemas/api.QueueSummaryResponse'}
+    Membership:
+      description: The members.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.MembershipResponse'}
+    BadRequest:
+      description: The request is invalid.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.ErrorResponse'}
+          example: {error: 'bad body: bad number at byte 55', code: bad_body}
+    PopBadRequest:
+      description: A parameter is invalid.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.PopErrorResponse'}
+    KVBadRequest:
+      description: The request is invalid.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.KVErrorResponse'}
+    NotFound:
+      description: There is no such queue, partition, group or message.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.ErrorResponse'}
+    DeadLetterGone:
+      description: There is no such dead letter or partition.
+      content:
+        application/json:
+          schema:
+            anyOf:
+              - {$ref: '#/components/schemas/api.ReplayResponse'}
+              - {$ref: '#/components/schemas/api.ErrorResponse'}
+    Conflict:
+      description: >-
+        `limit_exceeded`, `encryption_required` or `backup_running`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.ErrorResponse'}
+    KVConflict:
+      description: >-
+        `limit_exceeded` or `encryption_required`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.KVErrorResponse'}
+    MembershipRejected:
+      description: The change is invalid (400) or not possible now (409).
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.MembershipErrorResponse'}
+    MembershipTimeout:
+      description: The change is not complete, and may still take effect.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.MembershipErrorResponse'}
+    Invalid:
+      description: The request is invalid. Unknown members are too.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+    Unknown:
+      description: >-
+        `tenant_unknown`, `cluster_unknown`, `key_unknown`, `s3_unset` or `s3_unavailable`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+          example: {error: 'no tenant has the slug or ID "acme"', code: tenant_unknown}
+    StateConflict:
+      description: >-
+        `conflict`, `deleting`, `not_deleting`, `not_purged`, `system_tenant` or `encryption_required`.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+    Error:
+      description: One of the errors that any operation can return.
+      headers:
+        Retry-After: {description: Seconds; with 429 and 503., schema: {type: integer}}
+      content:
+        application/json:
+          schema:
+            anyOf:
+              - {$ref: '#/components/schemas/api.ErrorResponse'}
+              - {$ref: '#/components/schemas/api.MembershipErrorResponse'}
+              - {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+          example: {error: 'this node is overloaded: try again', code: overloaded}
+        text/plain:
+          schema: {type: string, description: Only for a body above QUEEN_MAX_BODY_BYTES (413).}
+    KVError:
+      description: One of the errors that any operation can return. Except for denied requests, `error` has the code.
+      headers:
+        Retry-After: {description: Seconds; with 429 and 503., schema: {type: integer}}
+      content:
+        application/json:
+          schema:
+            anyOf:
+              - {$ref: '#/components/schemas/api.KVErrorResponse'}
+              - {$ref: '#/components/schemas/api.ErrorResponse'}
+              - {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+        text/plain:
+          schema: {type: string, description: Only for a body above QUEEN_MAX_BODY_BYTES (413).}
+    TransactionError:
+      description: One of the errors that any operation can return. Except for denied requests, `reason` has the code.
+      headers:
+        Retry-After: {description: Seconds; with 429 and 503., schema: {type: integer}}
+      content:
+        application/json:
+          schema:
+            anyOf:
+              - {$ref: '#/components/schemas/api.RollbackResponse'}
+              - {$ref: '#/components/schemas/api.ErrorResponse'}
+              - {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+        text/plain:
+          schema: {type: string, description: Only for a body above QUEEN_MAX_BODY_BYTES (413).}
+    ControlPlaneError:
+      description: One of the errors that any operation can return.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/controlplane.ErrorResponse'}
+
+  schemas:
+    Name:
+      description: >-
+        The name of a queue, partition or group. That of a queue and one of the others may have 411 bytes together.
+      type: string
+      minLength: 1
+      maxLength: 411
+    Namespace:
+      description: The namespace of a document.
+      type: string
+      pattern: '^[a-z0-9][a-z0-9._-]{0,63}$'
+    Key:
+      description: The key of a document or a timer. That of a document and its namespace may have 475 bytes together.
+      type: string
+      minLength: 1
+      maxLength: 512
+    Slug:
+      description: A DNS label that is not a UUID.
+      type: string
+      pattern: '^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$'
+    NodeID:
+      type: integer
+      minimum: 1
+    Payload:
+      description: Any JSON, nested up to 10,000 levels. It is returned as it was sent, byte for byte.
+    Timestamp:
+      description: UTC with microseconds, from the clock of the log.
+      type: string
+      format: date-time
+      examples: ['2026-10-02T10:00:01.000000Z']
+    Time:
+      description: Without a zone it is UTC. A date alone is accepted too.
+      type: string
+      format: date-time
+      examples: ['2026-10-02T10:00:00Z']
+    TimeOrMillis:
+      anyOf:
+        - {$ref: '#/components/schemas/Time'}
+        - {type: integer, format: int64, description: Milliseconds since the epoch.}
+    ExpectedVersion:
+      description: The version that the document must have, or 0 if it must not exist.
+      type: integer
+      minimum: 0
+    PushItem:
+      type: object
+      required: [queue, payload]
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        partition: {$ref: '#/components/schemas/Name', default: Default}
+        payload: {$ref: '#/components/schemas/Payload'}
+        transactionId:
+          type: string
+          description: >-
+            Within dedupWindowSeconds of the queue, a record with the same id in the same partition is stored only
+            once. By default, the message id.
+        traceId: {type: string, format: uuid}
+    PushResult:
+      type: object
+      required: [index, message_id, transaction_id, queueName, status, offset]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        message_id: {type: string, format: uuid}
+        transaction_id: {type: string}
+        queueName: {type: string}
+        status: {type: string, enum: [queued, duplicate]}
+        offset: {type: integer, format: int64, minimum: 0, description: 'For a duplicate, that of the first.'}
+    FetchEntry:
+      type: object
+      required: [queue]
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        partition: {$ref: '#/components/schemas/Name', default: Default}
+        offset: {type: integer, format: int64, minimum: 0, default: 0}
+        maxBytes:
+          type: integer
+          default: 1048576
+          description: Limits the payloads; 8 MiB at most. The first record is returned whatever its size.
+    FetchResult:
+      type: object
+      required: [queue, partition, records, highWatermark, logStartOffset]
+      properties:
+        queue: {type: string}
+        partition: {type: string}
+        records: {type: array, items: {$ref: '#/components/schemas/Record'}}
+        highWatermark: {type: integer, format: int64, minimum: 0, description: The offset of the next record.}
+        logStartOffset: {type: integer, format: int64, minimum: 0, description: The oldest stored offset.}
+        error: {type: string, enum: [OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION]}
+    Record:
+      type: object
+      required: [offset, transactionId, payload, ts]
+      properties:
+        offset: {type: integer, format: int64, minimum: 0}
+        transactionId: {type: string}
+        payload: {$ref: '#/components/schemas/Payload'}
+        ts: {$ref: '#/components/schemas/Timestamp'}
+    OffsetEntry:
+      type: object
+      required: [queue, timestamp]
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        partition: {$ref: '#/components/schemas/Name', default: Default}
+        timestamp: {$ref: '#/components/schemas/TimeOrMillis'}
+    OffsetResult:
+      description: >-
+        `offset` and `ts` are null for a time after the last record.
+      type: object
+      required: [queue, partition, offset, ts, highWatermark, logStartOffset]
+      properties:
+        queue: {type: string}
+        partition: {type: string}
+        offset: {type: [integer, 'null'], format: int64}
+        ts: {type: [string, 'null'], format: date-time}
+        highWatermark: {type: integer, format: int64, minimum: 0, description: The offset of the next record.}
+        logStartOffset: {type: integer, format: int64, minimum: 0, description: The oldest stored offset.}
+        error: {type: string, enum: [UNKNOWN_TOPIC_OR_PARTITION]}
+    ChangedEntry:
+      type: object
+      required: [queue]
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        since: {$ref: '#/components/schemas/Time'}
+        after: {type: [string, 'null'], description: '`next` of the previous page.'}
+        limit: {type: integer, default: 1000, description: 1000 at most.}
+    ChangedResult:
+      type: object
+      required: [queue]
+      properties:
+        queue: {type: string}
+        partitions: {type: array, items: {$ref: '#/components/schemas/ChangedPartition'}}
+        next: {type: [string, 'null'], description: Null on the last page.}
+        error: {type: string, enum: [UNKNOWN_TOPIC_OR_PARTITION, BAD_CURSOR]}
+      oneOf: [{required: [partitions, next]}, {required: [error]}]
+    ChangedPartition:
+      type: object
+      required: [name, id, lastOffset, logStart, lastWriteAt]
+      properties:
+        name: {type: string}
+        id: {type: string, format: uuid}
+        lastOffset: {type: integer, format: int64}
+        logStart: {type: integer, format: int64, minimum: 0}
+        lastWriteAt: {$ref: '#/components/schemas/Timestamp'}
+    ConfigureRequest:
+      type: object
+      required: [queue]
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        mode:
+          type: string
+          enum: [merge, replace]
+          default: merge
+          description: Whether options that are left out keep their values or get their defaults.
+        namespace: {type: [string, 'null']}
+        task: {type: [string, 'null']}
+        options: {$ref: '#/components/schemas/QueueOptionsUpdate'}
+    PopResponse:
+      description: >-
+        `partition` and `partitionId` are those of the first message.
+      type: object
+      required: [success, queue, partition, partitionId, leaseId, consumerGroup, messages, partitionsClaimed]
+      properties:
+        success: {const: true}
+        queue: {type: string}
+        partition: {type: string}
+        partitionId: {type: string}
+        leaseId: {type: string, description: Empty with autoAck.}
+        consumerGroup: {type: string}
+        messages: {type: array, items: {$ref: '#/components/schemas/Message'}}
+        partitionsClaimed: {type: integer, format: int64, minimum: 0}
+        conflation: {const: true, description: The group conflates.}
+        conflationConflict: {const: true, description: The group does not do what the pop asked for.}
+        autopilot:
+          type: object
+          required: [partitions, batch]
+          properties:
+            partitions: {type: integer}
+            batch: {type: integer}
+    Message:
+      type: object
+      required: [id, transactionId, traceId, data, producerSub, createdAt, queue, partition, partitionId, leaseId,
+        consumerGroup, deliveryAttempt, offset]
+      properties:
+        id: {type: string, format: uuid}
+        transactionId: {type: string}
+        traceId: {type: [string, 'null'], format: uuid}
+        data: {$ref: '#/components/schemas/Payload'}
+        producerSub: {type: [string, 'null'], description: The subject of the token that pushed it.}
+        createdAt: {$ref: '#/components/schemas/Timestamp'}
+        queue: {type: string}
+        partition: {type: string}
+        partitionId: {type: string}
+        leaseId: {type: string, description: Empty with autoAck.}
+        consumerGroup: {type: string}
+        deliveryAttempt: {type: integer, minimum: 1}
+        offset: {type: integer, format: int64, minimum: 0}
+    Ack:
+      type: object
+      required: [transactionId, partitionId]
+      properties:
+        transactionId: {type: string, minLength: 1}
+        partitionId: {type: string}
+        leaseId: {type: string}
+        consumerGroup: {type: string, default: __QUEUE_MODE__}
+        status: {type: string, enum: [completed, failed, retry, dlq], default: completed}
+        error: {type: string, description: 'Stored with a dead letter, up to 4096 bytes.'}
+    AckResult:
+      type: object
+      required: [index, transactionId, success, error, leaseReleased, dlq, noop]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        transactionId: {type: string}
+        success: {type: boolean}
+        error: {type: [string, 'null']}
+        leaseReleased: {type: boolean}
+        dlq: {type: boolean, description: It became a dead letter.}
+        noop: {type: boolean, description: It was already acknowledged.}
+    PushOperation:
+      type: object
+      required: [type, items]
+      properties:
+        type: {const: push}
+        items: {type: array, items: {$ref: '#/components/schemas/PushItem'}}
+    AckOperation:
+      type: object
+      required: [type, transactionId, partitionId]
+      properties:
+        type: {const: ack}
+        transactionId: {type: string, minLength: 1}
+        partitionId: {type: string}
+        leaseId: {type: string}
+        consumerGroup: {type: string, default: __QUEUE_MODE__}
+        status: {type: string, enum: [completed, failed, retry, dlq], default: completed}
+        error: {type: string, description: 'Stored with a dead letter, up to 4096 bytes.'}
+    TransactionResponse:
+      type: object
+      required: [transactionId, success, results]
+      properties:
+        transactionId: {type: string, format: uuid}
+        success: {const: true}
+        results:
+          type: array
+          description: Acks and pushed items, then KV operations, then timers.
+          items:
+            anyOf:
+              - {$ref: '#/components/schemas/TransactionPushResult'}
+              - {$ref: '#/components/schemas/TransactionAckResult'}
+              - {$ref: '#/components/schemas/TransactionKVResult'}
+              - {$ref: '#/components/schemas/TransactionTimerResult'}
+    TransactionPushResult:
+      type: object
+      required: [index, type, success, transactionId, messageId, queueName]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        type: {const: push}
+        success: {const: true}
+        transactionId: {type: string}
+        messageId: {type: string, format: uuid}
+        queueName: {type: string}
+        duplicate: {const: true}
+    TransactionAckResult:
+      type: object
+      required: [index, type, success, transactionId, error, dlq]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        type: {const: ack}
+        success: {const: true}
+        transactionId: {type: string}
+        error: {type: 'null'}
+        dlq: {type: boolean}
+    TransactionKVResult:
+      allOf: [{$ref: '#/components/schemas/KVResult'}]
+      type: object
+      required: [type, opIndex]
+      properties:
+        type: {const: kv}
+        opIndex: {type: integer, format: int64, minimum: 0}
+    TransactionTimerResult:
+      allOf: [{$ref: '#/components/schemas/api.TimerResult'}]
+      type: object
+      required: [index, type]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        type: {const: timer}
+    SeekRequest:
+      description: One of the two. No body or an empty object means the end.
+      type: object
+      properties:
+        timestamp: {$ref: '#/components/schemas/TimeOrMillis'}
+        toEnd: {type: boolean}
+    ReplayRequest:
+      description: Where to push it. By default, where it was.
+      type: object
+      properties:
+        queue: {$ref: '#/components/schemas/Name'}
+        partition: {$ref: '#/components/schemas/Name'}
+    TimerOperation:
+      type: object
+      required: [op, queue, timerKey]
+      properties:
+        op: {type: string, enum: [schedule, reschedule, cancel]}
+        queue: {$ref: '#/components/schemas/Name'}
+        timerKey: {$ref: '#/components/schemas/Key'}
+        partition: {$ref: '#/components/schemas/Name', default: Default}
+        txn: {type: string, maxLength: 512, description: The transaction id of its message.}
+        delayMs: {type: integer, format: int64, description: At most a hundred years.}
+        payload: {type: string, format: byte, description: Base64 of up to 1 MiB of JSON.}
+        payloadZstd: {type: boolean, description: The JSON is compressed with zstd.}
+      anyOf: [{required: [delayMs, payload]}, {properties: {op: {const: cancel}}}]
+    KVOperation:
+      description: >-
+        `put`, `putIfAbsent` and `incr` need either `ttlSeconds` or `forever`.
+      type: object
+      required: [op, ns]
+      properties:
+        op: {type: string, enum: [get, getMany, getPrefix, put, putIfAbsent, incr, delete, check]}
+        ns: {$ref: '#/components/schemas/Namespace'}
+        key: {$ref: '#/components/schemas/Key'}
+        keys: {type: array, maxItems: 1024, items: {$ref: '#/components/schemas/Key'}}
+        prefix: {type: string, minLength: 1}
+        after: {type: string, description: 'For getPrefix: `nextAfter` of the previous page.'}
+        limit: {type: integer, default: 100, description: For getPrefix; 1000 at most.}
+        keysOnly: {type: boolean, description: For getPrefix.}
+        value: {description: Any JSON of up to 64 KiB.}
+        ttlSeconds: {type: integer, minimum: 1, maximum: 3162240000, description: Either this or forever.}
+        forever: {type: boolean}
+        delta: {type: integer, format: int64}
+        min: {type: integer, format: int64, description: For incr.}
+        max: {type: integer, format: int64, description: For incr.}
+        expect: {$ref: '#/components/schemas/ExpectedVersion'}
+        required: {type: boolean, description: 'If this operation is not applied, no other is.'}
+      anyOf:
+        - {properties: {op: {enum: [get, delete]}}, required: [key]}
+        - {properties: {op: {const: check}}, required: [key, expect]}
+        - {properties: {op: {const: getMany}}, required: [keys]}
+        - {properties: {op: {const: getPrefix}}, required: [prefix]}
+        - {properties: {op: {enum: [put, putIfAbsent]}}, required: [key, value]}
+        - {properties: {op: {const: incr}}, required: [key, delta]}
+    KVResults:
+      type: object
+      required: [results]
+      properties:
+        results: {type: array, items: {$ref: '#/components/schemas/KVResult'}}
+    KVResult:
+      description: An operation that was not applied has a `reason`, and the current `value` and `version`.
+      type: object
+      required: [index, op]
+      properties:
+        index: {type: integer, format: int64, minimum: 0}
+        op: {type: string, enum: [get, getMany, getPrefix, put, putIfAbsent, incr, delete, check]}
+        found: {type: boolean}
+        applied: {type: boolean}
+        reason: {$ref: '#/components/schemas/KVReason'}
+        key: {type: string}
+        value: {}
+        version: {type: integer, minimum: 0}
+        expiresAt: {type: [string, 'null'], format: date-time}
+        updatedAt: {type: string, format: date-time}
+        rows: {type: array, items: {$ref: '#/components/schemas/Document'}}
+        missing: {type: array, items: {type: string}}
+        truncated: {type: boolean}
+        nextAfter: {type: [string, 'null']}
+      anyOf:
+        - {properties: {op: {const: get}, found: {const: false}}, required: [found, key]}
+        - {properties: {op: {const: get}}, required: [found, key, value, version, expiresAt, updatedAt]}
+        - {properties: {op: {const: getMany}}, required: [rows, missing, truncated]}
+        - {properties: {op: {const: getPrefix}}, required: [rows, truncated, nextAfter]}
+        - {properties: {op: {enum: [put, putIfAbsent, incr, delete, check]}}, required: [applied, key, value, version]}
+    Document:
+      description: With `keysOnly`, it has no `value`.
+      type: object
+      required: [key, version, expiresAt, updatedAt]
+      properties:
+        key: {type: string}
+        value: {}
+        version: {type: integer, minimum: 0}
+        expiresAt: {type: [string, 'null'], format: date-time}
+        updatedAt: {type: string, format: date-time}
+    KVReason:
+      description: >-
+        Why an operation was not applied. The last two are for the bounds of `incr`, and a value that is no integer.
+      type: string
+      enum: [exists, absent, version, limit, type]
+    KVPreconditionFailed:
+      type: object
+      required: [ok, reason, failedIndex, kvReason, version, value]
+      properties:
+        ok: {const: false}
+        reason: {const: kv_precondition}
+        failedIndex: {type: integer, format: int64, minimum: 0}
+        kvReason: {$ref: '#/components/schemas/KVReason'}
+        version: {type: integer, minimum: 0}
+        value: {}
+    LockOperation:
+      type: object
+      required: [op, name]
+      properties:
+        op: {type: string, enum: [acquire, renew, release, get]}
+        name: {type: string, maxLength: 256, pattern: '^[^#\x00-\x1f\x7f-\x9f]+$'}
+        owner: {type: string, maxLength: 256, description: 'With it, a call can be repeated.'}
+        ttlSeconds: {type: integer, minimum: 1, maximum: 3162240000}
+        limit: {type: integer, minimum: 1, maximum: 1024, default: 1, description: The slots of a semaphore.}
+        slot: {type: integer, minimum: 0, maximum: 1023, default: 0}
+        token: {type: integer, format: int64, minimum: 1}
+      anyOf:
+        - {properties: {op: {const: acquire}}, required: [ttlSeconds]}
+        - {properties: {op: {const: renew}}, required: [ttlSeconds, token]}
+        - {properties: {op: {const: release}}, required: [token]}
+        - {properties: {op: {const: get}}}
+
+    # `make generate` derives the rest from the Go types (internal/openapi). Do not edit it.
+    QueueOptions:
+      type: object
+      required:
+        - completedRetentionSeconds
+        - deadLetterQueue
+        - dedupWindowSeconds
+        - delayedProcessing
+        - dlqAfterMaxRetries
+        - encryptionEnabled
+        - leaseTime
+        - maxSize
+        - maxWaitTimeSeconds
+        - minPopWaitTime
+        - namespace
+        - priority
+        - retentionEnabled
+        - retentionSeconds
+        - retentionSinkHold
+        - retentionSinkHoldMaxSeconds
+        - retryDelay
+        - retryLimit
+        - task
+        - ttl
+        - windowBuffer
+      properties:
+        completedRetentionSeconds: {type: integer, format: int64, default: 0}
+        deadLetterQueue: {type: boolean, default: true}
+        dedupWindowSeconds: {type: integer, format: int64, minimum: 0, default: 3600}
+        delayedProcessing: {type: integer, format: int64, default: 0}
+        dlqAfterMaxRetries: {type: boolean, default: true}
+        encryptionEnabled: {type: boolean, default: false}
+        leaseTime: {type: integer, format: int64, default: 300}
+        maxSize:
+          description: Stored, but has no effect.
+          type: integer
+          format: int64
+          default: 0
+        maxWaitTimeSeconds: {type: integer, format: int64, default: 0}
+        minPopWaitTime:
+          description: Stored, but has no effect.
+          type: integer
+          format: int64
+          minimum: 0
+          maximum: 60000
+          default: 0
+        namespace: {type: string}
+        priority:
+          description: Stored, but has no effect.
+          type: integer
+          format: int64
+          default: 0
+        retentionEnabled: {type: boolean, default: false}
+        retentionSeconds: {type: integer, format: int64, default: 0}
+        retentionSinkHold: {type: string, default: ""}
+        retentionSinkHoldMaxSeconds: {type: integer, format: int64, minimum: 60, maximum: 31536000, default: 604800}
+        retryDelay:
+          description: Stored, but has no effect.
+          type: integer
+          format: int64
+          default: 1000
+        retryLimit: {type: integer, format: int64, default: 3}
+        task: {type: string}
+        ttl:
+          description: Stored, but has no effect.
+          type: integer
+          format: int64
+          default: 3600
+        windowBuffer: {type: integer, format: int64, default: 0}
+    QueueOptionsUpdate:
+      description: Null resets an option to its default.
+      type: object
+      properties:
+        completedRetentionSeconds: {type: [integer, "null"], format: int64, default: 0}
+        deadLetterQueue: {type: [boolean, "null"], default: true}
+        dedupWindowSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 3600}
+        delayedProcessing: {type: [integer, "null"], format: int64, default: 0}
+        dlqAfterMaxRetries: {type: [boolean, "null"], default: true}
+        encryptionEnabled: {type: [boolean, "null"], default: false}
+        leaseTime: {type: [integer, "null"], format: int64, default: 300}
+        maxSize:
+          description: Stored, but has no effect.
+          type: [integer, "null"]
+          format: int64
+          default: 0
+        maxWaitTimeSeconds: {type: [integer, "null"], format: int64, default: 0}
+        minPopWaitTime:
+          description: Stored, but has no effect.
+          type: [integer, "null"]
+          format: int64
+          minimum: 0
+          maximum: 60000
+          default: 0
+        namespace: {type: [string, "null"]}
+        priority:
+          description: Stored, but has no effect.
+          type: [integer, "null"]
+          format: int64
+          default: 0
+        retentionEnabled: {type: [boolean, "null"], default: false}
+        retentionSeconds: {type: [integer, "null"], format: int64, default: 0}
+        retentionSinkHold: {type: [string, "null"], default: ""}
+        retentionSinkHoldMaxSeconds:
+          type: [integer, "null"]
+          format: int64
+          minimum: 60
+          maximum: 31536000
+          default: 604800
+        retryDelay:
+          description: Stored, but has no effect.
+          type: [integer, "null"]
+          format: int64
+          default: 1000
+        retryLimit: {type: [integer, "null"], format: int64, default: 3}
+        task: {type: [string, "null"]}
+        ttl:
+          description: Stored, but has no effect.
+          type: [integer, "null"]
+          format: int64
+          default: 3600
+        windowBuffer: {type: [integer, "null"], format: int64, default: 0}
+    SinkRequest:
+      description: The per-sink settings. Each may also be a string, as in the environment, or null.
+      type: object
+      properties:
+        accessKey: {description: As QUEEN_S3_ACCESS_KEY., type: [string, "null"]}
+        align: {description: As QUEEN_S3_ALIGN. The default is "hour"., type: [string, "null"]}
+        bucket: {description: As QUEEN_S3_BUCKET., type: [string, "null"]}
+        compression:
+          description: As QUEEN_S3_COMPRESSION. The default is "zstd".
+          type: [string, "null"]
+        compressionLevel:
+          description: As QUEEN_S3_COMPRESSION_LEVEL. The default is "0".
+          type: [integer, string, "null"]
+        enabled: {type: boolean, default: true}
+        endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
+        format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
+        maxWindowMs:
+          description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
+          type: [integer, string, "null"]
+        parquetCodec:
+          description: As QUEEN_S3_PARQUET_CODEC. The default is "zstd".
+          type: [string, "null"]
+        pathStyle:
+          description: As QUEEN_S3_PATH_STYLE. The default is "false".
+          type: [boolean, string, "null"]
+        prefix: {description: As QUEEN_S3_PREFIX. The default is "queen"., type: [string, "null"]}
+        queues:
+          description: As QUEEN_S3_QUEUES.
+          type: [array, string, "null"]
+          items: {type: string}
+        region: {description: As QUEEN_S3_REGION., type: [string, "null"]}
+        secretKey: {description: Leave it out to keep the stored one., type: string}
+        sink: {description: As QUEEN_S3_SINK. The default is "default"., type: [string, "null"]}
+        sse: {description: As QUEEN_S3_SSE., type: [string, "null"]}
+        sseKmsKeyId: {description: As QUEEN_S3_SSE_KMS_KEY_ID., type: [string, "null"]}
+        start: {description: As QUEEN_S3_START. The default is "latest"., type: [string, "null"]}
+        targetMb:
+          description: As QUEEN_S3_TARGET_MB. The default is "128".
+          type: [integer, string, "null"]
+    SinkSettings:
+      description: The per-sink settings. Each may also be a string, as in the environment, or null.
+      type: object
+      properties:
+        accessKey: {description: As QUEEN_S3_ACCESS_KEY., type: [string, "null"]}
+        align: {description: As QUEEN_S3_ALIGN. The default is "hour"., type: [string, "null"]}
+        bucket: {description: As QUEEN_S3_BUCKET., type: [string, "null"]}
+        compression:
+          description: As QUEEN_S3_COMPRESSION. The default is "zstd".
+          type: [string, "null"]
+        compressionLevel:
+          description: As QUEEN_S3_COMPRESSION_LEVEL. The default is "0".
+          type: [integer, string, "null"]
+        endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
+        format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
+        maxWindowMs:
+          description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
+          type: [integer, string, "null"]
+        parquetCodec:
+          description: As QUEEN_S3_PARQUET_CODEC. The default is "zstd".
+          type: [string, "null"]
+        pathStyle:
+          description: As QUEEN_S3_PATH_STYLE. The default is "false".
+          type: [boolean, string, "null"]
+        prefix: {description: As QUEEN_S3_PREFIX. The default is "queen"., type: [string, "null"]}
+        queues:
+          description: As QUEEN_S3_QUEUES.
+          type: [array, string, "null"]
+          items: {type: string}
+        region: {description: As QUEEN_S3_REGION., type: [string, "null"]}
+        sink: {description: As QUEEN_S3_SINK. The default is "default"., type: [string, "null"]}
+        sse: {description: As QUEEN_S3_SSE., type: [string, "null"]}
+        sseKmsKeyId: {description: As QUEEN_S3_SSE_KMS_KEY_ID., type: [string, "null"]}
+        start: {description: As QUEEN_S3_START. The default is "latest"., type: [string, "null"]}
+        targetMb:
+          description: As QUEEN_S3_TARGET_MB. The default is "128".
+          type: [integer, string, "null"]
+    api.ApplyStatus:
+      description: ApplyStatus reports whether the state machine has failed.
+      type: object
+      required: [failure, skipped]
+      properties:
+        failure: {type: [string, "null"]}
+        skipped:
+          description: 'always empty: a node stops rather than skip an entry'
+          type: array
+          items: {type: integer, minimum: 0}
+    api.Backlog:
+      description: Backlog is the oldest message of a queue that some group has not completed. completedRetentionSeconds removes nothing from then on.
+      type: object
+      required: [group, partition, since]
+      properties: {group: {type: string}, partition: {type: string}, since: {type: string}}
+    api.CPUUsage:
+      description: CPUUsage is the CPU time of the process, in microseconds.
+      type: object
+      required: [user, system]
+      properties: {system: {type: integer, format: int64}, user: {type: integer, format: int64}}
+    api.Code:
+      description: Code identifies an error; clients branch on it.
+      type: string
+      enum:
+        - bad_body
+        - bad_request
+        - name_too_long
+        - payload_too_large
+        - body_too_large
+        - body_timeout
+        - unsupported_encoding
+        - overloaded
+        - limit_exceeded
+        - unauthorized
+        - forbidden
+        - reserved_tenant
+        - push_blocked
+        - no_such_route
+        - not_found
+        - method_not_allowed
+        - read_only_namespace
+        - kv_bad_request
+        - kv_unavailable
+        - kv_error
+        - no_leader
+        - timeout
+        - outcome_unknown
+        - cluster_version
+        - storage_full
+        - encryption_required
+        - backup_running
+        - internal
+    api.ConfigureResponse:
+      description: ConfigureResponse is the body of POST /api/v1/configure.
+      type: object
+      required: [configured, queueId, partitionId, queue, namespace, task, storage, options]
+      properties:
+        configured: {type: boolean}
+        namespace: {type: string}
+        options: {$ref: '#/components/schemas/QueueOptions'}
+        partitionId: {description: always null, type: [string, "null"]}
+        queue: {type: string}
+        queueId: {type: string}
+        storage: {type: string}
+        task: {type: string}
+    api.Counter:
+      description: Counter is a total since startup and its average per second.
+      type: object
+      required: [total, rate]
+      properties: {rate: {type: number}, total: {type: integer, format: int64}}
+    api.CursorStats:
+      description: CursorStats is the progress of a partition's consumers.
+      type: object
+      required: [totalConsumed, batchesConsumed]
+      properties:
+        batchesConsumed: {type: integer, format: int64}
+        totalConsumed: {type: integer, format: int64}
+    api.DeadLetterInfo:
+      description: DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
+      type: object
+      required:
+        - id
+        - queue
+        - partition
+        - partitionId
+        - createdAt
+        - consumerGroup
+        - offset
+        - messageId
+        - transactionId
+        - errorMessage
+        - retryCount
+        - failedAt
+        - data
+        - payload
+      properties:
+        consumerGroup: {type: string}
+        createdAt: {description: same as FailedAt, type: string}
+        data: {$ref: '#/components/schemas/Payload'}
+        errorMessage: {type: string}
+        failedAt: {type: string}
+        id: {type: string}
+        messageId: {type: string}
+        offset: {type: integer, format: int64}
+        partition: {type: string}
+        partitionId: {type: string}
+        payload: {$ref: '#/components/schemas/Payload'}
+        queue: {type: string}
+        retryCount: {type: integer}
+        transactionId: {type: string}
+    api.DeleteGroupResponse:
+      description: DeleteGroupResponse is the body of the routes that delete a group.
+      type: object
+      required: [success, consumerGroup, queueName, deletedPartitions, metadataDeleted, queues]
+      properties:
+        consumerGroup: {type: string}
+        deletedPartitions: {type: integer}
+        metadataDeleted: {type: boolean}
+        queueName: {type: [string, "null"]}
+        queues:
+          description: empty if there was no such group
+          type: array
+          items: {type: string}
+        success: {type: boolean}
+    api.DeleteLettersResponse:
+      description: DeleteLettersResponse is the body of the routes that delete dead letters.
+      type: object
+      required: [success, queue, consumerGroup, deleted]
+      properties:
+        consumerGroup: {type: [string, "null"]}
+        deleted: {type: integer}
+        queue: {type: string}
+        success: {type: boolean}
+    api.DeleteQueueResponse:
+      description: DeleteQueueResponse is the body of DELETE /api/v1/resources/queues/:queue.
+      type: object
+      required: [deleted, existed, queue]
+      properties:
+        deleted: {type: boolean}
+        existed: {type: boolean}
+        message: {type: string}
+        queue: {type: string}
+    api.DepthResponse:
+      description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not completed; they include those that are processing (leased) or ready (to be claimed now).
+      type: object
+      required:
+        - queue
+        - group
+        - partitions
+        - pending
+        - processing
+        - ready
+        - partitionsPending
+        - partitionsReady
+        - conflation
+        - effectivePending
+        - effectiveReady
+        - oldestUncompleted
+      properties:
+        conflation: {type: boolean}
+        effectivePending: {description: 'with conflation, one per partition', type: integer, format: int64}
+        effectiveReady: {type: integer, format: int64}
+        group: {description: null if the queue has none, type: [string, "null"]}
+        oldestUncompleted: {anyOf: [{$ref: '#/components/schemas/api.Backlog'}, {type: "null"}]}
+        partitions: {type: array, items: {$ref: '#/components/schemas/api.PartitionDepth'}}
+        partitionsPending: {type: integer}
+        partitionsReady: {type: integer}
+        pending: {type: integer, format: int64}
+        processing: {type: integer, format: int64}
+        queue: {type: string}
+        ready: {type: integer, format: int64}
+    api.ErrorResponse:
+      description: ErrorResponse is the error body of most routes. Some omit the code; see Routes.
+      type: object
+      required: [error]
+      properties: {code: {$ref: '#/components/schemas/api.Code'}, error: {type: string}}
+    api.ExtendResponse:
+      description: ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and null without success.
+      type: object
+      required: [leaseId, success, renewed, newExpiresAt, expiresAt, lease_expires_at]
+      properties:
+        expiresAt: {type: [string, "null"]}
+        lease_expires_at: {type: [string, "null"]}
+        leaseId: {type: string}
+        newExpiresAt: {type: [string, "null"]}
+        renewed: {description: partitions, type: integer}
+        success: {type: boolean}
+    api.GroupDetail:
+      description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
+      type: object
+      required: [conflation, partitions]
+      properties:
+        conflation: {type: boolean}
+        partitions: {type: array, items: {$ref: '#/components/schemas/api.GroupPartition'}}
+    api.GroupInfo:
+      description: 'GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.'
+      type: object
+      required:
+        - name
+        - topics
+        - queueName
+        - members
+        - partitionCursors
+        - partitionsWithLag
+        - totalLag
+        - maxTimeLag
+        - state
+        - subscriptionMode
+        - subscriptionTimestamp
+        - subscriptionCreatedAt
+        - conflation
+      properties:
+        conflation: {type: boolean}
+        maxTimeLag: {description: 'age of the oldest of them, in seconds', type: integer, format: int64}
+        members: {description: live leases, type: integer}
+        name: {type: string}
+        partitionCursors: {type: integer}
+        partitionsWithLag: {type: integer}
+        queueName: {type: string}
+        state: {description: Stable or Lagging, type: string}
+        subscriptionCreatedAt: {type: string}
+        subscriptionMode: {type: string}
+        subscriptionTimestamp: {type: [string, "null"]}
+        topics: {description: only QueueName, type: array, items: {type: string}}
+        totalLag: {description: messages that are not completed, type: integer, format: int64}
+    api.GroupPartition:
+      description: GroupPartition is the position of a group in a partition.
+      type: object
+      required:
+        - partition
+        - workerId
+        - lastConsumedAt
+        - totalConsumed
+        - offsetLag
+        - timeLagSeconds
+        - leaseActive
+      properties:
+        lastConsumedAt: {description: always null, type: [string, "null"]}
+        leaseActive: {type: boolean}
+        offsetLag: {type: integer, format: int64}
+        partition: {type: string}
+        timeLagSeconds: {type: integer, format: int64}
+        totalConsumed: {description: the next offset, type: integer, format: int64}
+        workerId: {description: always null, type: [string, "null"]}
+    api.HealthResponse:
+      description: HealthResponse is the body of GET /health.
+      type: object
+      required: [status, engine, version, raft]
+      properties:
+        engine: {type: string}
+        raft: {$ref: '#/components/schemas/api.RaftStatus'}
+        status: {description: '"healthy", "storage_full" or "settling"', type: string}
+        version: {type: string}
+    api.KVErrorResponse:
+      description: KVErrorResponse is the error body of the routes of KV, timers and locks.
+      type: object
+      required: [error, reason, detail]
+      properties:
+        detail: {type: string}
+        error: {type: string}
+        reason: {description: a more specific code, type: string}
+    api.LaggingPartition:
+      description: LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
+      type: object
+      required:
+        - consumer_group
+        - queue_name
+        - partition_name
+        - partition_id
+        - offset_lag
+        - time_lag_seconds
+        - oldest_unconsumed_at
+      properties:
+        consumer_group: {type: string}
+        offset_lag: {type: integer, format: int64}
+        oldest_unconsumed_at: {type: string}
+        partition_id: {type: string}
+        partition_name: {type: string}
+        queue_name: {type: string}
+        time_lag_seconds: {type: integer, format: int64}
+    api.LivenessResponse:
+      description: LivenessResponse is the body of GET /livez.
+      type: object
+      required: [status]
+      properties: {status: {description: always "alive", type: string}}
+    api.LockGuard:
+      description: LockGuard is a KV operation that fails its batch or transaction unless the permit is current.
+      type: object
+      required: [op, ns, key, expect, required]
+      properties:
+        expect: {type: integer, minimum: 0}
+        key: {type: string}
+        ns: {type: string}
+        op: {type: string}
+        required: {type: boolean}
+    api.LockHolder:
+      description: LockHolder describes a permit that is held.
+      type: object
+      required: [slot, owner, token, since, expiresAt, renewedAt]
+      properties:
+        expiresAt: {type: [string, "null"]}
+        owner: {type: [string, "null"]}
+        renewedAt: {type: string}
+        since: {type: string}
+        slot: {type: integer, format: int64}
+        token: {type: integer, minimum: 0}
+    api.LockResult:
+      description: LockResult is the result of one operation on a lock. Of the four flags, it has the one for its operation.
+      type: object
+      required: [index, op, name]
+      properties:
+        acquired: {type: boolean}
+        already: {description: the owner had it before this call, type: boolean}
+        guard: {$ref: '#/components/schemas/api.LockGuard'}
+        held: {type: boolean}
+        holders: {type: array, items: {$ref: '#/components/schemas/api.LockHolder'}}
+        index: {type: integer}
+        name: {type: string}
+        op: {type: string}
+        owner: {type: [string, "null"]}
+        reason: {description: 'held, contended or lost', type: string}
+        released: {type: boolean}
+        renewed: {type: boolean}
+        slot: {type: integer, format: int64}
+        token: {type: integer, minimum: 0}
+    api.MembershipErrorResponse:
+      description: MembershipErrorResponse is the body of a rejected membership request.
+      type: object
+      required: [ok, code, error]
+      properties: {code: {type: string}, error: {type: string}, ok: {type: boolean}}
+    api.MembershipResponse:
+      description: MembershipResponse is the body of a successful membership request.
+      type: object
+      required: [ok, membership]
+      properties:
+        membership: {$ref: '#/components/schemas/raftnode.Membership'}
+        ok: {type: boolean}
+    api.MemoryUsage:
+      description: MemoryUsage is the memory of the process, in bytes.
+      type: object
+      required: [rss]
+      properties: {rss: {type: integer, format: int64}}
+    api.MessageCounts:
+      description: MessageCounts counts messages by their state for the group that is furthest behind. Without a group, all are pending. Dead letters are those of all groups, and also count as completed.
+      type: object
+      required: [total, pending, processing, completed, deadLetter]
+      properties:
+        completed: {type: integer, format: int64}
+        deadLetter: {type: integer, format: int64}
+        pending: {type: integer, format: int64}
+        processing: {type: integer, format: int64}
+        total: {type: integer, format: int64}
+    api.MessageInfo:
+      description: MessageInfo describes a message. Its payload follows as both data and payload.
+      type: object
+      required:
+        - id
+        - transactionId
+        - traceId
+        - producerSub
+        - createdAt
+        - offset
+        - queue
+        - partition
+        - partitionId
+        - namespace
+        - task
+        - isEncrypted
+        - status
+        - consumerGroups
+        - errorMessage
+        - retryCount
+        - data
+        - payload
+      properties:
+        consumerGroups: {type: array, items: {$ref: '#/components/schemas/api.MessageStatus'}}
+        createdAt: {type: string}
+        data: {$ref: '#/components/schemas/Payload'}
+        errorMessage: {description: of its newest dead letter; only in a lookup, type: [string, "null"]}
+        id: {type: string}
+        isEncrypted: {type: boolean}
+        namespace: {type: string}
+        offset: {type: integer, format: int64}
+        partition: {type: string}
+        partitionId: {type: string}
+        payload: {$ref: '#/components/schemas/Payload'}
+        producerSub: {type: [string, "null"]}
+        queue: {type: string}
+        retryCount: {description: likewise, type: integer}
+        status:
+          description: Status is processing if a group has leased the message, completed if all have passed it, and otherwise pending. A lookup also shows dead_letter.
+          type: string
+        task: {type: string}
+        traceId: {type: [string, "null"]}
+        transactionId: {type: string}
+    api.MessageStats:
+      description: MessageStats is MessageCounts with the additional field that the queue detail has on the wire.
+      type: object
+      required: [total, pending, processing, completed, failed, deadLetter]
+      properties:
+        completed: {type: integer, format: int64}
+        deadLetter: {type: integer, format: int64}
+        failed: {description: not tracked, type: [integer, "null"], format: int64}
+        pending: {type: integer, format: int64}
+        processing: {type: integer, format: int64}
+        total: {type: integer, format: int64}
+    api.MessageStatus:
+      description: MessageStatus is where one group stands relative to a message.
+      type: object
+      required: [name, committed, consumed, leaseExpiresAt]
+      properties:
+        committed:
+          description: the last offset that the group has passed, or -1
+          type: integer
+          format: int64
+        consumed: {type: boolean}
+        leaseExpiresAt: {description: null unless the message is leased, type: [string, "null"]}
+        name: {type: string}
+    api.MetricsResponse:
+      description: MetricsResponse is the body of GET /metrics.
+      type: object
+      required: [uptime, requests, messages, memory, cpu, engine, raft]
+      properties:
+        cpu: {$ref: '#/components/schemas/api.CPUUsage'}
+        engine: {type: string}
+        memory: {$ref: '#/components/schemas/api.MemoryUsage'}
+        messages: {$ref: '#/components/schemas/api.Counter'}
+        raft: {$ref: '#/components/schemas/api.RaftStatus'}
+        requests: {$ref: '#/components/schemas/api.Counter'}
+        uptime: {description: seconds, type: number}
+    api.Pagination:
+      description: Pagination repeats the position of a page.
+      type: object
+      required: [limit, offset]
+      properties: {limit: {type: integer}, offset: {type: integer}}
+    api.PartitionDepth:
+      description: PartitionDepth is one partition of a DepthResponse.
+      type: object
+      required: [partition, pending, processing, ready]
+      properties:
+        partition: {type: string}
+        pending: {type: integer, format: int64}
+        processing: {type: integer, format: int64}
+        ready: {type: integer, format: int64}
+    api.PartitionInfo:
+      description: PartitionInfo is one partition of a QueueDetailResponse.
+      type: object
+      required:
+        - id
+        - name
+        - createdAt
+        - messages
+        - stats
+        - cursor
+        - lastActivity
+        - oldestMessage
+        - newestMessage
+        - retainedBytes
+      properties:
+        createdAt: {type: string}
+        cursor: {$ref: '#/components/schemas/api.CursorStats'}
+        id: {type: string}
+        lastActivity: {description: null if never written, type: [string, "null"]}
+        messages: {type: integer, format: int64}
+        name: {type: string}
+        newestMessage: {description: null if empty, type: [string, "null"]}
+        oldestMessage: {description: null if empty, type: [string, "null"]}
+        retainedBytes: {description: not tracked, type: [integer, "null"], format: int64}
+        stats: {$ref: '#/components/schemas/api.MessageStats'}
+    api.PopErrorResponse:
+      description: PopErrorResponse is the body of a pop with invalid parameters.
+      type: object
+      required: [success, error, code, messages]
+      properties:
+        code: {$ref: '#/components/schemas/api.Code'}
+        error: {type: string}
+        messages: {description: always empty, type: array, items: {}}
+        success: {description: always false, type: boolean}
+    api.QueueDetailResponse:
+      description: QueueDetailResponse is the body of GET /api/v1/resources/queues/:queue.
+      type: object
+      required:
+        - id
+        - name
+        - namespace
+        - task
+        - createdAt
+        - options
+        - partitions
+        - segments
+        - totals
+        - retainedBytes
+        - oldestUncompleted
+      properties:
+        createdAt: {type: string}
+        id: {type: string}
+        name: {type: string}
+        namespace: {type: string}
+        oldestUncompleted:
+          description: null if there is none
+          anyOf: [{$ref: '#/components/schemas/api.Backlog'}, {type: "null"}]
+        options: {$ref: '#/components/schemas/QueueOptions'}
+        partitions: {type: array, items: {$ref: '#/components/schemas/api.PartitionInfo'}}
+        retainedBytes: {description: not tracked, type: [integer, "null"], format: int64}
+        segments: {$ref: '#/components/schemas/api.SegmentCounts'}
+        task: {type: string}
+        totals: {$ref: '#/components/schemas/api.MessageStats'}
+    api.QueueInfo:
+      description: QueueInfo is one queue of a QueueListResponse.
+      type: object
+      required:
+        - id
+        - name
+        - queue
+        - namespace
+        - task
+        - storage
+        - partitions
+        - segments
+        - messages
+        - retainedBytes
+        - options
+        - createdAt
+      properties:
+        createdAt: {type: string}
+        id: {type: string}
+        messages: {$ref: '#/components/schemas/api.MessageCounts'}
+        name: {type: string}
+        namespace: {type: string}
+        options: {$ref: '#/components/schemas/QueueOptions'}
+        partitions: {type: integer}
+        queue: {description: same as Name, type: string}
+        retainedBytes: {description: not tracked, type: [integer, "null"], format: int64}
+        segments: {$ref: '#/components/schemas/api.SegmentCounts'}
+        storage: {type: string}
+        task: {type: string}
+    api.QueueListResponse:
+      description: QueueListResponse is the body of GET /api/v1/resources/queues.
+      type: object
+      required: [queues, kvRows, kvBytes, timerRows, timerBytes]
+      properties:
+        kvBytes: {description: not tracked, type: [integer, "null"], format: int64}
+        kvRows: {description: not tracked, type: [integer, "null"], format: int64}
+        queues: {type: array, items: {$ref: '#/components/schemas/api.QueueInfo'}}
+        timerBytes: {description: not tracked, type: [integer, "null"], format: int64}
+        timerRows: {description: not tracked, type: [integer, "null"], format: int64}
+    api.QueueSummary:
+      description: QueueSummary is one queue of a QueueSummaryResponse.
+      type: object
+      required: [id, name, queue, partitions, createdAt]
+      properties:
+        createdAt: {type: string}
+        id: {type: string}
+        name: {type: string}
+        partitions: {type: integer}
+        queue: {description: same as Name, type: string}
+    api.QueueSummaryResponse:
+      description: QueueSummaryResponse is the body of GET /api/v1/resources/queues?stats=lanes.
+      type: object
+      required: [queues, stats]
+      properties:
+        queues: {type: array, items: {$ref: '#/components/schemas/api.QueueSummary'}}
+        stats: {description: always "lanes", type: string}
+    api.RaftStatus:
+      description: RaftStatus is the replication status of a node.
+      type: object
+      required:
+        - role
+        - leader
+        - term
+        - applied
+        - commit
+        - lag
+        - storageReady
+        - clusterVersion
+        - maxClusterVersion
+        - apply
+      properties:
+        applied: {type: integer, minimum: 0}
+        apply: {$ref: '#/components/schemas/api.ApplyStatus'}
+        clusterVersion:
+          description: ClusterVersion is the version that all members support; MaxClusterVersion is the highest one that this node does.
+          type: integer
+        commit: {type: integer, minimum: 0}
+        lag: {description: entries committed but not yet applied, type: integer, minimum: 0}
+        leader: {type: boolean}
+        maxClusterVersion: {type: integer}
+        role: {type: string}
+        storageReady:
+          description: 'StorageReady means that a push can be stored: there was no fatal error, and free disk space is above the reserve.'
+          type: boolean
+        term: {type: integer, minimum: 0}
+    api.ReplayResponse:
+      description: ReplayResponse is the body of the routes that replay a dead letter. With 404, it has only Result and Error.
+      type: object
+      required: [success, result, dlqRowRemoved]
+      properties:
+        consumerGroup: {type: string}
+        dlqId: {type: string}
+        dlqRowRemoved: {type: boolean}
+        error: {type: string}
+        originalTransactionId: {type: string}
+        partition: {type: string}
+        queue: {type: string}
+        replayedAs:
+          $ref: '#/components/schemas/PushResult'
+          description: as an element of a push response
+        result: {description: 'moved, duplicate or gone', type: string}
+        success: {type: boolean}
+    api.RollbackResponse:
+      description: RollbackResponse is the body of a transaction that changed nothing. Without the ID and the results, it is the error body of the route.
+      type: object
+      required: [success, reason, error]
+      properties:
+        error: {type: string}
+        failedIndex: {type: integer}
+        kvReason: {type: string}
+        ok: {description: always false, type: boolean}
+        reason: {type: string}
+        results: {description: always empty, type: array, items: {}}
+        success: {description: always false, type: boolean}
+        transactionId: {type: string}
+        value: {}
+        version: {type: integer, minimum: 0}
+    api.SeekResponse:
+      description: SeekResponse is the body of the routes that move a group.
+      type: object
+      required:
+        - success
+        - consumerGroup
+        - queues
+        - newTimestamp
+        - rowsUpdated
+        - partitionsUpdated
+        - updated
+      properties:
+        consumerGroup: {type: string}
+        newTimestamp: {description: 'null: the end', type: [string, "null"]}
+        partitionsUpdated: {type: integer}
+        queues: {type: array, items: {type: string}}
+        rowsUpdated: {description: queues, type: integer}
+        success: {type: boolean}
+        updated: {type: boolean}
+    api.SegmentCounts:
+      description: SegmentCounts is the number of segments of a queue and of the messages in them.
+      type: object
+      required: [segments, messages]
+      properties:
+        messages: {type: integer, format: int64}
+        segments: {type: integer, format: int64}
+    api.StatusResponse:
+      description: StatusResponse is the body of GET /status.
+      type: object
+      required: [status, engine]
+      properties:
+        engine: {type: string}
+        s3:
+          $ref: '#/components/schemas/status.Report'
+          description: the sink's status, if the node has one
+        status: {type: string}
+    api.TimerInfo:
+      description: TimerInfo describes a timer that has not fired.
+      type: object
+      required: [found, queue, timerKey, encrypted]
+      properties:
+        deliverAt: {type: string}
+        encrypted: {description: at rest; Payload is decrypted, type: boolean}
+        found: {type: boolean}
+        messageId: {type: string}
+        partition: {type: string}
+        payload: {description: base64; not in lists, type: string, format: byte}
+        producerSub: {type: string}
+        queue: {type: string}
+        timerKey: {type: string}
+        txn: {type: string}
+    api.TimerListResponse:
+      description: TimerListResponse is the body of GET /api/v1/timers/:queue.
+      type: object
+      required: [rows, truncated, nextAfter]
+      properties:
+        nextAfter: {description: null unless truncated, type: [string, "null"]}
+        rows:
+          description: in byte order of their keys
+          type: array
+          items: {$ref: '#/components/schemas/api.TimerInfo'}
+        truncated: {type: boolean}
+    api.TimerResult:
+      description: TimerResult is the result of one operation on a timer.
+      type: object
+      required: [ok, status, queue, timerKey, txn, messageId, deliverAt, opIndex]
+      properties:
+        deliverAt: {type: [string, "null"]}
+        messageId: {type: [string, "null"]}
+        ok: {type: boolean}
+        opIndex: {type: integer}
+        queue: {type: string}
+        status: {description: 'scheduled, rescheduled, cancelled or absent', type: string}
+        timerKey: {type: string}
+        txn: {description: the transaction ID of its message, type: [string, "null"]}
+    controlplane.ClusterInfo:
+      description: ClusterInfo is a cluster as it is returned.
+      type: object
+      required:
+        - id
+        - tenant_id
+        - broker_tenant_uuid
+        - slug
+        - status
+        - created_at
+        - tenant_slug
+        - effective_status
+      properties:
+        broker_tenant_uuid:
+          description: BrokerTenant identifies the cluster in the broker, in metrics and in object keys.
+          type: string
+          format: uuid
+        created_at: {type: string}
+        effective_status:
+          $ref: '#/components/schemas/controlplane.Status'
+          description: EffectiveStatus is the more restricted of the cluster's and its tenant's status.
+        id: {type: string}
+        slug: {description: unique among the clusters of all tenants, type: string}
+        status: {$ref: '#/components/schemas/controlplane.Status'}
+        tenant_id: {type: string}
+        tenant_slug: {type: string}
+    controlplane.ClusterList:
+      description: ClusterList is the response to GET clusters.
+      type: object
+      required: [clusters]
+      properties:
+        clusters:
+          type: array
+          items: {anyOf: [{$ref: '#/components/schemas/controlplane.ClusterInfo'}, {type: "null"}]}
+    controlplane.ClusterRequest:
+      description: ClusterRequest is the body of POST clusters.
+      type: object
+      required: [tenant_id, slug]
+      properties:
+        broker_tenant_uuid:
+          description: 'BrokerTenant gives the cluster the queues of an existing broker tenant. Default: a new UUID.'
+          type: string
+        slug: {$ref: '#/components/schemas/Slug'}
+        tenant_id: {description: or the tenant's slug, type: string}
+    controlplane.CreatedKey:
+      description: CreatedKey is the response to POST keys.
+      type: object
+      required: [id, cluster_id, name, scopes, created_at]
+      properties:
+        api_key: {description: if it was generated; it cannot be shown again, type: string}
+        cluster_id: {type: string}
+        created_at: {type: string}
+        id: {type: string}
+        name: {type: string}
+        scopes: {type: array, items: {$ref: '#/components/schemas/controlplane.Scope'}}
+    controlplane.DeleteResponse:
+      description: DeleteResponse is the response to DELETE keys/{id} and DELETE tenants/{slug}.
+      type: object
+      required: [id, deleted]
+      properties: {deleted: {type: boolean}, id: {type: string}}
+    controlplane.DeleteSinkResponse:
+      description: DeleteSinkResponse is the response to DELETE clusters/{slug}/s3.
+      type: object
+      required: [cluster, removed]
+      properties: {cluster: {type: string}, removed: {type: boolean}}
+    controlplane.ErrorResponse:
+      description: ErrorResponse is the body of an error.
+      type: object
+      required: [error, code]
+      properties: {code: {type: string}, error: {type: string}}
+    controlplane.Key:
+      description: Key describes an API key.
+      type: object
+      required: [id, cluster_id, name, scopes, created_at]
+      properties:
+        cluster_id: {type: string}
+        created_at: {type: string}
+        id: {type: string}
+        name: {type: string}
+        scopes: {type: array, items: {$ref: '#/components/schemas/controlplane.Scope'}}
+    controlplane.KeyList:
+      description: KeyList is the response to GET clusters/{slug}/keys.
+      type: object
+      required: [keys]
+      properties: {keys: {type: array, items: {$ref: '#/components/schemas/controlplane.Key'}}}
+    controlplane.KeyRequest:
+      description: KeyRequest is the body of POST keys.
+      type: object
+      required: [cluster_id, scopes]
+      properties:
+        cluster_id: {description: or the cluster's slug, type: string}
+        key_hash:
+          description: 'KeyHash is the SHA-256, in hex, of a key that the caller made. Default: a key is generated.'
+          type: string
+        name: {type: string}
+        scopes: {type: array, items: {$ref: '#/components/schemas/controlplane.Scope'}}
+    controlplane.ProvisionRequest:
+      description: ProvisionRequest is the body of POST provision and POST bootstrap. See TenantRequest, ClusterRequest and KeyRequest for the fields.
+      type: object
+      required: [tenant_slug]
+      properties:
+        broker_tenant_uuid: {type: string}
+        cluster_slug: {description: 'default: TenantSlug', type: string}
+        key_hash: {type: string}
+        key_name: {type: string}
+        scopes:
+          description: 'default: all'
+          type: array
+          items: {$ref: '#/components/schemas/controlplane.Scope'}
+        tenant_name: {type: string}
+        tenant_slug: {$ref: '#/components/schemas/Slug'}
+    controlplane.ProvisionResponse:
+      description: ProvisionResponse is the response to POST provision and POST bootstrap.
+      type: object
+      required: [tenant, cluster]
+      properties:
+        cluster: {anyOf: [{$ref: '#/components/schemas/controlplane.ClusterInfo'}, {type: "null"}]}
+        key:
+          $ref: '#/components/schemas/controlplane.CreatedKey'
+          description: nil if bootstrap created nothing
+        tenant: {anyOf: [{$ref: '#/components/schemas/controlplane.Tenant'}, {type: "null"}]}
+    controlplane.PurgeResponse:
+      description: PurgeResponse is the response to POST tenants/{slug}/purge.
+      type: object
+      required: [tenant, done]
+      properties:
+        done: {type: boolean}
+        tenant: {description: slug, type: string}
+        waiting_for_sink:
+          description: WaitingForSink is the slug of a cluster whose sink has not stopped yet.
+          type: string
+    controlplane.PurgeState:
+      description: PurgeState is the progress of a tenant's purge. It is empty before the purge starts.
+      type: string
+      enum: [started, done]
+    controlplane.Scope:
+      description: Scope is a permission of an API key.
+      type: string
+      enum: [produce, consume, read, admin]
+    controlplane.SinkResponse:
+      description: SinkResponse is the response to PUT and GET clusters/{slug}/s3.
+      type: object
+      required: [cluster, tenant, enabled, config, secretKeySet, updatedAt]
+      properties:
+        cluster: {type: string}
+        config: {$ref: '#/components/schemas/SinkSettings'}
+        enabled: {type: boolean}
+        secretKeySet: {type: boolean}
+        tenant: {description: the broker tenant's UUID, type: string}
+        updatedAt: {type: string}
+    controlplane.Status:
+      description: Status says what a tenant or a cluster may do.
+      type: string
+      enum: [active, grace, push_blocked, suspended, deleting]
+    controlplane.StatusRequest:
+      description: StatusRequest is the body of PUT tenants/{slug}/status and PUT clusters/{slug}/status.
+      type: object
+      required: [status]
+      properties: {status: {$ref: '#/components/schemas/controlplane.Status'}}
+    controlplane.Tenant:
+      description: Tenant is the owner of clusters, as it is stored and returned.
+      type: object
+      required: [id, slug, name, status, created_at]
+      properties:
+        created_at: {type: string}
+        id: {type: string}
+        name: {type: string}
+        purge: {$ref: '#/components/schemas/controlplane.PurgeState'}
+        slug: {type: string}
+        status: {$ref: '#/components/schemas/controlplane.Status'}
+    controlplane.TenantList:
+      description: TenantList is the response to GET tenants.
+      type: object
+      required: [tenants]
+      properties: {tenants: {type: array, items: {$ref: '#/components/schemas/controlplane.Tenant'}}}
+    controlplane.TenantRequest:
+      description: TenantRequest is the body of POST tenants.
+      type: object
+      required: [slug]
+      properties:
+        name: {description: 'default: the slug', type: string}
+        slug: {$ref: '#/components/schemas/Slug'}
+    controlplane.Usage:
+      description: Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that exist now.
+      type: object
+      required: [cluster, queues, partitions, messages, messages_pushed, bytes, kv_rows, kv_bytes]
+      properties:
+        bytes: {description: of the segment files on this node, type: integer, format: int64}
+        cluster: {type: string}
+        kv_bytes: {description: 'of their namespaces, keys and values', type: integer, format: int64}
+        kv_rows: {type: integer, format: int64}
+        messages: {description: retained, type: integer, format: int64}
+        messages_pushed:
+          description: including those that retention has removed
+          type: integer
+          format: int64
+        partitions: {type: integer}
+        queues: {type: integer}
+    raftnode.Member:
+      description: Member is one node of a Membership. Values that only the leader knows are null on other nodes.
+      type: object
+      required: [nodeId, voter, raft, http, matched, lag, lastAckMs, live]
+      properties:
+        http: {type: string}
+        lag: {type: [integer, "null"], minimum: 0}
+        lastAckMs: {type: [integer, "null"], format: int64}
+        live: {type: [boolean, "null"]}
+        matched: {type: [integer, "null"], minimum: 0}
+        nodeId: {type: integer}
+        raft: {type: string}
+        voter: {type: boolean}
+    raftnode.Membership:
+      description: Membership describes the cluster membership, in the format of the API (contract R3).
+      type: object
+      required:
+        - nodeId
+        - source
+        - viewAgeMs
+        - leader
+        - term
+        - voters
+        - learners
+        - joint
+        - membershipIndex
+        - membershipCommitted
+        - changeInFlight
+        - lastLogIndex
+        - committedIndex
+        - liveWithinMs
+        - promoteMaxLag
+        - members
+      properties:
+        changeInFlight: {type: boolean}
+        committedIndex: {type: integer, minimum: 0}
+        joint:
+          description: 'always null: members change one at a time'
+          type: [array, "null"]
+          items: {type: array, items: {type: integer}}
+        lastLogIndex: {type: integer, minimum: 0}
+        leader: {type: [integer, "null"]}
+        learners: {type: array, items: {type: integer}}
+        liveWithinMs: {type: integer, format: int64}
+        members: {type: array, items: {$ref: '#/components/schemas/raftnode.Member'}}
+        membershipCommitted: {type: boolean}
+        membershipIndex: {type: integer, minimum: 0}
+        nodeId: {type: integer}
+        promoteMaxLag: {type: integer, minimum: 0}
+        source:
+          description: Source is "leader" if this is the leader's view, otherwise "follower".
+          type: string
+        term: {type: integer, minimum: 0}
+        viewAgeMs: {type: integer, format: int64}
+        voters: {type: array, items: {type: integer}}
+    sinkapi.Presence:
+      description: Presence says whether the lake has some records, according to its manifests.
+      type: string
+      enum: ["yes", "no", unknown]
+    sinkapi.ResumeRequest:
+      description: ResumeRequest asks the sink to continue after the last window in its lake (docs/recovery.md).
+      type: object
+      properties:
+        acceptLoss:
+          description: AcceptLoss allows skipping records that are not known to be in the lake.
+          type: boolean
+        dryRun: {type: boolean}
+        queue: {description: empty means every mirrored queue, type: string}
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+    sinkapi.ResumeResponse:
+      description: ResumeResponse lists the queues whose lake is ahead of the broker or could not be checked, sorted by name.
+      type: object
+      required: [dryRun, checked, queues]
+      properties:
+        checked: {description: number of queues, type: integer}
+        dryRun: {type: boolean}
+        queues: {type: array, items: {$ref: '#/components/schemas/sinkapi.ResumedQueue'}}
+    sinkapi.ResumedQueue:
+      description: ResumedQueue is the result for one queue. If Error is set, the other fields may be incomplete.
+      type: object
+      required:
+        - queue
+        - brokerK
+        - lakeK
+        - skipped
+        - skippedRanges
+        - skippedRecords
+        - absentRecords
+        - unknownRecords
+      properties:
+        absentRecords:
+          description: the part of SkippedRecords that is Absent
+          type: integer
+          format: int64
+        brokerK:
+          description: the last window that the broker had committed, or 0
+          type: integer
+          minimum: 0
+        error: {type: string}
+        lakeK: {description: the last window in the lake, type: integer, minimum: 0}
+        queue: {type: string}
+        skipped:
+          description: Skipped has the first MaxSkippedRanges ranges of the records that this broker has not committed and that are older than TEnd. Those that are in the lake come last. The counts cover all ranges.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.SkippedRange'}
+        skippedRanges: {type: integer}
+        skippedRecords: {type: integer, format: int64}
+        tEnd: {description: mirroring continues at this time; ISO 8601, type: string}
+        unknownRecords: {description: and the part that is Unknown, type: integer, format: int64}
+    sinkapi.SkippedRange:
+      description: SkippedRange is a range of offsets, both ends included.
+      type: object
+      required: [partition, from, to, inLake]
+      properties:
+        from: {type: integer, format: int64}
+        inLake: {$ref: '#/components/schemas/sinkapi.Presence'}
+        partition: {type: string}
+        to: {type: integer, format: int64}
+    status.Bucket:
+      description: Bucket describes the bucket and the result of its last probe.
+      type: object
+      required: [checkedAt, endpoint, error, name, prefix, reachable, region]
+      properties:
+        checkedAt: {type: [string, "null"]}
+        endpoint: {type: string}
+        error: {type: [string, "null"]}
+        name: {type: string}
+        prefix: {type: string}
+        reachable: {description: nil before the first probe, type: [boolean, "null"]}
+        region: {type: string}
+    status.ControlPlane:
+      description: ControlPlane has the error of the last attempt to read the tenants' settings.
+      type: object
+      required: [error]
+      properties: {error: {type: [string, "null"]}}
+    status.Health:
+      description: 'Health is the verdict on a sink. If it is OK, it has the number of owned queues. Otherwise it has the reason and the first affected queue, if there is any queue. ReasonMissing is the exception: it comes with an OK verdict, because a queue may be created at any time (contract S1).'
+      type: object
+      required: [ok]
+      properties:
+        limitMs: {type: integer, format: int64}
+        ok: {type: boolean}
+        queue: {type: string}
+        queues: {type: integer}
+        reason: {$ref: '#/components/schemas/status.Reason'}
+        staleMs: {type: integer, format: int64}
+    status.LastError:
+      description: LastError is the most recent error of a queue. It stays after the queue has recovered, unless a resume has moved its commit pointer.
+      type: object
+      required: [at, message]
+      properties: {at: {type: string}, message: {type: string}}
+    status.Memory:
+      description: Memory describes the budget that all sinks of the process share.
+      type: object
+      required: [bufferedBytes, limitBytes]
+      properties:
+        bufferedBytes: {type: integer, format: int64}
+        limitBytes: {type: integer, format: int64}
+    status.Phase:
+      description: Phase is the state of a sink as a whole.
+      type: string
+      enum: [starting, running, stopped, backoff, error]
+    status.Placement:
+      description: Placement describes how the sink's queues are spread over the nodes.
+      type: object
+      required: [givingBack, held, nodes, queues, share]
+      properties:
+        givingBack: {description: the queue that is being handed off, type: [string, "null"]}
+        held: {type: integer}
+        nodes: {type: integer}
+        queues: {type: integer}
+        share: {type: integer}
+    status.QueueReport:
+      description: QueueReport describes one queue. The counts are those of this process.
+      type: object
+      required:
+        - bufferedBytes
+        - bytes
+        - completeThrough
+        - heldBy
+        - k
+        - lagSeconds
+        - lastError
+        - name
+        - ownedHere
+        - partitions
+        - records
+        - recordsLost
+        - redo
+        - safeTime
+        - state
+        - tEnd
+        - windowsCommitted
+      properties:
+        bufferedBytes: {description: 'in the open window, uncompressed', type: integer, format: int64}
+        bytes: {description: 'in committed objects, compressed', type: integer, format: int64}
+        completeThrough: {type: [string, "null"]}
+        heldBy: {description: 'the owner, if it is another node', type: [string, "null"]}
+        k: {description: the last committed window, type: integer, minimum: 0}
+        lagSeconds: {description: safeTime minus completeThrough, type: [number, "null"]}
+        lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
+        name: {type: string}
+        ownedHere: {type: boolean}
+        partitions: {type: integer}
+        records: {type: integer, format: int64}
+        recordsLost: {type: integer, format: int64}
+        redo: {type: boolean}
+        safeTime: {type: [string, "null"]}
+        state: {$ref: '#/components/schemas/status.State'}
+        tEnd: {description: the end of window K, type: [string, "null"]}
+        windowsCommitted: {type: integer, format: int64}
+    status.Reason:
+      description: Reason says why a queue is not being mirrored; docs/operate.md says what to do.
+      type: string
+      enum: [settings, bucket, crashed, stalled, failed, unclaimed, lag, missing]
+    status.Report:
+      description: Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical order (contract S12), and timestamps are ISO 8601 in UTC with six fractional digits.
+      type: object
+      required: [controlPlane, mode, phase, sinks, threads]
+      properties:
+        controlPlane: {$ref: '#/components/schemas/status.ControlPlane'}
+        mode: {type: string}
+        phase: {$ref: '#/components/schemas/status.Phase', description: never PhaseBackoff}
+        sinks: {type: array, items: {$ref: '#/components/schemas/status.SinkReport'}}
+        threads: {type: integer}
+    status.SinkReport:
+      description: SinkReport describes one sink on this node.
+      type: object
+      required:
+        - align
+        - backoffMs
+        - bucket
+        - cluster
+        - compression
+        - compressionLevel
+        - error
+        - fetchConcurrency
+        - format
+        - health
+        - instance
+        - lastExit
+        - layout
+        - memory
+        - ok
+        - phase
+        - placement
+        - queues
+        - restarts
+        - running
+        - sink
+        - source
+        - tenant
+        - uptimeMs
+        - version
+      properties:
+        align: {type: string}
+        backoffMs:
+          description: delay before the restart, in PhaseBackoff
+          type: integer
+          format: int64
+        bucket: {$ref: '#/components/schemas/status.Bucket'}
+        cluster: {type: [string, "null"]}
+        compression: {type: string}
+        compressionLevel: {description: 0 if the codec has none, type: integer}
+        error: {type: [string, "null"]}
+        fetchConcurrency: {description: as limited by the cores and the memory, type: integer}
+        format: {type: string}
+        health: {$ref: '#/components/schemas/status.Health'}
+        instance: {type: string}
+        lastExit: {description: 'the last panic, at most 512 characters', type: [string, "null"]}
+        layout: {type: string}
+        memory: {$ref: '#/components/schemas/status.Memory'}
+        ok: {description: 'healthy, and the last probe did not fail', type: boolean}
+        phase: {$ref: '#/components/schemas/status.Phase'}
+        placement: {$ref: '#/components/schemas/status.Placement'}
+        queues:
+          description: sorted by name
+          type: array
+          items: {$ref: '#/components/schemas/status.QueueReport'}
+        restarts: {type: integer}
+        running: {type: boolean}
+        sink: {type: string}
+        source: {type: string}
+        tenant: {type: string}
+        uptimeMs: {description: 0 unless running, type: integer, format: int64}
+        version: {type: string}
+    status.State:
+      description: State is the state of a queue as operators see it; docs/operate.md explains each.
+      type: string
+      enum:
+        - claiming
+        - held
+        - restoring
+        - filling
+        - intent
+        - upload
+        - commit
+        - drained
+        - fenced
+        - failed
+        - missing
+        - crashed
+        - released

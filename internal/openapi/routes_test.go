@@ -1,0 +1,70 @@
+package openapi
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"go.yaml.in/yaml/v3"
+
+	"queen/broker/api"
+	"queen/internal/controlplane"
+)
+
+const descriptionFile = "../../docs/reference/openapi.yaml"
+
+// security is the security of an operation: alternatives, each with access levels by scheme.
+type security []map[string][]string
+
+func TestOperationsMatchRouteTables(t *testing.T) {
+	want := map[string]security{}
+	parameter := regexp.MustCompile(`[:*](\w+)`)
+	for _, r := range api.Routes() {
+		name := r.Method + " " + parameter.ReplaceAllString(r.Pattern, "{$1}")
+		switch {
+		case r.Access == api.AccessPublic:
+			want[name] = security{}
+		case r.Scope == api.ScopeNode:
+			want[name] = security{{"operatorToken": {string(r.Access)}}}
+		default:
+			want[name] = security{{"token": {string(r.Access)}}}
+		}
+	}
+	for _, r := range controlplane.Routes() {
+		want[r.Method+" "+controlplane.PathPrefix+r.Pattern] = security{{"controlPlaneToken": {}}}
+	}
+
+	var description struct {
+		Paths map[string]map[string]yaml.Node
+	}
+	if err := yaml.Unmarshal([]byte(readDescription(t)), &description); err != nil {
+		t.Fatal(err)
+	}
+	got := map[string]security{}
+	for path, item := range description.Paths {
+		for method, node := range item {
+			if method == "parameters" || method == "servers" {
+				continue
+			}
+			var operation struct{ Security security }
+			if err := node.Decode(&operation); err != nil {
+				t.Fatalf("%s %s: %v", method, path, err)
+			}
+			got[strings.ToUpper(method)+" "+path] = operation.Security
+		}
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Errorf("edit the paths of docs/reference/openapi.yaml (-route tables +file):\n%s", diff)
+	}
+}
+
+func readDescription(t *testing.T) string {
+	t.Helper()
+	text, err := os.ReadFile(descriptionFile)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
