@@ -283,7 +283,8 @@ func spark(t *table) string {
 	return strings.Join(sources, "") + view("TEMPORARY VIEW `"+t.name+"`", t.eachShape(func(s shape) string {
 		rest := "payload, dt, " + s.hourOr("CAST(NULL AS STRING)")
 		if s.format == "parquet" {
-			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`", rest, t.sourceName(s))
+			return fmt.Sprintf("SELECT `partition`, `offset`, transaction_id, ts, %s\n  FROM `%s`",
+				rest, t.sourceName(s))
 		}
 		return fmt.Sprintf("SELECT r.`partition`, r.`offset`, r.transactionId AS transaction_id, r.ts, %s\n"+
 			"  FROM (SELECT *, from_json(head, '`partition` STRING, `offset` BIGINT, transactionId STRING, "+

@@ -105,7 +105,8 @@ func fillBothFormats(t *testing.T, bins harness.Binaries, g *harness.Gateway, bu
 	}
 	out := map[string][]row{}
 	for queue, texts := range queues {
-		for line := range bytes.Lines(output(t, exec.Command(bins.Queen, "lake", "cat", "--queue", queue, g.Lake(bucket)))) {
+		cat := exec.Command(bins.Queen, "lake", "cat", "--queue", queue, g.Lake(bucket))
+		for line := range bytes.Lines(output(t, cat)) {
 			head, _, _ := strings.Cut(string(line), `,"payload":`)
 			var r row
 			if err := json.Unmarshal([]byte(head+"}"), &r); err != nil {
