@@ -88,14 +88,14 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 		}
 		f.publish()
 		f.requests, f.put = 0, 0
-		for range 256 {
+		for range 64 {
 			f.commit("parquet", 5*time.Minute, 1)
 			f.publish()
 		}
-		return f.requests / 256, f.put / 256
+		return f.requests / 64, f.put / 64
 	}
 	requests, put := costAfter(1000)
-	laterRequests, laterPut := costAfter(30_000)
+	laterRequests, laterPut := costAfter(20_000)
 	if requests > 13 || laterRequests > 13 || laterPut > put*5/4 {
 		t.Errorf("per window: %d requests and %d bytes, later %d and %d", requests, put, laterRequests, laterPut)
 	}

@@ -1216,6 +1216,28 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/s3/iceberg/drop:
+    post:
+      operationId: dropDays
+      tags: [Node]
+      summary: Remove the days before a date from Iceberg tables
+      description: Deletes no object, and can be repeated. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.DropRequest'}
+            example: {before: '2026-01-31', dryRun: true}
+      responses:
+        '200':
+          description: Check `error` of each table.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.DropResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/raft/membership:
     get:
       operationId: getMembership
@@ -2632,6 +2654,9 @@ components:
         enabled: {type: boolean, default: true}
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        iceberg:
+          description: As QUEEN_S3_ICEBERG. The default is "false".
+          type: [boolean, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
@@ -2671,6 +2696,9 @@ components:
           type: [integer, string, "null"]
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        iceberg:
+          description: As QUEEN_S3_ICEBERG. The default is "false".
+          type: [boolean, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
@@ -3646,6 +3674,33 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    sinkapi.DropRequest:
+      description: DropRequest removes old days from Iceberg tables. It deletes no object, and can be repeated.
+      type: object
+      required: [before]
+      properties:
+        before:
+          description: the first UTC day that stays, as 2006-01-02; at most today
+          type: string
+        dryRun: {type: boolean}
+        queue: {description: empty means every table, type: string}
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+    sinkapi.DropResponse:
+      description: DropResponse has the result for each table, sorted by table name.
+      type: object
+      required: [dryRun, tables]
+      properties:
+        dryRun: {type: boolean}
+        tables: {type: array, items: {$ref: '#/components/schemas/sinkapi.DroppedTable'}}
+    sinkapi.DroppedTable:
+      description: DroppedTable is the result for one table. Unless Error is set or it was a dry run, readers no longer see the days.
+      type: object
+      required: [queue, table, records]
+      properties:
+        error: {type: string}
+        queue: {type: string}
+        records: {description: dropped by this request, type: integer, format: int64}
+        table: {type: string}
     sinkapi.Presence:
       description: Presence says whether the lake has some records, according to its manifests.
       type: string
@@ -3789,6 +3844,9 @@ components:
         bytes: {description: 'in committed objects, compressed', type: integer, format: int64}
         completeThrough: {type: [string, "null"]}
         heldBy: {description: 'the owner, if it is another node', type: [string, "null"]}
+        iceberg:
+          $ref: '#/components/schemas/status.TableReport'
+          description: if this node publishes the queue's table
         k: {description: the last committed window, type: integer, minimum: 0}
         lagSeconds: {description: safeTime minus completeThrough, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
@@ -3894,3 +3952,34 @@ components:
         - missing
         - crashed
         - released
+    status.TableReport:
+      description: TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
+      type: object
+      required:
+        - droppedBefore
+        - excludedRecords
+        - k
+        - lagSeconds
+        - lagWindows
+        - lastError
+        - missingWindows
+        - records
+        - table
+        - version
+      properties:
+        droppedBefore: {description: a UTC date, type: [string, "null"]}
+        excludedRecords:
+          description: not Parquet, or in a window that spans days
+          type: integer
+          format: int64
+        k: {description: the last window in the table, type: integer, minimum: 0}
+        lagSeconds: {description: how long this node has had windows to publish, type: number}
+        lagWindows: {description: 'committed, but not published', type: integer, minimum: 0}
+        lastError: {description: null again after a success, type: [string, "null"]}
+        missingWindows:
+          description: their manifests were not in the bucket
+          type: integer
+          format: int64
+        records: {type: integer, format: int64}
+        table: {type: string}
+        version: {description: 0 before the first, type: integer, format: int64}
