@@ -165,17 +165,21 @@ SETTINGS catalog_type = 'rest', warehouse = 'lake', auth_header = 'Authorization
 `, quoted(uri), quoted(at.address()))
 }
 
-func sparkCatalog(at Location, uri string) string {
-	return fmt.Sprintf(`SET spark.sql.catalog.lake = org.apache.iceberg.spark.SparkCatalog;
-SET spark.sql.catalog.lake.type = rest;
-SET spark.sql.catalog.lake.uri = %s;
-SET spark.sql.catalog.lake.token = <TOKEN>;
-SET spark.sql.catalog.lake.cache-enabled = false;
-SET spark.sql.catalog.lake.io-impl = org.apache.iceberg.aws.s3.S3FileIO;
-SET spark.sql.catalog.lake.client.region = %s;
-SET spark.sql.catalog.lake.s3.endpoint = %s;
-SET spark.sql.catalog.lake.s3.path-style-access = %t;
-SET spark.sql.catalog.lake.s3.access-key-id = <ACCESS_KEY>;
-SET spark.sql.catalog.lake.s3.secret-access-key = <SECRET_KEY>;
-`, uri, at.Region, at.endpoint(), at.PathStyle)
+func sparkCatalog(at Location, uri string) (statements string) {
+	for _, s := range [][2]string{
+		{"", "org.apache.iceberg.spark.SparkCatalog"},
+		{".type", "rest"},
+		{".uri", uri},
+		{".token", "<TOKEN>"},
+		{".cache-enabled", "false"}, // or a table that is queried often stays at its first version
+		{".io-impl", "org.apache.iceberg.aws.s3.S3FileIO"},
+		{".client.region", at.Region},
+		{".s3.endpoint", at.endpoint()},
+		{".s3.path-style-access", fmt.Sprint(at.PathStyle)},
+		{".s3.access-key-id", "<ACCESS_KEY>"},
+		{".s3.secret-access-key", "<SECRET_KEY>"},
+	} {
+		statements += fmt.Sprintf("SET `spark.sql.catalog.lake%s` = %s;\n", s[0], s[1])
+	}
+	return statements
 }

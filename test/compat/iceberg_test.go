@@ -98,7 +98,11 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		f.read(t, b, func(r tableReader, tables map[string]string) []check {
 			write := check{query: fmt.Sprintf(r.write, tables["orders"]), fails: true}
 			list := check{query: r.list, count: len(f.rows)}
-			return slices.Concat([]check{write, list}, everything(r, tables), timeTravel(r, tables))
+			checks := []check{write, list}
+			if r.name == "spark" {
+				checks = append(checks, check{query: "SELECT * FROM lake.queen.orders.snapshots", count: 3})
+			}
+			return slices.Concat(checks, everything(r, tables), timeTravel(r, tables))
 		})
 		if !maps.Equal(before, harness.Keys(t, f.lake)) {
 			t.Error("a reader has changed the lake")
@@ -121,7 +125,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 			table := tables[bothLayouts]
 			delete(tables, bothLayouts)
 			return slices.Concat(everything(r, tables), timeTravel(r, tables), []check{
-				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, newest),
+				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, strings.Replace(newest, "Z", "+00:00", 1)),
 				{query: fmt.Sprintf(r.all, table), fails: true},
 			})
 		})
