@@ -123,7 +123,7 @@ corruption: ## simulate bit flips and power loss in a data directory, with a new
 	QUEEN_TEST_SEED=$(or $(SEED),$$(date +%s)) QUEEN_TEST_CORRUPTIONS=40 \
 		$(GO) test -count=1 -timeout 20m -run 'CorruptionIsDetected|PowerLoss' ./broker
 
-compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read every format, and Iceberg tables, with DuckDB, ClickHouse, Spark, Polars, pandas, pyarrow and parquet-go (needs Java 17)
+compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read objects and Iceberg tables with DuckDB, ClickHouse, Spark, PyIceberg and more (needs Java 17)
 	cd test && $(GO) test -count=1 -timeout 30m -v ./compat
 
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)

@@ -29,6 +29,7 @@ tags:
   - {name: Messages, description: Look up messages and dead letters.}
   - {name: Timers, description: Messages that are pushed later.}
   - {name: Documents, description: 'A replicated, versioned key-value store, and locks.'}
+  - {name: Iceberg, description: 'The read-only part of the Apache Iceberg REST catalog protocol, and table maintenance.'}
   - {name: Node, description: 'Health, status, metrics, backup and recovery.'}
   - {name: Membership, description: The nodes of a cluster. A node without QUEEN_RAFT_PEERS returns 404.}
   - {name: Control plane, description: 'Tenants, their clusters, API keys and sinks.'}
@@ -1216,6 +1217,115 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /iceberg/v1/config:
+    get:
+      operationId: getIcebergConfig
+      tags: [Iceberg]
+      summary: Get the configuration of the catalog
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The supported endpoints.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.IcebergConfigResponse'}
+        default: {$ref: '#/components/responses/IcebergError'}
+
+  /iceberg/v1/namespaces:
+    get:
+      operationId: listIcebergNamespaces
+      tags: [Iceberg]
+      summary: List namespaces
+      security: [{token: [read-only]}]
+      parameters:
+        - {name: parent, in: query, schema: {type: string}}
+      responses:
+        '200':
+          description: Only `queen`, which has no children.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.IcebergNamespacesResponse'}
+        '400': {$ref: '#/components/responses/IcebergError'}
+        '404': {$ref: '#/components/responses/IcebergError'}
+        default: {$ref: '#/components/responses/IcebergError'}
+
+  /iceberg/v1/namespaces/{namespace}:
+    get:
+      operationId: getIcebergNamespace
+      tags: [Iceberg]
+      summary: Get a namespace
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/icebergNamespace'}
+      responses:
+        '200':
+          description: It has no properties.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.IcebergNamespaceResponse'}
+        '400': {$ref: '#/components/responses/IcebergError'}
+        '404': {$ref: '#/components/responses/IcebergError'}
+        default: {$ref: '#/components/responses/IcebergError'}
+
+  /iceberg/v1/namespaces/{namespace}/tables:
+    get:
+      operationId: listIcebergTables
+      tags: [Iceberg]
+      summary: List the published tables
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/icebergNamespace'}
+      responses:
+        '200':
+          description: All tables of the tenant.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.IcebergTablesResponse'}
+        '400': {$ref: '#/components/responses/IcebergError'}
+        '404': {$ref: '#/components/responses/IcebergError'}
+        default: {$ref: '#/components/responses/IcebergError'}
+
+  /iceberg/v1/namespaces/{namespace}/tables/{table}:
+    get:
+      operationId: loadIcebergTable
+      tags: [Iceberg]
+      summary: Get the published version of a table
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/icebergNamespace'}
+        - {name: table, in: path, required: true, schema: {type: string, minLength: 1}, example: orders}
+      responses:
+        '200':
+          description: Its metadata file, which the node has read from the bucket.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.IcebergTableResponse'}
+        '400': {$ref: '#/components/responses/IcebergError'}
+        '404': {$ref: '#/components/responses/IcebergError'}
+        default: {$ref: '#/components/responses/IcebergError'}
+
+  /api/v1/system/s3/iceberg/drop:
+    post:
+      operationId: dropIcebergDays
+      tags: [Iceberg]
+      summary: Drop old days from Iceberg tables
+      description: It deletes no object, and cannot be undone. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.DropRequest'}
+            example: {queue: orders, before: '2026-01-31', dryRun: true}
+      responses:
+        '200':
+          description: Check `error` of each table.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.DropResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/system/raft/membership:
     get:
       operationId: getMembership
@@ -1783,6 +1893,12 @@ components:
       description: The value of `QUEEN_PROXY_CP_TOKEN`.
 
   parameters:
+    icebergNamespace:
+      name: namespace
+      in: path
+      required: true
+      schema: {type: string, minLength: 1}
+      example: queen
     queue:
       name: queue
       in: path
@@ -1978,6 +2094,11 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/api.ErrorResponse'}
           example: {error: 'bad body: bad number at byte 55', code: bad_body}
+    IcebergError:
+      description: An error, as Iceberg clients expect it.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.IcebergErrorResponse'}
     PopBadRequest:
       description: A parameter is invalid.
       content:
@@ -2632,6 +2753,9 @@ components:
         enabled: {type: boolean, default: true}
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        iceberg:
+          description: As QUEEN_S3_ICEBERG. The default is "false".
+          type: [boolean, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
@@ -2671,6 +2795,9 @@ components:
           type: [integer, string, "null"]
         endpoint: {description: As QUEEN_S3_ENDPOINT., type: [string, "null"]}
         format: {description: As QUEEN_S3_FORMAT. The default is "jsonl"., type: [string, "null"]}
+        iceberg:
+          description: As QUEEN_S3_ICEBERG. The default is "false".
+          type: [boolean, string, "null"]
         layout: {description: As QUEEN_S3_LAYOUT. The default is "merged"., type: [string, "null"]}
         maxWindowMs:
           description: As QUEEN_S3_MAX_WINDOW_MS. The default is "300000".
@@ -2947,6 +3074,59 @@ components:
         raft: {$ref: '#/components/schemas/api.RaftStatus'}
         status: {description: '"healthy", "storage_full" or "settling"', type: string}
         version: {type: string}
+    api.IcebergConfigResponse:
+      description: 'IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers bring their own settings for the bucket.'
+      type: object
+      required: [defaults, overrides, endpoints]
+      properties:
+        defaults: {type: object}
+        endpoints:
+          description: Endpoints are the supported operations. Clients refuse others without sending a request.
+          type: array
+          items: {type: string}
+        overrides: {type: object}
+    api.IcebergError:
+      description: IcebergError is an error as Iceberg clients expect it.
+      type: object
+      required: [message, type, code]
+      properties:
+        code: {description: the HTTP status, type: integer}
+        message: {type: string}
+        type: {description: the name of an exception of Iceberg's Java library, type: string}
+    api.IcebergErrorResponse:
+      description: IcebergErrorResponse is the body of the catalog's errors.
+      type: object
+      required: [error]
+      properties: {error: {$ref: '#/components/schemas/api.IcebergError'}}
+    api.IcebergIdentifier:
+      description: IcebergIdentifier names a table.
+      type: object
+      required: [namespace, name]
+      properties: {name: {type: string}, namespace: {type: array, items: {type: string}}}
+    api.IcebergNamespaceResponse:
+      description: IcebergNamespaceResponse describes a namespace.
+      type: object
+      required: [namespace, properties]
+      properties: {namespace: {type: array, items: {type: string}}, properties: {type: object}}
+    api.IcebergNamespacesResponse:
+      description: IcebergNamespacesResponse lists namespaces. Each is a list of levels, and has one.
+      type: object
+      required: [namespaces]
+      properties: {namespaces: {type: array, items: {type: array, items: {type: string}}}}
+    api.IcebergTableResponse:
+      description: IcebergTableResponse has the published version of a table.
+      type: object
+      required: [metadata-location, metadata, config]
+      properties:
+        config: {type: object}
+        metadata: {description: the content of that object}
+        metadata-location: {description: 's3://bucket/key', type: string}
+    api.IcebergTablesResponse:
+      description: IcebergTablesResponse lists the tables of a namespace, sorted by name, in one page.
+      type: object
+      required: [identifiers]
+      properties:
+        identifiers: {type: array, items: {$ref: '#/components/schemas/api.IcebergIdentifier'}}
     api.KVErrorResponse:
       description: KVErrorResponse is the error body of the routes of KV, timers and locks.
       type: object
@@ -3646,6 +3826,33 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    sinkapi.DropRequest:
+      description: DropRequest removes old days from Iceberg tables. It deletes no object, and can be repeated.
+      type: object
+      required: [before]
+      properties:
+        before:
+          description: the first UTC day that stays, as 2006-01-02; at most today
+          type: string
+        dryRun: {type: boolean}
+        queue: {description: empty means every table, type: string}
+        tenant: {description: a UUID; empty means the default tenant, type: string}
+    sinkapi.DropResponse:
+      description: DropResponse has the result for each table, sorted by table name.
+      type: object
+      required: [dryRun, tables]
+      properties:
+        dryRun: {type: boolean}
+        tables: {type: array, items: {$ref: '#/components/schemas/sinkapi.DroppedTable'}}
+    sinkapi.DroppedTable:
+      description: DroppedTable is the result for one table. Unless Error is set or it was a dry run, readers no longer see the days.
+      type: object
+      required: [queue, table, records]
+      properties:
+        error: {type: string}
+        queue: {type: string}
+        records: {description: dropped by this request, type: integer, format: int64}
+        table: {type: string}
     sinkapi.Presence:
       description: Presence says whether the lake has some records, according to its manifests.
       type: string
@@ -3789,6 +3996,9 @@ components:
         bytes: {description: 'in committed objects, compressed', type: integer, format: int64}
         completeThrough: {type: [string, "null"]}
         heldBy: {description: 'the owner, if it is another node', type: [string, "null"]}
+        iceberg:
+          $ref: '#/components/schemas/status.TableReport'
+          description: if this node publishes the queue's table
         k: {description: the last committed window, type: integer, minimum: 0}
         lagSeconds: {description: safeTime minus completeThrough, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
@@ -3894,3 +4104,34 @@ components:
         - missing
         - crashed
         - released
+    status.TableReport:
+      description: TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
+      type: object
+      required:
+        - droppedBefore
+        - excludedRecords
+        - k
+        - lagSeconds
+        - lagWindows
+        - lastError
+        - missingWindows
+        - records
+        - table
+        - version
+      properties:
+        droppedBefore: {description: a UTC date, type: [string, "null"]}
+        excludedRecords:
+          description: not Parquet, or in a window that spans days
+          type: integer
+          format: int64
+        k: {description: the last window in the table, type: integer, minimum: 0}
+        lagSeconds: {description: how long this node has had windows to publish, type: number}
+        lagWindows: {description: 'committed, but not published', type: integer, minimum: 0}
+        lastError: {description: null again after a success, type: [string, "null"]}
+        missingWindows:
+          description: their manifests were not in the bucket
+          type: integer
+          format: int64
+        records: {type: integer, format: int64}
+        table: {type: string}
+        version: {description: 0 before the first, type: integer, format: int64}

@@ -124,7 +124,7 @@ func (l *tableLake) List(ctx context.Context, prefix string) iter.Seq2[Object, e
 	}
 }
 
-func (l *tableLake) Get(_ context.Context, key string) ([]byte, bool, error) {
+func (l *tableLake) Get(_ context.Context, key string, _ int64) ([]byte, bool, error) {
 	data, found := l.memStore[key]
 	return data, found, nil
 }

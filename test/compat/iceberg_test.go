@@ -1,9 +1,6 @@
 package compat
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -17,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/golang-jwt/jwt/v5"
 
 	"queen/test/harness"
 )
@@ -197,11 +196,8 @@ func stop(t *testing.T, b *harness.Broker) {
 const jwtSecret = "a-secret-of-at-least-thirty-two-bytes"
 
 func signToken(role string) string {
-	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"HS256","typ":"JWT"}`)) + "." + encode([]byte(`{"role":"`+role+`"}`))
-	mac := hmac.New(sha256.New, []byte(jwtSecret))
-	mac.Write([]byte(text))
-	return text + "." + encode(mac.Sum(nil))
+	token, _ := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": role}).SignedString([]byte(jwtSecret))
+	return token
 }
 
 func (f *tableFixture) startWithAuthentication(t *testing.T) *harness.Broker {

@@ -109,6 +109,8 @@ def seeded_values(operation):
         values["tenant_slug"] = next(names)
     if id == "resumeLake":
         values["queue"] = "orders"
+    if "Iceberg" in id:
+        return {"namespace": "queen", "table": "orders", "queue": "orders", "before": "2026-01-01"}
     return values
 
 

@@ -103,7 +103,7 @@ func startFuzzer(t *testing.T) *fuzzer {
 	}
 	g := harness.StartGateway(t, t.TempDir(), "lake", "tenants")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "1000",
-		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32))
+		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32), "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true")
 	c := harness.NewCluster(t, env)
 	port := fmt.Sprint(harness.FreePort(t))
 	b := c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
@@ -111,7 +111,7 @@ func startFuzzer(t *testing.T) *fuzzer {
 	if err := b.Push(harness.Item{Queue: "orders", Partition: "cust-1", Payload: `{"order":0}`}); err != nil {
 		t.Fatal(err)
 	}
-	b.WaitWindows(t, "orders", 1, time.Minute)
+	b.WaitTable(t, "orders", 1, time.Minute)
 	c.Stop(1) // the harness sends no token, so authentication is turned on only now
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "JWT_ENABLED", "true", "JWT_SECRET", secret,
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_CP_TOKEN", secret)
