@@ -13,11 +13,30 @@ import (
 	"queen/internal/record"
 )
 
-// member names a member of a JSON object and where its value goes: a *string, *int64, *bool or
-// *jsontext.Value. null leaves the first three unchanged.
+// member names a member of a JSON object and where its value goes: a *string, *int64, *bool,
+// *jsontext.Value or envelope. null leaves the first three unchanged.
 type member struct {
 	name string
 	to   any
+}
+
+// envelope is a value that has payloads some levels down. Those levels do not count against the
+// depth of the payloads.
+type envelope struct {
+	to     *jsontext.Value
+	levels int
+}
+
+// skipValue validates the next value, whose outer levels do not count as its depth.
+func skipValue(c *jsontext.Cursor, levels int) error {
+	switch kind, _ := c.Peek(); {
+	case levels > 0 && kind == jsontext.Array:
+		return c.Array(func(int) error { return skipValue(c, levels-1) })
+	case levels > 0 && kind == jsontext.Object:
+		return c.Object(func(jsontext.Name) error { return skipValue(c, levels-1) })
+	}
+	_, err := c.Value()
+	return err
 }
 
 // decodeObject reads the next value, which must be an object. It skips other members without
@@ -38,6 +57,12 @@ func decodeObject(c *jsontext.Cursor, members ...member) error {
 func (m member) decode(c *jsontext.Cursor) error {
 	if to, ok := m.to.(*int64); ok {
 		return parseInteger(c, m.name, to)
+	}
+	if e, ok := m.to.(envelope); ok {
+		_, start := c.Peek()
+		err := skipValue(c, e.levels)
+		*e.to = jsontext.Value{Text: c.Text()[start:max(start, c.Offset())], Offset: start}
+		return err
 	}
 	v, err := c.Value()
 	if err != nil {

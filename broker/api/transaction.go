@@ -81,7 +81,7 @@ func (s *server) handleTransaction(w http.ResponseWriter, r *http.Request, _ []s
 func (s *server) parseTransaction(w http.ResponseWriter, r *http.Request) (*transaction, error) {
 	var operations, leases, kvOps, timers, positions jsontext.Value
 	body, err := s.decodeBody(w, r,
-		member{name: "operations", to: &operations},
+		member{name: "operations", to: envelope{to: &operations, levels: 4}},
 		member{name: "requiredLeases", to: &leases},
 		member{name: "kv", to: &kvOps},
 		member{name: "timers", to: &timers},
@@ -116,7 +116,8 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 	var items jsontext.Value
 	var f ackFields
 	_, start := c.Peek()
-	members := append(f.members(), member{name: "type", to: &kind}, member{name: "items", to: &items})
+	members := append(f.members(), member{name: "type", to: &kind},
+		member{name: "items", to: envelope{to: &items, levels: 2}})
 	if err := decodeObject(c, members...); err != nil {
 		return err
 	}
