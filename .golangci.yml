@@ -147,10 +147,13 @@ linters:
             - "!${base-path}/internal/client/**"
             - "!${base-path}/internal/config/**"
             - "!${base-path}/internal/controlplane/**"
+            - "!${base-path}/internal/ingest/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/proxy/**"
+            - "!${base-path}/internal/replay/**"
             - "!${base-path}/internal/sink/**"
+            - "!${base-path}/internal/tail/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
           allow: [queen/internal/record, queen/internal/pagecodec]

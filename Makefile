@@ -43,9 +43,11 @@ static: ## build bin/queen-static, the binary of the image
 demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
 	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
 
-generate: ## regenerate docs/reference/settings.md and the derived schemas of openapi.yaml
+generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
 	mv docs/reference/settings.md.new docs/reference/settings.md
+	$(GO) run ./cmd/queen reference > docs/reference/cli.md.new
+	mv docs/reference/cli.md.new docs/reference/cli.md
 	$(GO) test -count=1 ./internal/openapi -run Schemas -update
 
 bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)

@@ -46,14 +46,29 @@ func (s *server) handleMembership(w http.ResponseWriter, _ *http.Request, _ []st
 	return writeMembership(w, s.opts.Members.Membership())
 }
 
+// AddLearnerRequest is the body of POST …/learners.
+type AddLearnerRequest struct {
+	ID     json.Number `json:"id"`
+	NodeID json.Number `json:"nodeId,omitempty"` // another name for ID
+	Raft   string      `json:"raft"`             // host:port
+	HTTP   string      `json:"http"`             // host:port
+}
+
+// PromoteRequest is the body of POST …/promote.
+type PromoteRequest struct {
+	IDs   []int `json:"ids"`
+	Force bool  `json:"force"` // also promote learners that are behind
+}
+
+// SetVotersRequest is the body of PUT …/voters.
+type SetVotersRequest struct {
+	Voters []int `json:"voters"`
+	Force  bool  `json:"force"` // also promote learners that are behind
+}
+
 // handleAddLearner serves POST …/learners.
 func (s *server) handleAddLearner(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var req struct {
-		ID     json.Number `json:"id"`
-		NodeID json.Number `json:"nodeId"`
-		Raft   string      `json:"raft"`
-		HTTP   string      `json:"http"`
-	}
+	var req AddLearnerRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		id := req.ID
 		if id == "" {
@@ -69,10 +84,7 @@ func (s *server) handleAddLearner(w http.ResponseWriter, r *http.Request, _ []st
 
 // handlePromote serves POST …/promote.
 func (s *server) handlePromote(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var req struct {
-		IDs   []int `json:"ids"`
-		Force bool  `json:"force"`
-	}
+	var req PromoteRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if len(req.IDs) == 0 {
 			return raftnode.Change{}, errors.New("ids must name at least one node")
@@ -83,10 +95,7 @@ func (s *server) handlePromote(w http.ResponseWriter, r *http.Request, _ []strin
 
 // handleSetVoters serves PUT …/voters.
 func (s *server) handleSetVoters(w http.ResponseWriter, r *http.Request, _ []string) error {
-	var req struct {
-		Voters []int `json:"voters"`
-		Force  bool  `json:"force"`
-	}
+	var req SetVotersRequest
 	return s.changeMembership(w, r, &req, func() (raftnode.Change, error) {
 		if req.Voters == nil {
 			return raftnode.Change{}, errors.New("voters must be an array of node IDs")

@@ -5,13 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/spf13/cobra"
 
+	"queen/broker/api"
 	"queen/internal/client"
 	"queen/internal/config"
+	"queen/internal/record"
 	"queen/internal/secret"
 )
 
@@ -19,6 +23,7 @@ import (
 type clientFlags struct {
 	address, token, tokenFile, caFile string
 	tenant                            string // set by commands that have such a flag
+	retrying                          func(error)
 }
 
 // register adds the flags to cmd.
@@ -47,13 +52,50 @@ func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Co
 	var flags clientFlags
 	flags.register(cmd)
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		flags.retrying = func(err error) { warnf(cmd, "%v; retrying for up to %s", err, client.RetryTime) }
 		broker, err := flags.newClient(environ)
 		if err != nil {
 			return err
 		}
 		return do(ctx, cmd, broker, args)
 	})
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+		broker, err := flags.newClient(environ)
+		if err != nil || len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveDefault
+		}
+		return completeName(cmd, broker)
+	}
 	return cmd
+}
+
+// completionTimeout is how long a shell waits for the names of queues or groups.
+const completionTimeout = 2 * time.Second
+
+// completeName offers the broker's queues or groups, if the first argument of cmd is one of them.
+func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ cobra.ShellCompDirective) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
+	defer cancel()
+	var queues api.QueueSummaryResponse
+	var groups []api.GroupInfo
+	switch { // after an error, there is nothing to offer
+	case strings.HasPrefix(cmd.Use, cmd.Name()+" QUEUE"):
+		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
+	case strings.HasPrefix(cmd.Use, cmd.Name()+" GROUP"):
+		_ = broker.Get(ctx, groupsPath, &groups)
+	default:
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	for _, q := range queues.Queues {
+		names = append(names, string(q.Name))
+	}
+	for _, g := range groups {
+		names = append(names, string(g.Name))
+	}
+	// Any client can choose a name, and the completion script of a shell may expand it.
+	names = slices.DeleteFunc(names, func(name string) bool { return record.EscapeName(name) != name })
+	slices.Sort(names)
+	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
 
 // addTenantFlag adds --tenant to cmd. It stores a lower-case UUID in tenant.
@@ -70,7 +112,11 @@ func addTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 
 // newClient returns a client for the flags, which take precedence over the environment.
 func (f *clientFlags) newClient(environ []string) (_ *client.Client, err error) {
-	opts := client.Options{Tenant: f.tenant, CAFile: cmp.Or(f.caFile, config.ClientCAFile(environ))}
+	opts := client.Options{
+		Tenant:   f.tenant,
+		CAFile:   cmp.Or(f.caFile, config.ClientCAFile(environ)),
+		Retrying: f.retrying,
+	}
 	opts.URL, err = client.ParseAddress(cmp.Or(f.address, config.ClientBroker(environ), client.DefaultAddress))
 	if err != nil {
 		return nil, exitError{code: exitConfig, err: fmt.Errorf("QUEEN_BROKER is invalid: %w", err)}

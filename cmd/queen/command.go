@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,14 +12,16 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"queen/internal/config"
+	"queen/internal/record"
 	"queen/internal/terminal"
 )
 
-// This file has what all commands share: exit codes, errors, reports and suggestions.
+// This file has what all commands share: exit codes, errors, output, flags and suggestions.
 
 // Exit codes, following sysexits.h where it has a suitable one.
 const (
@@ -44,6 +48,8 @@ type exitError struct {
 
 func (e exitError) Error() string { return fmt.Sprintf("exit code %d: %v", e.code, e.err) }
 
+var errInterrupted = errors.New("interrupted")
+
 // exitWith is the result of a command that has already reported its outcome.
 func exitWith(code int) error {
 	if code == exitOK {
@@ -68,6 +74,9 @@ func action(do func(ctx context.Context, cmd *cobra.Command, args []string) erro
 		err := do(ctx, cmd, args)
 		if err == nil || errors.As(err, new(exitError)) {
 			return err
+		}
+		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
+			err = errInterrupted
 		}
 		return exitError{code: exitFailed, err: err}
 	}
@@ -116,6 +125,29 @@ func report(cmd *cobra.Command, value any, text func(w io.Writer)) error {
 	return err
 }
 
+// payloadOutput returns standard output for stored text, which is escaped only for a terminal.
+func payloadOutput(cmd *cobra.Command) io.Writer {
+	if terminal.Is(cmd.OutOrStdout()) {
+		return terminal.NewWriter(cmd.OutOrStdout())
+	}
+	return cmd.OutOrStdout()
+}
+
+func warnf(cmd *cobra.Command, format string, args ...any) {
+	fmt.Fprintln(cmd.ErrOrStderr(), "queen: warning:", terminal.Escape(fmt.Sprintf(format, args...)))
+}
+
+// cell returns the value of an optional field for a table.
+func cell[T any](p *T) any {
+	if p == nil {
+		return ""
+	}
+	return *p
+}
+
+// orEmpty returns a list that is not null in JSON.
+func orEmpty[T any](list []T) []T { return append([]T{}, list...) }
+
 // openInput opens a file, or standard input if path is -. size is 0 if it is not known.
 func openInput(cmd *cobra.Command, path string) (in io.ReadCloser, size int64, err error) {
 	if path == "-" {
@@ -131,12 +163,76 @@ func openInput(cmd *cobra.Command, path string) (in io.ReadCloser, size int64, e
 	return f, size, nil
 }
 
+// withConfirmation adds --yes to a command that calls confirm.
+func withConfirmation(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
+	return cmd
+}
+
+// confirm asks before a change that cannot be undone, and returns nil if it may go ahead.
+func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
+	if yes, _ := cmd.Flags().GetBool("yes"); yes {
+		return nil
+	}
+	if !terminal.Is(cmd.InOrStdin()) {
+		return usagef("add --yes to %s", change)
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Really %s? [y/N] ", change)
+	answer := make(chan string, 1)
+	go func() { // a read of standard input cannot be cancelled; it ends with the process
+		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
+		answer <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case text := <-answer:
+		if text == "y" || text == "yes" {
+			return nil
+		}
+	case <-ctx.Done():
+	}
+	return errors.New("nothing was changed")
+}
+
+const timeHelp = `A time is a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z, UTC unless it has a zone),
+how long ago it was (90s, 15m, 48h), or start.`
+
+// timeFlag is a flag that takes a time as timeHelp describes it.
+type timeFlag struct {
+	at *record.Micros // nil if the flag was not given
+}
+
+func (*timeFlag) String() string { return "" }
+func (*timeFlag) Type() string   { return "time" }
+
+func (f *timeFlag) Set(text string) error {
+	if text == "start" {
+		f.at = new(record.Micros(0))
+		return nil
+	}
+	if ago, err := time.ParseDuration(text); err == nil && text != "0" { // 0 could mean an offset
+		f.at = new(record.MicrosOf(time.Now().Add(-ago.Abs())))
+		return nil
+	}
+	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", time.DateTime, time.DateOnly} {
+		if t, err := time.Parse(layout, text); err == nil {
+			f.at = new(record.MicrosOf(t))
+			return nil
+		}
+	}
+	return errors.New("use a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z), an age (15m) or start")
+}
+
+func (f *timeFlag) or(otherwise record.Micros) record.Micros { return *cmp.Or(f.at, &otherwise) }
+
+// anyNumber is for exactArgs: there is no limit on the optional arguments.
+const anyNumber = 1 << 20
+
 // exactArgs accepts one non-empty argument for each name, followed by up to optional more.
 func exactArgs(optional int, names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		for i, name := range names {
 			if i >= len(args) || args[i] == "" {
-				return fmt.Errorf("%s needs a %s", strings.TrimPrefix(cmd.CommandPath(), "queen "), name)
+				return fmt.Errorf("%s needs %s", strings.TrimPrefix(cmd.CommandPath(), "queen "), name)
 			}
 		}
 		return cobra.MaximumNArgs(len(names)+optional)(cmd, args)

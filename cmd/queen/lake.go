@@ -6,28 +6,19 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"queen/internal/config"
 	"queen/internal/lake"
+	"queen/internal/node"
+	"queen/internal/terminal"
 	"queen/upload/s3client"
 )
-
-// lakeArgs are the arguments of queen lake.
-type lakeArgs struct {
-	verb, target                 string
-	prefix, tenant, queue, align string
-	engine                       string      // ddl only
-	broker                       clientFlags // verify only
-}
 
 const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with the contents of a bucket.
 A bucket is accessed with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY,
@@ -35,201 +26,314 @@ QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
 
 func newLakeCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
-		Use:   "lake",
-		Short: "Inspect, verify and resume a lake",
-		Long:  "Inspect, verify and resume a lake.\n\n" + targetHelp,
+		Use:     "lake",
+		Short:   "Inspect, verify, replay and resume a lake",
+		Long:    "Inspect, verify, replay and resume a lake.\n\n" + targetHelp,
+		Example: "  queen lake stats s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
 	}
-	var a lakeArgs
-	add := func(verb, summary string) *cobra.Command {
-		cmd := &cobra.Command{
-			Use:   verb + " TARGET",
-			Short: summary,
-			Long:  summary + ".\n\n" + targetHelp,
-			Args:  cobra.MaximumNArgs(1),
-			RunE: func(cmd *cobra.Command, args []string) error {
-				a.verb = verb
-				if len(args) > 0 {
-					a.target = args[0]
-				}
-				if err := a.validate(); err != nil {
-					return err
-				}
-				return exitWith(a.run(environ, cmd.OutOrStdout(), cmd.ErrOrStderr()))
-			},
-		}
-		flags := cmd.Flags()
-		flags.StringVar(&a.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
-		flags.StringVar(&a.queue, "queue", "", "read only this queue")
-		if verb != "ddl" { // its views have the tenant as a column
-			addTenantFlag(cmd, &a.tenant, "read only the tenant with this `UUID`")
-		}
-		flags.Bool("moved", false, "") // accepted for older scripts: a lake may now start at any window
-		flags.Lookup("moved").Hidden = true
+	var flags lakeFlags
+	add := func(cmd *cobra.Command, do func(context.Context, *cobra.Command, *openLake) error) *cobra.Command {
+		cmd.Long = cmd.Short + ".\n\n" + targetHelp
+		cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+			l, err := flags.open(cmd, environ, args[0])
+			if err != nil {
+				return err
+			}
+			return do(ctx, cmd, l)
+		})
+		flags.register(cmd)
 		parent.AddCommand(cmd)
 		return cmd
 	}
-	add("ls", "List the windows of a lake")
-	add("cat", "Print the records of a lake as uncompressed JSON lines")
-	add("stats", "Print the windows, records, bytes, gaps, losses and lag of each queue")
+	add(withJSON(&cobra.Command{
+		Use:     "ls TARGET",
+		Aliases: []string{"list"},
+		Short:   "List the windows of a lake",
+		Example: "  queen lake ls s3://lake --queue orders",
+	}), listLake)
+	add(&cobra.Command{
+		Use:     "cat TARGET",
+		Short:   "Print the records of a lake as uncompressed JSON lines",
+		Example: "  queen lake cat s3://lake --queue orders | jq .payload",
+	}, catLake)
+	add(withJSON(&cobra.Command{
+		Use:     "stats TARGET",
+		Short:   "Print the windows, records, bytes, gaps, losses and lag of each queue",
+		Example: "  queen lake stats s3://lake\n  queen lake stats ./copy-of-the-bucket --json",
+	}), lakeStats)
 
-	ddl := add("ddl", "Print SQL statements that define a view or table for each queue")
-	ddl.Flags().StringVar(&a.engine, "for", "", "query `engine` (required): "+strings.Join(lake.Engines(), ", "))
+	ddl := add(withJSON(&cobra.Command{
+		Use:     "ddl TARGET",
+		Short:   "Print SQL statements that define a view or table for each queue",
+		Example: "  queen lake ddl s3://lake --for duckdb > views.sql",
+	}), lakeDDL)
+	ddl.Flags().String("for", "", "query `engine` (required): "+strings.Join(lake.Engines(), ", "))
 	completeFlag(ddl, "for", lake.Engines())
 
-	verify := add("verify", "Audit a lake, and exit with code 1 if it has errors")
-	a.broker.register(verify)
+	var broker clientFlags
+	verify := add(withJSON(&cobra.Command{
+		Use:     "verify TARGET",
+		Short:   "Audit a lake, and exit with code 1 if it has errors",
+		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
+	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+		if err := l.compareWith(ctx, environ, broker); err != nil {
+			return fmt.Errorf("read the broker's log: %w", err)
+		}
+		return verifyLake(ctx, cmd, l)
+	})
+	broker.register(verify)
 	verify.Flag("broker").Usage = "compare the records of the caller's tenant with the broker or proxy at this `address`"
-	verify.Flags().StringVar(&a.align, "align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
+	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
-	parent.AddCommand(newResumeCommand(environ))
+	parent.AddCommand(newReplayCommand(environ), newResumeCommand(environ))
 	return parent
 }
 
-// validate checks and normalizes the arguments.
-func (a *lakeArgs) validate() error {
-	a.target = strings.TrimSpace(a.target)
-	a.prefix = strings.TrimSpace(a.prefix)
-	remote, s3 := strings.CutPrefix(a.target, "s3://")
-	bucket, targetPrefix, _ := strings.Cut(remote, "/")
-	targetPrefix = strings.Trim(targetPrefix, "/")
-	switch {
-	case s3 && targetPrefix != "" && a.prefix != "" && strings.Trim(a.prefix, "/") != targetPrefix:
-		return fmt.Errorf("conflicting prefixes: %s in TARGET, %s in --prefix", targetPrefix, a.prefix)
-	case a.target == "", s3 && bucket == "":
-		return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket", a.verb)
-	case a.verb == "ddl" && !slices.Contains(lake.Engines(), a.engine):
-		return errors.New("--for must be one of " + strings.Join(lake.Engines(), ", "))
-	case !slices.Contains([]string{"", "hour", "day", "none"}, a.align):
-		return errors.New("--align must be hour, day or none")
-	}
-	if a.align != string(lake.AlignNone) {
-		a.align = string(lake.AlignByPath) // hour and day alignment are evident from the keys
-	}
-	return nil
-}
-
-// run executes the command and returns the exit code.
-func (a *lakeArgs) run(environ []string, stdout, stderr io.Writer) int {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	store, options, location, err := a.open(environ, stderr)
-	if err != nil {
-		fmt.Fprintf(stderr, "queen: %v\n", err)
-		return exitConfig
-	}
-	if err := a.connect(ctx, environ, &options); err != nil {
-		fmt.Fprintf(stderr, "queen: read the broker's log: %v\n", err)
-		return exitFailed
-	}
-	var summary lake.Summary
-	summaryOut := stdout
-	switch a.verb {
-	case "ls":
-		summary, err = lake.List(ctx, store, options, stdout)
-	case "cat":
-		summaryOut = stderr // standard output holds records and nothing else
-		summary, err = lake.Cat(ctx, store, options, stdout)
-	case "stats":
-		summary, err = lake.Stats(ctx, store, options, time.Now(), stdout)
-	case "ddl":
-		summaryOut = stderr
-		summary, err = lake.DDL(ctx, store, options, a.engine, location, stdout)
-	default:
-		options.Warn = func(p lake.Problem) { fmt.Fprintln(stderr, "queen: warning:", p) }
-		summary, err = lake.Verify(ctx, store, options, func(f lake.Problem) { fmt.Fprintln(stdout, f) })
-	}
-	switch {
-	case err != nil:
-		fmt.Fprintf(stderr, "queen: %v\n", err)
-		return exitFailed
-	case summary.Queues == 0 && summary.OtherTenants > 0:
-		fmt.Fprintf(stderr, "queen: found only tenants other than %s under %s/ in %s: check --tenant and the token\n",
-			options.Tenant, options.Prefix, a.target)
-		return exitFailed
-	case summary.Queues == 0 && options.Queue != "":
-		fmt.Fprintf(stderr, "queen: no queue %q under %s/ in %s\n", options.Queue, options.Prefix, a.target)
-		return exitFailed
-	case summary.Queues == 0:
-		fmt.Fprintf(stderr, "queen: no lake under %s/ in %s: use --prefix to select another key prefix\n",
-			options.Prefix, a.target)
-		return exitFailed
-	case summary.Problems > 0:
-		if a.verb != "verify" {
-			fmt.Fprintln(stderr, "queen: the lake has errors: run queen lake verify for details")
+func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	entries := []lake.Entry{}
+	out := terminal.NewWriter(cmd.OutOrStdout())
+	summary, err := lake.List(ctx, l.store, l.options, func(e lake.Entry) {
+		if wantsJSON(cmd) {
+			entries = append(entries, e)
+		} else {
+			fmt.Fprintln(out, e)
 		}
-		fmt.Fprintf(summaryOut, "FAULTS: %d in %s\n", summary.Problems, summary)
-		return exitFailed
-	}
-	fmt.Fprintf(summaryOut, "ok: %s\n", summary)
-	return exitOK
-}
-
-// connect sets the log to compare with and its tenant, if --broker was given.
-func (a *lakeArgs) connect(ctx context.Context, environ []string, opts *lake.Options) error {
-	if a.broker.address == "" {
-		return nil
-	}
-	a.broker.tenant = a.tenant
-	client, err := a.broker.newClient(environ)
+	})
 	if err != nil {
 		return err
 	}
-	opts.Log = lake.HTTPLog{URL: client.URL().String(), Client: &http.Client{Transport: client, Timeout: time.Minute}}
-	opts.Tenant, err = client.ResolveTenant(ctx)
-	return err
+	return l.finish(ctx, cmd, summary, map[string]any{"entries": entries}, out)
 }
 
-// open returns the store for the target. A directory needs no settings; a bucket's settings come
-// from the environment.
-func (a *lakeArgs) open(environ []string, stderr io.Writer) (lake.Store, lake.Options, lake.Location, error) {
-	opts := lake.Options{Prefix: a.prefix, Tenant: a.tenant, Queue: a.queue, Align: lake.Align(a.align)}
-	path, remote := strings.CutPrefix(a.target, "s3://")
-	bucket, prefix, _ := strings.Cut(path, "/")
-	// Arguments override the environment, because the first occurrence of a variable wins.
-	var env []string
-	if p := strings.Trim(prefix, "/"); remote && p != "" && a.prefix == "" {
-		env = append(env, "QUEEN_S3_PREFIX="+p)
-	} else if a.prefix != "" {
-		env = append(env, "QUEEN_S3_PREFIX="+a.prefix)
+func catLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	var bar terminal.Progress
+	if !terminal.Is(cmd.OutOrStdout()) {
+		bar = l.showProgress(cmd)
 	}
-	if remote {
-		env = append(env, "QUEEN_S3_BUCKET="+bucket)
-	} else {
-		env = append(env, "QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
+	summary, err := lake.Cat(ctx, l.store, l.options, payloadOutput(cmd))
+	if bar.Close(); err != nil {
+		return err
+	}
+	return l.finish(ctx, cmd, summary, map[string]any{}, cmd.ErrOrStderr()) // standard output has only records
+}
+
+func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	bar := l.showProgress(cmd)
+	queues, summary, err := lake.Stats(ctx, l.store, l.options, time.Now())
+	if bar.Close(); err != nil {
+		return err
+	}
+	if !wantsJSON(cmd) && len(queues) > 0 {
+		fmt.Fprint(cmd.OutOrStdout(), queues)
+	}
+	return l.finish(ctx, cmd, summary, map[string]any{"queues": queues}, cmd.OutOrStdout())
+}
+
+func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	engine := cmd.Flag("for").Value.String()
+	if !slices.Contains(lake.Engines(), engine) {
+		return usagef("--for must be one of %s", strings.Join(lake.Engines(), ", "))
+	}
+	var sql strings.Builder
+	bar := l.showProgress(cmd)
+	summary, err := lake.DDL(ctx, l.store, l.options, engine, l.location, &sql)
+	if bar.Close(); err != nil {
+		return err
+	}
+	if !wantsJSON(cmd) {
+		fmt.Fprint(payloadOutput(cmd), sql.String())
+	}
+	return l.finish(ctx, cmd, summary, map[string]any{"sql": sql.String()}, cmd.ErrOrStderr())
+}
+
+func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	switch cmd.Flag("align").Value.String() {
+	case "", "hour", "day": // these are evident from the keys
+	case "none":
+		l.options.Align = lake.AlignNone
+	default:
+		return usagef("--align must be hour, day or none")
+	}
+	problems, warnings := []lake.Problem{}, []lake.Problem{}
+	bar := l.showProgress(cmd)
+	l.options.Warn = func(p lake.Problem) {
+		warnings = append(warnings, p)
+		bar.Clear()
+		warnf(cmd, "%s", p)
+	}
+	summary, err := lake.Verify(ctx, l.store, l.options, func(p lake.Problem) {
+		if bar.Clear(); wantsJSON(cmd) {
+			problems = append(problems, p)
+		} else {
+			fmt.Fprintln(cmd.OutOrStdout(), terminal.Escape(p.String()))
+		}
+	})
+	if bar.Close(); err != nil {
+		return err
+	}
+	return l.finish(ctx, cmd, summary, map[string]any{"problems": problems, "warnings": warnings}, cmd.OutOrStdout())
+}
+
+// lakeFlags select a lake, and a part of it.
+type lakeFlags struct{ prefix, tenant, queue string }
+
+// register adds the flags to cmd, which takes TARGET as its argument.
+func (f *lakeFlags) register(cmd *cobra.Command) {
+	cmd.Args = func(_ *cobra.Command, args []string) error {
+		if len(args) == 0 || slices.Contains([]string{"", "s3:"}, strings.Trim(args[0], "/ \t\r\n")) && args[0] != "/" {
+			return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket",
+				cmd.Name())
+		}
+		return cobra.MaximumNArgs(1)(cmd, args)
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
+	flags.StringVar(&f.queue, "queue", "", "read only this queue")
+	if cmd.Name() != "ddl" { // its views have the tenant as a column
+		addTenantFlag(cmd, &f.tenant, "read only the tenant with this `UUID`")
+	}
+	flags.Bool("moved", false, "") // accepted for older scripts: a lake may now start at any window
+	flags.Lookup("moved").Hidden = true
+}
+
+// openLake is the lake that a command reads.
+type openLake struct {
+	target   string
+	store    lake.Store
+	options  lake.Options
+	location lake.Location
+}
+
+// open returns the lake at target. A directory needs no settings; a bucket's settings come from the
+// environment.
+func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*openLake, error) {
+	l := &openLake{target: strings.TrimSpace(target), options: lake.Options{Tenant: f.tenant, Queue: f.queue}}
+	path, remote := strings.CutPrefix(l.target, "s3://")
+	bucket, inTarget, _ := strings.Cut(path, "/")
+	prefix := strings.TrimSpace(f.prefix)
+	if inTarget = strings.Trim(inTarget, "/"); remote && inTarget != "" {
+		if prefix != "" && strings.Trim(prefix, "/") != inTarget {
+			return nil, usagef("conflicting prefixes: %s in TARGET, %s in --prefix", inTarget, prefix)
+		}
+		prefix = inTarget
+	}
+	// Arguments override the environment, because the first occurrence of a variable wins.
+	env := []string{"QUEEN_S3_BUCKET=" + bucket}
+	if !remote {
+		env = []string{"QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
 			"QUEEN_S3_ACCESS_KEY=none", "QUEEN_S3_SECRET_KEY=none",
-			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE=")
+			"QUEEN_S3_ACCESS_KEY_FILE=", "QUEEN_S3_SECRET_KEY_FILE=", "QUEEN_S3_SESSION_TOKEN_FILE="}
+	}
+	if prefix != "" {
+		env = append(env, "QUEEN_S3_PREFIX="+prefix)
 	}
 	c, err := config.BucketFromEnv(append(env, environ...))
 	if err != nil {
-		return nil, opts, lake.Location{}, err
+		return nil, exitError{code: exitConfig, err: err}
 	}
 	for _, warning := range c.Warnings {
-		fmt.Fprintln(stderr, "queen: warning:", warning)
+		warnf(cmd, "%s", warning)
 	}
-	opts.Prefix = c.Sink.Prefix
+	l.options.Prefix = c.Sink.Prefix
 	if !remote {
-		dir, err := filepath.Abs(a.target)
-		if err != nil {
-			return nil, opts, lake.Location{}, err
-		}
-		return lake.Dir(a.target), opts, lake.Location{Dir: dir}, nil
+		l.store = lake.Dir(l.target)
+		l.location.Dir, err = filepath.Abs(l.target)
+		return l, err
 	}
-	client, err := s3client.New(s3client.Options{
-		Endpoint:              c.Sink.Endpoint,
-		Region:                c.Sink.Region,
-		Bucket:                c.Sink.Bucket,
-		AccessKey:             c.Sink.AccessKey,
-		SecretKey:             c.Sink.SecretKey,
-		SessionToken:          c.Sink.SessionToken,
-		UseDefaultCredentials: c.Sink.Ambient,
-		PathStyle:             c.Sink.PathStyle,
-	})
+	client, err := s3client.New(node.BucketOptions(c.Sink))
 	if err != nil {
-		return nil, opts, lake.Location{}, fmt.Errorf("%s: %w", a.target, err)
+		return nil, exitError{code: exitConfig, err: fmt.Errorf("%s: %w", l.target, err)}
 	}
-	return lake.Bucket{Client: client}, opts, lake.Location{
-		Bucket:   bucket,
-		Endpoint: c.Sink.Endpoint,
-		Region:   c.Sink.Region,
-	}, nil
+	l.store = lake.Bucket{Client: client}
+	l.location = lake.Location{Bucket: bucket, Endpoint: c.Sink.Endpoint, Region: c.Sink.Region}
+	return l, nil
+}
+
+// compareWith sets the log to compare with and its tenant, if --broker was given.
+func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
+	if broker.address == "" {
+		return nil
+	}
+	broker.tenant = l.options.Tenant
+	c, err := broker.newClient(environ)
+	if err != nil {
+		return err
+	}
+	l.options.Log = lake.HTTPLog{URL: c.URL().String(), Client: &http.Client{Transport: c, Timeout: time.Minute}}
+	l.options.Tenant, err = c.ResolveTenant(ctx)
+	return err
+}
+
+// showProgress starts a bar that counts the bytes that are read from the lake.
+func (l *openLake) showProgress(cmd *cobra.Command) terminal.Progress {
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "reading", 0, terminal.Bytes)
+	l.store = teeStore{Store: l.store, to: bar}
+	return bar
+}
+
+// teeStore copies all that is read from a store to a writer.
+type teeStore struct {
+	lake.Store
+	to io.Writer
+}
+
+func (s teeStore) Open(ctx context.Context, key string) (io.ReadCloser, error) {
+	body, err := s.Store.Open(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.TeeReader(body, s.to), body}, nil
+}
+
+// finish ends a command that has read the lake. With --json, it prints document with the summary
+// added. Otherwise it prints the summary to out.
+func (l *openLake) finish(
+	ctx context.Context, cmd *cobra.Command, summary lake.Summary, document map[string]any, out io.Writer,
+) error {
+	text := "ok: " + summary.String()
+	var failure error
+	switch {
+	case summary.Queues == 0:
+		if err := l.checkEmpty(ctx, summary); err != nil {
+			return err
+		}
+		text = fmt.Sprintf("the lake is empty: no window has been written under %s/ in %s", l.options.Prefix, l.target)
+		if l.options.Log != nil {
+			failure = errors.New("nothing was compared with the broker")
+		}
+	case summary.Problems > 0:
+		text = fmt.Sprintf("FAULTS: %d in %s", summary.Problems, summary)
+		failure = errors.New("the lake has errors: run queen lake verify for details")
+		if cmd.Name() == "verify" {
+			failure = exitWith(exitFailed)
+		}
+	}
+	document["ok"] = failure == nil
+	document["empty"] = summary.Queues == 0
+	document["summary"] = summary
+	if err := report(cmd, document, func(io.Writer) { fmt.Fprintln(out, terminal.Escape(text)) }); err != nil {
+		return err
+	}
+	return failure
+}
+
+// checkEmpty returns an error if no queue was found for a reason other than an empty lake.
+func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
+	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
+	switch other, found := lake.FindPrefix(ctx, l.store); {
+	case summary.OtherTenants > 0:
+		return fmt.Errorf("found only tenants other than %s %s: check --tenant and the token", l.options.Tenant, where)
+	case l.options.Queue != "" && summary.OtherQueues:
+		return fmt.Errorf("no queue %q %s", l.options.Queue, where)
+	case summary.Problems > 0:
+		return fmt.Errorf("no lake %s, only other objects: use --prefix to select another key prefix", where)
+	case found && other == "":
+		return fmt.Errorf("no lake %s: TARGET is itself a prefix, so name the directory above it", where)
+	case found && other != l.options.Prefix:
+		return fmt.Errorf("the lake %s is empty, but there is one under %s/: select it with --prefix", where, other)
+	}
+	return nil
 }

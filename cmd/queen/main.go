@@ -1,9 +1,9 @@
-// Command queen runs the broker and its S3 sink, and provides tools to back it up and to inspect a
-// lake.
+// Command queen runs the broker and its S3 sink, and is the command line for both.
 //
 // Without arguments it runs the broker, with settings from the environment. This package only
-// handles arguments, signals and exit codes: package node runs the broker and the sink, package
-// config reads the settings, and package lake reads lakes.
+// handles arguments, output, signals and exit codes; command.go has what all commands share.
+// Package node runs the broker and the sink, config reads the settings, lake reads lakes, and
+// client, ingest, tail and replay talk to a broker.
 package main
 
 import (
@@ -25,6 +25,11 @@ Without a command, queen runs the broker. It is configured by environment variab
 see "queen settings".
 
 ` + exitCodesHelp
+
+const rootExamples = `  queen
+  queen push orders orders.jsonl
+  queen tail orders --follow
+  queen lake verify s3://lake --broker 127.0.0.1:6632`
 
 func main() {
 	trimExternalSettings()
@@ -60,7 +65,7 @@ func newRootCommand(environ []string) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "queen",
 		Long:          rootHelp,
-		Example:       "  PORT=6632 queen\n  queen lake verify s3://lake --broker http://localhost:6632",
+		Example:       rootExamples,
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -76,7 +81,14 @@ func newRootCommand(environ []string) *cobra.Command {
 		newBackupCommand(environ),
 		newRestoreCommand(),
 		newLakeCommand(environ),
-		newSettingsCommand(),
+		newSettingsCommand(environ),
+		newCheckCommand(environ),
+		newPushCommand(environ),
+		newTailCommand(environ),
+		newQueueCommand(environ),
+		newGroupCommand(environ),
+		newClusterCommand(environ),
+		newReferenceCommand(),
 		newVersionCommand(),
 	)
 	return root
@@ -96,24 +108,6 @@ func addBuiltinCommands(root *cobra.Command) {
 		}
 		return unknownCommand(topic, rest)
 	}
-}
-
-func newSettingsCommand() *cobra.Command {
-	var markdown bool
-	cmd := &cobra.Command{
-		Use:   "settings",
-		Short: "List every setting with its default, valid values and description",
-		Args:  cobra.NoArgs,
-		Run: func(cmd *cobra.Command, _ []string) {
-			render := config.Table
-			if markdown {
-				render = config.Markdown
-			}
-			fmt.Fprint(cmd.OutOrStdout(), render())
-		},
-	}
-	cmd.Flags().BoolVar(&markdown, "markdown", false, "print Markdown instead of plain text")
-	return cmd
 }
 
 func newVersionCommand() *cobra.Command {

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"queen/internal/config"
 )
 
@@ -67,7 +69,7 @@ func TestArguments(t *testing.T) {
 		{"--port 1", exitUsage, "", "queen: unknown flag: --port"},
 		{"lake verify --help", exitOK, "queen lake verify", ""},
 		{"settings -h", exitOK, "queen settings", ""},
-		{"lake", exitUsage, "", "lake requires a command: cat, ddl, ls, re"},
+		{"lake", exitUsage, "", "lake requires a command: cat, ddl, ls, replay, resume, stats, verify"},
 		{"lake rm a", exitUsage, "", `unknown command "rm"`},
 		{"lake ls", exitUsage, "", "needs a TARGET"},
 		{"lake ls a b", exitUsage, "", "accepts at most 1 arg(s), received 2"},
@@ -85,8 +87,8 @@ func TestArguments(t *testing.T) {
 		{"lake verify a --align week", exitUsage, "", "--align must be hour, day or none"},
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
-		{"lake ls ../../docs", exitFailed, "",
-			"queen: no lake under queen/ in ../../docs: use --prefix"},
+		{"lake ls ../../docs", exitOK, "the lake is empty: no window has been written under queen/ in ../../docs", ""},
+		{"lake ls ../../docs --prefix reference", exitFailed, "", "no lake under reference/ in ../../docs, only other"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "conflicting prefixes: eu in TARGET, us in --prefix"},
 		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
@@ -108,10 +110,9 @@ func TestTargetSelectsPrefix(t *testing.T) {
 	for target, want := range map[string]string{
 		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "dir": "root",
 	} {
-		a := lakeArgs{verb: "ls", target: target}
-		_, o, _, err := a.open(env, io.Discard)
-		if err != nil || o.Prefix != want {
-			t.Errorf("%s: prefix %q %v", target, o.Prefix, err)
+		l, err := new(lakeFlags).open(&cobra.Command{}, env, target)
+		if err != nil || l.options.Prefix != want {
+			t.Errorf("%s: %+v %v", target, l, err)
 		}
 	}
 }

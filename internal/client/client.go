@@ -14,9 +14,11 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"queen/broker/api"
@@ -56,12 +58,15 @@ type Options struct {
 	Token  secret.String // a JWT or an API key
 	Tenant string        // a UUID, sent as record.TenantHeader
 	CAFile string        // PEM certificates that replace those of the system
+	// Retrying is called with the error after which Retry begins to repeat a request.
+	Retrying func(error)
 }
 
 // Client sends requests to one broker or proxy. It is safe for concurrent use.
 type Client struct {
 	opts      Options
 	transport *http.Transport
+	reached   atomic.Bool // a request has been sent
 }
 
 // New returns a client. It does not connect.
@@ -89,7 +94,8 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Response != nil && (req.URL.Scheme != c.opts.URL.Scheme || req.URL.Host != c.opts.URL.Host) {
 		return nil, errors.New("redirected to another server: pass its URL as --broker")
 	}
-	req = req.Clone(req.Context())
+	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.reached.Store(true) }}
+	req = req.Clone(httptrace.WithClientTrace(req.Context(), trace))
 	if c.opts.Token.Set() {
 		req.Header.Set("Authorization", "Bearer "+c.opts.Token.Reveal())
 	}
@@ -129,8 +135,9 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	}
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := (&http.Client{Transport: c}).Do(req)
-	if netErr, ok := errors.AsType[*net.OpError](err); ok && netErr.Op == "dial" && ctx.Err() == nil {
-		return nil, fmt.Errorf("cannot reach the broker: %w: start it, or set --broker or QUEEN_BROKER", netErr)
+	if isDialError(err) && ctx.Err() == nil {
+		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and --broker or QUEEN_BROKER",
+			errors.Unwrap(err))
 	}
 	if err != nil || resp.StatusCode/100 == 2 {
 		return resp, err
@@ -150,7 +157,8 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 }
 
 // Call sends request as JSON and decodes the response into response. Either may be nil. A request
-// of type []byte is sent unchanged, as any with payloads must be.
+// of type []byte is sent unchanged, and a *[]byte receives the response unchanged, as is
+// necessary for payloads.
 func (c *Client) Call(ctx context.Context, method, target string, request, response any) (err error) {
 	body, ok := request.([]byte)
 	if !ok && request != nil {
@@ -169,7 +177,11 @@ func (c *Client) Call(ctx context.Context, method, target string, request, respo
 	if err != nil {
 		return &url.Error{Op: method, URL: resp.Request.URL.Redacted(), Err: err}
 	}
-	if response == nil {
+	switch to := response.(type) {
+	case nil:
+		return nil
+	case *[]byte:
+		*to = text
 		return nil
 	}
 	if err := json.Unmarshal(text, response); err != nil {
@@ -188,7 +200,7 @@ func (c *Client) Get(ctx context.Context, target string, response any) error {
 func (c *Client) ResolveTenant(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	resp, err := c.Do(ctx, http.MethodGet, "/api/v1/resources/queues?stats=lanes", nil)
+	resp, err := c.Do(ctx, http.MethodGet, QueuesPath+"?stats=lanes", nil)
 	if err != nil {
 		return "", err
 	}

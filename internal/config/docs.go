@@ -11,7 +11,7 @@ func Markdown() string {
 	b.WriteString(`# Settings
 
 Generated from the table in internal/config by ` + "`make generate`" + `; edit that table, not this page.
-` + "`queen settings`" + ` prints the same information.
+` + "`queen settings --describe`" + ` prints the same information, and ` + "`queen settings`" + ` the effective values.
 
 Every setting is an environment variable that is read once, at startup. Values are trimmed, a blank
 value counts as unset, and enumerated values are case-insensitive. If a setting is missing or invalid,
@@ -30,7 +30,7 @@ warning that suggests the closest name.
 	return b.String()
 }
 
-// Table returns the output of `queen settings`: one plain-text paragraph per setting.
+// Table returns the output of `queen settings --describe`: one plain-text paragraph per setting.
 func Table() string {
 	var b strings.Builder
 	scope := Scope("")

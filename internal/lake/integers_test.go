@@ -58,12 +58,12 @@ func TestNoIntegerIsRounded(t *testing.T) {
 			Replace(string(m[metaKey]))),
 	}
 	var ls, stats strings.Builder
-	if _, err := List(t.Context(), large, Options{Prefix: "queen"}, &ls); err != nil ||
+	if _, err := printList(t.Context(), large, Options{Prefix: "queen"}, &ls); err != nil ||
 		!strings.Contains(ls.String(), fmt.Sprintf("%d records  %d bytes", aboveFloat53, aboveFloat53+2)) {
 		t.Errorf("ls: %v %s", err, ls.String())
 	}
 	want := fmt.Sprintf(" 1 0 %d %d 1 ", aboveFloat53, aboveFloat53+2)
-	if _, err := Stats(t.Context(), large, Options{Prefix: "queen"}, time.UnixMicro(1791010801000000),
+	if _, err := printStats(t.Context(), large, Options{Prefix: "queen"}, time.UnixMicro(1791010801000000),
 		&stats); err != nil || !strings.Contains(strings.Join(strings.Fields(stats.String()), " "), want) {
 		t.Errorf("stats: want %s: %v %s", want, err, stats.String())
 	}

@@ -1,6 +1,7 @@
 package lake
 
 import (
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"net/url"
@@ -85,6 +86,29 @@ func splitKey(rest string) parsedKey {
 		}
 	}
 	return parsedKey{}
+}
+
+// queuePath returns how keys name a queue.
+func queuePath(tenant, queue string) string {
+	return "tenant=" + record.EscapeName(tenant) + "/queue=" + record.EscapeName(queue)
+}
+
+// maxSearchedKeys is how many keys FindPrefix looks at.
+const maxSearchedKeys = 1000
+
+// FindPrefix looks for a lake among the first keys of a store, and returns its prefix. It is only
+// good for a hint, and finds nothing if the store cannot be listed.
+func FindPrefix(ctx context.Context, store Store) (prefix string, found bool) {
+	n := 0
+	for object, err := range store.List(ctx, "") {
+		if n++; err != nil || n > maxSearchedKeys {
+			break
+		}
+		if prefix, _, found = strings.Cut("/"+object.Key, "/_queen/tenant="); found {
+			return strings.TrimPrefix(prefix, "/"), true
+		}
+	}
+	return "", false
 }
 
 // partOf returns how a key names the object of a partition, after -p- (docs/reference/formats.md

@@ -30,23 +30,32 @@ type Store interface {
 
 // Problem is one thing that is wrong in a lake.
 type Problem struct {
-	Where string // object key, or tenant and queue
-	What  string
+	Where string `json:"where"` // object key, or tenant and queue
+	What  string `json:"what"`
 }
 
 func (f Problem) String() string { return f.Where + ": " + f.What }
 
 // Summary counts what an audit or a listing saw.
 type Summary struct {
-	Queues, Windows, Objects int
-	Checkpoints, Resumes     int
-	Expired                  int64 // windows before the first complete one: expired, or under another prefix
-	Records, Bytes, Lost     int64 // Bytes: stored, after compression
-	Compared                 int64 // records that were compared with the log
-	FromDeleted              int64 // and those that were not: of a queue that was deleted and created again since
-	BeforeResume             int64 // or written before the last resume
-	OtherTenants             int   // tenants that were skipped because of Options.Tenant
-	Problems                 int
+	Queues      int `json:"queues"`
+	Windows     int `json:"windows"`
+	Objects     int `json:"objects"`
+	Checkpoints int `json:"checkpoints"`
+	Resumes     int `json:"resumes"`
+	// Expired counts the windows before the first complete one: expired, or under another prefix.
+	Expired int64 `json:"expired"`
+	Records int64 `json:"records"`
+	Bytes   int64 `json:"bytes"` // stored, after compression
+	Lost    int64 `json:"lost"`
+	// Compared counts the records that were compared with the log. The others are of a queue that
+	// was deleted and created again since, or were written before the last resume.
+	Compared     int64 `json:"compared"`
+	FromDeleted  int64 `json:"fromDeletedQueue"`
+	BeforeResume int64 `json:"beforeResume"`
+	OtherTenants int   `json:"otherTenants"` // skipped because of Options.Tenant
+	OtherQueues  bool  `json:"-"`            // some were skipped because of Options.Queue
+	Problems     int   `json:"problems"`
 }
 
 func (s Summary) String() string {

@@ -217,7 +217,7 @@ func TestCat(t *testing.T) {
 func TestList(t *testing.T) {
 	m := validLake(t)
 	var out strings.Builder
-	s, err := List(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
+	s, err := printList(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
 	if err != nil || s.Records != 7 || s.Windows != 3 || s.Lost != 3 {
 		t.Errorf("%+v %v", s, err)
 	}
@@ -228,7 +228,7 @@ func TestList(t *testing.T) {
 	if !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 5 || s.Checkpoints != 1 {
 		t.Errorf("got\n%swant\n%s", out.String(), want)
 	}
-	if s, err := List(t.Context(), m, Options{Prefix: "queen", Queue: "other"}, io.Discard); err != nil ||
+	if s, err := printList(t.Context(), m, Options{Prefix: "queen", Queue: "other"}, io.Discard); err != nil ||
 		s.Queues != 0 {
 		t.Errorf("another queue: %+v %v", s, err)
 	}
@@ -240,7 +240,7 @@ func TestGapIsReported(t *testing.T) {
 	m := validLake(t)
 	delete(m, manifestDir+"0000000002.json")
 	var out strings.Builder
-	if s, err := List(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Problems != 1 ||
+	if s, err := printList(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || s.Problems != 1 ||
 		!strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
 		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
 	}
@@ -262,9 +262,9 @@ func requireRecords(t *testing.T, store Store, what string, want int64) {
 	ctx, opts := t.Context(), Options{Prefix: "queen"}
 	commands := map[string]func(Store) (Summary, error){
 		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
-		"ls":     func(s Store) (Summary, error) { return List(ctx, s, opts, io.Discard) },
+		"ls":     func(s Store) (Summary, error) { return printList(ctx, s, opts, io.Discard) },
 		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, io.Discard) },
-		"stats":  func(s Store) (Summary, error) { return Stats(ctx, s, opts, time.Time{}, io.Discard) },
+		"stats":  func(s Store) (Summary, error) { return printStats(ctx, s, opts, time.Time{}, io.Discard) },
 		"ddl": func(s Store) (Summary, error) {
 			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)
 		},

@@ -3,15 +3,54 @@ package lake
 import (
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 )
 
-// List prints one line for each object: number and bounds of its window, records, bytes and its
-// key. A window without an object has a line too, and so has a checkpoint. The summary counts them,
-// and counts missing windows between others as problems. Only manifests are read.
-func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+// Entry is one line of a listing. Which fields are set depends on its kind.
+type Entry struct {
+	// Kind is queue, which precedes the entries of each queue; object; window, for one without
+	// objects; checkpoint; resume; gap, for the windows from Window to LastWindow; or invalid.
+	Kind       string `json:"kind"`
+	Tenant     string `json:"tenant"`
+	Queue      string `json:"queue"`
+	Window     uint64 `json:"window,omitempty"`
+	LastWindow uint64 `json:"lastWindow,omitempty"`
+	Start      string `json:"start,omitempty"`
+	End        string `json:"end,omitempty"`
+	Records    int64  `json:"records"`
+	Bytes      int64  `json:"bytes"`
+	Key        string `json:"key,omitempty"`
+	Problem    string `json:"problem,omitempty"`
+}
+
+func (e Entry) String() string {
+	text := fmt.Sprintf("  %10d  ", e.Window)
+	switch e.Kind {
+	case "queue":
+		return queuePath(e.Tenant, e.Queue)
+	case "gap":
+		return text + fmt.Sprintf("to %d have no manifest", e.LastWindow)
+	case "checkpoint":
+		return text + fmt.Sprintf("checkpoint  %d bytes  %s", e.Bytes, e.Key)
+	case "resume":
+		return text + "resumed after this window; offsets may repeat"
+	case "invalid":
+		return text + e.Key + " " + e.Problem
+	}
+	text += fmt.Sprintf("%s  %s  %9d records  %12d bytes", e.Start, e.End, e.Records, e.Bytes)
+	if e.Key != "" {
+		text += "  " + e.Key
+	}
+	if e.Problem != "" {
+		text += " (" + e.Problem + ")"
+	}
+	return text
+}
+
+// List calls each for every object, with the number and bounds of its window. The summary counts
+// them, and counts missing windows between others as problems. Only manifests are read.
+func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
@@ -19,30 +58,35 @@ func List(ctx context.Context, store Store, o Options, to io.Writer) (Summary, e
 	}
 	for _, q := range queues {
 		a.summary.Queues++
-		fmt.Fprintf(to, "%s\n", q)
+		emit := func(e Entry) {
+			e.Tenant = unescapeName(q.tenant)
+			e.Queue = unescapeName(q.queue)
+			each(e)
+		}
+		emit(Entry{Kind: "queue"})
 		ks := slices.Sorted(maps.Keys(q.manifests))
 		for i, k := range ks {
 			if i > 0 && k != ks[i-1]+1 {
 				a.summary.Problems += int(k - ks[i-1] - 1)
-				fmt.Fprintf(to, "  %10d  to %d have no manifest\n", ks[i-1]+1, k-1)
+				emit(Entry{Kind: "gap", Window: ks[i-1] + 1, LastWindow: k - 1})
 			}
-			if err := a.printWindow(ctx, q, k, to); err != nil {
+			if err := a.listWindow(ctx, q, k, emit); err != nil {
 				return a.summary, err
 			}
 			if point, ok := q.checkpoints[k]; ok {
 				a.summary.Checkpoints++
-				fmt.Fprintf(to, "  %10d  checkpoint  %d bytes  %s\n", k, point.Size, point.Key)
+				emit(Entry{Kind: "checkpoint", Window: k, Bytes: point.Size, Key: point.Key})
 			}
 			if slices.Contains(q.resumes, k) {
 				a.summary.Resumes++
-				fmt.Fprintf(to, "  %10d  resumed after this window; offsets may repeat\n", k)
+				emit(Entry{Kind: "resume", Window: k})
 			}
 		}
 	}
 	return a.summary, nil
 }
 
-func (a *audit) printWindow(ctx context.Context, q *queueKeys, k uint64, to io.Writer) error {
+func (a *audit) listWindow(ctx context.Context, q *queueKeys, k uint64, emit func(Entry)) error {
 	key := q.manifests[k]
 	text, err := a.read(ctx, key)
 	if err != nil {
@@ -51,8 +95,8 @@ func (a *audit) printWindow(ctx context.Context, q *queueKeys, k uint64, to io.W
 	m, err := parseManifest(text)
 	if err != nil {
 		a.summary.Problems++
-		_, err = fmt.Fprintf(to, "  %10d  %s %v\n", k, key, err)
-		return err
+		emit(Entry{Kind: "invalid", Window: k, Key: key, Problem: err.Error()})
+		return nil
 	}
 	a.summary.Windows++
 	a.summary.Records += m.Records
@@ -60,20 +104,22 @@ func (a *audit) printWindow(ctx context.Context, q *queueKeys, k uint64, to io.W
 	for _, l := range m.Lost {
 		a.summary.Lost += l.To - l.From + 1
 	}
+	window := Entry{Kind: "window", Window: m.K, Start: iso(m.Start), End: iso(m.End)}
 	if len(m.Objects) == 0 {
-		_, err := fmt.Fprintf(to, "  %10d  %s  %s  %9d records  %12d bytes\n", m.K, iso(m.Start), iso(m.End), 0, 0)
-		return err
+		emit(window)
 	}
 	for _, o := range m.Objects {
 		a.summary.Objects++
+		e := window
+		e.Kind = "object"
+		e.Records = o.Records
+		e.Bytes = o.Bytes
+		e.Key = o.Key
 		if _, ok := q.data[o.Key]; !ok {
 			a.summary.Problems++
-			o.Key += " (missing)"
+			e.Problem = "missing"
 		}
-		if _, err := fmt.Fprintf(to, "  %10d  %s  %s  %9d records  %12d bytes  %s\n",
-			m.K, iso(m.Start), iso(m.End), o.Records, o.Bytes, o.Key); err != nil {
-			return err
-		}
+		emit(e)
 	}
 	return nil
 }

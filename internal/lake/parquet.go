@@ -2,8 +2,6 @@ package lake
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"fmt"
 
 	"queen/internal/parquetfile"
@@ -14,44 +12,45 @@ import (
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
 ) (objectStats, error) {
-	body, err := store.Open(ctx, key)
+	object, sum, err := spool(ctx, store, key)
 	if err != nil {
-		return objectStats{}, fmt.Errorf("%w: %w", errStore, err)
-	}
-	defer body.Close()
-	stored := &hashingReader{from: body, sum: sha256.New()}
-	object, err := parquetfile.Spool(stored)
-	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
-		return objectStats{}, fmt.Errorf("%w: read %s: %w", errStore, key, err)
+		return objectStats{}, err
 	}
 	defer object.Close()
-	s := objectStats{bytes: stored.n, sum: hex.EncodeToString(stored.sum.Sum(nil))}
+	s := objectStats{bytes: object.Size, sum: sum}
+	s.records, err = readParquetRows(ctx, object, m, row)
+	return s, err
+}
+
+func readParquetRows(
+	ctx context.Context, object *parquetfile.SpoolFile, m *Manifest, row func(n int64, row Row) error,
+) (n int64, _ error) {
 	f, err := parquetfile.Open(object, object.Size, m.Compression)
 	if err != nil {
-		return s, err
+		return 0, err
 	}
 	if f.Tenant != m.Tenant || f.Queue != m.Queue {
-		return s, fmt.Errorf("its footer names tenant %q, queue %q", f.Tenant, f.Queue)
+		return 0, fmt.Errorf("its footer names tenant %q, queue %q", f.Tenant, f.Queue)
 	}
 	for r, err := range f.Rows() {
 		if err == nil {
 			err = ctx.Err()
 		}
 		if err != nil {
-			return s, err
+			return n, err
 		}
-		s.records++
-		if err := row(s.records, Row{
+		n++
+		if err := row(n, Row{
 			Partition: r.Partition,
 			Offset:    r.Offset,
 			TxID:      r.TxID,
 			TS:        r.TS,
 			Payload:   r.Payload,
 		}); err != nil {
-			return s, err
+			return n, err
 		}
 	}
-	return s, nil
+	return n, nil
 }
 
 // appendLine appends a record as the equivalent JSON line.

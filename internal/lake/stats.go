@@ -1,11 +1,12 @@
 package lake
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -26,32 +27,67 @@ type shape struct {
 	hour   bool   // the path has hour=
 }
 
-// Stats prints one line for each queue, with a header: windows, windows that are missing, records,
-// stored bytes, lost records, the end of the last window, and how long before now that was. Only
-// manifests are read.
-func Stats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
+// QueueStats is what the manifests of one queue add up to.
+type QueueStats struct {
+	Tenant     string  `json:"tenant"`
+	Queue      string  `json:"queue"`
+	Windows    int     `json:"windows"`
+	Gaps       int     `json:"gaps"` // windows that lack a valid manifest or an object
+	Records    int64   `json:"records"`
+	Bytes      int64   `json:"bytes"` // stored, after compression
+	Lost       int64   `json:"lost"`
+	LastEnd    string  `json:"lastWindowEnd,omitempty"` // empty without a window
+	LagSeconds float64 `json:"lagSeconds"`              // since then
+}
+
+// StatsTable has a row for each queue.
+type StatsTable []QueueStats
+
+func (rows StatsTable) String() string {
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', tabwriter.AlignRight)
+	fmt.Fprint(table, "windows\tgaps\trecords\tbytes\tlost\tlast window ended\tlag\t  queue\n")
+	for _, s := range rows {
+		lag := "-"
+		if s.Windows > 0 {
+			lag = time.Duration(s.LagSeconds * float64(time.Second)).Round(100 * time.Millisecond).String()
+		}
+		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t%s\t  %s\n",
+			s.Windows, s.Gaps, s.Records, s.Bytes, s.Lost, cmp.Or(s.LastEnd, "-"), lag, queuePath(s.Tenant, s.Queue))
+	}
+	table.Flush()
+	return text.String()
+}
+
+// Stats sums up each queue, with its lag at the time now. Only manifests are read.
+func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTable, Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
-		return a.summary, err
+		return nil, a.summary, err
 	}
-	table := tabwriter.NewWriter(to, 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprint(table, "windows\tgaps\trecords\tbytes\tlost\tlast window ended\tlag\t  queue\n")
+	table := StatsTable{}
 	for _, q := range queues {
 		s, err := a.stats(ctx, q)
 		if err != nil {
-			return a.summary, err
+			return nil, a.summary, err
 		}
-		last := "-"
-		lag := "-"
+		row := QueueStats{
+			Tenant:  unescapeName(q.tenant),
+			Queue:   unescapeName(q.queue),
+			Windows: s.windows,
+			Gaps:    s.gaps,
+			Records: s.records,
+			Bytes:   s.bytes,
+			Lost:    s.lost,
+		}
 		if s.windows > 0 {
-			last = iso(s.last)
-			lag = max(0, now.Sub(time.UnixMicro(int64(s.last)))).Round(100 * time.Millisecond).String()
+			row.LastEnd = iso(s.last)
+			row.LagSeconds = max(0, now.Sub(s.last.Time())).Round(time.Millisecond).Seconds()
 		}
-		fmt.Fprintf(table, "%d\t%d\t%d\t%d\t%d\t%s\t%s\t  %s\n",
-			s.windows, s.gaps, s.records, s.bytes, s.lost, last, lag, q)
+		table = append(table, row)
 	}
-	return a.summary, table.Flush()
+	return table, a.summary, nil
 }
 
 // stats reads the manifests of a queue and counts them in the summary. A window without a valid

@@ -1,8 +1,10 @@
 package lake
 
 import (
+	"context"
 	"flag"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -32,7 +34,7 @@ func TestStats(t *testing.T) {
 	} {
 		c.spoil()
 		var out strings.Builder
-		s, err := Stats(t.Context(), m, Options{Prefix: "queen"}, now, &out)
+		s, err := printStats(t.Context(), m, Options{Prefix: "queen"}, now, &out)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,4 +144,14 @@ func TestIdentifiers(t *testing.T) {
 			t.Errorf("%q: %q, want %q", name, got, want)
 		}
 	}
+}
+
+func printList(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+	return List(ctx, store, o, func(e Entry) { fmt.Fprintln(to, e) })
+}
+
+func printStats(ctx context.Context, store Store, o Options, now time.Time, to io.Writer) (Summary, error) {
+	table, summary, err := Stats(ctx, store, o, now)
+	fmt.Fprint(to, table)
+	return summary, err
 }

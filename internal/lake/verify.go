@@ -117,6 +117,7 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			continue
 		}
 		if a.options.Queue != "" && p.queue != record.EscapeName(a.options.Queue) {
+			a.summary.OtherQueues = true
 			continue
 		}
 		if a.options.Tenant != "" && p.tenant != record.EscapeName(a.options.Tenant) {

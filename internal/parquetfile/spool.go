@@ -16,13 +16,13 @@ type SpoolFile struct {
 
 // Spool copies an object to a temporary file.
 func Spool(r io.Reader) (*SpoolFile, error) {
-	f, err := os.CreateTemp("", "queen-lake-*.parquet")
+	f, err := os.CreateTemp("", "queen-lake-*")
 	if err != nil {
 		return nil, err
 	}
 	n, err := io.Copy(f, r)
 	if err = errors.Join(err, os.Remove(f.Name())); err != nil {
-		return nil, errors.Join(fmt.Errorf("copy a Parquet object to a temporary file: %w", err), f.Close())
+		return nil, errors.Join(fmt.Errorf("copy an object to a temporary file: %w", err), f.Close())
 	}
 	return &SpoolFile{File: f, Size: n}, nil
 }

@@ -1,0 +1,139 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/broker/raftnode"
+	"queen/internal/client"
+	"queen/internal/terminal"
+)
+
+const membershipPath = "/api/v1/system/raft/membership"
+
+const clusterHelp = `Show and change the members of a cluster. With authentication, this needs the admin role.
+
+To add a node, start it on an empty directory with QUEEN_RAFT_JOIN=true, add it, and promote it
+once it has caught up. The leader rejects a change that would cost the quorum.`
+
+func newClusterCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:     "cluster",
+		Short:   "List, add, promote and remove nodes",
+		Long:    clusterHelp,
+		Example: "  queen cluster list\n  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
+	}
+	// Each command is one request, which depends on the node IDs in its arguments.
+	add := func(cmd *cobra.Command, request func(ids []int) (method, path string, body any)) {
+		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+			ids, err := parseNodeIDs(args)
+			if err == nil && cmd.Flag("yes") != nil {
+				err = confirm(ctx, cmd, fmt.Sprintf("remove node %d from the cluster", ids[0]))
+			}
+			if err != nil {
+				return err
+			}
+			method, path, body := request(ids)
+			var resp api.MembershipResponse
+			if err := c.Call(ctx, method, membershipPath+path, body, &resp); err != nil {
+				return err
+			}
+			return report(cmd, resp.Membership, func(w io.Writer) { printMembers(w, resp.Membership) })
+		}
+		parent.AddCommand(withBroker(environ, withJSON(cmd), do))
+	}
+	add(&cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls", "describe", "members"},
+		Short:   "List the nodes with their roles and addresses",
+		Long:    "List the nodes. LAG is in log entries. Only the leader knows LIVE and LAG.",
+		Example: "  queen cluster list --broker 10.0.0.1:6632",
+		Args:    cobra.NoArgs,
+	}, func([]int) (string, string, any) { return http.MethodGet, "", nil })
+
+	var learner api.AddLearnerRequest
+	join := &cobra.Command{
+		Use:     "add ID --raft ADDRESS --http ADDRESS",
+		Short:   "Add a node as a learner, which has no vote",
+		Example: "  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
+		Args:    exactArgs(0, "ID"),
+	}
+	join.Flags().StringVar(&learner.Raft, "raft", "", "the node's `address` for other nodes, as HOST:PORT (required)")
+	join.Flags().StringVar(&learner.HTTP, "http", "", "the node's `address` for clients, as HOST:PORT (required)")
+	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http")) // both are defined
+	add(join, func(ids []int) (string, string, any) {
+		learner.ID = json.Number(strconv.Itoa(ids[0]))
+		return http.MethodPost, "/learners", learner
+	})
+
+	var force bool
+	withForce := func(cmd *cobra.Command) *cobra.Command {
+		cmd.Flags().BoolVar(&force, "force", false, "also give a vote to a learner that is behind")
+		return cmd
+	}
+	add(withForce(&cobra.Command{
+		Use:     "promote ID...",
+		Short:   "Give learners a vote",
+		Example: "  queen cluster promote 4",
+		Args:    exactArgs(anyNumber, "ID"),
+	}), func(ids []int) (string, string, any) {
+		return http.MethodPost, "/promote", api.PromoteRequest{IDs: ids, Force: force}
+	})
+	add(withForce(&cobra.Command{
+		Use:     "set-voters ID...",
+		Short:   "Make exactly these members the voters",
+		Example: "  queen cluster set-voters 1 2 4",
+		Args:    exactArgs(anyNumber, "ID"),
+	}), func(ids []int) (string, string, any) {
+		return http.MethodPut, "/voters", api.SetVotersRequest{Voters: ids, Force: force}
+	})
+	add(withConfirmation(&cobra.Command{
+		Use:     "remove ID",
+		Aliases: []string{"rm"},
+		Short:   "Remove a node from the cluster",
+		Example: "  queen cluster remove 3 --yes",
+		Args:    exactArgs(0, "ID"),
+	}), func(ids []int) (string, string, any) {
+		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
+	})
+	return parent
+}
+
+func parseNodeIDs(args []string) (ids []int, _ error) {
+	for _, arg := range args {
+		id, err := strconv.Atoi(arg)
+		if err != nil || id < 1 {
+			return nil, usagef("%q is not a node ID: use the node's QUEEN_RAFT_NODE_ID, such as 3", arg)
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
+func printMembers(w io.Writer, m raftnode.Membership) {
+	t := terminal.NewTable(w, "NODE", "ROLE", "HTTP", "RAFT", "LIVE", "LAG")
+	for _, member := range m.Members {
+		role := "learner"
+		if m.Leader != nil && *m.Leader == member.NodeID {
+			role = "leader"
+		} else if member.Voter {
+			role = "voter"
+		}
+		t.Row(member.NodeID, role, member.HTTP, member.Raft, cell(member.Live), cell(member.Lag))
+	}
+	t.Flush()
+	if m.Leader == nil {
+		fmt.Fprintf(w, "\nnode %d knows no leader\n", m.NodeID)
+	}
+	if m.ChangeInFlight {
+		fmt.Fprintln(w, "\na change is in progress")
+	}
+}

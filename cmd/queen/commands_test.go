@@ -1,0 +1,308 @@
+package main
+
+import (
+	"bufio"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// shell runs commands as processes, in one environment.
+type shell struct {
+	t   *testing.T
+	env []string
+}
+
+// startBroker starts a broker, and returns a shell whose commands use it.
+func startBroker(t *testing.T, env ...string) (shell, *process) {
+	t.Helper()
+	p := startQueen(t, env...)
+	t.Cleanup(func() {
+		_ = p.Process.Kill()
+		p.wait(t)
+	})
+	return shell{t: t, env: []string{"QUEEN_BROKER=" + strings.TrimPrefix(p.url, "http://")}}, p
+}
+
+func (s shell) with(env ...string) shell { return shell{t: s.t, env: slices.Concat(s.env, env)} }
+
+// run runs a command line with some input, checks its exit code, and returns its output.
+func (s shell) run(code int, stdin, line string) (stdout, stderr string) {
+	s.t.Helper()
+	c := selfCommand(s.t, "queen", slices.Clone(s.env)...)
+	c.Args = append(c.Args, strings.Fields(line)...)
+	var out, errs strings.Builder
+	c.Stdin = strings.NewReader(stdin)
+	c.Stdout = &out
+	c.Stderr = &errs
+	if err := c.Run(); c.ProcessState.ExitCode() != code {
+		s.t.Errorf("queen %s: %v, want exit code %d\n%.2000s%s", line, err, code, &out, &errs)
+	}
+	return out.String(), errs.String()
+}
+
+// expect runs a command line, and checks that its output has each text, however that is aligned.
+func (s shell) expect(code int, line string, texts ...string) {
+	s.t.Helper()
+	stdout, stderr := s.run(code, "", line)
+	got := strings.Join(strings.Fields(stdout+stderr), " ")
+	for _, text := range texts {
+		if !strings.Contains(got, text) {
+			s.t.Errorf("queen %s: no %q in\n%s%s", line, text, stdout, stderr)
+		}
+	}
+}
+
+// expectPayloads checks the payloads of a queue or, with a flag after its name, of a partition.
+func (s shell) expectPayloads(queue, want string) {
+	s.t.Helper()
+	got, _ := s.run(exitOK, "", "tail --from start --raw "+queue)
+	if got != want {
+		s.t.Errorf("%s has %d bytes, want %d:\n%.2000s", queue, len(got), len(want), cmp.Diff(want, got))
+	}
+}
+
+// loseResponses returns a shell whose requests to path take effect, but where the connection breaks
+// instead of the response if lose returns true for their number, which starts at 1.
+func (s shell) loseResponses(broker *process, path string, lose func(n int64) bool) shell {
+	target, _ := url.Parse(broker.url)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	var count atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != path || !lose(count.Add(1)) {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+		proxy.ServeHTTP(httptest.NewRecorder(), r)
+		panic(http.ErrAbortHandler)
+	}))
+	s.t.Cleanup(server.Close)
+	return s.with("QUEEN_BROKER=" + server.URL)
+}
+
+func writeFile(t *testing.T, text string) string {
+	path := filepath.Join(t.TempDir(), "input.jsonl")
+	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+// numbers returns lines with the numbers from first up to, but not including, end.
+func numbers(first, end int) string {
+	var b strings.Builder
+	for n := first; n < end; n++ {
+		fmt.Fprintln(&b, n)
+	}
+	return b.String()
+}
+
+// oddPayloads are lines that decoding and encoding would change, or that encoding/json cannot embed.
+var oddPayloads = "9007199254740993\n{ \"a\" :\t1.50e0, \"a\":\"<\\u00e9\u2028\u009b>\"}\n\"cut \\ud83d\"\nnull\n" +
+	strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + "\n"
+
+func TestPush(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t, "QUEEN_MAX_BODY_BYTES=100000")
+
+	sh.expect(exitOK, "push odd "+writeFile(t, "\ufeff"+oddPayloads+" \r\n1\r\n2"), "pushed 7 records to odd")
+	sh.expectPayloads("odd", oddPayloads+"1\n2\n")
+
+	users := `{"user":{"id":"a"},"n":1}` + "\n" + `{"user":{"id":7},"n":2}` + "\n"
+	sh.run(exitOK, users, "push users --partition-field user.id --id-field n")
+	sh.expect(exitOK, "push users --partition-field user.id --id-field n --json "+writeFile(t, users),
+		`"stored": 0, "duplicates": 2`)
+	sh.expectPayloads("users -p 7", `{"user":{"id":7},"n":2}`+"\n")
+	sh.expect(exitData, "push users --partition-field user "+writeFile(t, users), `line 1: the field "user" must be`)
+	sh.expect(exitData, "push users --partition-field n.x "+writeFile(t, users), `line 1: the field "n.x" is missing`)
+
+	// A file with a bad line stores nothing, and a pipe what comes before it.
+	sh.expect(exitData, "push bad "+writeFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value", "Nothing was stored")
+	sh.expect(exitFailed, "tail bad", "does not exist")
+	if _, stderr := sh.run(exitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
+		!strings.Contains(stderr, `--skip 1 --id "x"`) {
+		t.Error(stderr)
+	}
+	sh.run(exitOK, "1\n\n3\n4\n", "push bad --id x --skip 1")
+	sh.expectPayloads("bad", "1\n3\n4\n")
+
+	// Batches shrink to the broker's limit, and a line beyond it is named.
+	large := numbers(0, 6000) + `"` + strings.Repeat("x", 100_000) + "\"\n1\n"
+	sh.expect(exitData, "push large "+writeFile(t, large), "line 6001: the broker returned 413", "Lines 1 to 6000 are")
+	sh.expectPayloads("large", numbers(0, 6000))
+
+	lossy := sh.loseResponses(broker, "/api/v1/push", func(n int64) bool { return n%2 == 1 })
+	lossy.expect(exitOK, "push retried "+writeFile(t, "1\n2\n"), "retrying")
+	sh.expectPayloads("retried", "1\n2\n")
+	sh.expect(exitOK, "queue create no-dedup dedupWindowSeconds=0")
+	lossy.expect(exitFailed, "push no-dedup "+writeFile(t, "1\n2\n"), "could store duplicates", "Lines 1 to 2 may be")
+	sh.expectPayloads("no-dedup", "1\n2\n")
+}
+
+func TestTailFollowsASlowPipe(t *testing.T) {
+	t.Parallel()
+	sh, _ := startBroker(t)
+	sh.run(exitOK, "1\n2\n", "push q -p a")
+	sh.run(exitOK, "3\n", "push q -p b")
+	sh.run(exitOK, "4\n", "push q -p a")
+	if got, _ := sh.run(exitOK, "", "tail q -n 3 --raw"); got != "2\n3\n4\n" {
+		t.Errorf("the last three are %q", got)
+	}
+	tail, push := selfCommand(t, "queen", sh.with().env...), selfCommand(t, "queen", sh.with().env...)
+	tail.Args = append(tail.Args, "tail", "q", "-n", "1", "-f", "--raw")
+	push.Args = append(push.Args, "push", "q", "-p", "new")
+	out, _ := tail.StdoutPipe()
+	in, _ := push.StdinPipe()
+	if err := errors.Join(tail.Start(), push.Start()); err != nil {
+		t.Fatal(err)
+	}
+	lines := bufio.NewReader(out)
+	for n := 4; n < 7; n++ {
+		if got, err := lines.ReadString('\n'); got != fmt.Sprintln(n) {
+			t.Fatalf("got %q, want %d: %v", got, n, err)
+		}
+		if n < 6 {
+			fmt.Fprintln(in, n+1)
+		}
+	}
+	_ = tail.Process.Signal(syscall.SIGINT)
+	_ = push.Process.Signal(syscall.SIGINT) // while it waits for input
+	if err := tail.Wait(); err != nil || push.Wait() == nil || push.ProcessState.ExitCode() != exitFailed {
+		t.Errorf("tail: %v, push: %v", err, push.ProcessState)
+	}
+	sh.expect(exitOK, "group list", "no consumer groups")
+}
+
+func TestQueueGroupAndCluster(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	sh.expect(exitOK, "queue list --json", "[]")
+	sh.expect(exitOK, "queue create a/b leaseTime=7 retentionEnabled=true", "created queue a/b")
+	sh.expect(exitFailed, "queue create a/b", "already exists")
+	sh.expect(exitFailed, "queue configure typo leaseTime=1", "does not exist")
+	sh.expect(exitUsage, "queue configure a/b leasetime=1", `unknown option "leasetime"`)
+	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9")
+	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
+	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
+
+	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true", "")
+	sh.expect(exitOK, "group list", "g a/b Stable 0 2")
+	sh.expect(exitOK, "group seek g --to end")
+	sh.expect(exitOK, "group describe g", "a/b p 3 0")
+	sh.expect(exitOK, "group seek g --queue a/b --partition p --to start")
+	sh.expect(exitOK, "group describe g --json", `"offsetLag": 3`)
+	sh.expect(exitOK, "__complete group describe g", "g :4")
+	sh.expect(exitUsage, "group delete g", "add --yes")
+	sh.expect(exitOK, "group delete g --yes", "deleted group g from 1 queue")
+	sh.expect(exitFailed, "group delete g --yes", "found no group")
+
+	sh.expect(exitUsage, "queue delete a/b", "add --yes")
+	sh.expect(exitOK, "queue list", "a/b 1 3 3 0 0")
+	sh.expect(exitOK, "queue delete a/b --yes")
+	sh.expect(exitFailed, "queue describe a/b", "does not exist")
+
+	sh.expect(exitOK, "cluster list", "1 leader")
+	sh.expect(exitFailed, "cluster add 2 --raft 127.0.0.1:1 --http 127.0.0.1:2", "single-node mode")
+}
+
+func TestNamesAreEscaped(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	const name = "\x1b[2J\u009b\u202e"
+	sh.run(exitOK, "1", "push "+name+" -p "+name)
+	request(t, broker, "GET", "/api/v1/pop/queue/"+url.PathEscape(name)+"?consumerGroup="+url.QueryEscape(name), "")
+	for _, line := range []string{
+		"queue list", "queue list --json", "queue describe " + name, "group list", "group describe " + name,
+		"tail " + name, "push " + name,
+	} {
+		stdout, _ := sh.run(exitOK, "", line)
+		if strings.ContainsAny(stdout, "\x1b\u009b\u202e") || !strings.Contains(stdout, `\u001b[2J\u009b\u202e`) {
+			t.Errorf("%q: %q", line, stdout)
+		}
+	}
+	var queues []struct{ Name string }
+	stdout, _ := sh.run(exitOK, "", "queue list --json")
+	if err := json.Unmarshal([]byte(stdout), &queues); err != nil || queues[0].Name != name {
+		t.Errorf("%v: %s", err, stdout)
+	}
+}
+
+// startBucket starts an S3 server, and returns the settings of a sink that mirrors everything to it
+// at once.
+func startBucket(t *testing.T) (*fakes3.Server, []string) {
+	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "hunter2"})
+	t.Cleanup(store.Close)
+	endpoint, err := store.ListenTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return store, []string{
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT=" + endpoint, "QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=key", "QUEEN_S3_SECRET_KEY=hunter2",
+		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=100", "QUEEN_S3_SAFE_GUARD_MS=0",
+		"QUEEN_S3_DISCOVERY_INTERVAL_MS=10",
+	}
+}
+
+func TestCheck(t *testing.T) {
+	t.Parallel()
+	store, env := startBucket(t)
+	dir := filepath.Join(t.TempDir(), "data")
+	sh := shell{t: t, env: append(env, "QUEEN_RAFT_DIR="+dir)}
+	sh.with("QUEEN_S3_FROMAT=x").expect(exitOK, "check", "ok bucket s3://lake/queen/", "did you mean QUEEN_S3_FORMAT")
+	if _, err := os.Stat(dir); err == nil || len(store.Keys())+store.OpenUploads() > 0 {
+		t.Errorf("the check left something behind: %v %v", err, store.Keys())
+	}
+	sh.with("PORT=x").expect(exitConfig, "check --json", `"ok": false`, "PORT=x")
+	sh.with("QUEEN_S3_SECRET_KEY=wrong").expect(exitFailed, "check", "FAILED bucket", "the secret key is wrong")
+	sh.with("QUEEN_S3_ENDPOINT=http://127.0.0.1:1").expect(exitFailed, "check", "connection refused")
+	sh.with("QUEEN_RAFT_DIR="+writeFile(t, "")).expect(exitFailed, "check", "FAILED data directory")
+	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
+	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
+	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)
+}
+
+func TestSettingsAreEffectiveAndMasked(t *testing.T) {
+	t.Parallel()
+	sh := shell{t: t, env: []string{"PORT=7000", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_BUCKET=b"}}
+	sh.expect(exitOK, "settings", "PORT environment 7000", "QUEEN_LOG_FORMAT environment json",
+		"QUEEN_BIND_ADDR default 127.0.0.1 ", "QUEEN_S3_BUCKET ignored b")
+	sh = sh.with("JWT_JWKS_URL=https://h/keys?key=hunter2", "QUEEN_S3_ENDPOINT=user:hunter2@host",
+		"QUEEN_TLS_KEY=-----BEGIN PRIVATE KEY----- hunter2", "JWT_SECRET_FILE="+writeFile(t, "hunter2"))
+	for _, name := range []string{
+		"QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY", "QUEEN_PROXY_CP_TOKEN",
+	} {
+		sh = sh.with(name + "=hunter2")
+	}
+	for _, line := range []string{"settings", "settings --json"} {
+		if stdout, stderr := sh.run(exitConfig, "", line); strings.Contains(stdout+stderr, "hunter2") ||
+			strings.Count(stdout, "***") != 9 {
+			t.Error(stdout, stderr)
+		}
+	}
+}
+
+func TestReferenceIsCurrent(t *testing.T) {
+	var want strings.Builder
+	run([]string{"reference"}, nil, &want, io.Discard)
+	got, err := os.ReadFile("../../docs/reference/cli.md")
+	if d := cmp.Diff(want.String(), string(got)); err != nil || d != "" {
+		t.Errorf("run make generate: %v\n%s", err, d)
+	}
+}

@@ -1,0 +1,179 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/client"
+	"queen/internal/terminal"
+)
+
+const groupsPath = "/api/v1/consumer-groups"
+
+const seekHelp = `Move a consumer group to a time, or to the end, and end its leases.
+
+The group gets the records from that time on, again if it has already completed them. Earlier
+ones count as completed. Without --queue, it is moved in all its queues.
+
+` + timeHelp
+
+func newGroupCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:        "group",
+		Aliases:    []string{"groups"},
+		SuggestFor: []string{"consumer"},
+		Short:      "List, move and delete consumer groups",
+		Example:    "  queen group list\n  queen group describe billing",
+	}
+	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+	add(&cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the consumer groups with their lag",
+		Long:    "List the consumer groups of each queue. LAG is the records that a group has not completed.",
+		Example: "  queen group list",
+		Args:    cobra.NoArgs,
+	}, listGroups)
+	add(&cobra.Command{
+		Use:        "describe GROUP",
+		SuggestFor: []string{"info", "show"},
+		Short:      "Show the position of a group in each partition",
+		Example:    "  queen group describe billing",
+		Args:       exactArgs(0, "GROUP"),
+	}, describeGroup)
+
+	var f groupFlags
+	seek := &cobra.Command{
+		Use:     "seek GROUP --to TIME",
+		Short:   "Move a group to a time, the start or the end",
+		Long:    seekHelp,
+		Example: "  queen group seek billing --to 2h\n  queen group seek billing --queue orders --to end",
+		Args:    exactArgs(0, "GROUP"),
+	}
+	seek.Flags().StringVar(&f.to, "to", "", "the `time` to move to, or end (required)")
+	seek.Flags().StringVar(&f.queue, "queue", "", "move it only in the queue with this `name`")
+	seek.Flags().StringVar(&f.partition, "partition", "", "and only in the partition with this `name`")
+	completeFlag(seek, "to", []string{"start", "end"})
+	add(seek, f.seek)
+
+	remove := withConfirmation(&cobra.Command{
+		Use:     "delete GROUP",
+		Aliases: []string{"rm"},
+		Short:   "Delete a group and its positions",
+		Example: "  queen group delete billing --queue orders --yes",
+		Args:    exactArgs(0, "GROUP"),
+	})
+	remove.Flags().StringVar(&f.queue, "queue", "", "delete it only from the queue with this `name`")
+	add(remove, f.delete)
+	return parent
+}
+
+func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	var groups []api.GroupInfo
+	if err := c.Get(ctx, groupsPath, &groups); err != nil {
+		return err
+	}
+	slices.SortFunc(groups, func(a, b api.GroupInfo) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.QueueName, b.QueueName))
+	})
+	return report(cmd, groups, func(w io.Writer) {
+		if len(groups) == 0 {
+			fmt.Fprintln(w, "no consumer groups: the first pop of a consumer creates its group")
+			return
+		}
+		t := terminal.NewTable(w, "GROUP", "QUEUE", "STATE", "LEASES", "LAG", "OLDEST")
+		for _, g := range groups {
+			t.Row(g.Name, g.QueueName, g.State, g.Members, g.TotalLag, time.Duration(g.MaxTimeLag)*time.Second)
+		}
+		t.Flush()
+	})
+}
+
+func groupPath(group string) string { return groupsPath + "/" + url.PathEscape(group) }
+
+func describeGroup(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	var queues map[string]api.GroupDetail
+	if err := c.Get(ctx, groupPath(args[0]), &queues); err != nil {
+		return err
+	}
+	return report(cmd, queues, func(w io.Writer) {
+		t := terminal.NewTable(w, "QUEUE", "PARTITION", "NEXT OFFSET", "LAG", "OLDEST", "LEASED")
+		for _, queue := range slices.Sorted(maps.Keys(queues)) {
+			for _, p := range queues[queue].Partitions {
+				age := time.Duration(p.TimeLagSeconds) * time.Second
+				t.Row(queue, p.Partition, p.TotalConsumed, p.OffsetLag, age, p.LeaseActive)
+			}
+		}
+		t.Flush()
+	})
+}
+
+// groupFlags are the flags of the commands that change a group.
+type groupFlags struct{ queue, partition, to string }
+
+func (f *groupFlags) path(group string) string {
+	path := groupPath(group)
+	if f.queue != "" {
+		path += "/queues/" + url.PathEscape(f.queue)
+	}
+	if f.partition != "" {
+		path += "/partitions/" + url.PathEscape(f.partition)
+	}
+	return path
+}
+
+func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	if f.partition != "" && f.queue == "" {
+		return usagef("--partition needs --queue")
+	}
+	request := map[string]any{"toEnd": true}
+	position := "the " + f.to
+	if f.to != "end" {
+		var to timeFlag
+		if err := to.Set(f.to); err != nil {
+			return usagef("--to must be end, or a time: %w", err)
+		}
+		request = map[string]any{"timestamp": to.at.ISO()}
+		if f.to != "start" {
+			position = to.at.ISO()
+		}
+	}
+	route := "/seek"
+	if f.queue == "" {
+		route = "/subscription"
+	}
+	var resp api.SeekResponse
+	if err := c.Call(ctx, http.MethodPost, f.path(args[0])+route, request, &resp); err != nil {
+		return err
+	}
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintf(w, "moved group %s to %s in %s\n",
+			terminal.Escape(args[0]), position, terminal.Count(len(resp.Queues), "queue"))
+	})
+}
+
+func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	if err := confirm(ctx, cmd, fmt.Sprintf("delete group %q and its positions", args[0])); err != nil {
+		return err
+	}
+	var resp api.DeleteGroupResponse
+	if err := c.Call(ctx, http.MethodDelete, f.path(args[0]), nil, &resp); err != nil {
+		return err
+	}
+	if len(resp.Queues) == 0 {
+		return fmt.Errorf(`found no group %q: "queen group list" shows the groups of each queue`, args[0])
+	}
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintf(w, "deleted group %s from %s\n", terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))
+	})
+}

@@ -1,0 +1,140 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/client"
+	"queen/internal/ingest"
+	"queen/internal/terminal"
+)
+
+const pushHelp = `Push each line of FILE, or of standard input, to a queue, which is created if necessary.
+
+A line is one JSON value, and becomes the payload of a record unchanged. Blank lines are skipped.
+Records keep their order within each partition.
+
+A bad line stops the command with its number and exit code 65. A file is checked before anything
+is sent. From a pipe, the lines before the bad one are stored. After any failure, the command says
+which lines are stored and how to continue.
+
+Each record gets the transaction ID "ID:LINE", and requests that fail are repeated for up to a
+minute without storing anything twice. ID is random, so pushing a file again stores it again. With
+--id or --id-field, the command can be repeated, even after it was killed: the queue drops what it
+has received within its dedupWindowSeconds, one hour by default.`
+
+const pushExamples = `  queen push orders orders.jsonl
+  echo '{"order": 1}' | queen push orders --partition cust-1
+  zstd -dc events.jsonl.zst | queen push events --partition-field user.id --id import-1`
+
+func newPushCommand(environ []string) *cobra.Command {
+	var opts ingest.Options
+	cmd := withJSON(&cobra.Command{
+		Use:        "push QUEUE [FILE]",
+		SuggestFor: []string{"produce", "publish", "send"},
+		Short:      "Push JSON lines from a file or standard input",
+		Long:       pushHelp,
+		Example:    pushExamples,
+		Args:       exactArgs(1, "QUEUE"),
+	})
+	flags := cmd.Flags()
+	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition for all records (default: Default)")
+	flags.StringVar(&opts.PartitionField, "partition-field", "", "`field` that has a record's partition, such as user.id")
+	flags.StringVar(&opts.ID, "id", "", "`ID` of this input, the start of its transaction IDs (default: random)")
+	flags.StringVar(&opts.IDField, "id-field", "", "`field` that has a record's transaction ID")
+	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines")
+	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
+	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		if opts.Skip < 0 {
+			return usagef("--skip must not be negative")
+		}
+		opts.Queue = args[0]
+		if opts.ID == "" && opts.IDField == "" {
+			opts.ID = strings.ToLower(rand.Text()[:16])
+		}
+		in, size, err := openInput(cmd, append(args, "-")[1])
+		if err != nil {
+			return err
+		}
+		defer in.Close()
+		result, err := push(ctx, cmd, c, in, size, opts)
+		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
+	})
+}
+
+// push pushes a file of the given size, or a stream if that is 0.
+func push(
+	ctx context.Context, cmd *cobra.Command, to *client.Client, in io.Reader, size int64, opts ingest.Options,
+) (ingest.Result, error) {
+	if file, ok := in.(io.ReaderAt); ok && size > 0 {
+		in = io.NewSectionReader(file, 0, size)
+		bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", size, terminal.Bytes)
+		err := ingest.Check(ctx, io.TeeReader(io.NewSectionReader(file, 0, size), bar), opts)
+		if bar.Close(); err != nil {
+			return ingest.Result{LastLine: opts.Skip}, err
+		}
+	} else if terminal.Is(cmd.InOrStdin()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Type one JSON value per line, and Ctrl-D to end.")
+		return ingest.Push(ctx, to, in, opts)
+	}
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "pushing", size, terminal.Bytes)
+	defer bar.Close()
+	return ingest.Push(ctx, to, io.TeeReader(in, bar), opts)
+}
+
+func reportPush(cmd *cobra.Command, opts ingest.Options, result ingest.Result, failure error) error {
+	value := struct {
+		Queue string `json:"queue"`
+		ID    string `json:"id,omitempty"`
+		ingest.Result
+		BadLine int64 `json:"badLine,omitempty"`
+	}{Queue: opts.Queue, ID: opts.ID, Result: result}
+	if bad, ok := errors.AsType[*ingest.LineError](failure); ok {
+		value.BadLine = bad.Line
+	}
+	return report(cmd, value, func(w io.Writer) {
+		if failure != nil && result.Stored+result.Duplicates == 0 {
+			return
+		}
+		fmt.Fprintf(w, "pushed %s to %s", terminal.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
+		if result.Duplicates > 0 {
+			fmt.Fprintf(w, "; it already had %d more, by their transaction IDs", result.Duplicates)
+		}
+		fmt.Fprintln(w)
+	})
+}
+
+// explainPush adds to the error of a push, if any, which lines are stored and how to continue.
+func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result, err error) error {
+	if err == nil {
+		return nil
+	}
+	code := exitFailed
+	if errors.As(err, new(*ingest.LineError)) {
+		code = exitData
+	} else if ctx.Err() != nil {
+		err = errInterrupted
+	}
+	if result.LastLine == opts.Skip && result.UnknownUntil == 0 {
+		return exitError{code: code, err: fmt.Errorf("%w\nNothing was stored.", err)} //nolint:staticcheck // sentences
+	}
+	var text strings.Builder
+	if result.LastLine > opts.Skip {
+		fmt.Fprintf(&text, "Lines %d to %d are stored. ", opts.Skip+1, result.LastLine)
+	}
+	if result.UnknownUntil > 0 {
+		fmt.Fprintf(&text, "Lines %d to %d may be stored. ", result.LastLine+1, result.UnknownUntil)
+	}
+	fmt.Fprintf(&text, "No later line is.\nTo continue, push the same input with --skip %d", result.LastLine)
+	if opts.ID != "" {
+		fmt.Fprintf(&text, " --id %q", opts.ID)
+	}
+	return exitError{code: code, err: fmt.Errorf("%w\n%s", err, &text)}
+}

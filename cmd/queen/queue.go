@@ -1,0 +1,218 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/internal/client"
+	"queen/internal/terminal"
+)
+
+func newQueueCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:        "queue",
+		Aliases:    []string{"queues"},
+		SuggestFor: []string{"topic", "stream"},
+		Short:      "List, create, configure and delete queues",
+		Example:    "  queen queue list\n  queen queue describe orders",
+	}
+	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+	add(&cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the queues",
+		Long:    "List the queues. PENDING and LEASED count for the consumer group that is furthest behind.",
+		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
+		Args:    cobra.NoArgs,
+	}, listQueues)
+	add(&cobra.Command{
+		Use:        "describe QUEUE",
+		SuggestFor: []string{"info", "show"},
+		Short:      "Show the options and partitions of a queue",
+		Example:    "  queen queue describe orders",
+		Args:       exactArgs(0, "QUEUE"),
+	}, describeQueue)
+	add(&cobra.Command{
+		Use:     "create QUEUE [OPTION=VALUE...]",
+		Short:   "Create a queue",
+		Long:    "Create a queue. It is an error if the queue exists.\n\n" + optionsHelp(),
+		Example: "  queen queue create orders\n  queen queue create payments encryptionEnabled=true",
+		Args:    exactArgs(anyNumber, "QUEUE"),
+	}, configureQueue)
+	add(&cobra.Command{
+		Use:        "configure QUEUE OPTION=VALUE...",
+		SuggestFor: []string{"alter", "edit", "set", "update"},
+		Short:      "Change options of a queue",
+		Long:       "Change options of a queue. The others keep their values.\n\n" + optionsHelp(),
+		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
+		Args:       exactArgs(anyNumber, "QUEUE", "OPTION=VALUE"),
+	}, configureQueue)
+	add(withConfirmation(&cobra.Command{
+		Use:     "delete QUEUE",
+		Aliases: []string{"rm"},
+		Short:   "Delete a queue and its records",
+		Long:    "Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.",
+		Example: "  queen queue delete orders --yes",
+		Args:    exactArgs(0, "QUEUE"),
+	}), deleteQueue)
+	return parent
+}
+
+func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	var resp api.QueueListResponse
+	if err := c.Get(ctx, client.QueuesPath, &resp); err != nil {
+		return err
+	}
+	slices.SortFunc(resp.Queues, func(a, b api.QueueInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
+	return report(cmd, orEmpty(resp.Queues), func(w io.Writer) {
+		if len(resp.Queues) == 0 {
+			fmt.Fprintln(w, `no queues: "queen push" and "queen queue create" make one`)
+			return
+		}
+		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "RECORDS", "PENDING", "LEASED", "DEAD LETTERS")
+		for _, q := range resp.Queues {
+			t.Row(q.Name, q.Partitions, q.Messages.Total, q.Messages.Pending, q.Messages.Processing, q.Messages.DeadLetter)
+		}
+		t.Flush()
+	})
+}
+
+func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	var q api.QueueDetailResponse
+	if err := c.Get(ctx, client.QueuePath(args[0]), &q); client.HasStatus(err, http.StatusNotFound) {
+		return client.QueueNotFound(args[0])
+	} else if err != nil {
+		return err
+	}
+	var options map[string]json.RawMessage
+	if err := json.Unmarshal(q.Options, &options); err != nil {
+		return err
+	}
+	return report(cmd, q, func(w io.Writer) {
+		t := terminal.NewTable(w)
+		t.Row("Queue:", q.Name)
+		t.Row("Created:", q.CreatedAt)
+		t.Row("Partitions:", len(q.Partitions))
+		t.Row("Records:", fmt.Sprintf("%d (%d pending, %d leased)", q.Totals.Total, q.Totals.Pending, q.Totals.Processing))
+		t.Row("Dead letters:", q.Totals.DeadLetter)
+		if b := q.OldestUncompleted; b != nil {
+			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))
+		}
+		t.Flush()
+		fmt.Fprintln(w)
+		t = terminal.NewTable(w, "OPTION", "VALUE")
+		for _, name := range optionNames() {
+			t.Row(name, string(options[name]))
+		}
+		t.Flush()
+		if len(q.Partitions) == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+		t = terminal.NewTable(w, "PARTITION", "RECORDS", "PENDING", "LEASED", "OLDEST", "NEWEST")
+		for _, p := range q.Partitions {
+			t.Row(p.Name, p.Messages, p.Stats.Pending, p.Stats.Processing, cell(p.OldestMessage), cell(p.NewestMessage))
+		}
+		t.Flush()
+	})
+}
+
+// configureQueue runs both create and configure, which are the same request.
+func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	name := args[0]
+	options, err := parseOptions(args[1:])
+	if err != nil {
+		return err
+	}
+	create := cmd.Name() == "create"
+	switch existing, err := c.Queue(ctx, name); {
+	case err != nil:
+		return err
+	case existing != nil && create:
+		return fmt.Errorf(`queue %q already exists: "queen queue configure" changes its options`, name)
+	case existing == nil && !create:
+		return client.QueueNotFound(name)
+	}
+	resp, err := c.Configure(ctx, name, options)
+	if err != nil {
+		return err
+	}
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintf(w, "%sd queue %s\n", cmd.Name(), terminal.Escape(name))
+	})
+}
+
+// optionTypes returns the options of a queue that have an effect.
+func optionTypes() map[string]command.OptionType {
+	types := map[string]command.OptionType{"namespace": command.TypeString, "task": command.TypeString}
+	for _, spec := range state.OptionSpecs() {
+		if spec.Implemented {
+			types[spec.Name] = spec.Type
+		}
+	}
+	return types
+}
+
+func optionNames() []string { return slices.Sorted(maps.Keys(optionTypes())) }
+
+func optionsHelp() string {
+	text := "An empty VALUE restores the default. The options are:"
+	for names := range slices.Chunk(optionNames(), 4) {
+		text += "\n  " + strings.Join(names, ", ")
+	}
+	return text
+}
+
+// parseOptions parses OPTION=VALUE arguments. The broker would ignore a misspelled name.
+func parseOptions(args []string) (map[string]any, error) {
+	options := map[string]any{}
+	for _, arg := range args {
+		name, value, hasValue := strings.Cut(arg, "=")
+		var err error
+		switch kind, known := optionTypes()[name]; {
+		case !hasValue:
+			return nil, usagef("%q is not of the form OPTION=VALUE", arg)
+		case !known:
+			return nil, usagef("unknown option %q: use %s", name, strings.Join(optionNames(), ", "))
+		case value == "":
+			options[name] = nil
+		case kind == command.TypeString:
+			options[name] = value
+		case kind == command.TypeBool:
+			if options[name], err = strconv.ParseBool(value); err != nil {
+				return nil, usagef("%s must be true or false, not %q", name, value)
+			}
+		default:
+			if options[name], err = strconv.ParseInt(value, 10, 64); err != nil {
+				return nil, usagef("%s must be an integer, not %q", name, value)
+			}
+		}
+	}
+	return options, nil
+}
+
+func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	if err := confirm(ctx, cmd, fmt.Sprintf("delete queue %q and all its records", args[0])); err != nil {
+		return err
+	}
+	var resp api.DeleteQueueResponse
+	if err := c.Call(ctx, http.MethodDelete, client.QueuePath(args[0]), nil, &resp); err != nil {
+		return err
+	}
+	if !resp.Existed {
+		return client.QueueNotFound(args[0])
+	}
+	return report(cmd, resp, func(w io.Writer) { fmt.Fprintln(w, "deleted queue", terminal.Escape(args[0])) })
+}

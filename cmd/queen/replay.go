@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/client"
+	"queen/internal/lake"
+	"queen/internal/record"
+	"queen/internal/replay"
+	"queen/internal/terminal"
+)
+
+const replayHelp = `Push the records of a lake, or of one queue or time range, into a broker.
+
+Records keep their partition, their order within it, their payload and their transaction ID. They
+get new offsets and timestamps. If a partition already has a record's transaction ID, the record
+is pushed with a new one; a queue with dedupWindowSeconds=0 keeps all IDs.
+
+The broker stores the progress atomically with the records. So the command can be killed and run
+again at any time, from any machine, even concurrently, and adds no duplicate. It pushes only what
+the target queue has not received from this lake yet: the rest, new windows, or another range.
+Replay ranges oldest first to keep their order. A queue that was deleted starts over.
+
+A lake has plain text and no queue options. To encrypt a queue, or to set other options, run
+"queen queue create" first. If the broker mirrors the target queue, give it another bucket or
+prefix: otherwise the lake gets the records again.
+
+` + timeHelp + "\n\n" + targetHelp
+
+const replayExamples = `  queen lake replay s3://lake --broker 10.0.1.1:6632
+  queen lake replay s3://lake --queue orders --from 2026-10-01 --to 2026-10-02 --into orders-again
+  queen lake replay s3://lake --queue orders --from 6h --dry-run`
+
+func newReplayCommand(environ []string) *cobra.Command {
+	var source lakeFlags
+	var r replay.Replayer
+	var from, to timeFlag
+	var dryRun bool
+	cmd := withJSON(&cobra.Command{
+		Use:     "replay TARGET",
+		Short:   "Push the records of a lake into a broker, exactly once",
+		Long:    replayHelp,
+		Example: replayExamples,
+	})
+	source.register(cmd)
+	flags := cmd.Flags()
+	flags.Var(&from, "from", "replay the records from this time on")
+	flags.Var(&to, "to", "replay the records before this time")
+	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
+	flags.BoolVar(&r.Append, "append", false, "allow a target queue that has records from elsewhere")
+	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		r.From = from.or(record.Beginning)
+		r.To = to.or(math.MaxInt64)
+		switch {
+		case r.From >= r.To:
+			return usagef("--from must be before --to")
+		case r.Into != "" && source.queue == "":
+			return usagef("--into needs --queue")
+		}
+		l, err := source.open(cmd, environ, args[0])
+		if err != nil {
+			return err
+		}
+		queues, summary, err := lake.Windows(ctx, l.store, l.options, r.From, r.To)
+		switch {
+		case err != nil:
+			return err
+		case len(queues) == 0:
+			return l.finish(ctx, cmd, summary, map[string]any{"queues": []any{}}, cmd.OutOrStdout())
+		case slices.ContainsFunc(queues, func(q lake.Queue) bool { return q.Tenant != queues[0].Tenant }):
+			return usagef("the lake has several tenants, such as %s: select one with --tenant", queues[0].Tenant)
+		case dryRun:
+			return reportRange(cmd, queues)
+		}
+		r.Store = l.store
+		r.Lake = l.options
+		r.Broker = c
+		return runReplay(ctx, cmd, &r, queues)
+	})
+}
+
+func countRecords(queues ...lake.Queue) (n int64) {
+	for _, q := range queues {
+		for _, w := range q.Windows {
+			n += w.Records
+		}
+	}
+	return n
+}
+
+// reportRange prints the result of --dry-run. The first and the last window may also have records
+// outside of the range.
+func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
+	var rows []map[string]any
+	for _, q := range queues {
+		rows = append(rows, map[string]any{"queue": q.Name, "windows": len(q.Windows), "maxRecords": countRecords(q)})
+	}
+	return report(cmd, map[string]any{"queues": rows}, func(w io.Writer) {
+		t := terminal.NewTable(w, "QUEUE", "WINDOWS", "RECORDS AT MOST")
+		for _, q := range queues {
+			t.Row(q.Name, len(q.Windows), countRecords(q))
+		}
+		t.Flush()
+		fmt.Fprintln(w, "dry run: nothing was pushed")
+	})
+}
+
+func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queues []lake.Queue) (failure error) {
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", countRecords(queues...), "records")
+	r.Advance = bar.Add
+	var results []replay.Result
+	for _, q := range queues {
+		result, err := r.Replay(ctx, q)
+		results = append(results, result)
+		bar.Clear()
+		if q.Expired {
+			warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
+		}
+		if q.Lost > 0 {
+			warnf(cmd, "the lake lists %s of queue %q as lost", terminal.Count(q.Lost, "record"), q.Name)
+		}
+		if result.NewIDs > 0 {
+			warnf(cmd, "%s of queue %q got a new transaction ID, because the partition already had the original one",
+				terminal.Count(result.NewIDs, "record"), q.Name)
+		}
+		if err != nil {
+			if ctx.Err() != nil {
+				err = errInterrupted
+			}
+			failure = fmt.Errorf("replay queue %q: %w\nRun the command again to continue: it adds no duplicate", q.Name, err)
+			break
+		}
+	}
+	bar.Close()
+	return errors.Join(failure, report(cmd, map[string]any{"queues": results}, func(w io.Writer) {
+		t := terminal.NewTable(w, "QUEUE", "INTO", "PUSHED", "ALREADY THERE")
+		for _, result := range results {
+			t.Row(result.Queue, result.Into, result.Pushed, result.Skipped)
+		}
+		t.Flush()
+	}))
+}

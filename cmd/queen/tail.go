@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"queen/internal/client"
+	"queen/internal/tail"
+	"queen/internal/terminal"
+)
+
+const tailHelp = `Print the last records of a queue, or those from a time on, and with --follow wait for more.
+
+It reads by offset, so it creates no consumer group and consumes nothing. Each line has the time,
+the partition, the offset and the payload. The records of each partition are in order.
+
+Payloads are the stored text, with a space for each line break. On a terminal, their control
+characters are shown as \uXXXX.
+
+` + timeHelp
+
+const tailExamples = `  queen tail orders
+  queen tail orders -f --partition cust-1
+  queen tail orders --from 15m --json | jq .payload.total
+  queen tail orders --from start --raw | queen push orders-copy`
+
+func newTailCommand(environ []string) *cobra.Command {
+	var opts tail.Options
+	var from timeFlag
+	var raw bool
+	cmd := &cobra.Command{
+		Use:        "tail QUEUE",
+		SuggestFor: []string{"consume", "subscribe"},
+		Short:      "Print the records of a queue without consuming them",
+		Long:       tailHelp,
+		Example:    tailExamples,
+		Args:       exactArgs(0, "QUEUE"),
+	}
+	flags := cmd.Flags()
+	flags.IntVarP(&opts.Last, "lines", "n", 10, "print the last `N` records")
+	flags.Var(&from, "from", "print all records from this time on")
+	flags.BoolVarP(&opts.Follow, "follow", "f", false, "print new records until interrupted")
+	flags.StringVarP(&opts.Partition, "partition", "p", "", "read only the partition with this `name`")
+	flags.BoolVar(&raw, "raw", false, "print only the payloads")
+	flags.Bool("json", false, "print JSON lines, as in a lake")
+	cmd.MarkFlagsMutuallyExclusive("lines", "from")
+	cmd.MarkFlagsMutuallyExclusive("raw", "json")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+		if opts.Last < 0 {
+			return usagef("--lines must not be negative")
+		}
+		opts.Queue = args[0]
+		opts.From = from.at
+		out := payloadOutput(cmd)
+		asJSON := wantsJSON(cmd)
+		printed := 0
+		err := tail.Read(ctx, c, opts, func(records []tail.Record) error {
+			var text []byte
+			for _, r := range records {
+				switch {
+				case asJSON:
+					text = r.AppendJSON(text)
+				case raw:
+					text = append(text, r.Payload...)
+				default:
+					text = fmt.Appendf(text, "%s  %s  %d  %s", r.TS, terminal.Escape(r.Partition), r.Offset, r.Payload)
+				}
+				text = append(text, '\n')
+			}
+			printed += len(records)
+			_, err := out.Write(text)
+			return err
+		})
+		switch {
+		case opts.Follow && ctx.Err() != nil:
+			return nil
+		case err == nil && printed == 0:
+			fmt.Fprintln(cmd.ErrOrStderr(), "no records: add --follow to wait for some")
+		}
+		return err
+	})
+}

@@ -1,0 +1,136 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"queen/broker/api"
+	"queen/internal/jsontext"
+)
+
+// QueuesPath is the route that lists queues.
+const QueuesPath = "/api/v1/resources/queues"
+
+// QueuePath returns the route of one queue.
+func QueuePath(queue string) string { return QueuesPath + "/" + url.PathEscape(queue) }
+
+// QueueNotFound returns the error for a queue that does not exist.
+func QueueNotFound(queue string) error {
+	return fmt.Errorf(`queue %q does not exist: "queen queue list" shows those that do`, queue)
+}
+
+// Queue returns the ID and the options of a queue, or nil if there is no such queue. It does not
+// wait for the partitions, of which there may be millions.
+func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	resp, err := c.Do(ctx, http.MethodGet, QueuePath(name), nil)
+	if HasStatus(err, http.StatusNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	q := &api.QueueDetailResponse{Name: api.Text(name)}
+	d := json.NewDecoder(resp.Body)
+	_, err = d.Token()
+	for err == nil && (q.ID == "" || q.Options == nil) {
+		var member json.Token
+		switch member, err = d.Token(); {
+		case err != nil:
+		case member == "id":
+			err = d.Decode(&q.ID)
+		case member == "options":
+			err = d.Decode(&q.Options)
+		default:
+			err = d.Decode(new(json.RawMessage))
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read queue %q: %w", name, err)
+	}
+	return q, nil
+}
+
+// Configure creates a queue if necessary, and sets the given options. Others keep their values.
+func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) (api.ConfigureResponse, error) {
+	var resp api.ConfigureResponse
+	request := map[string]any{"queue": queue, "options": options}
+	err := c.CallWithRetry(ctx, http.MethodPost, "/api/v1/configure", request, &resp)
+	return resp, err
+}
+
+// Partition is a partition that has the offsets from LogStart to LastOffset, both included.
+type Partition struct {
+	ID, Name             string
+	LogStart, LastOffset int64
+	LastWriteAt          string // as record.Micros.ISO
+}
+
+// PartitionPage is a part of the partitions of a queue.
+type PartitionPage struct {
+	SafeTime   string // this page misses no write at or before it
+	Partitions []Partition
+}
+
+// Partitions yields the partitions of a queue in at least one page: all, or unless since is empty,
+// those that were written at or after that time.
+func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[PartitionPage, error] {
+	type entry struct {
+		Queue string `json:"queue"`
+		Since string `json:"since,omitempty"`
+		After string `json:"after,omitempty"`
+	}
+	return func(yield func(PartitionPage, error) bool) {
+		for after := ""; ; {
+			var resp struct {
+				SafeTime string
+				Entries  [1]struct {
+					Error, Next string
+					Partitions  []Partition
+				}
+			}
+			request := map[string][]entry{"entries": {{Queue: queue, Since: since, After: after}}}
+			err := c.CallWithRetry(ctx, http.MethodPost, "/api/v1/partitions/changed", request, &resp)
+			e := resp.Entries[0]
+			if err == nil && e.Error != "" {
+				err = QueueNotFound(queue)
+			}
+			after = e.Next
+			if !yield(PartitionPage{SafeTime: resp.SafeTime, Partitions: e.Partitions}, err) || after == "" {
+				return
+			}
+		}
+	}
+}
+
+// A batch of items is sent once it has this many bytes or items.
+const (
+	BatchBytes = 1 << 20
+	BatchItems = 5000
+)
+
+// Item is a record to push. Partition and TxID may be empty.
+type Item struct {
+	Partition, TxID string
+	Payload         []byte // one JSON value
+}
+
+// Size returns about how many bytes the item adds to a request.
+func (it Item) Size() int { return len(it.Partition) + len(it.TxID) + len(it.Payload) + 64 }
+
+// Append appends the item as an element of "items", with its payload unchanged.
+func (it Item) Append(dst []byte, queue string) []byte {
+	dst = jsontext.AppendQuoted(append(dst, `{"queue":`...), queue)
+	if it.Partition != "" {
+		dst = jsontext.AppendQuoted(append(dst, `,"partition":`...), it.Partition)
+	}
+	if it.TxID != "" {
+		dst = jsontext.AppendQuoted(append(dst, `,"transactionId":`...), it.TxID)
+	}
+	return append(append(append(dst, `,"payload":`...), it.Payload...), '}')
+}

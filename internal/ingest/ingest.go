@@ -1,0 +1,246 @@
+// Package ingest pushes JSON lines to a queue, for queen push.
+//
+// Batches are sent one at a time, so records keep the order of their lines, and what is stored is
+// always a prefix of the input. Every record has a transaction ID, so a batch can be sent again.
+package ingest
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"queen/internal/client"
+	"queen/internal/config"
+	"queen/internal/jsontext"
+)
+
+// Options say how lines become records.
+type Options struct {
+	Queue          string
+	Partition      string // of all records; empty means the default partition
+	PartitionField string // or the field that has it; a.b is the field b of the object a
+	ID             string // a record's transaction ID is this, a colon and its line number
+	IDField        string // or the field that has it
+	Skip           int64  // lines to leave out at the start
+}
+
+// Result says how far a push got, also after an error.
+type Result struct {
+	Stored     int64 `json:"stored"`     // new records
+	Duplicates int64 `json:"duplicates"` // records whose transaction ID the partition already had
+	// The lines up to LastLine are done. Those after it, up to UnknownUntil, may have been stored.
+	LastLine     int64 `json:"lastLine"`
+	UnknownUntil int64 `json:"unknownUntil,omitempty"`
+}
+
+// LineError is a line that cannot become a record.
+type LineError struct {
+	Line int64 // counted from 1
+	Err  error
+}
+
+func (e *LineError) Error() string { return fmt.Sprintf("line %d: %v", e.Line, e.Err) }
+
+// line is a record with its place in the input.
+type line struct {
+	number int64
+	client.Item
+}
+
+// Check reads all of in, and returns a *LineError for its first bad line.
+func Check(ctx context.Context, in io.Reader, opts Options) error {
+	return opts.scan(in, func(line) error { return context.Cause(ctx) })
+}
+
+// Push pushes the lines of in. At a bad line, it stores those before it and returns a *LineError.
+// Lines are sent as soon as in has no more to read, so it may be a slow pipe.
+func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options) (Result, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	p := &pusher{broker: broker, queue: opts.Queue, result: Result{LastLine: opts.Skip}}
+	err := opts.scan(newReadAhead(ctx, in, func() error { return p.flush(ctx) }), func(l line) error {
+		l.Payload = bytes.Clone(l.Payload)
+		p.batch = append(p.batch, l)
+		if p.size += l.Size(); p.size < client.BatchBytes && len(p.batch) < client.BatchItems {
+			return nil
+		}
+		return p.flush(ctx)
+	})
+	if ctx.Err() == nil {
+		if flushErr := p.flush(ctx); flushErr != nil {
+			err = flushErr // it is about earlier lines
+		}
+	}
+	return p.result, err
+}
+
+// scan calls each for every line that is neither skipped nor blank. The payload is only valid
+// during the call.
+func (o *Options) scan(in io.Reader, each func(line) error) error {
+	lines := bufio.NewScanner(in)
+	lines.Buffer(make([]byte, chunkSize), config.MaxBodyLimit)
+	number := int64(1)
+	for ; lines.Scan() && lines.Err() == nil; number++ { // after an error, the line is incomplete
+		text := lines.Bytes()
+		if number == 1 {
+			text = bytes.TrimPrefix(text, []byte("\ufeff"))
+		}
+		if number <= o.Skip || len(bytes.Trim(text, " \t\r")) == 0 {
+			continue
+		}
+		item, err := o.parse(text, number)
+		if err != nil {
+			return &LineError{Line: number, Err: err}
+		}
+		if err := each(line{number: number, Item: item}); err != nil {
+			return err
+		}
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return &LineError{Line: number, Err: fmt.Errorf("it is longer than %d bytes", config.MaxBodyLimit)}
+	}
+	return lines.Err()
+}
+
+func (o *Options) parse(text []byte, number int64) (client.Item, error) {
+	value, err := jsontext.Scan(text)
+	if err != nil {
+		return client.Item{}, fmt.Errorf("not one JSON value: %w", err)
+	}
+	item := client.Item{Partition: o.Partition, TxID: o.ID + ":" + strconv.FormatInt(number, 10), Payload: value.Text}
+	if o.PartitionField != "" {
+		item.Partition, err = field(value, o.PartitionField)
+	}
+	if o.IDField != "" && err == nil {
+		item.TxID, err = field(value, o.IDField)
+	}
+	return item, err
+}
+
+// field returns the string, or the text of the number, at a path in a value.
+func field(value jsontext.Value, path string) (string, error) {
+	for name := range strings.SplitSeq(path, ".") {
+		c := jsontext.NewCursor(value.Text)
+		value = jsontext.Value{}
+		_ = c.Object(func(member jsontext.Name) error { // only an object has fields
+			v, err := c.Value()
+			if member.Is(name) {
+				value = v
+			}
+			return err
+		})
+	}
+	if value.Text == nil {
+		return "", fmt.Errorf("the field %q is missing", path)
+	}
+	if value.Kind() == jsontext.Number {
+		return string(value.Text), nil
+	}
+	text, err := value.Unquote()
+	if err != nil || len(text) == 0 {
+		return "", fmt.Errorf("the field %q must be a number or a non-empty Unicode string, not %.40s", path, value.Text)
+	}
+	return string(text), nil
+}
+
+type pusher struct {
+	broker *client.Client
+	queue  string
+	batch  []line
+	size   int // of batch, in bytes
+	result Result
+}
+
+func (p *pusher) flush(ctx context.Context) error {
+	batch := p.batch
+	p.batch = nil
+	p.size = 0
+	return p.store(ctx, batch)
+}
+
+// store sends lines. If the broker rejects them, it sends each half, down to the line at fault. That
+// also fits a batch into a low QUEEN_MAX_BODY_BYTES.
+func (p *pusher) store(ctx context.Context, lines []line) error {
+	if len(lines) == 0 {
+		return nil
+	}
+	err := p.send(ctx, lines)
+	rejected := client.HasStatus(err, http.StatusRequestEntityTooLarge) || client.HasStatus(err, http.StatusBadRequest)
+	switch {
+	case !rejected:
+		return err
+	case len(lines) == 1:
+		return &LineError{Line: lines[0].number, Err: err}
+	}
+	if err := p.store(ctx, lines[:len(lines)/2]); err != nil {
+		return err
+	}
+	return p.store(ctx, lines[len(lines)/2:])
+}
+
+func (p *pusher) send(ctx context.Context, lines []line) error {
+	body := []byte(`{"items":[`)
+	for _, l := range lines {
+		body = append(l.Append(body, p.queue), ',')
+	}
+	body = append(body[:len(body)-1], "]}"...)
+	last := lines[len(lines)-1].number
+	var results []struct{ Status string }
+	err := p.broker.Retry(ctx, func() error {
+		if p.result.UnknownUntil > 0 {
+			if err := p.checkDeduplication(ctx); err != nil {
+				return err
+			}
+		}
+		err := p.broker.Call(ctx, http.MethodPost, "/api/v1/push", body, &results)
+		if client.OutcomeUnknown(err) {
+			p.result.UnknownUntil = max(p.result.UnknownUntil, last)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, r := range results {
+		if r.Status == "duplicate" {
+			p.result.Duplicates++
+		} else {
+			p.result.Stored++
+		}
+	}
+	if p.result.LastLine = last; last >= p.result.UnknownUntil {
+		p.result.UnknownUntil = 0
+	}
+	return nil
+}
+
+// minDedupWindow outlasts a request that times out, and its retries.
+const minDedupWindow = 5 * time.Minute
+
+// checkDeduplication fails if the queue may have forgotten the transaction IDs of a batch by the
+// time that it is sent again. A write-only token cannot find out, and relies on the default.
+func (p *pusher) checkDeduplication(ctx context.Context) error {
+	queue, err := p.broker.Queue(ctx, p.queue)
+	if client.HasStatus(err, http.StatusForbidden) {
+		return nil
+	} else if queue == nil {
+		return err
+	}
+	var options struct{ DedupWindowSeconds float64 }
+	if err := json.Unmarshal(queue.Options, &options); err != nil {
+		return err
+	}
+	if options.DedupWindowSeconds < minDedupWindow.Seconds() {
+		return fmt.Errorf("a request failed, and repeating it could store duplicates: "+
+			"the queue's dedupWindowSeconds is %v, below %v", options.DedupWindowSeconds, minDedupWindow.Seconds())
+	}
+	return nil
+}

@@ -1,0 +1,166 @@
+package lake
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sort"
+	"strings"
+
+	"queen/internal/parquetfile"
+	"queen/internal/record"
+)
+
+// Queue is the part of a queue that Windows has selected.
+type Queue struct {
+	Tenant, Name string
+	Windows      []Window // those with records, in order
+	Lost         int64    // records that retention removed before the sink read them
+	Expired      bool     // the range begins before the oldest window that is left
+}
+
+// Window describes a window that has records.
+type Window struct {
+	K            uint64
+	MinTS, MaxTS record.Micros
+	Records      int64
+	manifest     string // its key
+}
+
+// Windows returns the committed windows that overlap the time from from up to, but not including,
+// to. It fails if one of them is missing or has an invalid manifest. Only manifests are read.
+func Windows(ctx context.Context, store Store, o Options, from, to record.Micros) ([]Queue, Summary, error) {
+	a := &audit{store: store, options: o, report: func(Problem) {}}
+	listed, err := a.list(ctx)
+	if err != nil {
+		return nil, a.summary, err
+	}
+	queues := make([]Queue, len(listed))
+	for i, q := range listed {
+		a.summary.Queues++
+		if queues[i], err = a.selectWindows(ctx, q, from, to); err != nil {
+			return nil, a.summary, err
+		}
+	}
+	return queues, a.summary, nil
+}
+
+func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record.Micros) (out Queue, err error) {
+	out = Queue{Tenant: unescapeName(q.tenant), Name: unescapeName(q.queue), Expired: q.expired > 0}
+	ks := slices.Sorted(maps.Keys(q.manifests))
+	first := sort.Search(len(ks), func(i int) bool {
+		m, readErr := a.readManifest(ctx, q.manifests[ks[i]])
+		err = cmp.Or(err, readErr)
+		return m.End > from
+	})
+	out.Expired = out.Expired && first == 0
+	for i := first; i < len(ks) && err == nil; i++ {
+		key := q.manifests[ks[i]]
+		m, err := a.readManifest(ctx, key)
+		if err != nil {
+			return out, err
+		}
+		if i > 0 && ks[i] != ks[i-1]+1 && m.Start > from {
+			return out, fmt.Errorf("%s: windows %d to %d have no manifest, so records before %s are missing: "+
+				"select a time range without them", q, ks[i-1]+1, ks[i]-1, iso(m.Start))
+		}
+		if m.Start >= to {
+			break
+		}
+		for _, l := range m.Lost {
+			out.Lost += l.To - l.From + 1
+		}
+		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
+			w := Window{K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, manifest: key}
+			out.Windows = append(out.Windows, w)
+		}
+		if m.End >= to {
+			break
+		}
+	}
+	return out, err
+}
+
+// readManifest reads a manifest, and fails unless it is valid.
+func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) {
+	text, err := a.read(ctx, key)
+	if err != nil {
+		return Manifest{}, err
+	}
+	m, err := parseManifest(text)
+	if err != nil {
+		return m, fmt.Errorf("%s: %w", key, err)
+	}
+	if bad := m.check(parseKey(a.options.Prefix+"/", key)); len(bad) > 0 {
+		return m, fmt.Errorf("%s: %s", key, strings.Join(bad, "; "))
+	}
+	return m, nil
+}
+
+// ReadWindow calls each for the records of a window, in the order of partition and time, which is
+// the same for every format and layout. Each object is first copied to a temporary file and compared
+// with its hash, so no record of a corrupt object is passed on. An error of each is returned as is.
+func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
+	m, err := (&audit{store: store, options: o}).readManifest(ctx, w.manifest)
+	if err != nil {
+		return err
+	}
+	for _, object := range m.Objects {
+		var eachErr error
+		err := readVerified(ctx, store, &m, object, func(_ int64, row Row) error {
+			if len(row.Payload) == 0 {
+				row.Payload = []byte("null")
+			}
+			eachErr = each(row)
+			return eachErr
+		})
+		if err != nil {
+			return cmp.Or(eachErr, fmt.Errorf("%s: %w", object.Key, err))
+		}
+	}
+	return nil
+}
+
+func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, row func(int64, Row) error) error {
+	file, sum, err := spool(ctx, store, o.Key)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if sum != o.SHA256 {
+		return fmt.Errorf("sha256 is %s, its manifest says %s", sum, o.SHA256)
+	}
+	if m.Format == "parquet" {
+		_, err := readParquetRows(ctx, file, m, row)
+		return err
+	}
+	stored := &hashingReader{from: io.NewSectionReader(file, 0, file.Size), sum: sha256.New()}
+	_, err = readBody(stored, m.Compression, func(n int64, line []byte) error {
+		r, err := parseLine(line)
+		if err != nil {
+			return fmt.Errorf("line %d %w", n, err)
+		}
+		return cmp.Or(ctx.Err(), row(n, r))
+	})
+	return err
+}
+
+// spool copies an object to a temporary file, and returns its SHA-256 too.
+func spool(ctx context.Context, store Store, key string) (*parquetfile.SpoolFile, string, error) {
+	body, err := store.Open(ctx, key)
+	if err != nil {
+		return nil, "", fmt.Errorf("%w: %w", errStore, err)
+	}
+	defer body.Close()
+	sum := sha256.New()
+	file, err := parquetfile.Spool(io.TeeReader(body, sum))
+	if err != nil { // an error of the store or of this machine's disk, not a problem of the lake
+		return nil, "", fmt.Errorf("%w: read %s: %w", errStore, key, err)
+	}
+	return file, hex.EncodeToString(sum.Sum(nil)), nil
+}

@@ -1,0 +1,97 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/sys/unix"
+
+	"queen/internal/config"
+	"queen/upload/s3client"
+)
+
+// bucketCheckTimeout limits each request of a check, for which someone is waiting.
+const bucketCheckTimeout = 10 * time.Second
+
+// CheckResult is the outcome of one check.
+type CheckResult struct {
+	Name   string `json:"name"`
+	OK     bool   `json:"ok"`
+	Detail string `json:"detail"` // what was checked, or why it failed
+}
+
+// Check tests what a node with valid settings needs from its surroundings. It binds no port and
+// does not open the data directory, so a node may be running.
+func Check(ctx context.Context, c config.Config, now func() time.Time) (results []CheckResult) {
+	add := func(name, detail string, err error) {
+		if err != nil {
+			detail = err.Error()
+		}
+		results = append(results, CheckResult{Name: name, OK: err == nil, Detail: detail})
+	}
+	add("data directory", c.Dir+" is writable", checkDir(c.Dir))
+	if c.Security.TLSCert != "" {
+		_, err := newTLSConfig(Options{Config: c, Now: now, Log: zerolog.Nop()})
+		add("TLS", c.Security.TLSCert+" matches its key", err)
+	}
+	if c.Cluster != nil && c.Cluster.TLS.Cert != "" {
+		_, err := clusterOptions(c, nil)
+		add("TLS between nodes", c.Cluster.TLS.Cert+" matches its key", err)
+	}
+	switch s := c.Sink; {
+	case s == nil:
+		add("bucket", "not checked: the sink is off, because QUEEN_S3_EMBEDDED is not true", nil)
+	case !s.HasQueues():
+		add("bucket", "not checked: only tenants have sinks, because QUEEN_S3_QUEUES is not set", nil)
+	default:
+		opts := BucketOptions(s)
+		opts.Attempts = 1
+		opts.ResponseTimeout = bucketCheckTimeout
+		client, err := s3client.New(opts)
+		if err == nil {
+			defer client.Close()
+			err = client.ProbeWrite(ctx, s.Prefix)
+		}
+		add("bucket", fmt.Sprintf("s3://%s/%s/ can be read and written", s.Bucket, s.Prefix), err)
+	}
+	return results
+}
+
+// checkDir checks that dir, or the directory in which it would be created, is writable.
+func checkDir(dir string) error {
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir:
+		return checkDir(filepath.Dir(dir))
+	case err == nil && !info.IsDir():
+		err = unix.ENOTDIR
+	case err == nil:
+		err = unix.Access(dir, unix.W_OK|unix.X_OK)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write to %s: %w: set QUEEN_RAFT_DIR to a writable directory", dir, err)
+	}
+	return nil
+}
+
+// BucketOptions returns the options for a client of a sink's bucket.
+func BucketOptions(s *config.Sink) s3client.Options {
+	return s3client.Options{
+		Endpoint:              s.Endpoint,
+		Region:                s.Region,
+		Bucket:                s.Bucket,
+		AccessKey:             s.AccessKey,
+		SecretKey:             s.SecretKey,
+		SessionToken:          s.SessionToken,
+		UseDefaultCredentials: s.Ambient,
+		PathStyle:             s.PathStyle,
+		SSE:                   s.SSE,
+		KMSKeyID:              s.SSEKMSKeyID,
+	}
+}

@@ -1,0 +1,82 @@
+package replay
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"queen/internal/client"
+	"queen/internal/lake"
+	"queen/internal/record"
+)
+
+// namespace has the progress documents (docs/reference/formats.md).
+const namespace = "queen-replay"
+
+// span is the records with From <= ts < To among the first Rows records of a window. A run pushes
+// one span, which grows with each batch.
+type span struct {
+	From record.Micros `json:"from"`
+	To   record.Micros `json:"to"`
+	Rows int64         `json:"rows"`
+}
+
+func (s span) upTo(rows int64) span { return span{From: s.From, To: s.To, Rows: rows} }
+
+func (s span) covers(other span) bool {
+	return s.From <= other.From && other.To <= s.To && other.Rows <= s.Rows
+}
+
+// progress is the document of one window and target queue, as it was last read or written.
+type progress struct {
+	key     string
+	spans   []span // the records that the queue has
+	version uint64 // 0 if there is no document
+}
+
+// progressKey identifies a window by what it holds, so a copy of the lake has the same keys, and
+// the lake of another broker has different ones.
+func progressKey(queueID string, q lake.Queue, w lake.Window) string {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d/%d/%d", q.Tenant, q.Name, w.MinTS, w.MaxTS, w.Records))
+	return fmt.Sprintf("%s:%x", queueID, sum[:16])
+}
+
+func (p *progress) covers(s span) bool {
+	return slices.ContainsFunc(p.spans, func(have span) bool { return have.covers(s) })
+}
+
+// with returns the spans after s has been pushed.
+func (p *progress) with(s span) []span {
+	return append(slices.DeleteFunc(slices.Clone(p.spans), s.covers), s)
+}
+
+func (p *progress) load(ctx context.Context, broker *client.Client) error {
+	var doc struct {
+		Value   []span
+		Version uint64
+	}
+	if err := broker.CallWithRetry(ctx, http.MethodGet, "/api/v1/kv/"+namespace+"/"+p.key, nil, &doc); err != nil {
+		return fmt.Errorf("read the progress: %w", err)
+	}
+	p.spans = doc.Value
+	p.version = doc.Version
+	return nil
+}
+
+// put returns the KV operation that stores spans, unless the document has changed.
+func (p *progress) put(spans []span) map[string]any {
+	return map[string]any{
+		"op": "put", "ns": namespace, "key": p.key, "value": spans, "forever": true,
+		"expect": p.version, "required": true,
+	}
+}
+
+// hasProgress reports whether any replay has pushed to a queue.
+func hasProgress(ctx context.Context, broker *client.Client, queueID string) (bool, error) {
+	op := map[string]any{"op": "getPrefix", "ns": namespace, "prefix": queueID + ":", "limit": 1, "keysOnly": true}
+	var resp struct{ Results [1]struct{ Rows []any } }
+	err := broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/kv", map[string]any{"operations": []any{op}}, &resp)
+	return len(resp.Results[0].Rows) > 0, err
+}

@@ -1,0 +1,250 @@
+// Package replay pushes the records of a lake into a broker, each exactly once.
+//
+// The progress is in the broker: one KV document for each window and target queue, which says which
+// of the window's records the queue has (progress.go). Invariants:
+//
+//   - Records are pushed only in a transaction that also writes the document, on condition that its
+//     version is the one from which they were selected. So neither a crash, nor a repeated request,
+//     nor a concurrent replay can push a record twice, however much time has passed.
+//   - Batches and windows are sent one at a time, in the lake's order, which keeps that of each
+//     partition.
+//   - No batch has a transaction ID twice in a partition, because the broker would drop the second
+//     record. An ID that it already has rolls the transaction back instead.
+package replay
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"queen/internal/client"
+	"queen/internal/lake"
+	"queen/internal/record"
+)
+
+// Replayer copies records from a lake to a broker.
+type Replayer struct {
+	Store    lake.Store
+	Lake     lake.Options
+	Broker   *client.Client
+	From, To record.Micros // records with From <= ts < To
+	Into     string        // the target queue; empty means the name in the lake
+	Append   bool          // allow a target queue that has other records
+	Advance  func(n int64) // called for each n records of the windows that are done
+}
+
+// Result is the outcome for one queue.
+type Result struct {
+	Queue   string `json:"queue"`
+	Into    string `json:"into"`
+	Pushed  int64  `json:"pushed"`
+	Skipped int64  `json:"skipped"` // already pushed, by another run or a request that got no response
+	NewIDs  int64  `json:"newIds"`  // pushed with a new transaction ID, because the partition had theirs
+	Lost    int64  `json:"lost"`    // listed as lost in the lake
+}
+
+// Replay pushes the records of q that its target does not have. The result is valid after an error
+// too.
+func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
+	result := Result{Queue: q.Name, Into: cmp.Or(r.Into, q.Name), Lost: q.Lost}
+	if len(q.Windows) == 0 {
+		return result, nil
+	}
+	id, err := r.openTarget(ctx, result.Into)
+	if err != nil {
+		return result, err
+	}
+	for _, w := range q.Windows {
+		c := &windowCopy{
+			Replayer: r,
+			window:   w,
+			result:   &result,
+			want:     span{From: max(r.From, w.MinTS), To: min(r.To, w.MaxTS+1)},
+			progress: progress{key: progressKey(id, q, w)},
+			ids:      map[[2]string]bool{},
+		}
+		if err := c.run(ctx); err != nil {
+			return result, err
+		}
+	}
+	return result, r.Broker.Retry(ctx, func() error {
+		now, err := r.Broker.Queue(ctx, result.Into)
+		if err == nil && (now == nil || now.ID != id) {
+			return fmt.Errorf("queue %q was deleted during the replay: delete what it has now, and replay again",
+				result.Into)
+		}
+		return err
+	})
+}
+
+// openTarget creates a queue if necessary, and returns its ID. Progress is stored under that, so it
+// does not apply to a later queue of the same name.
+func (r *Replayer) openTarget(ctx context.Context, name string) (id string, err error) {
+	queue, err := r.Broker.Configure(ctx, name, nil)
+	if err != nil || r.Append {
+		return queue.QueueID, err
+	}
+	// In this order: a concurrent replay may add both records and progress at any time.
+	for page, err := range r.Broker.Partitions(ctx, name, "") {
+		if err != nil {
+			return "", err
+		}
+		if !slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.LastOffset >= 0 }) {
+			continue
+		}
+		replayed, err := hasProgress(ctx, r.Broker, queue.QueueID)
+		if err == nil && !replayed {
+			err = fmt.Errorf("queue %q already has records that are not from a replay, and may be the same: "+
+				"name another queue with --into, or add to them with --append", name)
+		}
+		return queue.QueueID, err
+	}
+	return queue.QueueID, nil
+}
+
+// row is a record with its place in the window.
+type row struct {
+	index int64
+	ts    record.Micros
+	client.Item
+}
+
+// windowCopy is the replay of one window.
+type windowCopy struct {
+	*Replayer
+	window   lake.Window
+	want     span // the part of the window's time to replay
+	progress progress
+	result   *Result
+
+	batch []row
+	size  int                // of batch, in bytes
+	ids   map[[2]string]bool // partitions and transaction IDs in batch
+}
+
+func (c *windowCopy) run(ctx context.Context) error {
+	if err := c.progress.load(ctx, c.Broker); err != nil {
+		return err
+	}
+	w := c.window
+	if c.want.From == w.MinTS && c.want.To > w.MaxTS && c.progress.covers(c.want.upTo(w.Records)) {
+		c.result.Skipped += w.Records
+		c.Advance(w.Records)
+		return nil
+	}
+	var read, reported int64
+	flush := func() error {
+		err := c.store(ctx, c.batch, read)
+		c.batch = nil
+		c.size = 0
+		clear(c.ids)
+		c.Advance(read - reported)
+		reported = read
+		return err
+	}
+	err := lake.ReadWindow(ctx, c.Store, c.Lake, w, func(r lake.Row) error {
+		id := [2]string{r.Partition, r.TxID}
+		if c.ids[id] || c.size >= client.BatchBytes || len(c.batch) >= client.BatchItems {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+		if c.want.From <= r.TS && r.TS < c.want.To {
+			item := client.Item{Partition: r.Partition, TxID: r.TxID, Payload: bytes.Clone(r.Payload)}
+			c.batch = append(c.batch, row{index: read, ts: r.TS, Item: item})
+			c.size += item.Size()
+			c.ids[id] = true
+		}
+		read++
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return flush()
+}
+
+// store pushes those of rows that the target lacks, and records that the window is done up to the
+// row end. If they are too large, or have a transaction ID that is taken, it stores each half.
+func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
+	for {
+		before := len(rows)
+		rows = slices.DeleteFunc(rows, func(r row) bool {
+			return c.progress.covers(span{From: r.ts, To: r.ts + 1, Rows: r.index + 1})
+		})
+		if c.result.Skipped += int64(before - len(rows)); len(rows) == 0 {
+			return nil
+		}
+		rollback, err := c.commit(ctx, rows, end)
+		tooLarge := client.HasStatus(err, http.StatusRequestEntityTooLarge)
+		switch {
+		case tooLarge && len(rows) == 1:
+			return fmt.Errorf("a record of partition %q at %s, with a payload of %d bytes: %w. "+
+				"A replay needs QUEEN_MAX_BODY_BYTES about 1 KiB above the largest record",
+				rows[0].Partition, rows[0].ts.ISO(), len(rows[0].Payload), err)
+		case tooLarge:
+		case err != nil || !rollback:
+			return err
+		default:
+			version := c.progress.version
+			if err := c.progress.load(ctx, c.Broker); err != nil {
+				return err
+			}
+			if c.progress.version != version {
+				continue
+			}
+			if len(rows) == 1 && rows[0].TxID == "" {
+				return errors.New("the broker rolls the transaction back, although nothing has changed")
+			}
+		}
+		if len(rows) == 1 {
+			rows[0].TxID = "" // the broker assigns one
+			continue
+		}
+		half := len(rows) / 2
+		if err := c.store(ctx, rows[:half], rows[half].index); err != nil {
+			return err
+		}
+		rows = rows[half:]
+	}
+}
+
+// commit sends one transaction. It is rolled back if the progress has changed, or the partition of
+// a record already has its transaction ID.
+func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollback bool, err error) {
+	spans := c.progress.with(c.want.upTo(end))
+	put, err := json.Marshal(c.progress.put(spans))
+	if err != nil {
+		return false, err
+	}
+	body := fmt.Appendf(nil, `{"kv":[%s],"operations":[{"type":"push","items":[`, put)
+	for _, r := range rows {
+		body = append(r.Append(body, c.result.Into), ',')
+	}
+	body = append(body[:len(body)-1], "]}]}"...)
+	var resp struct {
+		Success bool
+		Results []struct{ Version uint64 } // that of the KV operation is last
+	}
+	if err := c.Broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/transaction", body, &resp); err != nil {
+		return false, err
+	}
+	if !resp.Success {
+		return true, nil
+	}
+	if len(resp.Results) != len(rows)+1 {
+		return false, fmt.Errorf("the broker returned %d results for %d operations", len(resp.Results), len(rows)+1)
+	}
+	c.progress.spans = spans
+	c.progress.version = resp.Results[len(rows)].Version
+	c.result.Pushed += int64(len(rows))
+	if rows[0].TxID == "" {
+		c.result.NewIDs++
+	}
+	return false, nil
+}

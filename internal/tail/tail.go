@@ -1,0 +1,246 @@
+// Package tail reads the records of a queue by offset, for queen tail. That leaves no state in the
+// broker, and does not affect consumers.
+package tail
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"queen/internal/client"
+	"queen/internal/jsontext"
+	"queen/internal/record"
+	"queen/internal/retry"
+)
+
+const (
+	pollInterval = 200 * time.Millisecond
+	fetchEntries = 1000    // partitions in one request
+	fetchBytes   = 4 << 20 // payload bytes in one response
+)
+
+// Options select the records.
+type Options struct {
+	Queue     string
+	Partition string         // empty means all
+	From      *record.Micros // start at this time; if nil, with the Last records
+	Last      int
+	Follow    bool // wait for new records until the context ends
+}
+
+// Record is a stored record.
+type Record struct {
+	Partition string
+	Offset    int64
+	TxID      string
+	TS        string // as record.Micros.ISO
+	Payload   []byte // the stored text, with a space for each line break, as in a JSONL lake
+}
+
+// AppendJSON appends the record as it is in a JSONL lake, without the line feed.
+func (r Record) AppendJSON(dst []byte) []byte {
+	dst = jsontext.AppendQuoted(append(dst, `{"partition":`...), r.Partition)
+	dst = jsontext.AppendQuoted(fmt.Appendf(dst, `,"offset":%d,"transactionId":`, r.Offset), r.TxID)
+	return fmt.Appendf(dst, `,"ts":%q,"payload":%s}`, r.TS, r.Payload)
+}
+
+// Read passes records to emit, in batches that are sorted by time. Across batches, the records of
+// each partition are in order.
+func Read(ctx context.Context, broker *client.Client, opts Options, emit func([]Record) error) error {
+	r := &reader{broker: broker, opts: opts, next: map[string]int64{}}
+	cursors, err := r.poll(ctx)
+	if err != nil {
+		return err
+	}
+	if opts.From == nil {
+		err = r.readLast(ctx, cursors, emit)
+	} else if err = r.seek(ctx, cursors); err == nil {
+		err = r.read(ctx, cursors, emit)
+	}
+	for err == nil && opts.Follow && retry.Sleep(ctx, pollInterval) == nil {
+		if cursors, err = r.poll(ctx); err == nil {
+			err = r.read(ctx, cursors, emit)
+		}
+	}
+	return err
+}
+
+type reader struct {
+	broker *client.Client
+	opts   Options
+	since  string           // the safeTime of the last poll
+	next   map[string]int64 // by partition ID, the first offset that no poll has returned
+}
+
+// cursor is a range of records to read, and an entry of a request.
+type cursor struct {
+	Queue     string `json:"queue"`
+	Partition string `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Timestamp string `json:"timestamp,omitempty"`
+	end       int64
+	lastWrite string
+}
+
+// poll returns the records that were written since the last poll.
+func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
+	safeTime := ""
+	for page, err := range r.broker.Partitions(ctx, r.opts.Queue, r.since) {
+		if err != nil {
+			return nil, err
+		}
+		safeTime = cmp.Or(safeTime, page.SafeTime)
+		for _, p := range page.Partitions {
+			c := cursor{
+				Queue:     r.opts.Queue,
+				Partition: p.Name,
+				Offset:    max(p.LogStart, r.next[p.ID]),
+				end:       p.LastOffset + 1,
+				lastWrite: p.LastWriteAt,
+			}
+			if c.Offset < c.end && cmp.Or(r.opts.Partition, p.Name) == p.Name {
+				cursors = append(cursors, c)
+				r.next[p.ID] = c.end
+			}
+		}
+	}
+	r.since = safeTime
+	return cursors, nil
+}
+
+// readLast emits the newest records. Each of them is among the last of one of the partitions that
+// were written last.
+func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
+	n := r.opts.Last
+	slices.SortFunc(cursors, func(a, b cursor) int {
+		return cmp.Or(cmp.Compare(b.lastWrite, a.lastWrite), cmp.Compare(b.Partition, a.Partition))
+	})
+	cursors = cursors[:min(n, len(cursors))]
+	for i := range cursors {
+		cursors[i].Offset = max(cursors[i].Offset, cursors[i].end-int64(n))
+	}
+	var last []Record
+	err := r.read(ctx, cursors, func(records []Record) error {
+		last = append(last, records...)
+		slices.SortFunc(last, byTime)
+		last = slices.Delete(last, 0, max(0, len(last)-n))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return emit(last)
+}
+
+func byTime(a, b Record) int {
+	return cmp.Or(cmp.Compare(a.TS, b.TS), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
+}
+
+// seek moves cursors to Options.From.
+func (r *reader) seek(ctx context.Context, cursors []cursor) error {
+	for chunk := range slices.Chunk(cursors, fetchEntries) {
+		for i := range chunk {
+			chunk[i].Timestamp = max(*r.opts.From, 0).ISO()
+		}
+		var resp struct{ Entries []struct{ Offset *int64 } }
+		request := map[string]any{"entries": chunk}
+		if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch/offsets", request, &resp); err != nil {
+			return err
+		}
+		for i, e := range resp.Entries[:min(len(chunk), len(resp.Entries))] {
+			chunk[i].Offset = *cmp.Or(e.Offset, &chunk[i].end)
+		}
+	}
+	return nil
+}
+
+// read emits the records of cursors.
+func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
+	isDone := func(c cursor) bool { return c.Offset >= c.end }
+	for chunk := range slices.Chunk(cursors, fetchEntries) {
+		for chunk = slices.DeleteFunc(chunk, isDone); len(chunk) > 0; chunk = slices.DeleteFunc(chunk, isDone) {
+			records, err := r.fetch(ctx, chunk)
+			if err == nil && len(records) == 0 { // behind a load balancer, this node may be behind the last one
+				err = retry.Sleep(ctx, pollInterval)
+			}
+			if err != nil {
+				return err
+			}
+			slices.SortFunc(records, byTime)
+			if err := emit(records); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// fetch returns some records of cursors, and moves the cursors past them. The response is not for
+// encoding/json, because a payload may be nested as deeply as that allows for the whole.
+func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record, err error) {
+	var body []byte
+	request := map[string]any{"entries": cursors, "maxBytes": fetchBytes}
+	if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch", request, &body); err != nil {
+		return nil, err
+	}
+	c := jsontext.NewCursor(body)
+	entry := func(i int) error {
+		if i >= len(cursors) {
+			return fmt.Errorf("the response has more than %d entries", len(cursors))
+		}
+		cur := &cursors[i]
+		var failure string
+		var logStart int64
+		oneRecord := func(int) error {
+			rec := Record{Partition: cur.Partition}
+			err := decodeObject(c, map[string]any{
+				"offset": &rec.Offset, "transactionId": &rec.TxID, "ts": &rec.TS, "payload": &rec.Payload,
+			})
+			if rec.Offset < cur.end { // later ones are for the next poll
+				records = append(records, rec)
+			}
+			cur.Offset = rec.Offset + 1
+			return err
+		}
+		err := decodeObject(c, map[string]any{
+			"records": oneRecord, "error": &failure, "logStartOffset": &logStart,
+		})
+		switch {
+		case failure == "UNKNOWN_TOPIC_OR_PARTITION":
+			return client.QueueNotFound(r.opts.Queue)
+		case cur.Offset < logStart: // removed by retention meanwhile
+			cur.Offset = logStart
+		case failure != "":
+			return fmt.Errorf("fetch partition %q at offset %d: %s", cur.Partition, cur.Offset, failure)
+		}
+		return err
+	}
+	err = decodeObject(c, map[string]any{"entries": entry})
+	return records, err
+}
+
+// decodeObject decodes the members of the next object into their targets. A target is a function
+// for each element of an array, a *[]byte for the value's own text on one line, or anything that
+// encoding/json takes.
+func decodeObject(c *jsontext.Cursor, targets map[string]any) error {
+	return c.Object(func(name jsontext.Name) error {
+		target := targets[string(name.Raw)]
+		if element, ok := target.(func(int) error); ok {
+			return c.Array(element)
+		}
+		v, err := c.Value()
+		if err != nil || target == nil {
+			return err
+		}
+		if text, ok := target.(*[]byte); ok {
+			*text = bytes.ReplaceAll(bytes.ReplaceAll(v.Text, []byte("\n"), []byte(" ")), []byte("\r"), []byte(" "))
+			return nil
+		}
+		return json.Unmarshal(v.Text, target)
+	})
+}

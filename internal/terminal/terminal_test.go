@@ -1,0 +1,33 @@
+package terminal
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWriterEscapesHoweverTextIsSplit(t *testing.T) {
+	const text = "a\tb\n\x1b]0;x\a\r\x7f\u009b\x9b\u202eé😀\xf0\x9f."
+	const want = "a\tb\n" + `\u001b]0;x\u0007\u000d\u007f\u009b` + "\ufffd" + `\u202e` + "é😀\ufffd\ufffd."
+	for size := 1; size <= len(text); size++ {
+		var got strings.Builder
+		w := NewWriter(&got)
+		for i := 0; i < len(text); i += size {
+			if _, err := w.Write([]byte(text[i:min(i+size, len(text))])); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got.String() != want {
+			t.Errorf("in pieces of %d: %q", size, &got)
+		}
+	}
+}
+
+func TestCellsCannotForgeRowsOrColumns(t *testing.T) {
+	var got strings.Builder
+	table := NewTable(&got, "A", "B")
+	table.Row("x\ty\nz", "")
+	table.Flush()
+	if want := "A                B\n" + `x\u0009y\u000az  -` + "\n"; got.String() != want {
+		t.Errorf("got\n%s", &got)
+	}
+}
