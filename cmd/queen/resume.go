@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -43,20 +41,11 @@ func newResumeCommand(environ []string) *cobra.Command {
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show which records would be skipped, and change nothing")
 	cmd.Flags().BoolVar(&req.AcceptLoss, "accept-loss", false, "also skip records that the lake lacks or may lack")
 	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
-		body, err := json.Marshal(req)
-		if err != nil {
-			return err
-		}
-		resp, err := c.Do(ctx, http.MethodPost, sinkapi.ResumePath, body) // unlike Call, it has no time limit
-		if err != nil {
-			return err
-		}
-		defer resp.Body.Close()
 		var result sinkapi.ResumeResponse
-		if err := json.NewDecoder(resp.Body).Decode(&result); err != nil {
+		if err := postAndWait(ctx, c, sinkapi.ResumePath, req, &result); err != nil {
 			return err
 		}
-		err = report(cmd, result, func(w io.Writer) { printResume(w, result) })
+		err := report(cmd, result, func(w io.Writer) { printResume(w, result) })
 		if slices.ContainsFunc(result.Queues, func(q sinkapi.ResumedQueue) bool { return q.Error != "" }) {
 			return errors.New("some queues cannot be resumed")
 		}

@@ -1,0 +1,205 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/client"
+	"queen/internal/lake"
+	"queen/internal/sinkapi"
+	"queen/internal/terminal"
+)
+
+// This file has the commands for Iceberg tables (docs/iceberg.md).
+
+// attachTables is queen lake ddl --iceberg.
+func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	reader := cmd.Flag("for").Value.String()
+	if !slices.Contains(lake.IcebergReaders(), reader) {
+		return usagef("with --iceberg, --for must be one of %s", strings.Join(lake.IcebergReaders(), ", "))
+	}
+	if l.location.Bucket == "" {
+		return usagef("with --iceberg, TARGET must be s3://BUCKET, because a table names its objects by their URLs")
+	}
+	catalog := ""
+	if flag := cmd.Flag("broker"); flag.Changed {
+		broker, err := client.ParseAddress(flag.Value.String())
+		if err != nil {
+			return usagef("--broker is invalid: %v", err)
+		}
+		catalog = broker.JoinPath(api.IcebergPath).String()
+	}
+	var text strings.Builder
+	if err := lake.Attach(ctx, l.store, l.options, reader, l.location, catalog, &text); err != nil {
+		return err
+	}
+	return report(cmd, map[string]any{"ok": true, "sql": text.String()}, func(w io.Writer) { fmt.Fprint(w, &text) })
+}
+
+const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded.
+
+Without --delete, it only shows what it would remove. It never removes a data object or the
+manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
+Every version that was current within --min-age stays readable, with all its snapshots.
+
+`
+
+func newGCCommand(environ []string) *cobra.Command {
+	var flags lakeFlags
+	var minAge time.Duration
+	var remove bool
+	cmd := withJSON(&cobra.Command{
+		Use:     "gc TARGET",
+		Short:   "Remove superseded metadata of Iceberg tables",
+		Long:    gcHelp + targetHelp,
+		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
+	})
+	flags.register(cmd)
+	cmd.Flags().DurationVar(&minAge, "min-age", 24*time.Hour, "keep what a query that began this long ago may need")
+	cmd.Flags().BoolVar(&remove, "delete", false, "remove the files; the default is a dry run")
+	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
+		if minAge < 0 {
+			return usagef("--min-age is %v: it must not be negative", minAge)
+		}
+		l, err := flags.open(cmd, environ, args[0])
+		if err != nil {
+			return err
+		}
+		opts := lake.GCOptions{Cutoff: time.Now().Add(-minAge)}
+		bar := terminal.NewProgress(cmd.ErrOrStderr(), "removing", 0, "files")
+		if remove {
+			store := l.store.(lake.Deleter) // both a bucket and a directory are
+			opts.Delete = func(ctx context.Context, key string) error {
+				defer bar.Add(1)
+				return store.Delete(ctx, key)
+			}
+		}
+		tables, err := lake.GC(ctx, l.store, l.options, opts)
+		if bar.Close(); err != nil {
+			return err
+		}
+		err = report(cmd, map[string]any{"dryRun": !remove, "tables": tables}, func(w io.Writer) {
+			printGarbage(w, tables, remove)
+		})
+		if slices.ContainsFunc(tables, func(g lake.Garbage) bool { return g.Error != "" }) {
+			return errors.New("damaged tables were left alone: run queen lake verify for details")
+		}
+		return err
+	})
+	return cmd
+}
+
+func printGarbage(w io.Writer, tables []lake.Garbage, removed bool) {
+	var files int
+	var bytes int64
+	t := terminal.NewTable(w, "TENANT", "TABLE", "SUPERSEDED", "BYTES", "KEPT", "BYTES")
+	for _, g := range tables {
+		t.Row(g.Tenant, g.Table, g.Files, g.Bytes, g.KeptFiles, g.KeptBytes)
+		files += g.Files
+		bytes += g.Bytes
+	}
+	t.Flush()
+	for _, g := range tables {
+		if g.Error != "" {
+			fmt.Fprintln(w, terminal.Escape(g.Error))
+		}
+	}
+	format := "dry run: --delete would remove %s, %s\n"
+	if removed {
+		format = "removed %s, %s\n"
+	}
+	fmt.Fprintf(w, format, terminal.Count(files, "file"), terminal.Count(bytes, "byte"))
+}
+
+const dropHelp = `Drop the days before a date from Iceberg tables.
+
+Run it before a lifecycle rule deletes the objects of those days: queries fail if a table lists
+an object that is gone. It deletes no object, but it cannot be undone, and it also removes the
+earlier snapshots. It can be repeated.
+
+It needs the client port, also with --tenant, and with authentication the admin role.`
+
+func newDropCommand(environ []string) *cobra.Command {
+	var req sinkapi.DropRequest
+	cmd := withConfirmation(withJSON(&cobra.Command{
+		Use:   "drop --before DATE",
+		Short: "Drop old days from Iceberg tables",
+		Long:  dropHelp,
+		Example: "  queen lake drop --before 2026-01-31 --dry-run\n" +
+			"  queen lake drop --before 2026-01-31 --queue orders --yes",
+		Args: cobra.NoArgs,
+	}))
+	addTenantFlag(cmd, &req.Tenant, "change the tables of the tenant with this `UUID`, not the default tenant's")
+	cmd.Flags().StringVar(&req.Before, "before", "", "first UTC `date` that stays, such as 2026-01-31 (required)")
+	cmd.Flags().StringVar(&req.Queue, "queue", "", "change only the table of this queue")
+	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show how many records would be dropped, and change nothing")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if _, err := time.Parse(time.DateOnly, req.Before); err != nil {
+			return usagef("--before is %q: it must be a date such as 2026-01-31", req.Before)
+		}
+		which := fmt.Sprintf("the table of queue %q", req.Queue)
+		if req.Queue == "" && cmd.Flags().Changed("queue") { // a script with an unset variable
+			return usagef("--queue is empty: leave it out to change all tables")
+		} else if req.Queue == "" {
+			which = "all tables"
+		}
+		if !req.DryRun {
+			if err := confirm(ctx, cmd, "drop the days before "+req.Before+" from "+which); err != nil {
+				return err
+			}
+		}
+		var result sinkapi.DropResponse
+		if err := postAndWait(ctx, c, sinkapi.DropPath, req, &result); err != nil {
+			return err
+		}
+		err := report(cmd, result, func(w io.Writer) { printDropped(w, result, req.Before) })
+		if slices.ContainsFunc(result.Tables, func(t sinkapi.DroppedTable) bool { return t.Error != "" }) {
+			return errors.New("some tables may still list those days: run the command again")
+		}
+		return err
+	})
+}
+
+// postAndWait is Client.Call without a time limit.
+func postAndWait(ctx context.Context, c *client.Client, path string, request, response any) error {
+	body, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	resp, err := c.Do(ctx, http.MethodPost, path, body)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return json.NewDecoder(resp.Body).Decode(response)
+}
+
+func printDropped(w io.Writer, resp sinkapi.DropResponse, before string) {
+	dropped := "dropped"
+	if resp.DryRun {
+		dropped = "would drop"
+	}
+	for _, t := range resp.Tables {
+		if t.Error != "" {
+			fmt.Fprintf(w, "queue %q: cannot drop days: %s\n", t.Queue, terminal.Escape(t.Error))
+		} else {
+			fmt.Fprintf(w, "queue %q: %s %s from before %s\n", t.Queue, dropped, terminal.Count(t.Records, "record"), before)
+		}
+	}
+	switch {
+	case len(resp.Tables) == 0:
+		fmt.Fprintln(w, "nothing to drop: no table has been published")
+	case resp.DryRun:
+		fmt.Fprintln(w, "dry run: nothing was changed")
+	}
+}
