@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"queen/internal/config"
 )
 
@@ -67,7 +69,7 @@ func TestArguments(t *testing.T) {
 		{"--port 1", exitUsage, "", "queen: unknown flag: --port"},
 		{"lake verify --help", exitOK, "queen lake verify", ""},
 		{"settings -h", exitOK, "queen settings", ""},
-		{"lake", exitUsage, "", "lake requires a command: cat, ddl, ls, re"},
+		{"lake", exitUsage, "", "lake requires a command: cat, ddl, drop, gc, ls, replay, resume, stats, verify"},
 		{"lake rm a", exitUsage, "", `unknown command "rm"`},
 		{"lake ls", exitUsage, "", "needs a TARGET"},
 		{"lake ls a b", exitUsage, "", "accepts at most 1 arg(s), received 2"},
@@ -78,6 +80,13 @@ func TestArguments(t *testing.T) {
 		{"lake ls --broker x a", exitUsage, "", "unknown flag: --broker"},
 		{"lake ddl a", exitUsage, "", "--for must be one of athena, clickhouse, duckdb, spark, trino"},
 		{"lake ddl --for oracle a", exitUsage, "", "--for must be one of athena"},
+		{"lake ddl --for trino --iceberg a", exitUsage, "", "must be one of clickhouse, duckdb, pyiceberg, spark"},
+		{"lake ddl --for pyiceberg a", exitUsage, "", "TARGET must be s3://BUCKET"},
+		{"lake ddl --for duckdb --broker h:1 a", exitUsage, "", "--broker needs --iceberg"},
+		{"lake gc ../../docs", exitFailed, "", "no Iceberg table under queen/"},
+		{"lake gc --min-age -1h a", exitUsage, "", "must not be negative"},
+		{"lake drop --before yesterday --yes", exitUsage, "", "must be a date"},
+		{"lake drop --before 2026-01-01 --queue= --yes", exitUsage, "", "--queue is empty"},
 		{"lake stats --for duckdb a", exitUsage, "", "unknown flag: --for"},
 		{"lake ddl --for duckdb /nonexistent", exitFailed, "", "no such file"},
 		{"lake stats /nonexistent", exitFailed, "", "no such file"},
@@ -85,8 +94,8 @@ func TestArguments(t *testing.T) {
 		{"lake verify a --align week", exitUsage, "", "--align must be hour, day or none"},
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},
 		{"lake verify /nonexistent", exitFailed, "", "no such file"},
-		{"lake ls ../../docs", exitFailed, "",
-			"queen: no lake under queen/ in ../../docs: use --prefix"},
+		{"lake ls ../../docs", exitOK, "the lake is empty: no window has been written under queen/ in ../../docs", ""},
+		{"lake ls ../../docs --prefix reference", exitFailed, "", "no lake under reference/ in ../../docs, only other"},
 		{"lake verify s3://lake", exitConfig, "", "queen: QUEEN_S3_ENDPOINT is not set: it is"},
 		{"lake verify --prefix us s3://lake/eu", exitUsage, "", "conflicting prefixes: eu in TARGET, us in --prefix"},
 		{"lake ls --prefix a/../b /tmp", exitConfig, "", "QUEEN_S3_PREFIX=a/../b has a segment"},
@@ -108,10 +117,9 @@ func TestTargetSelectsPrefix(t *testing.T) {
 	for target, want := range map[string]string{
 		"s3://lake": "root", "s3://lake/": "root", "s3://lake/a/b/": "a/b", "dir": "root",
 	} {
-		a := lakeArgs{verb: "ls", target: target}
-		_, o, _, err := a.open(env, io.Discard)
-		if err != nil || o.Prefix != want {
-			t.Errorf("%s: prefix %q %v", target, o.Prefix, err)
+		l, err := new(lakeFlags).open(&cobra.Command{}, env, target)
+		if err != nil || l.options.Prefix != want {
+			t.Errorf("%s: %+v %v", target, l, err)
 		}
 	}
 }

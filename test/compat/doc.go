@@ -5,4 +5,5 @@
 //
 // compat_test.go makes the lakes with a real broker and a real S3 gateway; read.py reads them and
 // compares. views_test.go and views.py do the same through the views of `queen lake ddl`.
+// iceberg_test.go and tables.py read Iceberg tables, also with PyIceberg.
 package compat

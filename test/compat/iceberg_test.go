@@ -1,9 +1,6 @@
 package compat
 
 import (
-	"crypto/hmac"
-	"crypto/sha256"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -17,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/golang-jwt/jwt/v5"
 
 	"queen/test/harness"
 )
@@ -98,7 +97,11 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		f.read(t, b, func(r tableReader, tables map[string]string) []check {
 			write := check{query: fmt.Sprintf(r.write, tables["orders"]), fails: true}
 			list := check{query: r.list, count: len(f.rows)}
-			return slices.Concat([]check{write, list}, everything(r, tables), timeTravel(r, tables))
+			checks := []check{write, list}
+			if r.name == "spark" {
+				checks = append(checks, check{query: "SELECT * FROM lake.queen.orders.snapshots", count: 3})
+			}
+			return slices.Concat(checks, everything(r, tables), timeTravel(r, tables))
 		})
 		if !maps.Equal(before, harness.Keys(t, f.lake)) {
 			t.Error("a reader has changed the lake")
@@ -121,7 +124,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 			table := tables[bothLayouts]
 			delete(tables, bothLayouts)
 			return slices.Concat(everything(r, tables), timeTravel(r, tables), []check{
-				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, newest),
+				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, strings.Replace(newest, "Z", "+00:00", 1)),
 				{query: fmt.Sprintf(r.all, table), fails: true},
 			})
 		})
@@ -193,11 +196,8 @@ func stop(t *testing.T, b *harness.Broker) {
 const jwtSecret = "a-secret-of-at-least-thirty-two-bytes"
 
 func signToken(role string) string {
-	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"HS256","typ":"JWT"}`)) + "." + encode([]byte(`{"role":"`+role+`"}`))
-	mac := hmac.New(sha256.New, []byte(jwtSecret))
-	mac.Write([]byte(text))
-	return text + "." + encode(mac.Sum(nil))
+	token, _ := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": role}).SignedString([]byte(jwtSecret))
+	return token
 }
 
 func (f *tableFixture) startWithAuthentication(t *testing.T) *harness.Broker {
