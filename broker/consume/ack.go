@@ -230,5 +230,6 @@ func (out *Settlement) Commit(tx Tx) error {
 			return err
 		}
 	}
+	out.cursor.group.queue.consumed += out.next.next - out.cursor.next
 	return out.cursor.update(tx, out.next)
 }

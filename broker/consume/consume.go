@@ -193,6 +193,7 @@ type Queue struct {
 	source      Source
 	groups      []*Group // sorted by name
 	deadLetters int64
+	consumed    int64 // see Consumed; not stored
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.
@@ -202,6 +203,10 @@ func (co *Coordinator) NewQueue(id record.QueueID, tenant [16]byte, source Sourc
 
 // Groups returns the groups, sorted by name. The caller must not modify the slice.
 func (q *Queue) Groups() []*Group { return q.groups }
+
+// Consumed returns how many messages all groups together have acknowledged since this process
+// loaded the queue.
+func (q *Queue) Consumed() int64 { return q.consumed }
 
 // Group returns a group by name, or nil.
 func (q *Queue) Group(name string) *Group {

@@ -162,6 +162,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
 		return claim, c.update(tx, s)
 	}
 	s.attempts = 0
+	q.consumed += claim.End - claim.From
 	if err := q.advance(tx, &s, p, claim.End); err != nil {
 		return Claim{}, err
 	}

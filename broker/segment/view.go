@@ -55,6 +55,23 @@ func (v View) Size() (size int64) {
 	return size
 }
 
+// SizeFrom returns the length in bytes of the appends with TS >= from.
+func (v View) SizeFrom(from record.Micros) (size int64, err error) {
+	err = v.scanRange(from, maxTimestamp, func(seg uint32, entries []byte) (bool, error) {
+		if len(entries) == 0 {
+			return true, nil
+		}
+		size = v.Size() - int64(entryOff(entries))
+		for _, sealed := range v.sealed {
+			if sealed.seg < seg {
+				size -= sealed.size
+			}
+		}
+		return false, nil
+	})
+	return size, err
+}
+
 // Headers yields the appends with from <= TS < before in timestamp order. An error ends the
 // sequence.
 func (v View) Headers(from, before record.Micros) iter.Seq2[record.Header, error] {

@@ -25,6 +25,7 @@ type queue struct {
 	byName        map[string]*partition
 	partitions    []*partition  // in creation order, which is the order of their IDs
 	last          record.Micros // timestamp of the newest append
+	pushed        int64         // records appended since this process loaded it
 	tail          segment.Tail  // end of its log
 	heads         headsMarker   // what its partition entries cover
 	dirty         []*partition  // partitions whose partition entry is out of date
@@ -180,6 +181,7 @@ func (s *State) addQueue(config *QueueConfig) *queue {
 
 // advanceHead moves the head of a partition. The next flush writes its entry.
 func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
+	q.pushed += next - p.Next
 	p.Next = next
 	p.Last = ts
 	s.markPartitionDirty(q, p)

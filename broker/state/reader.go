@@ -180,6 +180,10 @@ func (r *Reader) Documents(tenant [16]byte, ns, prefix string, limit int) (entri
 	return entries, more, err
 }
 
+// Pushed returns how many records were appended to a queue since this process loaded it. The queue
+// must exist.
+func (r *Reader) Pushed(id record.QueueID) int64 { return r.s.queues[id].pushed }
+
 // Segments returns the log of a queue as of this view. It may be used after the Reader has become
 // invalid.
 func (r *Reader) Segments(id record.QueueID) segment.View { return r.s.segments.View(id) }
