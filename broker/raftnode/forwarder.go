@@ -58,7 +58,8 @@ type forwarder struct {
 	server *http.Server
 	wg     sync.WaitGroup
 
-	received atomic.Uint64 // commands from other nodes
+	received     atomic.Uint64 // commands from other nodes
+	queryHandler atomic.Pointer[QueryHandler]
 }
 
 func newForwarder(n *Node) *forwarder {
@@ -86,6 +87,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+proposePath, f.handlePropose)
 	mux.HandleFunc("POST "+changePath, f.handleChange)
 	mux.HandleFunc("GET "+appliedPath, f.handleApplied)
+	mux.HandleFunc("POST "+queryPath, f.handleQuery)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f
 }

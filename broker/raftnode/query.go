@@ -1,0 +1,79 @@
+package raftnode
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// A query asks one member, leader or not, about itself. It uses the stream of forwarded commands
+// and never touches the log, so it works without a quorum.
+const (
+	queryPath        = "/query"
+	maxQueryRequest  = 1 << 20 // bytes
+	maxQueryResponse = 256 << 20
+)
+
+// ErrQueryUnsupported means that a member responds, but runs a build without queries.
+var ErrQueryUnsupported = errors.New("the node runs an older version of queen")
+
+// QueryHandler returns the response to a query. Both are opaque to this package.
+type QueryHandler func(request []byte) ([]byte, error)
+
+// HandleQueries sets the handler for the queries of other nodes. Until then they fail.
+func (n *Node) HandleQueries(handler QueryHandler) {
+	if n.forwarder != nil {
+		n.forwarder.queryHandler.Store(&handler)
+	}
+}
+
+// Query calls the QueryHandler of another member.
+func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, error) {
+	if n.forwarder == nil {
+		return nil, errors.New("this node runs in single-node mode")
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+id+queryPath,
+		bytes.NewReader(request))
+	if err != nil {
+		return nil, err
+	}
+	r.Header["Idempotency-Key"] = nil // net/http may repeat it if an idle stream was closed
+	resp, err := n.forwarder.client.Do(r)
+	if urlErr, ok := errors.AsType[*url.Error](err); ok { // neither the URL nor errNotSent describes a query
+		return nil, errors.New(strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": "))
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer drain(resp.Body)
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxQueryResponse))
+	switch {
+	case resp.StatusCode == http.StatusNotFound:
+		return nil, ErrQueryUnsupported
+	case resp.StatusCode != http.StatusOK:
+		return nil, fmt.Errorf("%.512s", bytes.TrimSpace(body))
+	}
+	return body, err
+}
+
+func (f *forwarder) handleQuery(w http.ResponseWriter, r *http.Request) {
+	handler := f.queryHandler.Load()
+	if handler == nil {
+		http.Error(w, "the node is starting", http.StatusServiceUnavailable)
+		return
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxQueryRequest))
+	if err == nil {
+		body, err = (*handler)(body)
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Write(body)
+}
