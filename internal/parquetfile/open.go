@@ -40,9 +40,14 @@ type File struct {
 
 // Open reads the footer of an object of size bytes, whose pages are compressed as compression says:
 // zstd or snappy.
-func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
+func Open(r io.ReaderAt, size int64, compression string) (*File, error) {
+	return OpenLimited(r, size, compression, maxFooter)
+}
+
+// OpenLimited is like Open, but fails on a footer or a page of more than limit bytes.
+func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f *File, err error) {
 	defer recoverAsError(&err)
-	footer, err := locateFooter(r, size)
+	footer, err := locateFooter(r, size, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +63,7 @@ func Open(r io.ReaderAt, size int64, compression string) (f *File, err error) {
 	if f.ids, err = open(maxIDPage); err != nil {
 		return nil, err
 	}
-	if f.payloads, err = open(maxPayload); err != nil {
+	if f.payloads, err = open(min(maxPayload, limit)); err != nil {
 		return nil, err
 	}
 	if err := f.checkFooter(); err != nil {
@@ -86,7 +91,7 @@ func recoverAsError(err *error) {
 
 // locateFooter checks the magic bytes and the footer length, and returns the footer's offset. The
 // library would allocate whatever length a file declares.
-func locateFooter(r io.ReaderAt, size int64) (int64, error) {
+func locateFooter(r io.ReaderAt, size, limit int64) (int64, error) {
 	const magic = "PAR1"
 	var head [4]byte
 	var tail [8]byte
@@ -104,7 +109,7 @@ func locateFooter(r io.ReaderAt, size int64) (int64, error) {
 	}
 	length := int64(uint32(tail[0]) | uint32(tail[1])<<8 | uint32(tail[2])<<16 | uint32(tail[3])<<24)
 	at := size - int64(len(tail)) - length
-	if length > maxFooter || at < int64(len(head)) {
+	if length > limit || at < int64(len(head)) {
 		return 0, fmt.Errorf("invalid footer length %d", length)
 	}
 	return at, nil

@@ -16,6 +16,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
+	"queen/upload/s3client"
 )
 
 // reconcileInterval is how often a Manager reads the tenants' settings. The guide promises that a
@@ -166,6 +167,14 @@ func (m *Manager) Settings(tenant string) *config.Sink {
 		return supervisor.opts.Config
 	}
 	return nil
+}
+
+// Bucket returns the settings and the S3 client of a tenant's sink, or nil if it has none.
+func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
+	if supervisor := m.supervisor(tenant); supervisor != nil {
+		return supervisor.opts.Config, supervisor.current().output.client
+	}
+	return nil, nil
 }
 
 // Resume calls Sink.Resume of a tenant's sink.

@@ -27,6 +27,7 @@ type Error struct {
 	Message    string        // S3 error message, as one line of at most 300 characters
 	RequestID  string        // the store's request ID, if any
 	Hint       string        // advice for the operator, if any
+	Cause      Cause         // "" unless it is one of the common ones
 	Retryable  bool          // the same request may succeed later
 	RetryAfter time.Duration // from the Retry-After header, at most 60 s
 	Err        error         // cause; not printed if the store returned an error
@@ -34,6 +35,17 @@ type Error struct {
 	// skew is how far the signing clock is ahead of the store's clock, or 0 if unknown.
 	skew time.Duration
 }
+
+// Cause is a common reason for a failed request.
+type Cause string
+
+// The causes.
+const (
+	CauseCredentials Cause = "credentials"
+	CausePermission  Cause = "permission"
+	CauseNoBucket    Cause = "no bucket"
+	CauseRegion      Cause = "region"
+)
 
 // Error formats the request, the store's response and the hint on one line.
 func (e *Error) Error() string {

@@ -15,7 +15,8 @@ import (
 )
 
 // hint returns advice for the operator, which is printed after the store's message (contract B8).
-// It returns "" unless the failure identifies its cause: wrong advice is worse than none.
+// It returns "" unless the failure identifies its cause: wrong advice is worse than none. It also
+// sets e.Cause.
 func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.transportHint(e)
@@ -24,16 +25,21 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	case "RequestTimeTooSkewed":
 		return clockHint(e.skew)
 	case "InvalidAccessKeyId", "UnknownAccessKey", "XAdminUserNotFound":
+		e.Cause = CauseCredentials
 		return "unknown access key: correct it or create it in the store"
 	case "ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidTokenId":
+		e.Cause = CauseCredentials
 		return "the credentials have expired or the session token is invalid: provide new credentials"
 	case "SignatureDoesNotMatch":
+		e.Cause = CauseCredentials
 		return "the secret key is wrong, or a proxy modifies requests"
 	case "AccessDenied":
+		e.Cause = CausePermission
 		return accessDeniedHint(e)
 	case "InvalidBucketName":
 		return "correct the bucket name" + c.pathStyleHint(requestHost(resp))
 	case "NoSuchBucket":
+		e.Cause = CauseNoBucket
 		return fmt.Sprintf("there is no bucket %q at %s: create it or correct its name%s",
 			c.opts.Bucket, c.opts.Endpoint, c.pathStyleHint(requestHost(resp)))
 	case "KeyTooLongError", "XMinioInvalidObjectName":
@@ -43,10 +49,10 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	case "XMinioStorageFull", "QuotaExceeded", "XMinioAdminBucketQuotaExceeded", "InsufficientStorage":
 		return "the store is full: free up space or raise the quota; no data is lost"
 	case "PermanentRedirect", "IllegalLocationConstraintException", "TemporaryRedirect":
-		return c.regionHint(resp)
+		return c.regionHint(e, resp)
 	case "AuthorizationHeaderMalformed":
 		if mentions(e, "region") && !mentions(e, "mal-formed") { // the latter is about the access key
-			return c.regionHint(resp)
+			return c.regionHint(e, resp)
 		}
 	case "KMS.NotFoundException", "KMS.DisabledException", "KMS.KMSInvalidStateException":
 		key := "the default KMS key"
@@ -89,7 +95,7 @@ func (c *Client) statusHint(e *Error, resp *smithyhttp.ResponseError) string {
 			return "the response may not be from the store: check any proxy in front of " + c.opts.Endpoint
 		}
 	case e.Status < 400 && bucketRegion(resp) != "":
-		return c.regionHint(resp)
+		return c.regionHint(e, resp)
 	case e.Status < 400:
 		return "redirects are not followed: set QUEEN_S3_ENDPOINT to the address of the S3 API"
 	case mentions(e, "must be made to api port"):
@@ -137,6 +143,7 @@ func (c *Client) transportHint(e *Error) string {
 	case op != nil && op.Op == "proxyconnect":
 		return "cannot connect to the proxy: correct HTTPS_PROXY or HTTP_PROXY, or bypass it with NO_PROXY"
 	case errors.As(e.Err, new(*credentialsError)):
+		e.Cause = CauseCredentials
 		if strings.Contains(text, "no EC2 IMDS role found") { // the last source, so no other is configured
 			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
 				"see docs/operate.md"
@@ -211,7 +218,8 @@ func bucketRegion(resp *smithyhttp.ResponseError) string {
 	return sanitize(resp.Response.Header.Get("x-amz-bucket-region"), maxField)
 }
 
-func (c *Client) regionHint(resp *smithyhttp.ResponseError) string {
+func (c *Client) regionHint(e *Error, resp *smithyhttp.ResponseError) string {
+	e.Cause = CauseRegion
 	switch region := bucketRegion(resp); {
 	case region == c.opts.Region:
 		return "set QUEEN_S3_ENDPOINT to the endpoint of region " + region

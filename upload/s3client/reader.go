@@ -23,6 +23,16 @@ func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return &objectReader{client: c, ctx: ctx, key: key, body: first}, nil
 }
 
+// ReadAt fills p with the bytes of an object from an offset on.
+func (c *Client) ReadAt(ctx context.Context, key string, p []byte, offset int64) (int, error) {
+	body, err := c.openAt(ctx, key, offset, nil)
+	if err != nil {
+		return 0, err
+	}
+	defer body.Close()
+	return io.ReadFull(body, p)
+}
+
 // objectReader reads an object across one or more responses.
 type objectReader struct {
 	client *Client

@@ -239,6 +239,10 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		q.state = Filling
 		q.redo = false
 		q.stopped = false
+		if q.lastError != nil && !q.lastError.Recovered {
+			q.lastError = new(*q.lastError) // reports share the old one
+			q.lastError.Recovered = true
+		}
 		q.k = p.K
 		q.end = p.End
 		q.through = max(q.through, p.End)
@@ -393,7 +397,12 @@ func (q *Queue) stop(state State, err error) *zerolog.Event {
 }
 
 func (q *Queue) setErrorLocked(err error) {
-	q.lastError = &LastError{At: record.MicrosOf(q.reporter.opts.Now()).ISO(), Message: err.Error()}
+	q.lastError = &LastError{
+		At:        record.MicrosOf(q.reporter.opts.Now()).ISO(),
+		Message:   err.Error(),
+		Err:       err,
+		LakeAhead: q.blocked,
+	}
 }
 
 func (q *Queue) enterLocked(state State) {

@@ -64,6 +64,8 @@ type Bucket struct {
 	Prefix    string     `json:"prefix"`
 	Reachable *bool      `json:"reachable"` // nil before the first probe
 	Region    string     `json:"region"`
+
+	Err error `json:"-"` // the value of Error
 }
 
 // Memory describes the budget that all sinks of the process share.
@@ -100,6 +102,8 @@ type QueueReport struct {
 	State            State      `json:"state"`
 	TEnd             NullString `json:"tEnd"` // the end of window K
 	WindowsCommitted int64      `json:"windowsCommitted"`
+
+	Reason Reason `json:"-"` // why it is unhealthy, if it is
 }
 
 // LastError is the most recent error of a queue. It stays after the queue has recovered, unless a
@@ -107,6 +111,10 @@ type QueueReport struct {
 type LastError struct {
 	At      string `json:"at"`
 	Message string `json:"message"`
+
+	Err       error `json:"-"` // the value of Message
+	LakeAhead bool  `json:"-"` // the bucket has windows that the broker has not committed
+	Recovered bool  `json:"-"` // a window was committed since
 }
 
 // NullString is a string that is null in JSON when it is empty.
@@ -158,6 +166,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	}
 	if r.probeErr != nil {
 		sink.Bucket.Error = NullString(r.probeErr.Error())
+		sink.Bucket.Err = r.probeErr
 	}
 	r.mu.Unlock()
 
@@ -165,6 +174,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	health := r.newHealthCheck()
 	for queue := range r.opts.Queues {
 		q := queue.snapshot()
+		q.Reason = health.reason(q)
 		sink.Queues = append(sink.Queues, q.QueueReport)
 		if q.OwnedHere {
 			sink.Placement.Held++

@@ -1,0 +1,123 @@
+package lake
+
+import (
+	"bufio"
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+
+	"queen/internal/parquetfile"
+	"queen/internal/record"
+)
+
+// This file reads the beginning of an object for the console. Unlike an audit it runs inside a
+// broker, on a bucket that a tenant may control, so its memory and time have low limits.
+const (
+	previewPayload = 8 << 10  // bytes that are kept of a payload
+	previewLine    = 64 << 10 // bytes that are read of a line
+	previewBlock   = 8 << 20  // limit of a zstd window, a Parquet page and a Parquet footer
+	previewInput   = 64 << 20 // limit of the decompressed bytes that are scanned
+)
+
+// PreviewRecord is a record with the beginning of its payload.
+type PreviewRecord struct {
+	Partition     string `json:"partition"`
+	Offset        int64  `json:"offset"`
+	TransactionID string `json:"transactionId"`
+	TS            string `json:"ts"`
+	Payload       string `json:"payload"`   // the stored text, so that no client parses and rounds it
+	Truncated     bool   `json:"truncated"` // Payload has only the first 8 KiB
+}
+
+func (r *PreviewRecord) setPayload(text []byte) {
+	r.Truncated = len(text) > previewPayload
+	r.Payload = strings.ToValidUTF8(string(text[:min(len(text), previewPayload)]), "")
+}
+
+// PreviewJSONL returns up to n records from the beginning of a JSONL object.
+func PreviewJSONL(object io.Reader, compression string, n int) (records []PreviewRecord, err error) {
+	switch compression {
+	case "gzip":
+		if object, err = gzip.NewReader(object); err != nil {
+			return nil, err
+		}
+	case "zstd":
+		z, err := zstd.NewReader(object, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(previewBlock))
+		if err != nil {
+			return nil, err
+		}
+		defer z.Close()
+		object = z
+	}
+	in := bufio.NewReaderSize(io.LimitReader(object, previewInput), previewLine)
+	for len(records) < n {
+		line, err := in.ReadSlice('\n')
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
+			return records, err
+		}
+		// No string before the payload can contain this text, because its quotes would be escaped.
+		envelope, payload, found := bytes.Cut(line, []byte(`,"payload":`))
+		var r PreviewRecord
+		if !found || json.Unmarshal([]byte(string(envelope)+"}"), &r) != nil {
+			return records, fmt.Errorf("line %d is not a record", len(records)+1)
+		}
+		r.setPayload(bytes.TrimSuffix(payload, []byte("}\n")))
+		records = append(records, r)
+		for errors.Is(err, bufio.ErrBufferFull) {
+			_, err = in.ReadSlice('\n')
+		}
+	}
+	return records, nil
+}
+
+// PreviewParquet returns up to n records from the beginning of a Parquet object of size bytes.
+func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (records []PreviewRecord, err error) {
+	f, err := parquetfile.OpenLimited(object, size, compression, previewBlock)
+	if err != nil {
+		return nil, err
+	}
+	for row, err := range f.Rows() {
+		if err != nil {
+			return records, err
+		}
+		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID, TS: iso(row.TS)}
+		if r.setPayload(row.Payload); row.Payload == nil {
+			r.Payload = "null" // as in JSONL
+		}
+		if records = append(records, r); len(records) == n {
+			break
+		}
+	}
+	return records, nil
+}
+
+// QueueLayout says where and how a sink writes one queue.
+type QueueLayout struct {
+	Location
+	Prefix, Tenant, Queue      string
+	Format, Compression, Align string
+}
+
+// QueueDDL is like DDL for one queue whose layout has never changed. It reads nothing. name is that
+// of the view or table.
+func QueueDDL(engine string, l QueueLayout) (name, statements string) {
+	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
+	m := Manifest{Format: l.Format, Compression: l.Compression}
+	t := &table{
+		location: l.Location,
+		path:     l.Prefix + "/" + q.String(),
+		name:     identifier(l.Queue),
+		first:    "2000-01-01",
+		shapes:   map[shape][]string{{format: l.Format, hour: l.Align != "day"}: {m.ext()}},
+	}
+	return t.name, dialects()[engine](t)
+}
