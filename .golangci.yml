@@ -146,6 +146,7 @@ linters:
             - "${base-path}/internal/**"
             - "!${base-path}/internal/client/**"
             - "!${base-path}/internal/config/**"
+            - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/controlplane/**"
             - "!${base-path}/internal/ingest/**"
             - "!${base-path}/internal/lake/**"

@@ -76,6 +76,8 @@ type Options struct {
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
 	// request is invalid. It is nil if the node runs no sink.
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
+	// Console serves the web console. Nil disables its routes.
+	Console Console
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
 	// Ready is closed when the node has replayed its log after startup; until then /api returns

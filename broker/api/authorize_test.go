@@ -36,14 +36,21 @@ func (f *fixture) send(p *Principal, method, target, body string, headers ...str
 
 func TestRouteWithoutAccessLevelIsDenied(t *testing.T) {
 	f := newFixture(t, nil)
-	f.handler.(*server).routes = compileRoutes([]Route{{Method: "GET", Pattern: "/new", handle: (*server).handleRoot}})
+	f.handler.(*server).routes = compileRoutes([]Route{
+		{Method: "GET", Pattern: "/new", handle: (*server).handleLiveness},
+	})
 	f.expect(t, http.StatusForbidden, "GET", "/new", "")
 }
 
 func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	f := newFixture(t, nil)
-	pop := Route{Method: "GET", Pattern: "/pop", Access: AccessReadWrite, handle: (*server).handleRoot}
+	pop := Route{Method: "GET", Pattern: "/pop", Access: AccessReadWrite, handle: (*server).handleLiveness}
 	routes := append(Routes(), pop)
+	for i, route := range routes {
+		if route.isConsole() { // the fixture has none
+			routes[i].handle = (*server).handleLiveness
+		}
+	}
 	f.handler.(*server).routes = compileRoutes(routes)
 	for _, route := range routes {
 		want := route.Access != AccessPublic && route.Access != AccessReadOnly

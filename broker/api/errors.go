@@ -46,6 +46,7 @@ const (
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
 	codeBackupRunning  Code = "backup_running"
+	codeBucket         Code = "bucket_error"
 	codeInternal       Code = "internal"
 )
 
@@ -91,6 +92,7 @@ func errorTable() []errorSpec {
 		{codeEncryption, http.StatusConflict, 0,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{codeBackupRunning, http.StatusConflict, 0, "this node is already sending a backup: wait until it is done"},
+		{codeBucket, http.StatusBadGateway, 0, "the bucket cannot be read"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}
 }

@@ -9,13 +9,6 @@ import (
 	"queen/broker/raftnode"
 )
 
-// handleRoot serves GET /.
-func (s *server) handleRoot(w http.ResponseWriter, _ *http.Request, _ []string) error {
-	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	w.Write([]byte("Queen " + s.opts.Version + "\n"))
-	return nil
-}
-
 // stopping reports whether the node is shutting down.
 func (s *server) stopping() bool {
 	select {

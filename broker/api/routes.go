@@ -85,7 +85,14 @@ func Routes() []Route {
 		{"GET", "/status", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleStatus},
 		{"GET", "/metrics", AccessReadOnly, ScopeNode, formatStandard, (*server).handleMetrics},
 		{"GET", "/metrics/prometheus", AccessReadOnly, ScopeNode, formatStandard, (*server).handlePrometheus},
-		{"GET", "/", AccessPublic, ScopeTenant, formatStandard, (*server).handleRoot},
+		{"GET", ConsolePath + "overview", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
+		{"GET", ConsolePath + "queues", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
+		{"GET", ConsolePath + "queue", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
+		{"GET", ConsolePath + "history", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
+		{"GET", ConsolePath + "windows", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
+		{"GET", ConsolePath + "window", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},
+		{"GET", "/console/:file", AccessPublic, ScopeTenant, formatStandard, (*server).handleConsoleFile},
+		{"GET", "/", AccessPublic, ScopeTenant, formatStandard, (*server).handleConsoleFile},
 	}
 }
 
@@ -99,16 +106,19 @@ const membershipPath = "/api/v1/system/raft/membership"
 
 // needsState reports whether a route reads or changes the replicated state. Such routes return 503
 // until the node has replayed its log after startup. The membership routes work before that, or no
-// node could ever be added.
+// node could ever be added. So does the console, which has to explain why a node is not ready.
 func (r *Route) needsState() bool {
-	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath)
+	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole()
 }
+
+func (r *Route) isConsole() bool { return r.Pattern == "/" || strings.Contains(r.Pattern, "/console/") }
 
 // routesFor leaves out routes that this node cannot serve.
 func routesFor(opts Options) []Route {
 	return slices.DeleteFunc(Routes(), func(r Route) bool {
 		return opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath) ||
-			opts.Backup == nil && r.Pattern == BackupPath
+			opts.Backup == nil && r.Pattern == BackupPath ||
+			opts.Console == nil && r.isConsole()
 	})
 }
 

@@ -78,6 +78,7 @@ func newRootCommand(environ []string) *cobra.Command {
 	root.Flags().BoolVarP(&showVersion, "version", "v", false, "print the version")
 	root.AddCommand(
 		newServeCommand(environ),
+		newStatusCommand(environ),
 		newBackupCommand(environ),
 		newRestoreCommand(),
 		newLakeCommand(environ),

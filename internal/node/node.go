@@ -29,6 +29,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/state"
 	"queen/internal/config"
+	"queen/internal/console"
 	"queen/internal/controlplane"
 	"queen/internal/fdlimit"
 	"queen/internal/logline"
@@ -85,9 +86,10 @@ type Node struct {
 	broker    *broker.Broker
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
 	sink      *sinkRunner     // nil: the sink is off
-	tls       *tls.Config     // of all HTTP ports; nil: TLS is off
-	client    *httpPort       // PORT
-	ports     []*httpPort     // all that are bound
+	console   *console.Console
+	tls       *tls.Config // of all HTTP ports; nil: TLS is off
+	client    *httpPort   // PORT
+	ports     []*httpPort // all that are bound
 	opened    bool
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
 	serving   sync.WaitGroup
@@ -172,6 +174,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	n.console = n.newConsole()
 	handler, err := n.newHandler()
 	if err != nil {
 		return err
@@ -181,6 +184,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 		n.serveProxy(handler)
 	}
 	n.serving.Go(n.startSink)
+	n.serving.Go(func() { n.console.Run(n.stopping) })
 	return nil
 }
 
@@ -217,6 +221,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Broker:  n.broker,
 		Members: n.broker.Node(),
 		Backup:  n.broker.Backup,
+		Console: n.console,
 		MaxBody: n.opts.Config.MaxBody,
 		Memory:  n.opts.Memory,
 		Now:     n.opts.Now,
@@ -241,6 +246,14 @@ func (n *Node) newHandler() (http.Handler, error) {
 	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
 	o.Security = n.apiSecurity()
 	return api.New(o)
+}
+
+func (n *Node) newConsole() *console.Console {
+	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now}
+	if n.sink != nil {
+		o.Sinks = n.sink
+	}
+	return console.New(o)
 }
 
 func (n *Node) logMetrics() prometheus.Gatherer {

@@ -105,14 +105,14 @@ func openSecureNode(t *testing.T, settings ...string) *Node {
 
 // routePath returns a path of a route that names queue q or KV entry n/k.
 func routePath(route api.Route) string {
-	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x").Replace(route.Pattern)
+	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x", ":file", "app.js").Replace(route.Pattern)
 }
 
 // rolesFor returns the roles that may use a route, or nil if it is public. It follows
 // docs/security.md and not the route table, so that it detects a wrong level there.
 func rolesFor(route api.Route) []string {
 	switch p := route.Pattern; {
-	case p == "/" || p == "/health" || p == "/livez":
+	case p == "/" || p == "/console/:file" || p == "/health" || p == "/livez":
 		return nil
 	case strings.HasPrefix(p, "/api/v1/system/"),
 		route.Method == "DELETE" && regexp.MustCompile("/(resources|consumer-groups|dlq)").MatchString(p):
@@ -196,7 +196,8 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
 		for _, route := range api.Routes() {
 			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
-				route.Method == "DELETE" && !deletes {
+				route.Method == "DELETE" && !deletes ||
+				strings.HasPrefix(route.Pattern, api.ConsolePath) { // changes with time; see console_test.go
 				continue
 			}
 			path := routePath(route)

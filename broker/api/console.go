@@ -1,0 +1,130 @@
+package api
+
+import (
+	"context"
+	"math"
+	"net/http"
+
+	"github.com/google/uuid"
+)
+
+// ConsolePath is the prefix of the routes that the web console and `queen status` read.
+const ConsolePath = "/api/v1/console/"
+
+// Console is the web console (docs/console.md). Each view returns the body of its response, and
+// shows only what the request's caller may see.
+type Console interface {
+	// ServeFile serves a static file, and reports whether it exists.
+	ServeFile(w http.ResponseWriter, r *http.Request, name string) bool
+
+	Overview(context.Context, ConsoleRequest) (any, error)
+	Queues(context.Context, ConsoleRequest) (any, error)
+	Queue(context.Context, ConsoleRequest) (any, error)
+	History(context.Context, ConsoleRequest) (any, error)
+	Windows(context.Context, ConsoleRequest) (any, error)
+	Window(context.Context, ConsoleRequest) (any, error)
+}
+
+// ConsoleRequest is an authorized request for a view, with its query parameters.
+type ConsoleRequest struct {
+	// Operator callers see the nodes and the state of all tenants, as in /status and /metrics.
+	Operator bool
+	// Admin callers also see the addresses of the nodes, if they are operators.
+	Admin bool
+	// Tenant is the tenant to show. Only an operator may choose another than its own.
+	Tenant uuid.UUID
+	// OwnTenant says that Tenant is the caller's, so that it may read its records.
+	OwnTenant bool
+
+	Queue         string
+	Search, Sort  string
+	Offset, Limit int
+	K             uint64 // a window; 0: the last one
+}
+
+// Sizes of a page of queues.
+const (
+	defaultConsolePage = 25
+	maxConsolePage     = 200
+)
+
+// NotFoundError returns the error for a 404.
+func NotFoundError(text string) error { return newError(codeNotFound, text) }
+
+// ForbiddenError returns the error for a 403.
+func ForbiddenError(text string) error { return newError(codeForbidden, text) }
+
+// BucketError returns the error for a failed read of a bucket, a 502.
+func BucketError(err error) error { return newError(codeBucket, err.Error()) }
+
+// OverloadedError returns the error for a 429.
+func OverloadedError(text string) error { return newError(codeOverloaded, text) }
+
+func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
+	c, q := callerOf(r.Context()), parseQuery(r)
+	req := ConsoleRequest{
+		Operator: c.operator,
+		Admin:    c.Allows(AccessAdmin),
+		Tenant:   c.tenantID,
+		Queue:    q.text("queue"),
+		Search:   q.text("search"),
+		Sort:     q.text("sort"),
+		Offset:   q.number("offset", 0, 0, math.MaxInt32),
+		Limit:    q.number("limit", defaultConsolePage, 1, maxConsolePage),
+		K:        uint64(q.number("k", 0, 0, math.MaxInt)),
+	}
+	switch req.Sort {
+	case "", "name", "lag", "rate":
+	default:
+		q.fail("sort", "name, lag or rate")
+	}
+	if q.has("tenant") {
+		var ok bool
+		if req.Tenant, ok = parseUUID([]byte(q.text("tenant"))); !ok {
+			q.fail("tenant", "a UUID")
+		}
+	}
+	req.OwnTenant = req.Tenant == c.tenantID
+	if q.err == nil && !req.OwnTenant && !req.Operator {
+		return req, ForbiddenError("only an operator can see another tenant")
+	}
+	return req, q.err
+}
+
+// consoleView returns the handler of a view.
+func consoleView(
+	view func(Console, context.Context, ConsoleRequest) (any, error),
+) func(*server, http.ResponseWriter, *http.Request, []string) error {
+	return func(s *server, w http.ResponseWriter, r *http.Request, _ []string) error {
+		req, err := parseConsoleRequest(r)
+		if err != nil {
+			return err
+		}
+		body, err := loadReserved(s, r, func() (body []byte, size int, err error) {
+			resp, err := view(s.opts.Console, r.Context(), req)
+			if err == nil {
+				body, err = appendJSON(nil, resp)
+			}
+			return body, cap(body), err
+		})
+		if err != nil {
+			return err
+		}
+		w.Header().Set("Cache-Control", "no-store")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		writeRawJSON(w, http.StatusOK, body)
+		return nil
+	}
+}
+
+// handleConsoleFile serves GET / and GET /console/:file.
+func (s *server) handleConsoleFile(w http.ResponseWriter, r *http.Request, params []string) error {
+	name := "index.html"
+	if len(params) > 0 {
+		name = params[0]
+	}
+	if !s.opts.Console.ServeFile(w, r, name) {
+		return NotFoundError("the console has no such file")
+	}
+	return nil
+}

@@ -1,0 +1,249 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/client"
+	"queen/internal/console"
+	"queen/internal/retry"
+	"queen/internal/terminal"
+)
+
+const (
+	watchInterval = 2 * time.Second
+	statusTimeout = 10 * time.Second
+	clearScreen   = "\x1b[H\x1b[2J"
+)
+
+// clusterStatus is the report of `queen status`.
+type clusterStatus struct {
+	Healthy bool `json:"healthy"` // no problem is an error
+	console.Overview
+	Queues console.QueuePage `json:"queues"`
+}
+
+func newStatusCommand(environ []string) *cobra.Command {
+	var watch bool
+	var tenant, search string
+	var limit uint
+	cmd := withJSON(&cobra.Command{
+		Use:   "status",
+		Short: "Show the state of the whole cluster, what is wrong, and what to do",
+		Long: "Show the problems, nodes, sinks and queues of the whole cluster, as the console does. Any node\n" +
+			"can report, even without a quorum. Queues with problems come first.\n\n" +
+			"The exit code is 1 if a problem is an error, and 0 if there are only warnings.",
+		Example: "  queen status\n  queen status --watch --search orders\n" +
+			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
+		Args: cobra.NoArgs,
+	})
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, one line each time")
+	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
+	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
+	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
+	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+		if limit == 0 {
+			return usagef("--limit must be at least 1")
+		}
+		query := url.Values{"tenant": {tenant}, "search": {search}, "limit": {fmt.Sprint(limit)}}
+		if watch {
+			return watchStatus(ctx, cmd, c, query)
+		}
+		s, err := readStatus(ctx, c, query)
+		if err == nil {
+			err = report(cmd, s, s.write)
+		}
+		if err == nil && !s.Healthy {
+			return exitWith(exitFailed)
+		}
+		return err
+	})
+}
+
+func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clusterStatus, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, statusTimeout, fmt.Errorf("no response within %v", statusTimeout))
+	defer cancel()
+	if err := c.Get(ctx, api.ConsolePath+"overview?"+query.Encode(), &s.Overview); err != nil {
+		return s, err
+	}
+	s.Healthy = !slices.ContainsFunc(s.Problems, func(p console.Problem) bool {
+		return p.Severity == console.SeverityError
+	})
+	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
+}
+
+// watchStatus reports until ctx ends. It outlasts a broker that is restarted.
+func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values) error {
+	for {
+		s, err := readStatus(ctx, c, query)
+		out := terminal.NewWriter(cmd.OutOrStdout())
+		if terminal.Is(cmd.OutOrStdout()) && !wantsJSON(cmd) && ctx.Err() == nil {
+			fmt.Fprint(cmd.OutOrStdout(), clearScreen)
+		}
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err != nil:
+			fmt.Fprintf(terminal.NewWriter(cmd.ErrOrStderr()), "queen: %v\n", err)
+		case wantsJSON(cmd):
+			err = json.NewEncoder(out).Encode(s)
+		default:
+			err = report(cmd, s, func(w io.Writer) {
+				fmt.Fprint(w, time.Now().UTC().Format(time.TimeOnly+" UTC  "))
+				s.write(w)
+				fmt.Fprintln(w)
+			})
+		}
+		if client.HasStatus(err, 401) || client.HasStatus(err, 403) {
+			return exitWith(exitFailed)
+		}
+		if retry.Sleep(ctx, watchInterval) != nil {
+			return nil
+		}
+	}
+}
+
+func (s clusterStatus) write(w io.Writer) {
+	switch {
+	case !s.Healthy:
+		fmt.Fprintf(w, "Unhealthy: %s\n", terminal.Count(len(s.Problems), "problem"))
+	case len(s.Problems) > 0:
+		fmt.Fprintf(w, "Working, with %s\n", terminal.Count(len(s.Problems), "warning"))
+	default:
+		fmt.Fprintln(w, "Healthy")
+	}
+	for _, p := range s.Problems {
+		s.writeProblem(w, p)
+	}
+	if len(s.Nodes) > 0 {
+		writeNodes(w, s.Nodes)
+	}
+	writeSinks(w, s.Sinks)
+	writeQueues(w, s.Queues)
+}
+
+func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
+	fmt.Fprintf(w, "\n%s: %s\n", strings.ToUpper(string(p.Severity)), p.Title)
+	line := func(label, text string) {
+		if text != "" {
+			fmt.Fprintf(w, "  %-12s%s\n", label, terminal.Escape(text))
+		}
+	}
+	if p.Tenant != s.Tenant {
+		line("Tenant:", p.Tenant)
+	}
+	line("Nodes:", strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Nodes), "[]"), " ", ", "))
+	queues := strings.Join(p.Queues, ", ")
+	if more := p.QueueCount - len(p.Queues); more > 0 {
+		queues += fmt.Sprintf(" and %d more", more)
+	}
+	line("Queues:", queues)
+	line("Detail:", p.Detail)
+	line("What to do:", p.Advice)
+	line("See:", p.Docs)
+}
+
+func writeNodes(w io.Writer, nodes []console.Node) {
+	fmt.Fprintln(w)
+	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "UPTIME", "VERSION", "NOTE")
+	for _, n := range nodes {
+		role := n.Role
+		if !n.Voter && role == "follower" {
+			role = "learner"
+		}
+		note := cmp.Or(n.Error, n.Failure)
+		if n.DiskFull {
+			note = cmp.Or(note, "disk full")
+		}
+		if n.Error != "" {
+			table.Row(n.ID, role, "", "", "", note)
+		} else {
+			table.Row(n.ID, role, n.OwnedQueues, formatSeconds(&n.UptimeSeconds), n.Version, note)
+		}
+	}
+	table.Flush()
+}
+
+func writeSinks(w io.Writer, sinks []console.Sink) {
+	fmt.Fprintln(w)
+	if len(sinks) == 0 {
+		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
+		return
+	}
+	table := terminal.NewTable(w, "SINK", "LAKE", "FORMAT", "QUEUES", "LAKE LAG", "STATE")
+	for _, s := range sinks {
+		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
+		lake := ""
+		if s.Bucket != "" {
+			lake = "s3://" + s.Bucket + "/" + s.Prefix
+		}
+		table.Row(cmp.Or(s.Cluster, s.Name), lake, s.Format, s.Queues, formatSeconds(s.LagSeconds), state)
+	}
+	table.Flush()
+}
+
+func writeQueues(w io.Writer, page console.QueuePage) {
+	fmt.Fprintln(w)
+	if page.Total == 0 {
+		fmt.Fprintln(w, "No queues.")
+		return
+	}
+	table := terminal.NewTable(w,
+		"QUEUE", "PUSHED/S", "DEPTH", "CONSUMER LAG", "DEAD LETTERS", "WINDOW", "LAKE LAG", "OWNER", "STATE")
+	for _, q := range page.Queues {
+		var consumerLag, window, lag, owner string
+		state := "not mirrored"
+		if q.Slowest != nil {
+			consumerLag = fmt.Sprint(q.Slowest.Lag)
+		}
+		if m := q.Mirror; m != nil {
+			lag = formatSeconds(m.LagSeconds)
+			owner = m.Owner
+			state = cmp.Or(formatBackfill(m.Backfill), string(m.State))
+			if m.OwnerNode != 0 {
+				owner = fmt.Sprint("node ", m.OwnerNode)
+				window = fmt.Sprint(m.K)
+			}
+			if m.Problem != nil {
+				state = strings.ToLower(m.Problem.Label)
+			}
+		}
+		rate := strconv.FormatFloat(q.PushRate, 'f', 1, 64)
+		table.Row(q.Name, rate, q.Messages, consumerLag, q.DeadLetters, window, lag, owner, state)
+	}
+	table.Flush()
+	if more := page.Total - len(page.Queues); more > 0 {
+		fmt.Fprintf(w, "and %d more: use --search or --limit\n", more)
+	}
+}
+
+// formatSeconds returns "" for nil.
+func formatSeconds(seconds *float64) string {
+	if seconds == nil {
+		return ""
+	}
+	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
+}
+
+// formatBackfill returns "" for nil.
+func formatBackfill(b *console.Backfill) string {
+	if b == nil {
+		return ""
+	}
+	text := fmt.Sprintf("backfill %d%%", 100*(b.TotalBytes-b.RemainingBytes)/max(b.TotalBytes, 1))
+	if b.ETASeconds != nil {
+		text += ", " + formatSeconds(b.ETASeconds) + " left"
+	}
+	return text
+}

@@ -1,0 +1,140 @@
+// The entry point: routing, the header, themes and signing in. There is no build step.
+
+import { link, token, useView } from "./api.js";
+import { Badge, Pending, html } from "./components.js";
+import * as format from "./format.js";
+import { OverviewPage } from "./overview.js";
+import { QueuePage } from "./queue.js";
+import { QueuesPage } from "./queues.js";
+import { WindowPage } from "./window.js";
+
+const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
+
+const PAGES = new Map([["queues", QueuesPage], ["queue", QueuePage], ["window", WindowPage]]);
+
+function useEvent(target, type, listener) {
+  useEffect(() => {
+    target.addEventListener(type, listener);
+    return () => target.removeEventListener(type, listener);
+  }, []);
+}
+
+function useRoute() {
+  const [hash, setHash] = useState(location.hash);
+  useEvent(window, "hashchange", () => setHash(location.hash));
+  const [page, query] = hash.slice(2).split("?");
+  return { page, params: Object.fromEntries(new URLSearchParams(query)) };
+}
+
+// useTheme follows the system until the user chooses a theme.
+function useTheme() {
+  const system = matchMedia("(prefers-color-scheme: dark)");
+  const current = () => localStorage.getItem("theme") ?? (system.matches ? "dark" : "light");
+  const [theme, setTheme] = useState(current);
+  useEvent(system, "change", () => setTheme(current()));
+  useLayoutEffect(() => void (document.documentElement.dataset.theme = theme), [theme]);
+  const toggle = () => {
+    localStorage.setItem("theme", theme === "dark" ? "light" : "dark");
+    setTheme(current());
+  };
+  return [theme, toggle];
+}
+
+function Health({ result: { data, error } }) {
+  if (error) return html`<${Badge} tone="error">Disconnected<//>`;
+  const errors = data.problems.filter((p) => p.severity === "error").length;
+  if (errors > 0) return html`<${Badge} tone="error">${format.plural(errors, "problem")}<//>`;
+  const warnings = data.problems.length;
+  if (warnings > 0) return html`<${Badge} tone="warning">${format.plural(warnings, "warning")}<//>`;
+  return html`<${Badge} tone="ok">Healthy<//>`;
+}
+
+function Login({ error, onToken }) {
+  const field = useRef();
+  useEffect(() => field.current.focus(), []);
+  function submit(event) {
+    event.preventDefault();
+    onToken(field.current.value.trim().replace(/^Bearer\s+/i, ""));
+  }
+  return html`
+    <form class="card login" onSubmit=${submit}>
+      <h1>Sign in</h1>
+      <label for="token">Token or API key</label>
+      <input id="token" ref=${field} type="password" required pattern="[ -~]+" autocomplete="off" />
+      ${token.get() && html`<p class="attention" role="alert">${format.sentence(error.message)}</p>`}
+      <button class="primary">Sign in</button>
+      <p class="muted">It needs read access, and is kept only until this tab is closed.</p>
+    </form>
+  `;
+}
+
+// Session is everything that depends on the token. It is replaced when the token changes, so that
+// no data of one tenant is left for the next.
+function Session({ theme, toggleTheme, onToken }) {
+  const { page, params } = useRoute();
+  const result = useView("overview", { tenant: params.tenant });
+  const { data, error } = result;
+  const denied = error?.status === 401 || error?.status === 403;
+  const Page = PAGES.get(page) ?? OverviewPage;
+  const identity = JSON.stringify([page, params.tenant, params.queue, params.k]);
+
+  // As after loading a page, the keyboard and screen readers start at the top of the new one.
+  const main = useRef();
+  const shown = useRef(identity);
+  useEffect(() => {
+    document.title = [params.queue && format.visible(params.queue), "Queen"].filter(Boolean).join(" · ");
+    if (shown.current === identity) return;
+    shown.current = identity;
+    main.current.focus({ preventScroll: true });
+    scrollTo(0, 0);
+  }, [identity]);
+
+  const tab = (name, label, current) =>
+    html`<a href=${link(name, { tenant: params.tenant })} aria-current=${current ? "page" : undefined}>${label}</a>`;
+  let content = html`<div class="card"><${Pending} result=${result} /></div>`;
+  if (denied) content = html`<${Login} error=${error} onToken=${onToken} />`;
+  else if (data) {
+    content = html`
+      ${error &&
+      html`<article class="problem error" id="offline">
+        <h2>${format.sentence(error.message)}</h2>
+        <p>This is the state at ${result.at.toISOString().slice(11, 19)} UTC. The console keeps trying. In a cluster,
+          every other node serves it too.</p>
+      </article>`}
+      ${params.tenant && html`<p class="muted">Tenant ${params.tenant} · <a href=${link("")}>Back to your own</a></p>`}
+      <${Page} key=${identity} overview=${data} ownTenant=${params.tenant ? "" : data.tenant} ...${{ params, theme }} />
+    `;
+  }
+  return html`
+    <header class="top">
+      <a class="brand" href=${link("")}><img src="console/icon.svg" alt="" />Queen</a>
+      ${data && !denied && html`
+        <nav>${tab("", "Overview", Page === OverviewPage)}${tab("queues", "Queues", Page !== OverviewPage)}</nav>
+      `}
+      <span class="spacer"></span>
+      ${data && !denied && html`<a id="health" href=${link("")} aria-live="polite"><${Health} result=${result} /></a>`}
+      <button id="theme" onClick=${toggleTheme}>${theme === "dark" ? "Light" : "Dark"} theme</button>
+      ${token.get() && !denied && html`<button id="sign-out" onClick=${() => onToken("")}>Sign out</button>`}
+    </header>
+    <main ref=${main} tabindex="-1">${content}</main>
+  `;
+}
+
+function App() {
+  const [theme, toggleTheme] = useTheme();
+  const [session, setSession] = useState(0);
+  useEvent(document, "keydown", (event) => {
+    const search = document.getElementById("search");
+    if (event.key !== "/" || !search || event.target.matches("input")) return;
+    event.preventDefault();
+    search.focus();
+  });
+  function onToken(value) {
+    if (value) token.set(value);
+    else token.clear();
+    setSession(session + 1);
+  }
+  return html`<${Session} key=${session} ...${{ theme, toggleTheme, onToken }} />`;
+}
+
+preact.render(html`<${App} />`, document.getElementById("app"));

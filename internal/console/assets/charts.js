@@ -1,0 +1,96 @@
+import { useView } from "./api.js";
+import { Card, Empty, html } from "./components.js";
+import * as format from "./format.js";
+
+const { useEffect, useRef } = preactHooks;
+
+const HEIGHT = 150;
+const MIN_SPAN_SECONDS = 60;
+
+// color resolves a variable of style.css for the current theme, which a canvas cannot do itself.
+function color(name) {
+  const probe = document.body.appendChild(document.createElement("i"));
+  probe.style.color = `var(--${name})`;
+  const value = getComputedStyle(probe).color;
+  probe.remove();
+  return value;
+}
+
+function createPlot(element, lines, formatValue) {
+  const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 19);
+  const axis = {
+    stroke: color("muted"),
+    font: `11px ${getComputedStyle(element).fontFamily}`,
+    grid: { stroke: color("border"), width: 1 },
+    ticks: { show: false },
+  };
+  const options = {
+    width: element.clientWidth,
+    height: HEIGHT,
+    padding: [10, 28, 0, 0],
+    cursor: { y: false, drag: { x: false } },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - MIN_SPAN_SECONDS), max] },
+      y: { range: (_, min, max) => [0, Math.max(1, max * 1.15)] },
+    },
+    axes: [
+      { ...axis, space: 90, size: 28, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
+      { ...axis, space: 28, size: 76, values: (_, ticks) => ticks.map(formatValue) },
+    ],
+    series: [
+      { label: " ", value: (_, seconds) => (seconds == null ? "" : `${clock(seconds)} UTC`) },
+      ...lines.map((line) => ({
+        label: line.label,
+        stroke: color(line.color),
+        fill: color(line.color).replace(")", ", 0.08)"),
+        width: 1.75,
+        points: { show: false },
+        value: (_, value) => (value == null ? "" : formatValue(value)),
+      })),
+    ],
+  };
+  return new uPlot(options, undefined, element);
+}
+
+// Chart draws lines of the form { label, color, times, values }.
+function Chart({ title, lines, formatValue, theme }) {
+  const element = useRef();
+  const plot = useRef();
+  useEffect(() => {
+    const p = (plot.current = createPlot(element.current, lines, formatValue));
+    const resize = new ResizeObserver(([e]) => p.setSize({ width: e.contentRect.width, height: HEIGHT }));
+    resize.observe(element.current);
+    return () => {
+      resize.disconnect();
+      p.destroy();
+    };
+  }, [theme, lines.map((line) => line.label).join()]);
+  useEffect(() => plot.current.setData(uPlot.join(lines.map((line) => [line.times, line.values]))));
+  const latest = lines.map((line) => `${line.label} ${formatValue(line.values.at(-1))}`).join(", ");
+  return html`<div class="chart" ref=${element} role="img" aria-label="${title}: ${latest}"></div>`;
+}
+
+// Charts shows the history of a queue, or without one that of all queues of the tenant.
+export function Charts({ queue, tenant, theme }) {
+  const { data } = useView("history", { queue, tenant });
+  const card = (id, title, lines, formatValue, otherwise) => html`
+    <${Card} id=${id} title=${title}>
+      ${lines.some((line) => line.values.filter((value) => value !== null).length > 1)
+        ? html`<${Chart} ...${{ title, lines, formatValue, theme }} />`
+        : html`<div class="chart"><${Empty}>${otherwise}<//></div>`}
+    <//>
+  `;
+  const rates = data && [
+    { ...data.pushed, label: "Pushed", color: "series-0" },
+    { ...data.consumed, label: "Consumed", color: "series-1" },
+  ];
+  const lags = data?.lag.map((s) => ({ ...s, label: `Node ${s.node}`, color: `series-${(s.node + 4) % 5}` }));
+  const waiting = "Waiting for the first samples…";
+  const noLag = lags?.length === 0 ? "Nothing is being mirrored." : waiting;
+  return html`
+    <div class="columns">
+      ${card("rates", "Messages per second", rates ?? [], format.compact, waiting)}
+      ${card("lag", "Lake lag", lags ?? [], format.duration, noLag)}
+    </div>
+  `;
+}

@@ -1,0 +1,40 @@
+// Numbers and times as text. A missing value is a dash.
+
+const orDash = (format) => (value) => (value == null || value === "" ? "–" : format(value));
+
+export const count = orDash((n) => n.toLocaleString("en-US"));
+
+export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+export const compact = orDash((n) =>
+  n.toLocaleString("en-US", { notation: n < 10000 ? "standard" : "compact", maximumSignificantDigits: 3 }),
+);
+
+export const rate = orDash((n) => `${compact(n)}/s`);
+
+export const bytes = orDash((n) => {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  const i = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), units.length - 1);
+  const value = n / 1024 ** i;
+  return `${value.toFixed(i > 0 && value < 100 ? 1 : 0)} ${units[i]}`;
+});
+
+export const duration = orDash((seconds) => {
+  if (seconds < 10) return `${Number(seconds.toFixed(1))} s`;
+  const s = Math.round(seconds);
+  const two = (whole, unit, rest, restUnit) => `${Math.floor(whole)} ${unit}${rest ? ` ${rest} ${restUnit}` : ""}`;
+  if (s < 60) return `${s} s`;
+  if (s < 3600) return two(s / 60, "min", s % 60, "s");
+  if (s < 86400) return two(s / 3600, "h", Math.floor(s / 60) % 60, "min");
+  return two(s / 86400, "d", Math.floor(s / 3600) % 24, "h");
+});
+
+// time shortens an ISO timestamp to seconds. It stays in UTC, like the keys in the lake.
+export const time = orDash((iso) => iso.slice(0, 19).replace("T", " "));
+
+// visible escapes the characters that would hide or reorder the text of a name.
+export const visible = (text) =>
+  text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (c) => `\\u{${c.codePointAt(0).toString(16)}}`);
+
+// sentence turns an error message into one.
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");

@@ -1,0 +1,129 @@
+import { link } from "./api.js";
+import { Charts } from "./charts.js";
+import { BackfillBar, Badge, Card, Code, Empty, Facts, Name, ProblemBox, Table, Tiles, html } from "./components.js";
+import * as format from "./format.js";
+import { QueueList } from "./queues.js";
+
+// With many tenants, the overview shows the most urgent of their problems and sinks.
+const MAX_PROBLEMS = 10;
+const MAX_SINKS = 100;
+
+export function OverviewPage({ overview, params, ownTenant, theme }) {
+  const { problems, totals, nodes, sinks } = overview;
+  const sink = sinks.find((s) => s.tenant === overview.tenant);
+  const others = sinks.filter((s) => s !== sink);
+  return html`
+    <h1 class="hidden">Overview</h1>
+    ${problems.slice(0, MAX_PROBLEMS).map((p) => html`<${ProblemBox} problem=${p} tenant=${ownTenant} />`)}
+    ${problems.length > MAX_PROBLEMS &&
+    html`<p class="muted">And ${problems.length - MAX_PROBLEMS} more: <code>queen status</code> lists them all.</p>`}
+    ${sink?.backfill && html`<${BackfillBar} backfill=${sink.backfill} />`}
+    ${totals.queues === 0
+      ? html`<${Welcome} />`
+      : html`
+          <${Tiles}
+            items=${[
+              ["Queues", format.count(totals.queues), sink && `${format.count(sink.queues)} mirrored`],
+              ["Pushed", format.rate(totals.pushRate)],
+              ["Consumed", format.rate(totals.consumeRate)],
+              ["Dead letters", format.count(totals.deadLetters)],
+              ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
+            ]}
+          />
+          <${Charts} tenant=${params.tenant} theme=${theme} />
+          <${QueueList} page="" params=${params} limit=${8} />
+        `}
+    <div class="columns">${overview.operator && html`<${Nodes} nodes=${nodes} />`}<${Sink} sink=${sink} /></div>
+    ${others.length > 0 && html`<${OtherSinks} sinks=${others} ownTenant=${ownTenant} />`}
+  `;
+}
+
+const Welcome = () => html`
+  <${Card} id="welcome" title="No queues yet">
+    <div class="body">
+      <p>The first push creates a queue. Push a file that has one JSON value per line:</p>
+      <${Code} text="queen push orders orders.jsonl --broker ${location.origin}" />
+      <p>Or a single record:</p>
+      <${Code} text=${`echo '{"order": 1, "total": 42.00}' | queen push orders --broker ${location.origin}`} />
+    </div>
+  <//>
+`;
+
+function NodeBadge({ node: n }) {
+  let [tone, text] = [n.role === "leader" ? "ok" : "none", n.voter ? n.role : "learner"];
+  if (n.role === "unreachable") [tone, text] = ["error", n.role];
+  if (n.diskFull) [tone, text] = ["error", `${text}, disk full`];
+  if (n.failure) [tone, text] = ["error", "failed"];
+  return html`<span title=${n.error}><${Badge} tone=${tone}>${text[0].toUpperCase() + text.slice(1)}<//></span>`;
+}
+
+function Nodes({ nodes }) {
+  const known = (cell) => (n) => (n.error ? "–" : cell(n));
+  const columns = [
+    { label: "Node", cell: (n) => html`${n.id}${n.self && html`<span class="muted"> (this one)</span>`}` },
+    { label: "Role", cell: (n) => html`<${NodeBadge} node=${n} />` },
+    nodes.some((n) => n.address) && { label: "Raft address", cell: (n) => n.address },
+    { label: "Queues", numeric: true, cell: known((n) => format.count(n.ownedQueues)) },
+    { label: "Uptime", numeric: true, cell: known((n) => format.duration(n.uptimeSeconds)) },
+    { label: "Version", numeric: true, cell: known((n) => n.version) },
+  ];
+  return html`
+    <${Card} id="nodes" title="Nodes">
+      <${Table} columns=${columns.filter(Boolean)} rows=${nodes} rowKey=${(n) => n.id} />
+    <//>
+  `;
+}
+
+const SINK_STATES = { error: "Failing", warning: "Warning", ok: "Healthy" };
+const FORMATS = { jsonl: "JSONL", parquet: "Parquet" };
+
+const SinkBadge = ({ sink: { severity = "ok" } }) => html`<${Badge} tone=${severity}>${SINK_STATES[severity]}<//>`;
+
+const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
+
+function Sink({ sink }) {
+  if (!sink) {
+    return html`
+      <${Card} id="sink" title="Sink">
+        <${Empty}>No sink is set up, so nothing is mirrored to a bucket. See docs/get-started.md.<//>
+      <//>
+    `;
+  }
+  return html`
+    <${Card} id="sink" title="Sink" actions=${html`<${SinkBadge} sink=${sink} />`}>
+      <${Facts}
+        items=${[
+          sink.cluster && ["Tenant", sink.cluster],
+          ["Lake", lakeURL(sink)],
+          sink.endpoint && ["Endpoint", sink.endpoint],
+          sink.format && ["Format", `${FORMATS[sink.format]}, ${sink.compression}, ${sink.layout}`],
+        ]}
+      />
+    <//>
+  `;
+}
+
+function OtherSinks({ sinks, ownTenant }) {
+  const urgency = (s) => ({ error: 0, warning: 1 })[s.severity] ?? 2;
+  const columns = [
+    {
+      label: "Tenant",
+      cell: (s) => html`
+        <a href=${link("", { tenant: s.tenant === ownTenant ? "" : s.tenant })}>
+          <${Name} text=${s.cluster ?? s.tenant} />
+        </a>
+      `,
+    },
+    { label: "State", cell: (s) => html`<${SinkBadge} sink=${s} />` },
+    { label: "Lake", cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
+    { label: "Queues", numeric: true, cell: (s) => format.count(s.queues) },
+    { label: "Lake lag", numeric: true, cell: (s) => format.duration(s.lagSeconds) },
+  ];
+  const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b)).slice(0, MAX_SINKS);
+  return html`
+    <${Card} id="tenants" title="Sinks of other tenants">
+      <${Table} columns=${columns} rows=${rows} rowKey=${(s) => s.tenant} />
+      ${sinks.length > MAX_SINKS && html`<footer><span>${MAX_SINKS} of ${format.count(sinks.length)}</span></footer>`}
+    <//>
+  `;
+}

@@ -1,0 +1,106 @@
+// Package console implements the web console and the report of `queen status` (docs/console.md).
+//
+// Each node samples its own rates and lags (sampler.go) and diagnoses its own sinks (report.go,
+// problems.go). The node that gets a request collects these reports over the raft port and merges
+// them (snapshot.go). Nothing goes through the log, so the console works without a quorum. The
+// views then select what the caller may see. The pages themselves are the static files in assets.
+package console
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"queen/broker/api"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/config"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/upload/s3client"
+)
+
+// Broker is what the console needs from the broker.
+type Broker interface {
+	State() *state.State
+	Status() raftnode.Status
+	Node() *raftnode.Node
+	LocalKV(tenant string) sinkapi.LocalKV
+	Ready() <-chan struct{}
+}
+
+// Sinks is what the console needs from the sinks of this node.
+type Sinks interface {
+	// Status returns the status of one tenant's sink, or with "" of all.
+	Status(tenant string) status.Report
+	// Bucket returns the settings and the client of a tenant's sink, or nil.
+	Bucket(tenant string) (*config.Sink, *s3client.Client)
+}
+
+// Options configure a Console.
+type Options struct {
+	Broker  Broker // must be open
+	Sinks   Sinks  // nil if the sink is off
+	Version string
+	Now     func() time.Time
+}
+
+// Console implements api.Console. It is safe for concurrent use.
+type Console struct {
+	opts    Options
+	started time.Time
+	files   map[string]file
+	sampler *sampler
+	reads   *bucketLimiter
+
+	refreshing sync.Mutex // held while latest is read or replaced
+	latest     *snapshot
+	queries    *semaphore.Weighted // limits the history queries to other nodes
+}
+
+var _ api.Console = (*Console)(nil)
+
+// New returns a console that responds to the other nodes. It has no history until Run is called.
+func New(opts Options) *Console {
+	if opts.Sinks == nil {
+		opts.Sinks = noSinks{}
+	}
+	c := &Console{
+		opts:    opts,
+		started: opts.Now(),
+		files:   loadFiles(),
+		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
+		reads:   newBucketLimiter(),
+		queries: semaphore.NewWeighted(maxHistoryQueries),
+	}
+	opts.Broker.Node().HandleQueries(c.handleQuery)
+	return c
+}
+
+// Run samples rates and lags until stop is closed. It begins when the node has replayed its log.
+func (c *Console) Run(stop <-chan struct{}) {
+	select {
+	case <-c.opts.Broker.Ready():
+	case <-stop:
+		return
+	}
+	for {
+		select {
+		case <-time.After(c.sampler.sample(c.opts.Now())):
+		case <-stop:
+			return
+		}
+	}
+}
+
+// withPeerTimeout limits the wait for other nodes.
+func withPeerTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, peerTimeout, errPeerTimeout)
+}
+
+type noSinks struct{}
+
+func (noSinks) Status(string) status.Report                    { return status.Report{} }
+func (noSinks) Bucket(string) (*config.Sink, *s3client.Client) { return nil, nil }

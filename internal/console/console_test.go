@@ -1,0 +1,143 @@
+package console
+
+// The console as a whole is tested in internal/node (access) and in test/console (Chromium).
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/upload/s3client"
+)
+
+func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
+	up := func(id int, sinkProblem *Problem, queues ...queueReport) nodeReport {
+		sink := sinkReport{Sink: Sink{Tenant: "t"}, Queues: queues}
+		if sinkProblem != nil {
+			sink.Problems = []*Problem{sinkProblem}
+		}
+		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower"}, Sinks: []sinkReport{sink}}
+	}
+	down := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true, Role: roleUnreachable}} }
+	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
+	lagging := func(name string, owner int) queueReport {
+		return queueReport{name, Mirror{State: status.Upload, OwnerNode: owner, Problem: newProblem(CauseLag, "")}}
+	}
+	held := queueReport{"a", Mirror{State: status.Held}}
+	unreachable, stalled := newProblem(CauseBucketUnreachable, ""), newProblem(CauseSinkStalled, "")
+
+	for _, c := range []struct {
+		name      string
+		hasLeader bool
+		reports   []nodeReport
+		want      []string
+	}{
+		{"an upgrade", true, []nodeReport{up(1, nil, held), up(2, nil), older}, nil},
+		{"the owner knows best", true, []nodeReport{up(1, nil, held), up(2, nil, lagging("a", 2))},
+			[]string{"warning lag [2] [a]"}},
+		{"errors first", true, []nodeReport{up(1, unreachable, lagging("a", 1)), up(2, nil, lagging("b", 2)), down(3)},
+			[]string{"error bucket_unreachable [1] [a]", "warning node_down [3] []", "warning lag [2] [b]"}},
+		{"one bucket", true, []nodeReport{up(1, unreachable, lagging("a", 1)), up(2, unreachable, lagging("b", 2))},
+			[]string{"error bucket_unreachable [1 2] [a b]"}},
+		{"an election", false, []nodeReport{up(1, nil), up(2, nil), down(3)},
+			[]string{"error no_leader [] []", "warning node_down [3] []"}},
+		{"no quorum", false, []nodeReport{up(1, stalled, lagging("a", 1)), down(2), down(3)},
+			[]string{"error lost_quorum [2 3] []"}},
+	} {
+		var got []string
+		for _, p := range merge(c.reports, c.hasLeader).problems {
+			got = append(got, fmt.Sprint(p.Severity, " ", p.Cause, " ", p.Nodes, " ", p.Queues))
+		}
+		if diff := cmp.Diff(c.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", c.name, diff)
+		}
+	}
+}
+
+func TestAdviceToATenantNamesNoVariable(t *testing.T) {
+	err := fmt.Errorf("window 1: %w", &s3client.Error{Status: 403, Cause: s3client.CauseCredentials, Hint: "wrong key"})
+	for tenant, want := range map[string]string{record.DefaultTenant: "QUEEN_S3_SECRET_KEY", "other": "control plane"} {
+		p := diagnose(tenant, err)
+		if p.Cause != CauseWrongCredentials || !strings.HasPrefix(p.Advice, "Wrong key. ") ||
+			!strings.Contains(p.Advice, want) || strings.Contains(p.Detail, "wrong key") {
+			t.Errorf("%s: %+v", tenant, p)
+		}
+	}
+}
+
+func TestEveryProblemLinksToASection(t *testing.T) {
+	page, err := os.ReadFile("../../" + troubleshoot)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, spec := range causes {
+		heading := regexp.MustCompile("(?im)^#+ " + strings.ReplaceAll(strings.TrimPrefix(spec.docs, "#"), "-", " "))
+		if !heading.Match(page) {
+			t.Errorf("%s: %s has no section %s", spec.cause, troubleshoot, spec.docs)
+		}
+	}
+}
+
+func TestRatesAndBackfillEstimate(t *testing.T) {
+	var s sampler
+	a, b, all := queueKey{Queue: "a"}, queueKey{Queue: "b"}, queueKey{}
+	notOwned := float32(math.NaN())
+	now := time.Unix(1000, 0)
+	step := func(pushed, backlog int64) *Backfill {
+		now = now.Add(10 * time.Second)
+		s.record(now, map[queueKey]observation{
+			a: {pushed: pushed, lag: 7, backlog: backlog},
+			b: {pushed: pushed, consumed: pushed / 2, lag: notOwned},
+		})
+		return s.backfill(a)
+	}
+	step(1e6, 500) // a replayed log is no rate
+	if got := step(1e6+300, 1000); got.TotalBytes != 1000 || got.ETASeconds != nil {
+		t.Errorf("a growing backlog: %+v", got)
+	}
+	if got := step(1e6+600, 800); got.TotalBytes != 1000 || got.BytesPerSecond != 20 || *got.ETASeconds != 40 {
+		t.Errorf("a shrinking backlog: %+v", got)
+	}
+	if pushed, consumed := s.rates(all); pushed != 40 || consumed != 10 {
+		t.Errorf("rates of all queues: %v and %v", pushed, consumed)
+	}
+	lag := func(key queueKey) *float32 { return s.series(key, 1, func(s sample) float32 { return s.lag }).Values[2] }
+	if lag(b) != nil || lag(all) == nil || *lag(all) != 7 {
+		t.Errorf("lags: %v and %v", lag(b), lag(all))
+	}
+	if got := step(0, 0); got != nil { // the queues were created again
+		t.Errorf("caught up: %+v", got)
+	}
+	if pushed, _ := s.rates(a); pushed != 20 {
+		t.Errorf("a counter that went back gives the rate %v", pushed)
+	}
+}
+
+func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
+	var s sampler
+	observations := map[queueKey]observation{}
+	for i := range 10_000 {
+		observations[queueKey{Queue: fmt.Sprint(i)}] = observation{}
+	}
+	for i := range 25 {
+		s.record(time.Unix(int64(i), 0), observations)
+	}
+	total := 0
+	for _, timeline := range s.timelines {
+		total += len(timeline.samples)
+	}
+	if total > maxSamplesTotal || total < maxSamplesTotal/2 {
+		t.Errorf("%d samples are kept", total)
+	}
+	if s.record(time.Unix(99, 0), nil); len(s.timelines) > 0 {
+		t.Errorf("%d deleted queues are kept", len(s.timelines))
+	}
+}

@@ -1,0 +1,183 @@
+package console
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"queen/internal/record"
+	"queen/upload/s3client"
+)
+
+// Cause identifies a kind of Problem. Scripts may branch on it.
+type Cause string
+
+// The causes.
+const (
+	CauseLostQuorum        Cause = "lost_quorum"
+	CauseNoLeader          Cause = "no_leader"
+	CauseNodeDown          Cause = "node_down"
+	CauseNodeFailed        Cause = "node_failed"
+	CauseDiskFull          Cause = "disk_full"
+	CauseWrongCredentials  Cause = "wrong_credentials"
+	CauseAccessDenied      Cause = "access_denied"
+	CauseMissingBucket     Cause = "missing_bucket"
+	CauseWrongRegion       Cause = "wrong_region"
+	CauseBucketUnreachable Cause = "bucket_unreachable"
+	CauseBucketError       Cause = "bucket_error"
+	CauseLakeAhead         Cause = "lake_ahead"
+	CauseSinkSettings      Cause = "sink_settings"
+	CauseSinkCrashed       Cause = "sink_crashed"
+	CauseSinkStalled       Cause = "sink_stalled"
+	CauseQueueError        Cause = "queue_error"
+	CauseUnclaimed         Cause = "unclaimed"
+	CauseLag               Cause = "lag"
+	CauseRecordsLost       Cause = "records_lost"
+	CauseMissingQueue      Cause = "missing_queue"
+)
+
+const (
+	troubleshoot = "docs/troubleshoot.md"
+	// bucketAdvice follows the advice on an error of the bucket.
+	bucketAdvice = "The records stay in the broker until retention removes them."
+	// maxProblemQueues limits Problem.Queues.
+	maxProblemQueues = 5
+)
+
+// causeSpec is the text for one cause.
+type causeSpec struct {
+	cause                      Cause
+	severity                   Severity
+	label, title, advice, docs string
+}
+
+// causes is the complete list, with causes before their usual consequences.
+var causes = []causeSpec{
+	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
+		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
+			"If they are gone for good, recover the cluster from one node (docs/recovery.md).", "#lost-quorum"},
+	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
+		"It exits by itself. Fix the cause, then start it again.", "#node-down"},
+	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
+		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
+			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
+	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
+		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that this node has " +
+			"been added to the cluster.", "#lost-quorum"},
+	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
+		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
+		"#wrong-credentials"},
+	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access", "", "#wrong-credentials"},
+	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
+		"The sink starts as soon as it exists. Its name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
+	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
+		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#wrong-region"},
+	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
+		"The sink keeps retrying, and catches up by itself.", "#bucket-unreachable"},
+	{CauseBucketError, SeverityError, "Bucket error", "The bucket returns errors",
+		"The sink keeps retrying, and catches up by itself.", "#bucket-unreachable"},
+	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
+		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
+			"If another broker writes to this prefix, give each its own.", "#lake-ahead-of-the-broker"},
+	{CauseSinkSettings, SeverityError, "Invalid settings", "The settings of the sink cannot be used",
+		"Send corrected settings to the control plane (docs/tenants.md).", ""},
+	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",
+		"It restarts by itself and loses nothing. Please report this bug, with the stack from the log.", ""},
+	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
+		"Fix what the message names. The queue is tried again every minute.", ""},
+	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
+		"Check its network and its log. The other nodes take over its queues.", "#node-down"},
+	{CauseUnclaimed, SeverityError, "No owner", "No node mirrors the queue",
+		"Check that the nodes have the same sink settings, and look for errors in their logs.", "#lag-keeps-growing"},
+	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
+		"The others take over its queues, and it catches up when it returns. Start it again, or replace it " +
+			"(docs/recovery.md), before another one fails.", "#node-down"},
+	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
+		"The backlog is not shrinking. Check the speed of the bucket, or raise QUEEN_S3_FETCH_CONCURRENCY " +
+			"(docs/tuning.md).", "#lag-keeps-growing"},
+	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
+		"The manifests list them under `lost`. Raise the queue's retention above the longest outage of the bucket.",
+		""},
+	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
+		"It is mirrored once something is pushed to it. If it should exist, check its spelling in the settings.",
+		""},
+}
+
+func (c Cause) rank() int {
+	return slices.IndexFunc(causes, func(spec causeSpec) bool { return spec.cause == c })
+}
+
+func newProblem(cause Cause, detailFormat string, args ...any) *Problem {
+	spec := causes[cause.rank()]
+	return &Problem{
+		Cause:    cause,
+		Severity: spec.severity,
+		Label:    spec.label,
+		Title:    spec.title,
+		Detail:   fmt.Sprintf("%.2000s", fmt.Sprintf(detailFormat, args...)),
+		Advice:   spec.advice,
+		Docs:     troubleshoot + spec.docs,
+	}
+}
+
+// diagnose explains an error of a tenant's sink.
+func diagnose(tenant string, err error) *Problem {
+	s3Err, ok := errors.AsType[*s3client.Error](err)
+	if !ok {
+		return newProblem(CauseQueueError, "%v", err)
+	}
+	cause := CauseBucketError
+	switch {
+	case s3Err.Cause == s3client.CauseCredentials:
+		cause = CauseWrongCredentials
+	case s3Err.Cause == s3client.CausePermission:
+		cause = CauseAccessDenied
+	case s3Err.Cause == s3client.CauseNoBucket:
+		cause = CauseMissingBucket
+	case s3Err.Cause == s3client.CauseRegion:
+		cause = CauseWrongRegion
+	case s3Err.Status == 0:
+		cause = CauseBucketUnreachable
+	}
+	p := newProblem(cause, "%s", strings.Replace(err.Error(), " ("+s3Err.Hint+")", "", 1))
+	if tenant != record.DefaultTenant && strings.Contains(p.Advice, "QUEEN_S3_") {
+		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant has no variables
+	}
+	if hint := s3Err.Hint; hint != "" {
+		p.Advice = strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice
+	}
+	p.Advice = strings.TrimSpace(p.Advice) + " " + bucketAdvice
+	return p
+}
+
+// problemSet merges problems of the same cause and tenant. The first one provides the text.
+type problemSet map[problemKey]*Problem
+
+type problemKey struct {
+	cause  Cause
+	tenant string
+}
+
+// add adds a problem of a node, of a queue, or of both. The other argument is zero.
+func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
+	key := problemKey{cause: p.Cause, tenant: tenant}
+	merged := s[key]
+	if merged == nil {
+		merged = new(*p)
+		merged.Tenant = tenant
+		s[key] = merged
+	}
+	if p.Severity == SeverityError {
+		merged.Severity = SeverityError
+	}
+	if node != 0 && !slices.Contains(merged.Nodes, node) {
+		merged.Nodes = append(merged.Nodes, node)
+		slices.Sort(merged.Nodes)
+	}
+	if queue != "" {
+		if merged.QueueCount++; len(merged.Queues) < maxProblemQueues {
+			merged.Queues = append(merged.Queues, queue)
+		}
+	}
+}

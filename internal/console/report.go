@@ -1,0 +1,160 @@
+package console
+
+import (
+	"encoding/json"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/internal/record"
+	"queen/internal/sink/status"
+)
+
+// recentError is how long an error that is being retried counts as a problem.
+const recentError = time.Minute
+
+// query is a request of another node, as JSON. The response is a Series if Lag is set, and
+// otherwise a nodeReport. Nodes of different versions exchange both, so fields may only be added.
+type query struct {
+	Lag *queueKey `json:",omitempty"`
+}
+
+// nodeReport is what a node knows about itself.
+type nodeReport struct {
+	Node  Node
+	Sinks []sinkReport
+}
+
+type sinkReport struct {
+	Sink     Sink
+	Problems []*Problem // that affect all its queues on this node
+	Queues   []queueReport
+}
+
+type queueReport struct {
+	Name   string
+	Mirror Mirror
+}
+
+func (c *Console) handleQuery(request []byte) ([]byte, error) {
+	var q query
+	if err := json.Unmarshal(request, &q); err != nil {
+		return nil, err
+	}
+	if q.Lag != nil {
+		return json.Marshal(c.lagSeries(*q.Lag))
+	}
+	return json.Marshal(c.report(false))
+}
+
+func (c *Console) nodeID() int {
+	id, _ := strconv.Atoi(c.opts.Broker.Status().ID)
+	return id
+}
+
+func (c *Console) lagSeries(key queueKey) Series {
+	return c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.lag })
+}
+
+// report describes this node. It includes the queues that other nodes hold only if all is set.
+func (c *Console) report(all bool) nodeReport {
+	raft := c.opts.Broker.Status()
+	r := nodeReport{Node: Node{
+		ID:            c.nodeID(),
+		Role:          raft.Role,
+		Version:       c.opts.Version,
+		UptimeSeconds: c.opts.Now().Sub(c.started).Round(time.Second).Seconds(),
+		Applied:       raft.Applied,
+		DiskFull:      raft.DiskFull,
+		Failure:       raft.Failure,
+	}}
+	for _, s := range c.opts.Sinks.Status("").Sinks {
+		sink := sinkReport{
+			Sink: Sink{
+				Tenant:      s.Tenant,
+				Cluster:     string(s.Cluster),
+				Name:        s.Sink,
+				Endpoint:    s.Bucket.Endpoint,
+				Bucket:      s.Bucket.Name,
+				Prefix:      s.Bucket.Prefix,
+				Format:      s.Format,
+				Compression: s.Compression,
+				Layout:      s.Layout,
+			},
+			Problems: sinkProblems(&s),
+		}
+		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)
+		for _, q := range s.Queues {
+			deleted := q.State == status.Missing && cfg != nil && cfg.All
+			if !deleted && (all || q.State != status.Held) {
+				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, &q, r.Node.ID)})
+			}
+		}
+		r.Node.OwnedQueues += s.Placement.Held
+		r.Sinks = append(r.Sinks, sink)
+	}
+	return r
+}
+
+func sinkProblems(s *status.SinkReport) (problems []*Problem) {
+	if s.Bucket.Err != nil {
+		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
+	}
+	if s.Error != "" {
+		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))
+	}
+	switch s.Health.Reason {
+	case status.ReasonCrashed:
+		problems = append(problems, newProblem(CauseSinkCrashed, "%s", s.LastExit))
+	case status.ReasonStalled:
+		problems = append(problems, newProblem(CauseSinkStalled, "Its safeTime has stopped advancing."))
+	}
+	return problems
+}
+
+func (c *Console) mirror(s *status.SinkReport, q *status.QueueReport, node int) Mirror {
+	m := Mirror{
+		State:           q.State,
+		Owner:           string(q.HeldBy),
+		LagSeconds:      q.LagSeconds,
+		CompleteThrough: string(q.CompleteThrough),
+		K:               q.K,
+		RecordsLost:     q.RecordsLost,
+	}
+	if q.OwnedHere {
+		m.Owner = s.Instance
+		m.OwnerNode = node
+		tenant, _ := uuid.Parse(s.Tenant)
+		m.Backfill = c.sampler.backfill(queueKey{Tenant: tenant, Queue: q.Name})
+	}
+	retrying := false
+	if e := q.LastError; e != nil {
+		m.LastError = &LastError{At: e.At, Problem: *diagnose(s.Tenant, e.Err)}
+		if e.LakeAhead && m.LastError.Problem.Cause == CauseQueueError {
+			m.LastError.Problem = *newProblem(CauseLakeAhead, "%s", e.Message)
+		}
+		at, _ := record.ParseISO(e.At)
+		retrying = q.OwnedHere && !e.Recovered && record.MicrosOf(c.opts.Now()).Sub(at) < recentError &&
+			m.LastError.Problem.Cause != CauseQueueError
+	}
+	shrinking := m.Backfill != nil && m.Backfill.ETASeconds != nil
+	switch {
+	case q.Reason == status.ReasonFailed && m.LastError != nil:
+		m.Problem = new(m.LastError.Problem)
+	case retrying:
+		m.Problem = new(m.LastError.Problem)
+		if q.Reason == "" {
+			m.Problem.Severity = SeverityWarning
+		}
+	case q.Reason == status.ReasonUnclaimed:
+		m.Problem = newProblem(CauseUnclaimed, "It has had no owner for more than three windows.")
+	case q.Reason == status.ReasonLag && !shrinking:
+		m.Problem = newProblem(CauseLag, "The lag exceeds %v.", time.Duration(s.Health.LimitMs)*time.Millisecond)
+	case q.RecordsLost > 0:
+		m.Problem = newProblem(CauseRecordsLost, "Queue %q has lost %d.", q.Name, q.RecordsLost)
+	case q.State == status.Missing:
+		m.Problem = newProblem(CauseMissingQueue, "The broker has no queue %q.", q.Name)
+	}
+	return m
+}

@@ -1,0 +1,237 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"queen/broker/raftnode"
+	"queen/internal/sink/status"
+)
+
+const (
+	// snapshotTTL bounds the work of the cluster, however many clients ask.
+	snapshotTTL = time.Second
+	peerTimeout = 2 * time.Second
+)
+
+var errPeerTimeout = fmt.Errorf("no response within %v", peerTimeout)
+
+// Values of Node.Role for a node without a report.
+const (
+	roleUnreachable = "unreachable"
+	roleUnknown     = "unknown"
+)
+
+// snapshot is the state of the cluster and of all tenants. It is immutable.
+type snapshot struct {
+	taken    time.Time
+	nodes    []Node
+	sinks    []*Sink                       // by tenant
+	mirrors  map[string]map[string]*Mirror // by tenant and queue
+	problems []Problem                     // by urgency
+}
+
+// snapshot returns a recent snapshot. It may wait for peerTimeout.
+func (c *Console) snapshot() *snapshot {
+	c.refreshing.Lock()
+	defer c.refreshing.Unlock()
+	if c.latest == nil || c.opts.Now().Sub(c.latest.taken).Abs() >= snapshotTTL {
+		members := c.opts.Broker.Node().Membership()
+		c.latest = merge(c.collect(members), members.Leader != nil)
+		c.latest.taken = c.opts.Now()
+	}
+	return c.latest
+}
+
+// collect returns a report of each member and of this node, by ID.
+func (c *Console) collect(membership raftnode.Membership) []nodeReport {
+	ctx, cancel := withPeerTimeout(context.Background()) // other requests share the result
+	defer cancel()
+	members := membership.Members
+	if !slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID }) {
+		members = append(members, raftnode.Member{NodeID: membership.NodeID})
+	}
+	reports := make([]nodeReport, len(members))
+	var wg sync.WaitGroup
+	for i, member := range members {
+		wg.Go(func() {
+			r := &reports[i]
+			if member.NodeID == membership.NodeID {
+				*r = c.report(true)
+				r.Node.Self = true
+			} else if err := c.ask(ctx, member.NodeID, query{}, r); err != nil {
+				*r = nodeReport{Node: Node{ID: member.NodeID, Role: roleUnreachable, Error: err.Error()}}
+				if errors.Is(err, raftnode.ErrQueryUnsupported) {
+					r.Node.Role = roleUnknown
+				}
+			}
+			r.Node.Voter = member.Voter
+			r.Node.Address = member.Raft
+		})
+	}
+	wg.Wait()
+	return reports
+}
+
+func (c *Console) ask(ctx context.Context, node int, q query, response any) error {
+	request, err := json.Marshal(q)
+	if err != nil {
+		return err
+	}
+	body, err := c.opts.Broker.Node().Query(ctx, strconv.Itoa(node), request)
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return json.Unmarshal(body, response)
+}
+
+// merge combines the reports of the nodes. hasLeader is the view of this node.
+func merge(reports []nodeReport, hasLeader bool) *snapshot {
+	s := &snapshot{mirrors: map[string]map[string]*Mirror{}}
+	for _, r := range reports {
+		s.nodes = append(s.nodes, r.Node)
+	}
+	problems := problemSet{}
+	noLeader := addClusterProblems(problems, s.nodes, hasLeader)
+
+	sinks := map[string]*Sink{}
+	for _, r := range reports {
+		for _, sink := range r.Sinks {
+			tenant := sink.Sink.Tenant
+			if sinks[tenant] == nil {
+				s.mirrors[tenant] = map[string]*Mirror{}
+			}
+			if sinks[tenant] == nil || r.Node.Self {
+				sinks[tenant] = &sink.Sink
+			}
+			var explanation *Problem // a problem of the sink explains those of its queues
+			for _, p := range sink.Problems {
+				if p.Cause != CauseSinkStalled || noLeader == nil {
+					problems.add(p, tenant, r.Node.ID, "")
+				}
+				if p.Cause != CauseSinkSettings { // the previous settings stay in use
+					explanation = cmp.Or(explanation, p)
+				}
+			}
+			for _, q := range sink.Queues {
+				m := &q.Mirror
+				if noLeader != nil {
+					m.Problem = noLeader
+					m.LagSeconds = nil // it is measured on the log's clock, which stands still
+				} else if explanation != nil && m.State != status.Held &&
+					(m.Problem == nil || m.Problem.Cause != CauseLakeAhead) {
+					m.Problem = explanation
+				}
+				if known := s.mirrors[tenant][q.Name]; known == nil || authority(m) > authority(known) {
+					s.mirrors[tenant][q.Name] = m
+				}
+			}
+		}
+	}
+	for _, tenant := range slices.Sorted(maps.Keys(sinks)) {
+		s.sinks = append(s.sinks, sinks[tenant])
+		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
+	}
+	for _, p := range problems {
+		s.problems = append(s.problems, *p)
+		if sink := sinks[p.Tenant]; sink != nil && sink.Severity != SeverityError {
+			sink.Severity = p.Severity
+		}
+	}
+	slices.SortFunc(s.problems, func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
+			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant))
+	})
+	return s
+}
+
+// authority ranks the reports of different nodes on one queue.
+func authority(m *Mirror) int {
+	switch {
+	case m.OwnerNode != 0:
+		return 3
+	case m.State == status.Failed || m.State == status.Crashed:
+		return 2
+	case m.State == status.Held:
+		return 1
+	}
+	return 0
+}
+
+// addClusterProblems adds the problems of the nodes. It returns the one that stops the whole
+// cluster, if there is one.
+func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLeader *Problem) {
+	voters := 0
+	var down []int
+	for _, n := range nodes {
+		if n.Voter {
+			voters++
+		}
+		if n.Voter && n.Role == roleUnreachable {
+			down = append(down, n.ID)
+		}
+		if n.DiskFull {
+			problems.add(newProblem(CauseDiskFull,
+				"The data directory has less free space than its reserve, QUEEN_DISK_RESERVE_MB."), "", n.ID, "")
+		}
+		if n.Failure != "" {
+			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")
+		}
+	}
+	up, quorum := voters-len(down), voters/2+1
+	counts := fmt.Sprintf("%d of %d voters respond, and the cluster needs %d.", up, voters, quorum)
+	switch {
+	case !hasLeader && voters > 0 && up < quorum:
+		noLeader = newProblem(CauseLostQuorum, "%s", counts)
+		for _, id := range down {
+			problems.add(noLeader, "", id, "")
+		}
+		return noLeader
+	case !hasLeader:
+		noLeader = newProblem(CauseNoLeader, "%s", counts)
+		problems.add(noLeader, "", 0, "")
+	}
+	for _, n := range nodes {
+		if n.Role == roleUnreachable {
+			problems.add(newProblem(CauseNodeDown, "%s", counts), "", n.ID, "")
+		}
+	}
+	return noLeader
+}
+
+// summarize adds up the queues of a sink, and adds their problems other than noLeader.
+func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLeader *Problem) {
+	var total, remaining int64
+	var rate float64
+	for _, name := range slices.Sorted(maps.Keys(mirrors)) {
+		m := mirrors[name]
+		if m.Problem != nil && m.Problem != noLeader {
+			problems.add(m.Problem, sink.Tenant, m.OwnerNode, name)
+		}
+		if m.State != status.Missing {
+			sink.Queues++
+		}
+		if m.LagSeconds != nil && (sink.LagSeconds == nil || *m.LagSeconds > *sink.LagSeconds) {
+			sink.LagSeconds = m.LagSeconds
+		}
+		if b := m.Backfill; b != nil {
+			total += b.TotalBytes
+			remaining += b.RemainingBytes
+			rate += b.BytesPerSecond
+		}
+	}
+	if total > 0 {
+		sink.Backfill = newBackfill(total, remaining, rate)
+	}
+	if noLeader != nil {
+		sink.Severity = SeverityError
+	}
+}

@@ -1,0 +1,207 @@
+package console
+
+import (
+	"queen/internal/lake"
+	"queen/internal/sink/status"
+)
+
+// This file declares the bodies of the routes under api.ConsolePath. Timestamps are ISO 8601 in
+// UTC, and rates are messages per second over the last few samples.
+
+// Overview is the body of GET overview.
+type Overview struct {
+	Version  string `json:"version"` // of the node that responded
+	Tenant   string `json:"tenant"`
+	Operator bool   `json:"operator"`
+	// Problems has errors before warnings. It is empty if the cluster is healthy.
+	Problems []Problem `json:"problems"`
+	Nodes    []Node    `json:"nodes"` // by ID; empty unless the caller is an operator
+	Sinks    []Sink    `json:"sinks"` // by tenant
+	Totals   Totals    `json:"totals"`
+}
+
+// Totals sums up the queues of one tenant.
+type Totals struct {
+	Queues      int     `json:"queues"`
+	PushRate    float64 `json:"pushRate"`
+	ConsumeRate float64 `json:"consumeRate"`
+	DeadLetters int64   `json:"deadLetters"`
+}
+
+// Problem is something that an operator should know or fix.
+type Problem struct {
+	Cause    Cause    `json:"cause"`
+	Severity Severity `json:"severity"`
+	Label    string   `json:"label"` // two words, for a table
+	Title    string   `json:"title"`
+	Detail   string   `json:"detail"` // what was observed, such as an error message
+	Advice   string   `json:"advice"` // what to do
+	Docs     string   `json:"docs"`   // a page of the documentation
+
+	Tenant     string   `json:"tenant,omitempty"` // of the sink; empty for a problem of the cluster
+	Nodes      []int    `json:"nodes,omitempty"`  // that have it
+	Queues     []string `json:"queues,omitempty"` // the first few that have it
+	QueueCount int      `json:"queueCount,omitempty"`
+}
+
+// Severity says how urgent a Problem is.
+type Severity string
+
+// The severities.
+const (
+	SeverityError   Severity = "error" // messages are not being stored or mirrored
+	SeverityWarning Severity = "warning"
+)
+
+// Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
+type Node struct {
+	ID      int    `json:"id"`
+	Self    bool   `json:"self"` // it is the node that responded
+	Voter   bool   `json:"voter"`
+	Address string `json:"address,omitempty"` // of its raft port; only for administrators
+	Error   string `json:"error,omitempty"`
+
+	// Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an
+	// older version.
+	Role          string  `json:"role"`
+	Version       string  `json:"version"`
+	UptimeSeconds float64 `json:"uptimeSeconds"`
+	Applied       uint64  `json:"applied"` // index in the raft log
+	DiskFull      bool    `json:"diskFull"`
+	Failure       string  `json:"failure,omitempty"` // its fatal error
+	OwnedQueues   int     `json:"ownedQueues"`       // that it mirrors, of all tenants
+}
+
+// Sink is the sink of one tenant, over all nodes.
+type Sink struct {
+	Tenant      string `json:"tenant"`
+	Cluster     string `json:"cluster,omitempty"` // the tenant's name in the control plane
+	Name        string `json:"name"`
+	Endpoint    string `json:"endpoint"`
+	Bucket      string `json:"bucket"`
+	Prefix      string `json:"prefix"`
+	Format      string `json:"format"`
+	Compression string `json:"compression"`
+	Layout      string `json:"layout"`
+
+	Severity   Severity  `json:"severity,omitempty"` // of its worst problem
+	Queues     int       `json:"queues"`
+	LagSeconds *float64  `json:"lagSeconds"` // of the queue that is furthest behind
+	Backfill   *Backfill `json:"backfill"`   // of all queues that are behind
+}
+
+// Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
+type Backfill struct {
+	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since it fell behind
+	RemainingBytes int64 `json:"remainingBytes"`
+	// BytesPerSecond is how fast the backlog has shrunk since it was largest.
+	BytesPerSecond float64  `json:"bytesPerSecond"`
+	ETASeconds     *float64 `json:"etaSeconds"` // null while it does not shrink
+}
+
+// Mirror is the state of a queue in its sink.
+type Mirror struct {
+	State     status.State `json:"state"`
+	Owner     string       `json:"owner"`     // the instance that holds the lease, if any
+	OwnerNode int          `json:"ownerNode"` // its node, or 0 if it did not respond
+	// LagSeconds is how far CompleteThrough is behind the broker.
+	LagSeconds      *float64   `json:"lagSeconds"`
+	CompleteThrough string     `json:"completeThrough,omitempty"`
+	K               uint64     `json:"k"`           // the last committed window, if the owner responded
+	RecordsLost     int64      `json:"recordsLost"` // since the owner started
+	Backfill        *Backfill  `json:"backfill"`
+	Problem         *Problem   `json:"problem"`   // what is wrong now
+	LastError       *LastError `json:"lastError"` // stays after the queue has recovered
+}
+
+// LastError is the most recent error of a queue.
+type LastError struct {
+	At      string  `json:"at"`
+	Problem Problem `json:"problem"`
+}
+
+// QueuePage is the body of GET queues.
+type QueuePage struct {
+	Total  int     `json:"total"` // queues that match the search
+	Offset int     `json:"offset"`
+	Queues []Queue `json:"queues"`
+}
+
+// Queue is one queue.
+type Queue struct {
+	Name        string  `json:"name"`
+	Partitions  int     `json:"partitions"`
+	Messages    int64   `json:"messages"` // that the broker has: its depth
+	Bytes       int64   `json:"bytes"`    // of its log
+	PushRate    float64 `json:"pushRate"`
+	ConsumeRate float64 `json:"consumeRate"` // of all groups together
+	DeadLetters int64   `json:"deadLetters"`
+	GroupCount  int     `json:"groupCount"`
+	Slowest     *Group  `json:"slowest"` // the group that is furthest behind; null without groups
+	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors it
+}
+
+// Group is a consumer group of a queue.
+type Group struct {
+	Name       string  `json:"name"`
+	Lag        int64   `json:"lag"`        // messages that it has not completed
+	LagSeconds float64 `json:"lagSeconds"` // age of the oldest of them
+	Leased     int64   `json:"leased"`
+}
+
+// QueueDetail is the body of GET queue.
+type QueueDetail struct {
+	Queue  Queue   `json:"queue"`
+	Groups []Group `json:"groups"` // the first 50 by name
+	SQL    []SQL   `json:"sql"`    // empty if no sink mirrors it
+}
+
+// SQL is a script that queries the lake of a queue.
+type SQL struct {
+	Engine string `json:"engine"`
+	Text   string `json:"text"`
+}
+
+// History is the body of GET history: about ten minutes of one queue, or of all of a tenant.
+type History struct {
+	Pushed   Series   `json:"pushed"`
+	Consumed Series   `json:"consumed"`
+	Lag      []Series `json:"lag"` // in seconds; one for each node that has been an owner
+}
+
+// Series is a time series that one node has sampled.
+type Series struct {
+	Node   int        `json:"node"`
+	Times  []float64  `json:"times"`  // seconds since the epoch, ascending
+	Values []*float32 `json:"values"` // null where there is none
+}
+
+// WindowList is the body of GET windows.
+type WindowList struct {
+	Last    uint64   `json:"last"`    // the last committed window; 0 if there is none
+	Windows []Window `json:"windows"` // newest first
+}
+
+// Window sums up a manifest. If that cannot be read, only K and Error are set.
+type Window struct {
+	K          uint64 `json:"k"`
+	Error      string `json:"error,omitempty"`
+	Start      string `json:"start"`
+	End        string `json:"end"`
+	Records    int64  `json:"records"`
+	Bytes      int64  `json:"bytes"` // stored, after compression
+	Objects    int    `json:"objects"`
+	Partitions int    `json:"partitions"`
+	Lost       int64  `json:"lost"` // records that retention removed first
+}
+
+// WindowDetail is the body of GET window.
+type WindowDetail struct {
+	Window            Window               `json:"window"`
+	Last              uint64               `json:"last"`
+	ManifestURL       string               `json:"manifestUrl"`
+	Manifest          string               `json:"manifest"` // its text, indented
+	ManifestTruncated bool                 `json:"manifestTruncated"`
+	Records           []lake.PreviewRecord `json:"records"`                // the first ones, from the bucket
+	RecordsError      string               `json:"recordsError,omitempty"` // why there are not more
+}

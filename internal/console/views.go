@@ -1,0 +1,269 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"queen/broker/api"
+	"queen/broker/consume"
+	"queen/broker/state"
+	"queen/internal/record"
+)
+
+const (
+	maxGroups = 50 // in a QueueDetail
+	// maxHistoryQueries keeps most streams to the other nodes free for forwarded commands.
+	maxHistoryQueries = 4
+)
+
+// Overview implements api.Console with an Overview.
+func (c *Console) Overview(_ context.Context, req api.ConsoleRequest) (any, error) {
+	s := c.snapshot()
+	tenant := req.Tenant.String()
+	out := Overview{
+		Version:  c.opts.Version,
+		Tenant:   tenant,
+		Operator: req.Operator,
+		Problems: []Problem{},
+		Nodes:    []Node{},
+		Sinks:    []Sink{},
+	}
+	for _, p := range s.problems {
+		if req.Operator {
+			out.Problems = append(out.Problems, p)
+		} else if p.Tenant == tenant || p.Tenant == "" && p.Severity == SeverityError {
+			out.Problems = append(out.Problems, *forTenant(&p))
+		}
+	}
+	for _, sink := range s.sinks {
+		if req.Operator || sink.Tenant == tenant {
+			out.Sinks = append(out.Sinks, *sink)
+		}
+	}
+	if req.Operator {
+		for _, n := range s.nodes {
+			if !req.Admin {
+				n.Address = ""
+			}
+			if !req.Admin && n.Role == roleUnreachable {
+				n.Error = "no response" // the cause names the address
+			}
+			out.Nodes = append(out.Nodes, n)
+		}
+	}
+	out.Totals.PushRate, out.Totals.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant})
+	_ = c.opts.Broker.State().Read(func(rd *state.Reader) error { // a failed state is among the problems
+		for _, queue := range rd.Queues(req.Tenant) {
+			out.Totals.Queues++
+			out.Totals.DeadLetters += rd.Consumers(queue.ID).NumDeadLetters()
+		}
+		return nil
+	})
+	return out, nil
+}
+
+// forTenant returns a problem, which may be nil, without what it says about the nodes.
+func forTenant(p *Problem) *Problem {
+	if p == nil {
+		return nil
+	}
+	p = new(*p)
+	p.Nodes = nil
+	switch p.Cause {
+	case CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull, CauseSinkCrashed, CauseSinkStalled:
+		p.Detail = ""
+		p.Advice = "Tell the operator of this cluster."
+	}
+	return p
+}
+
+// listedQueue is what searching and sorting need of a queue.
+type listedQueue struct {
+	config   *state.QueueConfig
+	mirror   *Mirror
+	pushRate float64
+}
+
+// urgency is 2 for a queue with an error, 1 with a warning, and otherwise 0.
+func (q listedQueue) urgency() int {
+	switch {
+	case q.mirror == nil || q.mirror.Problem == nil:
+		return 0
+	case q.mirror.Problem.Severity == SeverityWarning:
+		return 1
+	}
+	return 2
+}
+
+func (q listedQueue) lag() float64 {
+	if q.mirror == nil || q.mirror.LagSeconds == nil {
+		return -1
+	}
+	return *q.mirror.LagSeconds
+}
+
+// Queues implements api.Console with a QueuePage. By default, queues with problems come first. Only
+// the partitions of the page's queues are scanned.
+func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	mirrors := c.snapshot().mirrors[req.Tenant.String()]
+	var configs []*state.QueueConfig
+	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		configs = rd.Queues(req.Tenant)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	var found []listedQueue
+	search := strings.ToLower(req.Search)
+	for _, config := range configs {
+		if strings.Contains(strings.ToLower(config.Name), search) {
+			q := listedQueue{config: config, mirror: mirrors[config.Name]}
+			if req.Sort == "rate" {
+				q.pushRate, _ = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
+			}
+			found = append(found, q)
+		}
+	}
+	slices.SortFunc(found, func(a, b listedQueue) (order int) {
+		switch req.Sort {
+		case "":
+			order = b.urgency() - a.urgency()
+		case "lag":
+			order = cmp.Compare(b.lag(), a.lag())
+		case "rate":
+			order = cmp.Compare(b.pushRate, a.pushRate)
+		}
+		return cmp.Or(order, strings.Compare(a.config.Name, b.config.Name))
+	})
+	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
+	for _, listed := range found[min(req.Offset, len(found)):min(req.Offset+req.Limit, len(found))] {
+		q, _, err := c.describeQueue(ctx, req, listed.config, listed.mirror)
+		if err != nil {
+			return nil, err
+		}
+		page.Queues = append(page.Queues, q)
+	}
+	return page, nil
+}
+
+// describeQueue also returns the names of the queue's first groups. m may be nil.
+func (c *Console) describeQueue(
+	ctx context.Context, req api.ConsoleRequest, config *state.QueueConfig, m *Mirror,
+) (q Queue, groups []string, err error) {
+	if m != nil && !req.Operator {
+		m = new(*m)
+		m.Problem = forTenant(m.Problem)
+	}
+	q = Queue{Name: config.Name, Mirror: m}
+	q.PushRate, q.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
+	slowest := ""
+	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if _, exists := rd.QueueByID(config.ID); !exists {
+			return nil
+		}
+		consumers := rd.Consumers(config.ID)
+		q.Partitions = rd.PartitionCount(config.ID)
+		q.Bytes = rd.Segments(config.ID).Size()
+		q.DeadLetters = consumers.NumDeadLetters()
+		q.GroupCount = len(consumers.Groups())
+		for _, g := range consumers.Groups()[:min(q.GroupCount, maxGroups)] {
+			groups = append(groups, g.Name)
+			slowest = cmp.Or(slowest, g.Name)
+		}
+		if oldest, ok := consumers.OldestBacklog(); ok {
+			slowest = oldest.Group
+		}
+		return nil
+	})
+	if err != nil {
+		return q, nil, err
+	}
+	group, messages, err := c.measureGroup(ctx, config.ID, slowest)
+	if q.Messages = messages; q.GroupCount > 0 {
+		q.Slowest = &group
+	}
+	return q, groups, err
+}
+
+// measureGroup returns the lag of a group, and the number of messages in its queue.
+func (c *Console) measureGroup(ctx context.Context, queue record.QueueID, name string) (Group, int64, error) {
+	st := c.opts.Broker.State()
+	g := Group{Name: name}
+	var messages int64
+	now := st.Now()
+	err := st.ScanProgress(ctx, queue, name, func(p state.Partition, progress consume.Progress) error {
+		messages += p.Next - p.Start
+		if progress.Head != 0 {
+			g.Lag += p.Next - progress.Next
+			g.Leased += progress.Leased()
+			g.LagSeconds = max(g.LagSeconds, float64(now.Sub(progress.Head).Milliseconds())/1000)
+		}
+		return nil
+	})
+	return g, messages, err
+}
+
+// Queue implements api.Console with a QueueDetail.
+func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	var config *state.QueueConfig
+	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		var exists bool
+		if config, exists = rd.Queue(req.Tenant, req.Queue); !exists {
+			return api.NotFoundError(fmt.Sprintf("there is no queue %.256q", req.Queue))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	tenant := req.Tenant.String()
+	q, groups, err := c.describeQueue(ctx, req, config, c.snapshot().mirrors[tenant][req.Queue])
+	if err != nil {
+		return nil, err
+	}
+	out := QueueDetail{Queue: q, Groups: []Group{}, SQL: []SQL{}}
+	for _, name := range groups {
+		g, _, err := c.measureGroup(ctx, config.ID, name)
+		if err != nil {
+			return nil, err
+		}
+		out.Groups = append(out.Groups, g)
+	}
+	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
+		out.SQL = queryScripts(cfg, req.Queue)
+	}
+	return out, nil
+}
+
+// History implements api.Console with a History. Nodes that do not respond are left out.
+func (c *Console) History(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	key := queueKey{Tenant: req.Tenant, Queue: req.Queue}
+	nodes := c.snapshot().nodes
+	lags := make([]Series, len(nodes))
+	ctx, cancel := withPeerTimeout(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	for i, n := range nodes {
+		if n.Self {
+			lags[i] = c.lagSeries(key)
+		} else if n.Error == "" && c.queries.Acquire(ctx, 1) == nil {
+			wg.Go(func() {
+				defer c.queries.Release(1)
+				_ = c.ask(ctx, n.ID, query{Lag: &key}, &lags[i]) // the overview reports nodes that are down
+			})
+		}
+	}
+	wg.Wait()
+	return History{
+		Pushed:   c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.pushed }),
+		Consumed: c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.consumed }),
+		Lag: slices.DeleteFunc(lags, func(s Series) bool {
+			return !slices.ContainsFunc(s.Values, func(v *float32) bool { return v != nil })
+		}),
+	}, nil
+}

@@ -1,0 +1,226 @@
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
+
+	"queen/broker/api"
+	"queen/commit"
+	"queen/internal/config"
+	"queen/internal/lake"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+	"queen/upload"
+	"queen/upload/s3client"
+)
+
+// Limits of reading a bucket. They bound the memory that a hostile one can take.
+const (
+	windowsPerPage   = 10
+	previewRecords   = 20
+	maxManifest      = 4 << 20  // bytes that are read: about 12,000 objects
+	maxManifestShown = 64 << 10 // bytes of WindowDetail.Manifest
+	maxBucketViews   = 4        // at the same time, of different tenants
+	manifestReads    = 3        // at the same time, for one view
+	bucketTimeout    = 10 * time.Second
+)
+
+var errBucketTimeout = fmt.Errorf("the bucket did not respond within %v", bucketTimeout)
+
+// bucketLimiter admits one view per tenant, so that a hanging bucket occupies only one slot.
+type bucketLimiter struct {
+	slots   *semaphore.Weighted
+	tenants sync.Map // of uuid.UUID to *semaphore.Weighted; only tenants with a sink
+}
+
+func newBucketLimiter() *bucketLimiter {
+	return &bucketLimiter{slots: semaphore.NewWeighted(maxBucketViews)}
+}
+
+func (l *bucketLimiter) acquire(ctx context.Context, tenant uuid.UUID) (release func(), err error) {
+	value, _ := l.tenants.LoadOrStore(tenant, semaphore.NewWeighted(1))
+	own := value.(*semaphore.Weighted)
+	if err := own.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	if err := l.slots.Acquire(ctx, 1); err != nil {
+		own.Release(1)
+		return nil, err
+	}
+	return func() {
+		l.slots.Release(1)
+		own.Release(1)
+	}, nil
+}
+
+// queueLake reads the committed windows of one queue.
+type queueLake struct {
+	cfg    *config.Sink
+	client *s3client.Client
+	queue  string
+	last   uint64 // the commit pointer, as applied on this node
+}
+
+// readLake calls read with the lake of the request's queue, within the limits.
+func (c *Console) readLake(
+	ctx context.Context, req api.ConsoleRequest, read func(context.Context, queueLake) (any, error),
+) (any, error) {
+	if !req.OwnTenant {
+		return nil, api.ForbiddenError("only a tenant itself can read its windows: sign in with one of its API keys")
+	}
+	l := queueLake{queue: req.Queue}
+	if l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String()); l.cfg == nil {
+		return nil, api.NotFoundError("this node runs no sink for the tenant")
+	}
+	key := commit.NewKeys(l.cfg.Name, record.EscapeName(req.Queue)).Committed()
+	entries, err := c.opts.Broker.LocalKV(l.cfg.Tenant).Entries(ctx, []string{key})
+	if err != nil {
+		return nil, err
+	}
+	for _, entry := range entries {
+		pointer, _ := sinkapi.ParsePointer(entry.Value) // the sink reports one that is invalid
+		l.last = pointer.K
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, errBucketTimeout)
+	defer cancel()
+	release, err := c.reads.acquire(ctx, req.Tenant)
+	if err != nil {
+		return nil, api.OverloadedError("other requests are still reading the bucket: try again")
+	}
+	defer release()
+	return read(ctx, l)
+}
+
+// Windows implements api.Console with a WindowList that begins at window req.K.
+func (c *Console) Windows(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	return c.readLake(ctx, req, func(ctx context.Context, l queueLake) (any, error) {
+		newest := min(cmp.Or(req.K, l.last), l.last)
+		list := WindowList{Last: l.last, Windows: make([]Window, min(newest, windowsPerPage))}
+		group, ctx := errgroup.WithContext(ctx)
+		group.SetLimit(manifestReads)
+		for i := range list.Windows {
+			group.Go(func() (err error) {
+				list.Windows[i], _, _, err = l.window(ctx, newest-uint64(i))
+				return err
+			})
+		}
+		return list, group.Wait()
+	})
+}
+
+// Window implements api.Console with a WindowDetail.
+func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	return c.readLake(ctx, req, func(ctx context.Context, l queueLake) (any, error) {
+		k := cmp.Or(req.K, l.last)
+		if k == 0 || k > l.last {
+			return nil, api.NotFoundError(fmt.Sprintf("queue %.256q has no committed window %d", l.queue, k))
+		}
+		window, manifest, text, err := l.window(ctx, k)
+		out := WindowDetail{
+			Window:      window,
+			Last:        l.last,
+			ManifestURL: "s3://" + l.cfg.Bucket + "/" + l.manifestKey(k),
+			Records:     []lake.PreviewRecord{},
+		}
+		if manifest == nil {
+			return out, err
+		}
+		var indented bytes.Buffer
+		_ = json.Indent(&indented, text, "", "  ") // it has been parsed
+		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
+		out.ManifestTruncated = indented.Len() > 0
+		for _, object := range manifest.Objects[:min(len(manifest.Objects), previewRecords)] {
+			records, err := l.preview(ctx, manifest, object, previewRecords-len(out.Records))
+			out.Records = append(out.Records, records...)
+			if err != nil {
+				out.RecordsError = fmt.Sprintf("%.1000v", err)
+			}
+			if err != nil || len(out.Records) == previewRecords {
+				break
+			}
+		}
+		return out, nil
+	})
+}
+
+func (l queueLake) manifestKey(k uint64) string {
+	return upload.ManifestKey(l.cfg.Prefix, l.cfg.Tenant, l.queue, k)
+}
+
+// window reads a manifest. If the bucket responds but has no usable one, it returns only a Window
+// with an Error.
+func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Manifest, text []byte, err error) {
+	body, err := l.client.Open(ctx, l.manifestKey(k))
+	if s3client.IsNotFound(err) {
+		return Window{K: k, Error: "the manifest has expired, was deleted, or is under another prefix"}, nil, nil, nil
+	}
+	if err == nil {
+		defer body.Close()
+		text, err = io.ReadAll(io.LimitReader(body, maxManifest+1))
+	}
+	if err != nil {
+		return w, nil, nil, api.BucketError(err)
+	}
+	if len(text) > maxManifest {
+		return Window{K: k, Error: "the manifest is too large for the console: use `queen lake ls`"}, nil, nil, nil
+	}
+	if m, err = upload.ParseManifest(text); err != nil {
+		return Window{K: k, Error: err.Error()}, nil, nil, nil
+	}
+	w = Window{
+		K:          k,
+		Start:      max(m.Start, 0).ISO(),
+		End:        max(m.End, 0).ISO(),
+		Records:    m.Records,
+		Bytes:      m.Bytes,
+		Objects:    len(m.Objects),
+		Partitions: m.Partitions,
+	}
+	for _, lost := range m.Lost {
+		w.Lost += lost.To - lost.From + 1
+	}
+	return w, m, text, nil
+}
+
+// preview returns up to n records from the beginning of an object.
+func (l queueLake) preview(
+	ctx context.Context, m *upload.Manifest, object upload.Object, n int,
+) ([]lake.PreviewRecord, error) {
+	// Whoever can write a manifest must not get other objects read with the sink's keys.
+	root := fmt.Sprintf("%s/tenant=%s/queue=%s/", l.cfg.Prefix, l.cfg.Tenant, record.EscapeName(l.queue))
+	if !strings.HasPrefix(object.Key, root) || strings.Contains(object.Key, "/../") {
+		return nil, errors.New("the manifest names an object outside of its queue")
+	}
+	if m.Format == "parquet" {
+		reader := objectReaderAt{ctx: ctx, client: l.client, key: object.Key}
+		return lake.PreviewParquet(reader, object.Bytes, m.Compression, n)
+	}
+	body, err := l.client.Open(ctx, object.Key)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return lake.PreviewJSONL(body, m.Compression, n)
+}
+
+type objectReaderAt struct {
+	ctx    context.Context
+	client *s3client.Client
+	key    string
+}
+
+func (r objectReaderAt) ReadAt(p []byte, offset int64) (int, error) {
+	return r.client.ReadAt(r.ctx, r.key, p, offset)
+}

@@ -1,0 +1,89 @@
+package node
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker/api"
+	"queen/internal/record"
+	"queen/internal/testutil/fakes3"
+)
+
+func TestConsoleHasAStrictPolicy(t *testing.T) {
+	n, _ := openNode(t, t.TempDir())
+	for path, contentType := range map[string]string{"/": "text/html", "/console/app.js": "text/javascript"} {
+		resp, err := newClient().Get(n.URL() + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		policy := resp.Header.Get("Content-Security-Policy")
+		if resp.StatusCode != http.StatusOK || !strings.HasPrefix(resp.Header.Get("Content-Type"), contentType) ||
+			!strings.HasPrefix(policy, "default-src 'none'; script-src 'self';") || strings.Contains(policy, "unsafe") {
+			t.Errorf("%s: %s %v", path, resp.Status, resp.Header)
+		}
+	}
+	identity{url: n.URL()}.expect(t, 404, "GET", "/console/..%2Ffiles.go", "")
+}
+
+func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
+	store := fakes3.New(fakes3.Options{Bucket: "classified-lake", Secret: s3Secret})
+	defer store.Close()
+	endpoint, err := store.ListenTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := openProxy(t, t.TempDir(), "QUEEN_S3_SAFE_GUARD_MS=0", "QUEEN_S3_DISCOVERY_INTERVAL_MS=20")
+	defer f.close()
+	key, cluster := f.provision("classified")
+	otherKey, _ := f.provision("globex")
+	tenant := cluster.BrokerTenant.String()
+	f.withKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":"classified-payload"}]}`).
+		expect("201")
+	f.control("PUT", "clusters/classified/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,
+		"bucket":"classified-lake","accessKey":"queen","secretKey":%q,"queues":"orders,classified-typo",
+		"start":"earliest","maxWindowMs":100}`, endpoint, s3Secret)).expect("200")
+
+	await := func(view, text string) {
+		t.Helper()
+		for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
+			body := f.withKey(key, "GET", api.ConsolePath+view, "").body
+			if strings.Contains(body, text) {
+				return
+			} else if time.Now().After(deadline) {
+				t.Fatalf("%s has no %s: %s", view, text, body)
+			}
+		}
+	}
+	await("window?queue=orders", "classified-payload")
+	await("overview", `"queues":["classified-typo"]`)
+	await("overview", `"nodes":[]`)
+
+	operator := identity{url: f.node.URL()}
+	for _, view := range []string{"overview", "queues", "queue", "history", "windows", "window"} {
+		path := api.ConsolePath + view + "?queue=orders"
+		if body := f.withKey(otherKey, "GET", path, "").body; strings.Contains(body, "classified") ||
+			strings.Contains(body, tenant) {
+			t.Errorf("another tenant gets from %s: %s", view, body)
+		}
+		f.withKey(otherKey, "GET", path+"&tenant="+tenant, "").expect("403 forbidden")
+		f.withKey(otherKey, "GET", path+"&tenant="+record.DefaultTenant, "").expect("403 forbidden")
+		// The operator sees the state of a tenant, but not its records.
+		status := 200
+		if strings.HasPrefix(view, "window") {
+			status = 403
+		}
+		operator.expect(t, status, "GET", path+"&tenant="+tenant, "")
+	}
+
+	// A changed manifest does not make the node read other objects with the sink's keys.
+	manifestKey := "queen/_queen/tenant=" + tenant + "/queue=orders/windows/0000000001.json"
+	manifest, _ := store.Object(manifestKey)
+	store.Put(manifestKey, []byte(strings.Replace(string(manifest), `"key":"queen/`, `"key":"private/`, 1)))
+	await("window?queue=orders", "outside of its queue")
+	store.Delete(manifestKey)
+	await("windows?queue=orders", "has expired")
+}
