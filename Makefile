@@ -27,7 +27,7 @@ CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
-	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat openapi clients mutation chaos sim fuzz
+	sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat openapi clients mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -90,7 +90,7 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
+	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
 		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
@@ -115,6 +115,9 @@ race: ## run all packages under the race detector
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
 	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
+
+console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
+	cd test && $(GO) test -count=1 -timeout 30m -v ./console
 
 minio: $(MINIO) .venv/ready ## run the guide, crash points and error advice against MinIO (needs micromamba, or MINIO=path)
 	cd test && QUEEN_TEST_MINIO="$(abspath $(MINIO))" $(GO) test -count=1 -timeout 20m -v -run '^($(MINIO_E2E))' ./e2e

@@ -1,0 +1,159 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+
+	"queen/test/harness"
+)
+
+// patience is how long a test waits for a state.
+const patience = 90 * time.Second
+
+// page is a tab in a browser of its own. An exception or a violation of the content security policy
+// fails the test.
+type page struct {
+	t   *testing.T
+	ctx context.Context
+}
+
+func openPage(t *testing.T, url string) *page {
+	t.Helper()
+	path, err := exec.LookPath("chromium")
+	if err != nil {
+		t.Fatalf("install Chromium: %v", err)
+	}
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU,
+		chromedp.StartTimeout(patience), chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")) // offline
+	if os.Geteuid() == 0 {
+		options = append(options, chromedp.NoSandbox)
+	}
+	ctx, closeBrowser := chromedp.NewExecAllocator(context.Background(), options...)
+	ctx, closeTab := chromedp.NewContext(ctx)
+	messages := chromedp.Console(ctx)
+	var reading sync.WaitGroup
+	reading.Go(func() {
+		for m, err := range messages {
+			// The browser also logs the requests that a test makes fail.
+			if err == nil && (m.IsException() || m.Type == "error" && !strings.Contains(m.URL, "/api/v1/console/")) {
+				t.Errorf("the browser logged: %v (%s:%d)", m, m.URL, m.Line+1)
+			}
+		}
+	})
+	t.Cleanup(func() {
+		closeTab()
+		closeBrowser()
+		reading.Wait()
+	})
+	p := &page{t: t, ctx: ctx}
+	p.do(chromedp.EmulateViewport(1280, 720), chromedp.Navigate(url))
+	return p
+}
+
+func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
+	p.t.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	defer cancel()
+	if err := chromedp.Do(ctx, steps...); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+// eval returns the value of a JavaScript expression as text.
+func (p *page) eval(format string, args ...any) string {
+	p.t.Helper()
+	value, err := chromedp.Run(p.ctx, chromedp.Evaluate[string]("String("+fmt.Sprintf(format, args...)+")"))
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return value
+}
+
+// text returns the visible text of all elements that match a selector, with single spaces.
+func (p *page) text(selector string) string {
+	p.t.Helper()
+	text := p.eval(`[...document.querySelectorAll(%q)].map((e) => e.innerText).join(" ")`, selector)
+	return strings.Join(strings.Fields(text), " ")
+}
+
+// expect waits until the text of a selector matches a regular expression.
+func (p *page) expect(selector, pattern string) {
+	p.t.Helper()
+	re := regexp.MustCompile(pattern)
+	harness.Eventually(p.t, patience, func() (bool, string) {
+		if re.MatchString(p.text(selector)) {
+			return true, ""
+		}
+		return false, fmt.Sprintf("%s does not match %q on this page: %.3000s", selector, pattern, p.text("body"))
+	})
+}
+
+// waitFor waits until a JavaScript expression is true.
+func (p *page) waitFor(format string, args ...any) {
+	p.t.Helper()
+	harness.Eventually(p.t, patience, func() (bool, string) {
+		return p.eval(format, args...) == "true", fmt.Sprintf(format, args...)
+	})
+}
+
+// expectLine waits until a chart has coloured pixels, which its grid and its labels are not.
+func (p *page) expectLine(card string) {
+	p.t.Helper()
+	p.waitFor(`[...document.querySelectorAll("%s canvas")].some((c) => c.width > 0 && c.getContext("2d")
+		.getImageData(0, 0, c.width, c.height).data
+		.some((v, i, d) => i %% 4 == 3 && v > 200 && Math.abs(d[i - 3] - d[i - 1]) > 80))`, card)
+}
+
+// press types keys into the element that has the focus.
+func (p *page) press(keys string) {
+	p.t.Helper()
+	p.do(chromedp.KeyEvent(keys))
+}
+
+// activate reaches the link or button with this text by the tab key, and presses enter. The tests
+// never use a mouse.
+func (p *page) activate(text string) {
+	p.t.Helper()
+	p.expect("a, button", regexp.QuoteMeta(text))
+	for range 200 {
+		if p.press(kb.Tab); p.eval("document.activeElement.innerText") == text {
+			p.press(kb.Enter)
+			return
+		}
+	}
+	p.t.Fatalf("the tab key does not reach %q", text)
+}
+
+// screenshot checks that the page fits its window, and saves it if SCREENSHOTS is set.
+func (p *page) screenshot(name string) {
+	p.t.Helper()
+	if p.eval("document.documentElement.scrollWidth > innerWidth") == "true" {
+		p.t.Errorf("%s: the page is wider than its window", name)
+	}
+	if bad := regexp.MustCompile(`NaN|undefined|\[object|Infinity`).FindString(p.text("body")); bad != "" {
+		p.t.Errorf("%s: the page shows %s", name, bad)
+	}
+	dir := os.Getenv("SCREENSHOTS")
+	if dir == "" {
+		return
+	}
+	png, err := chromedp.Run(p.ctx, chromedp.FullScreenshot(100))
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, name+".png"), png, 0o644)
+	}
+	if err != nil {
+		p.t.Fatal(err)
+	}
+}

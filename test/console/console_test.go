@@ -1,0 +1,445 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/test/harness"
+)
+
+// TestMain builds the programs once, and removes them afterwards.
+func TestMain(m *testing.M) {
+	bins, err := harness.Build()
+	if err != nil {
+		panic(err)
+	}
+	m.Run()
+	if os.Getenv(harness.BinDirVar) == "" {
+		os.RemoveAll(filepath.Dir(bins.Queen))
+	}
+}
+
+// newLake starts an S3 server, and returns the settings of a sink with short windows.
+func newLake(t *testing.T, queues string) (*harness.Gateway, harness.Env) {
+	gateway := harness.StartGateway(t, t.TempDir(), "lake", "acme-lake")
+	return gateway, harness.SinkEnv(gateway.URL, "lake").With("QUEEN_S3_QUEUES", queues,
+		"QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "500", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "200",
+		"QUEEN_S3_LEASE_TTL_MS", "6000", "QUEEN_S3_SHUTDOWN_GRACE_MS", "5000")
+}
+
+func push(t *testing.T, b *harness.Broker, queue string, payloads ...string) {
+	t.Helper()
+	var items []harness.Item
+	for _, payload := range payloads {
+		items = append(items, harness.Item{Queue: queue, Partition: "cust-1", Payload: payload})
+	}
+	if err := b.Push(items...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// call sends a request that must succeed, and decodes its response. header is "Name: value" or "".
+func call(t *testing.T, method, url, header, body string, response any) {
+	t.Helper()
+	req, _ := http.NewRequest(method, url, strings.NewReader(body))
+	if name, value, ok := strings.Cut(header, ": "); ok {
+		req.Header.Set(name, value)
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode >= 300 || response != nil && json.Unmarshal(text, response) != nil {
+		t.Fatalf("%s %s: %s %s", method, url, resp.Status, text)
+	}
+}
+
+// expectStatus waits until `queen status` has this exit code and matches a regular expression.
+func expectStatus(t *testing.T, b *harness.Broker, code int, pattern string) {
+	t.Helper()
+	harness.Eventually(t, patience, func() (bool, string) {
+		got, out := harness.RunCommand(t, "status", "--broker", strings.TrimPrefix(b.URL, "http://"))
+		if strings.Contains(out, harness.SecretKey) {
+			t.Fatalf("queen status printed the secret key:\n%s", out)
+		}
+		return got == code && regexp.MustCompile(pattern).MatchString(out), fmt.Sprintf("exit code %d\n%s", got, out)
+	})
+}
+
+// expectProblem waits until the console and `queen status` both name a cause first.
+func expectProblem(p *page, b *harness.Broker, title, advice string) {
+	p.t.Helper()
+	p.expect(".problem.error", "^"+title+".*What to do:.*"+advice)
+	p.expect("#health", "1 problem")
+	expectStatus(p.t, b, 1, "(?s)^Unhealthy: 1 problem\n\nERROR: "+title+".*What to do:.*"+advice)
+}
+
+func TestEmptyBroker(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	p := openPage(t, b.URL)
+	p.expect("#welcome", "No queues yet .*queen push orders")
+	p.expect("#nodes", `1 \(this one\) Leader`)
+	p.expect("#sink", "No sink is set up")
+	p.screenshot("empty")
+	expectStatus(t, b, 0, "(?s)^Healthy.*No queues")
+
+	push(t, b, "orders", "1")
+	p.expect("#queues tbody", "^orders .* 1 .*Not mirrored")
+	b.Kill()
+	p.expect("#offline", "This node does not respond")
+	p.expect("#health", "Disconnected")
+	p.screenshot("disconnected")
+}
+
+// TestOrders follows one queue from the overview to its records, and runs the SQL that it offers.
+func TestOrders(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	b := harness.StartBroker(t, t.TempDir(), env)
+	push(t, b, "orders", `{"id":9007199254740993,"total":42.00}`, `{"id":2}`, `{"id":3}`)
+	var popped struct {
+		Messages []struct{ PartitionID, TransactionID string }
+	}
+	call(t, "GET", b.URL+"/api/v1/pop/queue/orders?consumerGroup=billing&subscriptionMode=all&batch=1", "", "", &popped)
+	call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(
+		`{"consumerGroup":"billing","partitionId":%q,"transactionId":%q,"status":"dlq"}`,
+		popped.Messages[0].PartitionID, popped.Messages[0].TransactionID), nil)
+
+	p := openPage(t, b.URL)
+	p.expect("#health", "Healthy")
+	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 2 1 [\d.]+ s Mirroring Node 1$`) // depth, lag, dead letters
+	p.expectLine("#lag")
+	p.activate("orders")
+	p.expect("#groups tbody", "^billing 2 ")
+	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
+	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +2 +1 +1 +\S+ +node 1 +filling`)
+
+	// The machine may lack DuckDB's extension for S3, so the query reads the server's directory.
+	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
+	bins, _ := harness.Build()
+	out, err := exec.Command(bins.Python, "-c",
+		"import duckdb, sys; print(duckdb.sql(sys.argv[1]).select('payload').fetchall())",
+		strings.ReplaceAll(sql, "s3://lake", gateway.Lake("lake"))).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), `{"id":9007199254740993,`) {
+		t.Errorf("%s\n%v: %s", sql, err, out)
+	}
+
+	p.activate("Window 1")
+	p.expect("#records tbody", `^cust-1 0 .* \{"id":9007199254740993,"total":42.00\} cust-1 1 .*\{"id":3\}$`)
+	p.expect("#manifest", `"queue": "orders", "k": 1,.*"sha256"`)
+	p.screenshot("window")
+}
+
+// produce pushes to some queues and consumes from the first until the test ends.
+func produce(t *testing.T, b *harness.Broker, queues ...string) {
+	done := make(chan struct{})
+	t.Cleanup(func() { <-done })
+	go func() {
+		defer close(done)
+		for round := 0; t.Context().Err() == nil; round++ {
+			var items []harness.Item
+			for i, queue := range queues {
+				for n := range (120 + 60*(round/25%3) + round%7*10) / (1 + 2*i) {
+					items = append(items, harness.Item{Queue: queue, Partition: fmt.Sprint("cust-", n%12),
+						Payload: fmt.Sprintf(`{"order":%d,"status":"paid","total":%d.50}`, round*1000+n, n)})
+				}
+			}
+			_ = b.TryPush(items...) // the tests stop nodes
+			_, _, _ = b.Do("GET", "/api/v1/pop/queue/"+queues[0]+
+				"?consumerGroup=billing&subscriptionMode=all&autoAck=true&batch=220&partitions=12", nil)
+			time.Sleep(250 * time.Millisecond)
+		}
+	}()
+}
+
+func TestCluster(t *testing.T) {
+	queues := []string{"orders", "page-views", "payments", "shipments"}
+	_, env := newLake(t, strings.Join(queues, ","))
+	c := harness.StartCluster(t, env.With("QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_MAX_WINDOW_MS", "5000"))
+	leader := c.Nodes[1].Membership(t).Leader
+	self, other := leader%3+1, (leader+1)%3+1
+	produce(t, c.Nodes[self], queues...)
+
+	p := openPage(t, c.Nodes[self].URL)
+	p.expect("#health", "Healthy")
+	p.expect("#nodes tbody", fmt.Sprintf(`%d Leader`, leader))
+	for id := range c.Nodes { // a follower shows the queues of every node
+		p.expect("#queues tbody", fmt.Sprintf(`\d s Mirroring Node %d`, id))
+		p.expect("#lag .u-legend", fmt.Sprint("Node ", id))
+	}
+	p.expect(".tiles", `Pushed [1-9][\d,.K]*/s Consumed [1-9]`)
+	p.expectLine("#rates")
+	if os.Getenv("SCREENSHOTS") != "" {
+		time.Sleep(time.Minute) // fills the charts
+	}
+	p.screenshot("healthy")
+	p.activate("Dark theme")
+	p.waitFor(`getComputedStyle(document.body).backgroundColor == "rgb(15, 17, 23)"`)
+	p.activate("orders")
+	p.expect("#windows tbody", "Window 1")
+	p.screenshot("queue-dark")
+	p.do(chromedp.Reload())
+	p.activate("Light theme") // the choice was kept
+	p.activate("Overview")
+	p.do(chromedp.EmulateViewport(390, 800))
+	p.expect("#nodes", "Leader")
+	p.screenshot("narrow")
+	p.do(chromedp.EmulateViewport(1280, 720))
+
+	c.Nodes[leader].Signal(syscall.SIGSTOP) // harder than a kill: its connections stay open
+	p.expect(".problem", fmt.Sprintf("^A node is down Node %d 2 of 3 voters", leader))
+	p.expect("#nodes tbody", fmt.Sprintf(`%d Unreachable`, leader))
+	p.expect("#queues tbody", fmt.Sprintf(`^(.*? Node [%d%d]){4}$`, self, other))
+	p.screenshot("node-lost")
+	expectStatus(t, c.Nodes[self], 0, "^Working, with 1 warning\n\nWARNING: A node is down")
+
+	c.Nodes[leader].Kill()
+	c.Nodes[other].Kill()
+	expectProblem(p, c.Nodes[self], "The cluster has lost its quorum", "Start the missing nodes")
+	p.screenshot("lost-quorum")
+
+	c.Nodes[self].Kill() // a node that starts without a quorum never becomes ready
+	alone := c.Launch(self)
+	expectStatus(t, alone, 1, "The cluster has lost its quorum")
+}
+
+func TestBackfill(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, nil)
+	for range 100 {
+		push(t, b, "orders", fmt.Sprintf("%q", strings.Repeat(fmt.Sprint(rand.Uint64()), 15_000)))
+	}
+	b.Kill()
+
+	proxy := harness.StartProxy(t, gateway.URL)
+	proxy.SetFault(harness.OnlyUploads(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+		time.Sleep(500 * time.Millisecond)
+		next.ServeHTTP(w, r)
+	}))
+	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_TARGET_MB", "1"))
+	p := openPage(t, b.URL)
+	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB [\d.]+ \w+/s, about .+ left`)
+	p.expect("#queues tbody", `Backfill \d+%`)
+	p.screenshot("backfill")
+	expectStatus(t, b, 0, `orders .* backfill \d+%, \S+ left`)
+
+	proxy.SetFault(nil)
+	p.expect(".backfill", "^$")
+	p.activate("orders")
+	p.activate("Older")
+	p.expect("#windows footer", `^\d+–\d+ of \d\d`)
+	p.activate("Older")
+	p.expect("#windows tbody", `Window 1 `)
+}
+
+func TestBucketDown(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	b := harness.StartBroker(t, t.TempDir(), env)
+	push(t, b, "orders", "1")
+	b.WaitWindows(t, "orders", 1, patience)
+	gateway.Kill()
+	push(t, b, "orders", "2")
+
+	p := openPage(t, b.URL)
+	expectProblem(p, b, "The bucket is unreachable", "can be reached from here")
+	p.screenshot("bucket-down")
+	p.activate("orders")
+	p.expect(".problem", "^The bucket is unreachable")
+	p.expect("#windows", "the bucket did not respond")
+	p.screenshot("bucket-down-queue")
+
+	gateway.SetAccount(t, harness.AccessKey, harness.SecretKey)
+	p.expect("#windows tbody", "^Window 2 ")
+	p.expect("#health", "Healthy")
+	p.expect(".problem", "^Last error: Bucket unreachable")
+	p.screenshot("recovered")
+}
+
+func TestCauses(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	first := harness.StartBroker(t, t.TempDir(), env)
+	push(t, first, "orders", "1")
+	first.WaitWindows(t, "orders", 1, patience)
+	first.Kill()
+
+	p := openPage(t, "about:blank")
+	for _, c := range []struct {
+		name          string
+		settings      []string
+		title, advice string
+	}{
+		{"wrong-secret", []string{"QUEEN_S3_SECRET_KEY", harness.SecretKey + "-wrong"},
+			"The bucket rejects the credentials", "secret key is wrong.*QUEEN_S3_SECRET_KEY"},
+		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo"},
+			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL},
+		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
+			"The bucket is in another region", "QUEEN_S3_REGION"},
+		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},
+			"The disk is full", "Free up space"},
+		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
+	} {
+		b := harness.StartBroker(t, t.TempDir(), env.With(c.settings...))
+		_ = b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: "1"}) // a full disk rejects it
+		p.do(chromedp.Navigate(b.URL))
+		expectProblem(p, b, c.title, c.advice)
+		p.screenshot(c.name)
+		if strings.Contains(p.text("body"), harness.SecretKey) {
+			t.Errorf("%s: the page shows the secret key", c.name)
+		}
+		b.Kill()
+	}
+}
+
+func TestLogin(t *testing.T) {
+	const secret, controlToken = "a-secret-of-at-least-thirty-two-bytes", "a-token-for-the-control-plane"
+	gateway, env := newLake(t, "orders")
+	port := fmt.Sprint(harness.FreePort(t))
+	b := harness.StartBroker(t, t.TempDir(), env.With("JWT_ENABLED", "true", "JWT_SECRET", secret,
+		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_SHARED_HOSTS", "127.0.0.1",
+		"QUEEN_PROXY_CP_TOKEN", controlToken, "QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32)))
+	proxy := "http://127.0.0.1:" + port
+	sign := func(role string) string {
+		token, _ := jwt.NewWithClaims(jwt.SigningMethodHS256, jwt.MapClaims{"role": role}).SignedString([]byte(secret))
+		return token
+	}
+	var acme struct {
+		Key struct {
+			APIKey string `json:"api_key"`
+		}
+	}
+	control := "X-Queen-Cp-Token: " + controlToken
+	call(t, "POST", proxy+"/api/cp/provision", control, `{"tenant_slug":"acme"}`, &acme)
+	call(t, "POST", proxy+"/api/v1/push", "Authorization: Bearer "+acme.Key.APIKey,
+		`{"items":[{"queue":"invoices","payload":"classified"}]}`, nil)
+	call(t, "PUT", proxy+"/api/cp/clusters/acme/s3", control, fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1",
+		"pathStyle":true,"bucket":"acme-lake","accessKey":%q,"secretKey":%q,"queues":"*","start":"earliest",
+		"maxWindowMs":1000}`, gateway.URL, harness.AccessKey, harness.SecretKey), nil)
+	call(t, "POST", b.URL+"/api/v1/push", "Authorization: Bearer "+sign("admin"),
+		`{"items":[{"queue":"orders","payload":1}]}`, nil)
+
+	p := openPage(t, b.URL)
+	signIn := func(token string) {
+		t.Helper()
+		p.waitFor(`document.activeElement.id == "token" && document.activeElement.value == ""`)
+		p.press(token + kb.Enter)
+	}
+	p.expect("main", "^Sign in")
+	p.screenshot("login")
+	signIn("guess")
+	p.expect("[role=alert]", "(?i)token")
+	signIn(sign("write-only"))
+	p.expect("[role=alert]", "Insufficient permissions")
+	p.screenshot("login-denied")
+	signIn(sign("read-only"))
+	p.expect("#queues tbody a", "^orders$")
+	p.expect("#tenants tbody", "^acme Healthy s3://acme-lake/queen 1 ")
+	p.screenshot("operator")
+	p.activate("acme")
+	p.activate("invoices")
+	p.expect("#mirror", "Owner Node 1")
+	p.expect("#windows", "^$") // its records are not for the operator
+	p.activate("Sign out")
+	p.expect("main", "^Sign in")
+	p.waitFor("sessionStorage.length == 0")
+
+	p.do(chromedp.Navigate(proxy))
+	signIn(acme.Key.APIKey)
+	p.expect("#queues tbody a", "^invoices$")
+	p.expect("#sink", "s3://acme-lake/")
+	p.expect("#nodes, #tenants", "^$")
+	p.screenshot("tenant")
+	p.activate("invoices")
+	p.activate("Window 1")
+	p.expect(".payload", `^"classified"$`)
+}
+
+func TestHostileNamesAndPayloads(t *testing.T) {
+	const markup = `<img src=x onerror="window.attacked=1">`
+	names := []string{markup, "..", "a/b?c#d&k=%2F+ '\"`", "\u202egpj.exe", "__proto__", strings.Repeat("W", 200)}
+	payloads := []string{
+		`9007199254740993`, `{"a":1.10,"a":1e999,  "b":-0}`, `"cut \ud83d"`, `null`,
+		`"</pre><script>window.attacked=1</script>"`, fmt.Sprintf("%q", markup),
+		`"` + strings.Repeat("x", 300_000) + `"`, `"after the long one"`,
+	}
+	for _, format := range []string{"jsonl", "parquet"} {
+		t.Run(format, func(t *testing.T) {
+			_, env := newLake(t, "*")
+			dir := t.TempDir()
+			b := harness.StartBroker(t, dir, nil)
+			for _, name := range names {
+				var items []harness.Item
+				for i, payload := range payloads {
+					items = append(items, harness.Item{
+						Queue: name, Partition: markup, TxID: fmt.Sprint(i, markup), Payload: payload,
+					})
+				}
+				if err := b.Push(items...); err != nil {
+					t.Fatal(err)
+				}
+			}
+			b.Kill()
+			b = harness.StartBroker(t, dir, env.With("QUEEN_S3_FORMAT", format))
+			call(t, "GET", b.URL+"/api/v1/pop/queue/__proto__?consumerGroup="+url.QueryEscape(markup), "", "", nil)
+
+			p := openPage(t, b.URL)
+			p.expect("#queues tbody", "(.*Mirroring){6}")
+			p.screenshot("hostile-names")
+			want, _ := json.Marshal(payloads)
+			for _, name := range names {
+				p.activate(strings.ReplaceAll(name, "\u202e", `\u{202e}`))
+				p.expect("#groups", map[bool]string{true: markup, false: "No group"}[name == "__proto__"])
+				p.activate("Window 1")
+				p.waitFor(`JSON.stringify([...document.querySelectorAll(".payload")].map((e) => e.textContent))
+					== JSON.stringify(%s.map((payload) => payload.slice(0, 8192)))`, want)
+				p.expect("#records", "Only the first 8 KiB")
+				p.waitFor(`!window.attacked && !document.querySelector("main img, main script")`)
+				p.screenshot("hostile-payloads")
+				p.activate("Overview")
+			}
+		})
+	}
+}
+
+func TestTenThousandQueues(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	for from := 0; from < 10_000; from += 500 {
+		var items []harness.Item
+		for i := range 500 {
+			items = append(items, harness.Item{Queue: fmt.Sprintf("queue-%05d", from+i), Partition: "p", Payload: "1"})
+		}
+		if err := b.Push(items...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := openPage(t, b.URL+"/#/queues")
+	p.expect("#queues footer", "^1–25 of 10,000")
+	p.activate("Next")
+	p.expect("#queues tbody a", `^queue-00025( \S+){23} queue-00049$`)
+	p.screenshot("many-queues")
+	p.press("/UE-0998")
+	p.expect("#queues tbody a", `^queue-09980( \S+){9}$`)
+	p.activate("queue-09987")
+	p.expect("h1", "queue-09987")
+	p.eval("history.back()")
+	p.waitFor(`document.querySelector("#search")?.value == "UE-0998"`)
+	expectStatus(t, b, 0, "and 9980 more")
+}
