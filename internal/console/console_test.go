@@ -109,7 +109,9 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	if pushed, consumed := s.rates(all); pushed != 40 || consumed != 10 {
 		t.Errorf("rates of all queues: %v and %v", pushed, consumed)
 	}
-	lag := func(key queueKey) *float32 { return s.series(key, 1, func(s sample) float32 { return s.lag }).Values[2] }
+	lag := func(key queueKey) *float32 {
+		return s.series(key, 1, func(s sample) float32 { return s.lag }).Values[2]
+	}
 	if lag(b) != nil || lag(all) == nil || *lag(all) != 7 {
 		t.Errorf("lags: %v and %v", lag(b), lag(all))
 	}

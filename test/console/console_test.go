@@ -435,7 +435,9 @@ func TestTenThousandQueues(t *testing.T) {
 	p.activate("Next")
 	p.expect("#queues tbody a", `^queue-00025( \S+){23} queue-00049$`)
 	p.screenshot("many-queues")
-	p.press("/UE-0998")
+	p.press("/")
+	p.eval("document.activeElement.select()") // chromedp types the slash although its keydown was cancelled
+	p.press("UE-0998")
 	p.expect("#queues tbody a", `^queue-09980( \S+){9}$`)
 	p.activate("queue-09987")
 	p.expect("h1", "queue-09987")

@@ -20,7 +20,7 @@ export const bytes = orDash((n) => {
 });
 
 export const duration = orDash((seconds) => {
-  if (seconds < 10) return `${Number(seconds.toFixed(1))} s`;
+  if (seconds < 10) return `${Number(seconds.toFixed(seconds < 1 ? 2 : 1))} s`;
   const s = Math.round(seconds);
   const two = (whole, unit, rest, restUnit) => `${Math.floor(whole)} ${unit}${rest ? ` ${rest} ${restUnit}` : ""}`;
   if (s < 60) return `${s} s`;
