@@ -29,6 +29,7 @@ tags:
   - {name: Messages, description: Look up messages and dead letters.}
   - {name: Timers, description: Messages that are pushed later.}
   - {name: Documents, description: 'A replicated, versioned key-value store, and locks.'}
+  - {name: Console, description: What the web console and `queen status` show.}
   - {name: Node, description: 'Health, status, metrics, backup and recovery.'}
   - {name: Membership, description: The nodes of a cluster. A node without QUEEN_RAFT_PEERS returns 404.}
   - {name: Control plane, description: 'Tenants, their clusters, API keys and sinks.'}
@@ -794,11 +795,7 @@ paths:
       description: After an error, some may have been deleted.
       security: [{token: [admin]}]
       parameters:
-        - name: queue
-          in: query
-          required: true
-          schema: {$ref: '#/components/schemas/Name'}
-          example: orders
+        - {$ref: '#/components/parameters/requiredQueue'}
         - {$ref: '#/components/parameters/groupFilter'}
         - {$ref: '#/components/parameters/partitionFilter'}
         - {$ref: '#/components/parameters/from'}
@@ -1080,6 +1077,184 @@ paths:
         '400': {$ref: '#/components/responses/KVBadRequest'}
         default: {$ref: '#/components/responses/KVError'}
 
+  /api/v1/console/overview:
+    get:
+      operationId: getConsoleOverview
+      tags: [Console]
+      summary: Get the problems, nodes and sinks of the whole cluster
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+      responses:
+        '200':
+          description: The overview.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.Overview'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/queues:
+    get:
+      operationId: listConsoleQueues
+      tags: [Console]
+      summary: Search queues
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - name: search
+          in: query
+          description: A part of the name, in any case.
+          schema: {type: string}
+        - name: sort
+          in: query
+          description: By default, queues with problems come first.
+          schema: {type: string, enum: [name, lag, rate]}
+        - name: offset
+          in: query
+          schema: {type: integer, minimum: 0, default: 0}
+        - name: limit
+          in: query
+          description: 200 at most.
+          schema: {type: integer, minimum: 1, default: 25}
+      responses:
+        '200':
+          description: A page.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.QueuePage'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/queue:
+    get:
+      operationId: getConsoleQueue
+      tags: [Console]
+      summary: Get a queue with its groups, its sink and SQL to query it
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/requiredQueue'}
+      responses:
+        '200':
+          description: The queue.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.QueueDetail'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/history:
+    get:
+      operationId: getConsoleHistory
+      tags: [Console]
+      summary: Get recent rates and lag
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/queueFilter'}
+      responses:
+        '200':
+          description: The time series.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.History'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/windows:
+    get:
+      operationId: listConsoleWindows
+      tags: [Console]
+      summary: List recent windows of a queue
+      description: Reads the bucket. Only for the tenant of the caller.
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/requiredQueue'}
+        - name: k
+          in: query
+          description: The newest window to list. By default, the last one.
+          schema: {type: integer, minimum: 0}
+      responses:
+        '200':
+          description: Up to ten windows.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.WindowList'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '502': {$ref: '#/components/responses/BucketError'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/window:
+    get:
+      operationId: getConsoleWindow
+      tags: [Console]
+      summary: Get the manifest and the first records of a window
+      description: Reads the bucket. Only for the tenant of the caller.
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/requiredQueue'}
+        - name: k
+          in: query
+          description: The number of the window. By default, the last one.
+          schema: {type: integer, minimum: 0}
+      responses:
+        '200':
+          description: The window.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.WindowDetail'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        '502': {$ref: '#/components/responses/BucketError'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /:
+    get:
+      operationId: getConsolePage
+      tags: [Console]
+      summary: Get the page of the console
+      security: []
+      responses:
+        '200':
+          description: The page.
+          content:
+            text/html: {schema: {type: string}}
+        '304':
+          description: The file still has the ETag in If-None-Match.
+        default: {$ref: '#/components/responses/Error'}
+
+  /console/{file}:
+    parameters:
+      - name: file
+        in: path
+        required: true
+        schema: {type: string}
+        example: app.js
+    get:
+      operationId: getConsoleFile
+      tags: [Console]
+      summary: Get a static file of the console
+      security: []
+      responses:
+        '200':
+          description: The file.
+          content:
+            text/html: {schema: {type: string}}
+            text/css: {schema: {type: string}}
+            text/javascript: {schema: {type: string}}
+            text/plain: {schema: {type: string}}
+            image/svg+xml: {schema: {type: string}}
+        '304':
+          description: The file still has the ETag in If-None-Match.
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
   /health:
     get:
       operationId: getHealth
@@ -1153,20 +1328,6 @@ paths:
       responses:
         '200':
           description: The text exposition format.
-          content:
-            text/plain:
-              schema: {type: string}
-        default: {$ref: '#/components/responses/Error'}
-
-  /:
-    get:
-      operationId: getRoot
-      tags: [Node]
-      summary: Get the name and version
-      security: []
-      responses:
-        '200':
-          description: One line.
           content:
             text/plain:
               schema: {type: string}
@@ -1928,6 +2089,18 @@ components:
       in: query
       description: Only at or after this time.
       schema: {$ref: '#/components/schemas/Time'}
+    tenant:
+      name: tenant
+      in: query
+      description: By default, that of the caller. Only an operator may choose another.
+      schema: {type: string, format: uuid}
+      example: 00000000-0000-0000-0000-000000000001
+    requiredQueue:
+      name: queue
+      in: query
+      required: true
+      schema: {$ref: '#/components/schemas/Name'}
+      example: orders
     queueFilter:
       name: queue
       in: query
@@ -1989,7 +2162,7 @@ components:
         application/json:
           schema: {$ref: '#/components/schemas/api.KVErrorResponse'}
     NotFound:
-      description: There is no such queue, partition, group or message.
+      description: What the request names does not exist.
       content:
         application/json:
           schema: {$ref: '#/components/schemas/api.ErrorResponse'}
@@ -2013,6 +2186,11 @@ components:
       content:
         application/json:
           schema: {$ref: '#/components/schemas/api.KVErrorResponse'}
+    BucketError:
+      description: The bucket cannot be read.
+      content:
+        application/json:
+          schema: {$ref: '#/components/schemas/api.ErrorResponse'}
     MembershipRejected:
       description: The change is invalid (400) or not possible now (409).
       content:
@@ -2745,6 +2923,7 @@ components:
         - storage_full
         - encryption_required
         - backup_running
+        - bucket_error
         - internal
     api.ConfigureResponse:
       description: ConfigureResponse is the body of POST /api/v1/configure.
@@ -3393,6 +3572,314 @@ components:
         status: {description: 'scheduled, rescheduled, cancelled or absent', type: string}
         timerKey: {type: string}
         txn: {description: the transaction ID of its message, type: [string, "null"]}
+    console.Backfill:
+      description: Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
+      type: object
+      required: [totalBytes, remainingBytes, bytesPerSecond, etaSeconds]
+      properties:
+        bytesPerSecond:
+          description: BytesPerSecond is how fast the backlog has shrunk since it was largest.
+          type: number
+        etaSeconds: {description: null while it does not shrink, type: [number, "null"]}
+        remainingBytes: {type: integer, format: int64}
+        totalBytes:
+          description: the largest backlog since it fell behind
+          type: integer
+          format: int64
+    console.Cause:
+      description: Cause identifies a kind of Problem. Scripts may branch on it.
+      type: string
+      enum:
+        - lost_quorum
+        - no_leader
+        - node_down
+        - node_failed
+        - disk_full
+        - wrong_credentials
+        - access_denied
+        - missing_bucket
+        - wrong_region
+        - bucket_unreachable
+        - bucket_error
+        - lake_ahead
+        - sink_settings
+        - sink_crashed
+        - sink_stalled
+        - queue_error
+        - unclaimed
+        - lag
+        - records_lost
+        - missing_queue
+    console.Group:
+      description: Group is a consumer group of a queue.
+      type: object
+      required: [name, lag, lagSeconds, leased]
+      properties:
+        lag: {description: messages that it has not completed, type: integer, format: int64}
+        lagSeconds: {description: age of the oldest of them, type: number}
+        leased: {type: integer, format: int64}
+        name: {type: string}
+    console.History:
+      description: 'History is the body of GET history: about ten minutes of one queue, or of all of a tenant.'
+      type: object
+      required: [pushed, consumed, lag]
+      properties:
+        consumed: {$ref: '#/components/schemas/console.Series'}
+        lag:
+          description: in seconds; one for each node that has been an owner
+          type: array
+          items: {$ref: '#/components/schemas/console.Series'}
+        pushed: {$ref: '#/components/schemas/console.Series'}
+    console.LastError:
+      description: LastError is the most recent error of a queue.
+      type: object
+      required: [at, problem]
+      properties: {at: {type: string}, problem: {$ref: '#/components/schemas/console.Problem'}}
+    console.Mirror:
+      description: Mirror is the state of a queue in its sink.
+      type: object
+      required:
+        - state
+        - owner
+        - ownerNode
+        - lagSeconds
+        - k
+        - recordsLost
+        - backfill
+        - problem
+        - lastError
+      properties:
+        backfill: {anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]}
+        completeThrough: {type: string}
+        k:
+          description: the last committed window, if the owner responded
+          type: integer
+          minimum: 0
+        lagSeconds:
+          description: LagSeconds is how far CompleteThrough is behind the broker.
+          type: [number, "null"]
+        lastError:
+          description: stays after the queue has recovered
+          anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
+        owner: {description: 'the instance that holds the lease, if any', type: string}
+        ownerNode: {description: 'its node, or 0 if it did not respond', type: integer}
+        problem:
+          description: what is wrong now
+          anyOf: [{$ref: '#/components/schemas/console.Problem'}, {type: "null"}]
+        recordsLost: {description: since the owner started, type: integer, format: int64}
+        state: {$ref: '#/components/schemas/status.State'}
+    console.Node:
+      description: Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
+      type: object
+      required: [id, self, voter, role, version, uptimeSeconds, applied, diskFull, ownedQueues]
+      properties:
+        address: {description: of its raft port; only for administrators, type: string}
+        applied: {description: index in the raft log, type: integer, minimum: 0}
+        diskFull: {type: boolean}
+        error: {type: string}
+        failure: {description: its fatal error, type: string}
+        id: {type: integer}
+        ownedQueues: {description: 'that it mirrors, of all tenants', type: integer}
+        role:
+          description: Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an older version.
+          type: string
+        self: {description: it is the node that responded, type: boolean}
+        uptimeSeconds: {type: number}
+        version: {type: string}
+        voter: {type: boolean}
+    console.Overview:
+      description: Overview is the body of GET overview.
+      type: object
+      required: [version, tenant, operator, problems, nodes, sinks, totals]
+      properties:
+        nodes:
+          description: by ID; empty unless the caller is an operator
+          type: array
+          items: {$ref: '#/components/schemas/console.Node'}
+        operator: {type: boolean}
+        problems:
+          description: Problems has errors before warnings. It is empty if the cluster is healthy.
+          type: array
+          items: {$ref: '#/components/schemas/console.Problem'}
+        sinks:
+          description: by tenant
+          type: array
+          items: {$ref: '#/components/schemas/console.Sink'}
+        tenant: {type: string}
+        totals: {$ref: '#/components/schemas/console.Totals'}
+        version: {description: of the node that responded, type: string}
+    console.Problem:
+      description: Problem is something that an operator should know or fix.
+      type: object
+      required: [cause, severity, label, title, detail, advice, docs]
+      properties:
+        advice: {description: what to do, type: string}
+        cause: {$ref: '#/components/schemas/console.Cause'}
+        detail: {description: 'what was observed, such as an error message', type: string}
+        docs: {description: a page of the documentation, type: string}
+        label: {description: 'two words, for a table', type: string}
+        nodes: {description: that have it, type: array, items: {type: integer}}
+        queueCount: {type: integer}
+        queues: {description: the first few that have it, type: array, items: {type: string}}
+        severity: {$ref: '#/components/schemas/console.Severity'}
+        tenant: {description: of the sink; empty for a problem of the cluster, type: string}
+        title: {type: string}
+    console.Queue:
+      description: Queue is one queue.
+      type: object
+      required:
+        - name
+        - partitions
+        - messages
+        - bytes
+        - pushRate
+        - consumeRate
+        - deadLetters
+        - groupCount
+        - slowest
+        - mirror
+      properties:
+        bytes: {description: of its log, type: integer, format: int64}
+        consumeRate: {description: of all groups together, type: number}
+        deadLetters: {type: integer, format: int64}
+        groupCount: {type: integer}
+        messages: {description: 'that the broker has: its depth', type: integer, format: int64}
+        mirror:
+          description: null if no sink mirrors it
+          anyOf: [{$ref: '#/components/schemas/console.Mirror'}, {type: "null"}]
+        name: {type: string}
+        partitions: {type: integer}
+        pushRate: {type: number}
+        slowest:
+          description: the group that is furthest behind; null without groups
+          anyOf: [{$ref: '#/components/schemas/console.Group'}, {type: "null"}]
+    console.QueueDetail:
+      description: QueueDetail is the body of GET queue.
+      type: object
+      required: [queue, groups, sql]
+      properties:
+        groups:
+          description: the first 50 by name
+          type: array
+          items: {$ref: '#/components/schemas/console.Group'}
+        queue: {$ref: '#/components/schemas/console.Queue'}
+        sql:
+          description: empty if no sink mirrors it
+          type: array
+          items: {$ref: '#/components/schemas/console.SQL'}
+    console.QueuePage:
+      description: QueuePage is the body of GET queues.
+      type: object
+      required: [total, offset, queues]
+      properties:
+        offset: {type: integer}
+        queues: {type: array, items: {$ref: '#/components/schemas/console.Queue'}}
+        total: {description: queues that match the search, type: integer}
+    console.SQL:
+      description: SQL is a script that queries the lake of a queue.
+      type: object
+      required: [engine, text]
+      properties: {engine: {type: string}, text: {type: string}}
+    console.Series:
+      description: Series is a time series that one node has sampled.
+      type: object
+      required: [node, times, values]
+      properties:
+        node: {type: integer}
+        times:
+          description: seconds since the epoch, ascending
+          type: array
+          items: {type: number}
+        values:
+          description: null where there is none
+          type: array
+          items: {type: [number, "null"]}
+    console.Severity:
+      description: Severity says how urgent a Problem is.
+      type: string
+      enum: [error, warning]
+    console.Sink:
+      description: Sink is the sink of one tenant, over all nodes.
+      type: object
+      required:
+        - tenant
+        - name
+        - endpoint
+        - bucket
+        - prefix
+        - format
+        - compression
+        - layout
+        - queues
+        - lagSeconds
+        - backfill
+      properties:
+        backfill:
+          description: of all queues that are behind
+          anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]
+        bucket: {type: string}
+        cluster: {description: the tenant's name in the control plane, type: string}
+        compression: {type: string}
+        endpoint: {type: string}
+        format: {type: string}
+        lagSeconds: {description: of the queue that is furthest behind, type: [number, "null"]}
+        layout: {type: string}
+        name: {type: string}
+        prefix: {type: string}
+        queues: {type: integer}
+        severity: {$ref: '#/components/schemas/console.Severity', description: of its worst problem}
+        tenant: {type: string}
+    console.Totals:
+      description: Totals sums up the queues of one tenant.
+      type: object
+      required: [queues, pushRate, consumeRate, deadLetters]
+      properties:
+        consumeRate: {type: number}
+        deadLetters: {type: integer, format: int64}
+        pushRate: {type: number}
+        queues: {type: integer}
+    console.Window:
+      description: Window sums up a manifest. If that cannot be read, only K and Error are set.
+      type: object
+      required: [k, start, end, records, bytes, objects, partitions, lost]
+      properties:
+        bytes: {description: 'stored, after compression', type: integer, format: int64}
+        end: {type: string}
+        error: {type: string}
+        k: {type: integer, minimum: 0}
+        lost: {description: records that retention removed first, type: integer, format: int64}
+        objects: {type: integer}
+        partitions: {type: integer}
+        records: {type: integer, format: int64}
+        start: {type: string}
+    console.WindowDetail:
+      description: WindowDetail is the body of GET window.
+      type: object
+      required: [window, last, manifestUrl, manifest, manifestTruncated, records]
+      properties:
+        last: {type: integer, minimum: 0}
+        manifest: {description: 'its text, indented', type: string}
+        manifestTruncated: {type: boolean}
+        manifestUrl: {type: string}
+        records:
+          description: the first ones, from the bucket
+          type: array
+          items: {$ref: '#/components/schemas/lake.PreviewRecord'}
+        recordsError: {description: why there are not more, type: string}
+        window: {$ref: '#/components/schemas/console.Window'}
+    console.WindowList:
+      description: WindowList is the body of GET windows.
+      type: object
+      required: [last, windows]
+      properties:
+        last:
+          description: the last committed window; 0 if there is none
+          type: integer
+          minimum: 0
+        windows:
+          description: newest first
+          type: array
+          items: {$ref: '#/components/schemas/console.Window'}
     controlplane.ClusterInfo:
       description: ClusterInfo is a cluster as it is returned.
       type: object
@@ -3591,6 +4078,19 @@ components:
           format: int64
         partitions: {type: integer}
         queues: {type: integer}
+    lake.PreviewRecord:
+      description: PreviewRecord is a record with the beginning of its payload.
+      type: object
+      required: [partition, offset, transactionId, ts, payload, truncated]
+      properties:
+        offset: {type: integer, format: int64}
+        partition: {type: string}
+        payload:
+          description: the stored text, so that no client parses and rounds it
+          type: string
+        transactionId: {type: string}
+        truncated: {description: Payload has only the first 8 KiB, type: boolean}
+        ts: {type: string}
     raftnode.Member:
       description: Member is one node of a Membership. Values that only the leader knows are null on other nodes.
       type: object

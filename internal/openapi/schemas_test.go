@@ -33,7 +33,9 @@ const marker = "    # `make generate` derives the rest from the Go types (intern
 // packageDirs has the packages whose types the description may refer to.
 var packageDirs = map[string]string{
 	"api":          "broker/api",
+	"console":      "internal/console",
 	"controlplane": "internal/controlplane",
+	"lake":         "internal/lake",
 	"raftnode":     "broker/raftnode",
 	"sinkapi":      "internal/sinkapi",
 	"status":       "internal/sink/status",
@@ -47,6 +49,7 @@ var overrides = map[string]schema{
 	"int":             {Type: "integer"},
 	"int64":           {Type: "integer", Format: "int64"},
 	"uint64":          {Type: "integer", Minimum: new(int64(0))},
+	"float32":         {Type: "number"},
 	"float64":         {Type: "number"},
 	"[]byte":          {Type: "string", Format: "byte"},
 	"any":             {},

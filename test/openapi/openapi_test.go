@@ -108,10 +108,10 @@ func startFuzzer(t *testing.T) *fuzzer {
 	port := fmt.Sprint(harness.FreePort(t))
 	b := c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
 	b.WaitHealthy(t)
-	if err := b.Push(harness.Item{Queue: "orders", Partition: "cust-1", Payload: `{"order":0}`}); err != nil {
+	if err := b.Push(harness.Item{Queue: "mirrored", Partition: "p", Payload: `{"order":0}`}); err != nil {
 		t.Fatal(err)
 	}
-	b.WaitWindows(t, "orders", 1, time.Minute)
+	b.WaitWindows(t, "mirrored", 1, time.Minute)
 	c.Stop(1) // the harness sends no token, so authentication is turned on only now
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "JWT_ENABLED", "true", "JWT_SECRET", secret,
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_CP_TOKEN", secret)
