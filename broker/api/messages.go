@@ -160,9 +160,14 @@ func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot
 	return p, err
 }
 
-// findLetters returns the dead letters of a message, newest first. There is at most one per group,
-// unless a group was moved back.
-func (s *server) findLetters(r *http.Request, p *partitionSnapshot, txID string) (found []consume.Letter, err error) {
+// findLetters returns the partition of a message and its dead letters, newest first. There is at
+// most one per group, unless a group was moved back.
+func (s *server) findLetters(
+	r *http.Request, partitionID, txID string,
+) (p *partitionSnapshot, found []consume.Letter, err error) {
+	if p, err = s.findPartition(r, partitionID); err != nil {
+		return nil, nil, err
+	}
 	filter := letterFilter{partition: p.Partition.Name, before: math.MaxInt64}
 	err = s.scanLetters(r.Context(), p.Queue.ID, filter, func(page []consume.Letter) error {
 		hash := consume.HashTxID([]byte(txID))
@@ -172,17 +177,13 @@ func (s *server) findLetters(r *http.Request, p *partitionSnapshot, txID string)
 		}
 		return nil
 	})
-	return found, err
+	return p, found, err
 }
 
 // handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. It finds a message
 // while its ID is in the deduplication index, or while it has a dead letter.
 func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params []string) error {
-	p, err := s.findPartition(r, params[0])
-	if err != nil {
-		return err
-	}
-	letters, err := s.findLetters(r, p, params[1])
+	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
 	}
@@ -236,14 +237,12 @@ func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionS
 // handleDeleteMessage serves DELETE /api/v1/messages/:partitionId/:transactionId. It deletes only
 // the dead letters of the message: the log is never edited.
 func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, params []string) error {
-	p, err := s.findPartition(r, params[0])
+	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
 	}
-	letters, err := s.findLetters(r, p, params[1])
-	if err != nil || len(letters) == 0 {
-		return cmp.Or[error](err,
-			newError(codeNotFound, "the message has no dead letter, and only those can be deleted"))
+	if len(letters) == 0 {
+		return newError(codeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
 	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name)}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
@@ -255,11 +254,7 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, par
 // handleRetryMessage serves POST /api/v1/messages/:partitionId/:transactionId/retry. It replays the
 // newest dead letter of the message.
 func (s *server) handleRetryMessage(w http.ResponseWriter, r *http.Request, params []string) error {
-	p, err := s.findPartition(r, params[0])
-	if err != nil {
-		return err
-	}
-	letters, err := s.findLetters(r, p, params[1])
+	_, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
 		return err
 	}

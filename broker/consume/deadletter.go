@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"queen/broker/command/wire"
+	"queen/broker/kv"
 	"queen/internal/record"
 )
 
@@ -33,15 +34,6 @@ type Letter struct {
 func HashTxID(txID []byte) uint64 {
 	sum := sha256.Sum256(txID)
 	return binary.BigEndian.Uint64(sum[:])
-}
-
-// Store reads stored entries.
-type Store interface {
-	// Get returns a copy of a value, or nil if there is none.
-	Get(key []byte) ([]byte, error)
-	// Scan calls fn for each entry with lower <= key < upper, in byte order, until it returns
-	// false.
-	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
 // key returns the key of a dead letter in one of its two tables. The newest sorts first.
@@ -83,7 +75,7 @@ func (q *Queue) addDeadLetters(tx Tx, n int64) error {
 }
 
 // FindLetter returns a dead letter by ID.
-func FindLetter(store Store, id LetterID) (l Letter, ok bool, err error) {
+func FindLetter(store kv.Reader, id LetterID) (l Letter, ok bool, err error) {
 	value, err := store.Get(id.key(tableDeadLetter))
 	if value == nil {
 		return l, false, err
@@ -93,7 +85,7 @@ func FindLetter(store Store, id LetterID) (l Letter, ok bool, err error) {
 }
 
 // FindRecord returns the record of a dead letter.
-func FindRecord(store Store, id LetterID) (rec Record, ok bool, err error) {
+func FindRecord(store kv.Reader, id LetterID) (rec Record, ok bool, err error) {
 	value, err := store.Get(id.key(tableDeadRecord))
 	if value == nil {
 		return rec, false, err
@@ -108,7 +100,7 @@ func FindRecord(store Store, id LetterID) (rec Record, ok bool, err error) {
 
 // ListLetters returns up to limit dead letters of from.Queue, newest first, beginning at
 // from.Sequence or the next lower one.
-func ListLetters(store Store, from LetterID, limit int) (letters []Letter, err error) {
+func ListLetters(store kv.Reader, from LetterID, limit int) (letters []Letter, err error) {
 	var decodeErr error
 	err = store.Scan(from.key(tableDeadLetter), queueKey(tableDeadLetter, from.Queue+1), func(key, value []byte) bool {
 		var l Letter

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"queen/broker/command/wire"
+	"queen/broker/kv"
 	"queen/internal/record"
 )
 
@@ -78,7 +79,7 @@ func decodeCursor(value []byte) (s cursorState, err error) {
 
 // Load reads the groups, cursors and dead letter counts of all queues. find returns a queue by ID,
 // or nil. The partitions of the queues must be up to date.
-func Load(store Store, find func(record.QueueID) *Queue) error {
+func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 	groups := make(map[record.Micros]*Group) // by Created
 	loadGroup := func(q *Queue, name, value []byte) error {
 		r := newReader(value)
@@ -124,7 +125,7 @@ func Load(store Store, find func(record.QueueID) *Queue) error {
 
 // loadTable calls load for each entry of a table, with its queue and the rest of its key.
 func loadTable(
-	store Store, table byte, find func(record.QueueID) *Queue, load func(q *Queue, key, value []byte) error,
+	store kv.Reader, table byte, find func(record.QueueID) *Queue, load func(q *Queue, key, value []byte) error,
 ) error {
 	var loadErr error
 	err := store.Scan([]byte{table}, []byte{table + 1}, func(key, value []byte) bool {

@@ -15,16 +15,21 @@ import (
 // also counts expired documents and omitted values, because scanning them blocks the state machine.
 const MaxRead = 4 << 20
 
-// Tx is the part of the state that Apply needs: ordered entries, in which reads see earlier writes,
-// and the version counter.
-type Tx interface {
+// Reader reads the ordered entries of the state.
+type Reader interface {
 	// Get returns an entry, or nil if there is none. The caller may keep it but must not change it.
 	Get(key []byte) ([]byte, error)
-	Set(key, value []byte) error
-	Delete(key []byte) error
 	// Scan calls fn for each entry with lower <= key < upper, in byte order, until fn returns
 	// false. fn must copy what it keeps, and must not change entries.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
+}
+
+// Tx is the part of the state that Apply needs: ordered entries, in which reads see earlier writes,
+// and the version counter.
+type Tx interface {
+	Reader
+	Set(key, value []byte) error
+	Delete(key []byte) error
 	// NextVersion returns the version for the next write. Versions are never reused.
 	NextVersion() uint64
 	SetNextVersion(version uint64)
@@ -272,7 +277,7 @@ func (b *batch) evalMultiKey(i int, op *Op) error {
 }
 
 // getPrefix runs a getPrefix.
-func (b *batch) getPrefix(tx scanner, op *Op, r *Result) error {
+func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 	lower := documentKey(b.tenant, op.NS, op.Key)
 	upper := prefixEnd(lower)
 	if op.After != nil {

@@ -12,18 +12,8 @@ import (
 // (docs/reference/formats.md 5.2).
 const MaxSweep = 512
 
-// getter is the part of a Tx that reads single entries.
-type getter interface {
-	Get(key []byte) ([]byte, error)
-}
-
-// scanner is the part of a Tx that reads entries in order.
-type scanner interface {
-	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
-}
-
 // loadDocument returns the stored document with this document key, live or expired, or nil.
-func loadDocument(tx getter, key []byte) (*document, error) {
+func loadDocument(tx Reader, key []byte) (*document, error) {
 	value, err := tx.Get(key)
 	if err != nil || value == nil {
 		return nil, err
@@ -94,7 +84,7 @@ func Sweep(tx Tx, ttlNow record.Micros) error {
 }
 
 // NextExpiry returns the earliest stored expiry on the TTL clock, or Never if there is none.
-func NextExpiry(tx scanner) (record.Micros, error) {
+func NextExpiry(tx Reader) (record.Micros, error) {
 	next := Never
 	err := tx.Scan([]byte{tableExpiry}, []byte{tableExpiry + 1}, func(key, _ []byte) bool {
 		next = record.Micros(binary.BigEndian.Uint64(key[1:]))
@@ -104,7 +94,7 @@ func NextExpiry(tx scanner) (record.Micros, error) {
 }
 
 // Find returns a live document at these times of the log clock and the TTL clock.
-func Find(tx getter, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
+func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
 	d, err := loadDocument(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.isLive(ttlNow) {
 		return Entry{}, false, err
@@ -113,7 +103,7 @@ func Find(tx getter, tenant [16]byte, now, ttlNow record.Micros, ns, key string)
 }
 
 // NextKey returns the first key of a namespace at or above from. The document may have expired.
-func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
+func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
 	err = tx.Scan(documentKey(tenant, ns, from), prefixEnd(base), func(key, _ []byte) bool {
 		next = string(key[len(base):])
@@ -126,14 +116,14 @@ func NextKey(tx scanner, tenant [16]byte, ns, from string) (next string, ok bool
 // List returns up to limit live documents whose keys have this prefix, in byte order of the keys.
 // more reports whether the result was truncated.
 func List(
-	tx scanner, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
+	tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, prefix string, limit int,
 ) (entries []Entry, more bool, err error) {
 	r, err := Page(tx, tenant, now, ttlNow, Op{NS: ns, Key: prefix, Limit: limit})
 	return r.Entries, r.Truncated, err
 }
 
 // Page runs a getPrefix outside of a batch.
-func Page(tx scanner, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result, error) {
+func Page(tx Reader, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result, error) {
 	r := Result{Kind: GetPrefix}
 	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead}
 	err := b.getPrefix(tx, &op, &r)
@@ -145,7 +135,7 @@ type Name struct{ NS, Key string }
 
 // Names returns the names of up to limit documents of a tenant, from all namespaces. They include
 // expired documents that were not swept yet.
-func Names(tx scanner, tenant [16]byte, limit int) (names []Name, err error) {
+func Names(tx Reader, tenant [16]byte, limit int) (names []Name, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
 	err = tx.Scan(prefix, prefixEnd(prefix), func(key, _ []byte) bool {
 		nsLen := key[len(prefix)]
@@ -162,7 +152,7 @@ type Usage struct{ Documents, Bytes int64 }
 // AddPage counts up to MaxLimit documents of a tenant, or about MaxRead bytes. They include expired
 // documents that were not swept yet. cursor is nil for the first page, and next is nil after the
 // last.
-func (u *Usage) AddPage(tx scanner, tenant [16]byte, cursor []byte) (next []byte, err error) {
+func (u *Usage) AddPage(tx Reader, tenant [16]byte, cursor []byte) (next []byte, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
 	if cursor == nil {
 		cursor = prefix

@@ -5,6 +5,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/broker/dedup"
+	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/internal/record"
 )
@@ -14,7 +15,7 @@ import (
 func (r *Reader) Consumers(id record.QueueID) *consume.Queue { return r.s.queues[id].consumers }
 
 // Entries reads stored entries, for the functions of packages consume and timer.
-func (r *Reader) Entries() consume.Store { return dbReader{s: r.s} }
+func (r *Reader) Entries() kv.Reader { return dbReader{s: r.s} }
 
 // Location is a partition with its queue.
 type Location struct {

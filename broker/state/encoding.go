@@ -9,6 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/command/wire"
+	"queen/broker/consume"
 	"queen/broker/encryption"
 	"queen/broker/retention"
 	"queen/broker/segment"
@@ -168,14 +169,7 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 }
 
 // Partition is one incarnation of a partition: a deleted and recreated one has a new ID.
-type Partition struct {
-	ID      record.PartitionID
-	Name    string
-	Created record.Micros
-	Next    int64         // offset of the next record: the high watermark
-	Start   int64         // lowest offset that still exists
-	Last    record.Micros // timestamp of the last append; 0 means never written
-}
+type Partition consume.Partition
 
 func (p *Partition) append(dst []byte) []byte {
 	dst = append(dst, formatVersion)

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"queen/broker/command/wire"
+	"queen/broker/kv"
 	"queen/internal/record"
 )
 
@@ -76,9 +77,7 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 }
 
 // scanLost calls fn for each lost range in a key range.
-func scanLost(tx interface {
-	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
-}, prefix, lower, upper []byte, fn func(l lostRange) error) error {
+func scanLost(tx kv.Reader, prefix, lower, upper []byte, fn func(l lostRange) error) error {
 	var visitErr error
 	err := tx.Scan(lower, upper, func(key, value []byte) bool {
 		var l lostRange

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/encryption"
+	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/timer"
 	"queen/internal/record"
@@ -104,7 +105,7 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 }
 
 // findNextTimer updates when the earliest timer of a queue is due. from is a lower bound for that.
-func (s *State) findNextTimer(store timer.Store, q *queue, from record.Micros) (err error) {
+func (s *State) findNextTimer(store kv.Reader, q *queue, from record.Micros) (err error) {
 	if _, q.nextTimer, err = timer.Next(store, q.config.ID, from); q.nextTimer == 0 {
 		delete(s.timerQueues, q)
 		return err

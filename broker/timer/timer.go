@@ -33,12 +33,6 @@ type Timer struct {
 	Block     []byte // a record block with one record, as it will be stored
 }
 
-// Store reads stored entries, as kv.Tx does.
-type Store interface {
-	Get(key []byte) ([]byte, error)
-	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
-}
-
 func prefix(table byte, q record.QueueID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{table}, uint64(q))
 }
@@ -62,7 +56,7 @@ func decode(key string, value []byte) (*Timer, error) {
 }
 
 // Find returns a timer, or nil.
-func Find(store Store, q record.QueueID, key string) (*Timer, error) {
+func Find(store kv.Reader, q record.QueueID, key string) (*Timer, error) {
 	value, err := store.Get(timerKey(q, key))
 	if value == nil {
 		return nil, err
@@ -72,7 +66,7 @@ func Find(store Store, q record.QueueID, key string) (*Timer, error) {
 
 // List calls fn for the timers whose keys are above after, in byte order, until it returns false.
 // The Block of a timer is only valid during the call.
-func List(store Store, q record.QueueID, after string, fn func(*Timer) bool) error {
+func List(store kv.Reader, q record.QueueID, after string, fn func(*Timer) bool) error {
 	var decodeErr error
 	err := store.Scan(timerKey(q, after+"\x00"), prefix(tableTimer, q+1), func(key, value []byte) bool {
 		var t *Timer
@@ -102,7 +96,7 @@ func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
 
 // Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
 // from is a lower bound for it, which lets the search skip the entries of deleted timers.
-func Next(store Store, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
+func Next(store kv.Reader, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
 	err = store.Scan(dueKey(q, from, ""), prefix(tableDue, q+1), func(entry, _ []byte) bool {
 		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
 		key = string(entry[prefixLen+8:])
