@@ -49,6 +49,9 @@ type Position struct {
 	K    uint64          // last committed window, or 0
 	At   record.Micros   // end of that window, or the queue's start
 	Redo *sinkapi.Intent // the intent of window K+1 when it is open already
+	// Resumed means that a resume, not a window, moved the pointer to K, and no window has been
+	// opened since. Only Recover sets it.
+	Resumed bool
 }
 
 // pendingCommit is a commit with an unknown outcome. The next Recover resolves it.
@@ -202,6 +205,7 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	}
 	p := Position{K: l.k, At: l.nextStart()}
 	if r.targets[intentEntry].Version == 0 {
+		p.Resumed = p.K > 0 // a commit leaves its intent in place
 		return p, nil
 	}
 	in, err := sinkapi.ParseIntent(r.targets[intentEntry].Value)

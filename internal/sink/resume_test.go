@@ -273,3 +273,25 @@ func TestRenamedSinkIsNamedAsACause(t *testing.T) {
 		}
 	})
 }
+
+func TestLossBeforeAResumeIsCountedOnce(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		restore := w.backupEntries()
+		w.crashAt("after_commit")
+		restore()
+		w.broker.queue("orders").appends = nil // the backup has no records of window 2
+		l := w.start(nil)
+		defer l.stop()
+		w.waitFor(time.Minute, "failed", hasState(l, "orders", "failed"))
+		w.broker.push("orders", "p", 3)
+		w.broker.trim("orders")
+		before := l.queue("orders").RecordsLost
+		l.resume(false)
+		w.broker.push("orders", "p", 1)
+		w.waitFor(5*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })
+		if after := l.queue("orders").RecordsLost; before != 3 || after != 3 {
+			w.t.Errorf("%d records are lost before the resume and %d after it, want 3", before, after)
+		}
+	})
+}

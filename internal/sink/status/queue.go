@@ -148,6 +148,9 @@ func (q *Queue) Restored(position commit.Position) {
 			q.lastError = nil // it is about the lease, which the resume has deleted
 		}
 		q.blocked = false
+		if position.Resumed && q.stats != nil {
+			q.stats.unreportedK = position.K // no window has listed those losses
+		}
 		q.state = Filling
 		q.k = position.K
 		q.redo = position.Redo != nil
