@@ -18,6 +18,10 @@ import (
 // five-minute windows, in under 40 requests.
 const maxProbeDistance = 1 << 22
 
+// historyPageSize is the number of keys in a listing. It is small because all queues may list at
+// once, and the responses are outside the memory budget. Usually only the first key is needed.
+const historyPageSize = 4
+
 // History finds the windows that a bucket already holds of one queue. It protects a lake from a
 // broker whose commit pointer is older than the lake, such as one restored from a backup.
 // Exactly-once delivery does not depend on it.
@@ -101,21 +105,42 @@ func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint6
 }
 
 // manifestsAfter yields numbers above k of windows that have a manifest, ending with the highest.
+// It doubles its step while it finds manifests and halves it otherwise, so the number of requests
+// is logarithmic in the number of windows.
 func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
 	return func(yield func(uint64, error) bool) {
-		dir, _ := path.Split(h.manifestKey(k))
-		for object, err := range h.Client.List(ctx, dir, h.manifestKey(k)) {
-			if s3client.IsRejected(err) {
+		for step := uint64(1); step > 0; {
+			next, err := h.listNext(ctx, k+step-1)
+			switch {
+			case s3client.IsRejected(err):
 				h.probeAfter(ctx, k, yield)
 				return
-			}
-			var n uint64
-			_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // another kind of key leaves 0
-			if (err != nil || n > k && object.Key == h.manifestKey(n)) && !yield(n, err) {
+			case err == nil && next == 0:
+				step /= 2
+			case !yield(next, err) || err != nil:
 				return
+			default:
+				k = next
+				step *= 2
 			}
 		}
 	}
+}
+
+// listNext returns the first window after k that has a manifest, or 0 if there is none.
+func (h History) listNext(ctx context.Context, k uint64) (uint64, error) {
+	dir, _ := path.Split(h.manifestKey(k))
+	for object, err := range h.Client.ListPaged(ctx, dir, h.manifestKey(k), historyPageSize) {
+		if err != nil {
+			return 0, err
+		}
+		var n uint64
+		_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // another kind of key leaves 0
+		if n > k && object.Key == h.manifestKey(n) {
+			return n, nil
+		}
+	}
+	return 0, nil
 }
 
 // probeAfter is manifestsAfter for a bucket that cannot be listed. It reads manifests at distances
@@ -162,7 +187,7 @@ func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (ke
 	}
 listing:
 	for {
-		for object, err := range h.Client.List(ctx, root, after) {
+		for object, err := range h.Client.ListPaged(ctx, root, after, historyPageSize) {
 			if s3client.IsRejected(err) {
 				break
 			} else if err != nil {

@@ -2,11 +2,15 @@ package upload
 
 import (
 	"cmp"
+	"context"
 	"crypto/md5"
 	"encoding/base64"
 	"fmt"
+	"net"
+	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +18,9 @@ import (
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/heaptest"
+	"queen/internal/testutil/pipenet"
+	"queen/upload/s3client"
 )
 
 func testHistory(b *testBucket) History {
@@ -39,6 +46,42 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Listings are outside the memory budget. An empty entry is the worst case: parsed, it takes ten
+// times its size. Each response stalls before its end, and all are in flight at once.
+func TestHostileListingsTakeLittleMemory(t *testing.T) {
+	for _, size := range []int{39 << 10, 2000 << 10} { // just below the limit, and far above it
+		synctest.Test(t, func(t *testing.T) {
+			const queues = 16
+			page := []byte("<ListBucketResult>" + strings.Repeat("<Contents/>", size/len("<Contents/>")))
+			var network pipenet.Net
+			listener, _ := network.Listen("store")
+			server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				_, _ = w.Write(page)
+				<-r.Context().Done()
+			})}
+			go func() { _ = server.Serve(listener) }()
+			defer server.Close()
+			b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
+				o.Dial = func(ctx context.Context, _, _ string) (net.Conn, error) {
+					return network.Dialer("sink")(ctx, "store")
+				}
+			})
+			ctx, cancel := context.WithCancel(t.Context())
+			before := heaptest.Live()
+			var group sync.WaitGroup
+			for range queues {
+				group.Go(func() { _, _ = testHistory(b).AnyAfter(ctx, 0, 0) })
+			}
+			synctest.Wait()
+			if each := (heaptest.Live() - before) / queues; each > 128<<10 {
+				t.Errorf("a listing of %d KiB takes %d KiB", size>>10, each>>10)
+			}
+			cancel()
+			group.Wait()
+		})
 	}
 }
 

@@ -51,6 +51,8 @@ func (o *Options) newTransport() (*http.Transport, error) {
 		MaxConnsPerHost:       cmp.Or(o.MaxConns, fdlimit.Current().BucketConns),
 		MaxIdleConnsPerHost:   128,  // one for each queue that runs
 		DisableCompression:    true, // objects must be read exactly as stored
+
+		MaxResponseHeaderBytes: maxHeaders,
 	}
 	if o.Dial != nil {
 		return t, nil

@@ -147,6 +147,12 @@ type ObjectInfo struct {
 // List yields the objects under a prefix in key order, starting after the key `after`. Exactly-once
 // delivery must not depend on a listing (contract S2).
 func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
+	return c.ListPaged(ctx, prefix, after, 1000)
+}
+
+// ListPaged is like List, with pageSize keys per request. A response may take 32 KiB, and 2 KiB
+// more for each key.
+func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize int32) iter.Seq2[ObjectInfo, error] {
 	return func(yield func(ObjectInfo, error) bool) {
 		for {
 			var out *s3.ListObjectsV2Output
@@ -154,7 +160,7 @@ func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 				in := &s3.ListObjectsV2Input{
 					Bucket:  aws.String(c.opts.Bucket),
 					Prefix:  aws.String(prefix),
-					MaxKeys: aws.Int32(1000),
+					MaxKeys: aws.Int32(pageSize),
 				}
 				if after != "" {
 					in.StartAfter = aws.String(after)

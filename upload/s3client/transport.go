@@ -1,10 +1,13 @@
 package s3client
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -74,32 +77,38 @@ func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	op := opOf(r)
 	o.observe(op, resp.StatusCode)
 	if op != OpGet || resp.StatusCode >= 300 {
-		resp.Body = &limitedBody{ReadCloser: resp.Body, remaining: maxDocument}
+		keys, _ := strconv.Atoi(r.URL.Query().Get("max-keys")) // 0 unless it is a listing
+		resp.Body = readDocument(resp.Body, maxDocument+keys*maxListEntry)
 	}
 	return resp, nil
 }
 
-// maxDocument limits the size in bytes of responses other than object bodies, because the SDK reads
-// them into memory, outside the budget. The largest valid one is a list page with 1000 keys of 1
-// KiB, each with a few hundred bytes of metadata.
-const maxDocument = 2 << 20
+// These are limits in bytes on all of a response but an object's body. It takes memory outside the
+// budget, for each request in flight.
+const (
+	maxHeaders = 32 << 10
+	// The largest valid document, other than a listing, is an error that quotes the request.
+	maxDocument = 32 << 10
+	// A listing may take this much more for each key that was requested: 1 KiB, and its metadata.
+	maxListEntry = 2 << 10
+)
 
-// limitedBody fails reads beyond maxDocument.
-type limitedBody struct {
-	io.ReadCloser
-	remaining int64
-}
-
-func (d *limitedBody) Read(p []byte) (int, error) {
-	if d.remaining <= 0 {
-		return 0, errResponseTooLarge
+// readDocument reads and closes body. The result yields the same bytes and error, but fails beyond
+// limit bytes. If the SDK parsed a document while it arrives, a store could stall it near its end,
+// and so hold many times its size in memory.
+func readDocument(body io.ReadCloser, limit int) io.ReadCloser {
+	defer body.Close()
+	data, err := io.ReadAll(io.LimitReader(body, int64(limit)))
+	if len(data) == limit {
+		err = fmt.Errorf("response is longer than %d KiB", limit>>10)
 	}
-	n, err := d.ReadCloser.Read(p[:min(int64(len(p)), d.remaining)])
-	d.remaining -= int64(n)
-	return n, err
+	return io.NopCloser(io.MultiReader(bytes.NewReader(data), errorReader{err: cmp.Or(err, io.EOF)}))
 }
 
-var errResponseTooLarge = fmt.Errorf("response is longer than %d MiB", maxDocument>>20)
+// errorReader fails every read.
+type errorReader struct{ err error }
+
+func (r errorReader) Read([]byte) (int, error) { return 0, r.err }
 
 // apiOptions adapts the SDK's requests to stores other than AWS.
 func apiOptions() []func(*middleware.Stack) error {

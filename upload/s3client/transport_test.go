@@ -2,6 +2,7 @@ package s3client
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -87,7 +88,7 @@ func TestFullPageOfTheLongestKeysFitsTheLimit(t *testing.T) {
 	})
 }
 
-// The client reads at most 2 MiB of a document, however much the store sends.
+// The client reads at most 32 KiB of a document, however much the store sends.
 func TestResponseSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
@@ -95,12 +96,16 @@ func TestResponseSizeIsLimited(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "multipart_create", Status: 200, Body: "<InitiateMultipartUploadResult>" + long},
 			fakes3.Rule{Op: "put", Status: 403, Body: "<Error><Code>" + long})
 		if _, err := b.CreateMultipart(t.Context(), "k", "text/plain"); err == nil ||
-			!strings.Contains(err.Error(), "longer than 2 MiB") {
+			!strings.Contains(err.Error(), "longer than 32 KiB") {
 			t.Errorf("document: %.200v", err)
 		}
 		err := b.Put(t.Context(), "k", "text/plain", []byte("x"))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Status != 403 || e.Retryable || len(err.Error()) > 1000 {
 			t.Errorf("rejection: %.300v", err)
+		}
+		b.s3.Script(fakes3.Rule{Op: "head", Status: 200, Header: http.Header{"X-Long": {long}}})
+		if _, _, err := b.Head(t.Context(), "k"); !strings.Contains(fmt.Sprint(err), "headers exceeded") {
+			t.Errorf("headers: %.300v", err)
 		}
 	})
 }
