@@ -28,7 +28,7 @@ func TestErrorNamesMissingPermission(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(fakes3.Rule{Op: op, Status: 403, Code: "AccessDenied", Body: "Access Denied"})
-			_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(17<<20))
+			_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(twoParts))
 			switch op {
 			case "list", "get", "head", "multipart_abort":
 				if err != nil {
@@ -61,13 +61,13 @@ func TestForeignUploadsAreNotAborted(t *testing.T) {
 		}
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Part: 2, Times: 1, Status: 400, Code: "InvalidRequest"})
 		s := newTestStage(b, 5<<20, nil)
-		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(40<<20)); err == nil {
+		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(threeParts)); err == nil {
 			t.Fatal("upload succeeded, want an error")
 		}
 		if b.s3.OpenUploads() != 1 {
 			t.Errorf("%d open uploads, want only the foreign one", b.s3.OpenUploads())
 		}
-		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(40<<20)); err != nil ||
+		if _, err := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(threeParts)); err != nil ||
 			b.s3.OpenUploads() != 1 {
 			t.Errorf("the next attempt: %v, %d open uploads", err, b.s3.OpenUploads())
 		}
@@ -103,7 +103,7 @@ func TestEncryptionWorksWithStrictStore(t *testing.T) {
 				}
 			}}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = c.sse, c.key })
 			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
-				fakes3.Pattern(17<<20)); err != nil {
+				fakes3.Pattern(twoParts)); err != nil {
 				t.Errorf("%+v: %v", c, err)
 			}
 			for _, r := range b.s3.Requests() {
@@ -126,8 +126,8 @@ func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 		s := newTestStage(b, 5<<20, nil)
 		redo := testJob()
 		redo.Redo = true
-		_, failed := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(20<<20))
-		_, err := uploadWindow(t.Context(), s, redo, fakes3.Pattern(20<<20))
+		_, failed := uploadWindow(t.Context(), s, testJob(), fakes3.Pattern(twoParts))
+		_, err := uploadWindow(t.Context(), s, redo, fakes3.Pattern(twoParts))
 		if failed == nil || err != nil || b.Probe(t.Context(), "queen") != nil {
 			t.Fatal(failed, err)
 		}
@@ -176,7 +176,7 @@ func TestRacingCompletionsConverge(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(rules...)
-			data := fakes3.Pattern(17 << 20)
+			data := fakes3.Pattern(twoParts)
 			s := newTestStage(b, 5<<20, nil)
 			_, err := uploadWindow(t.Context(), s, testJob(), data)
 			if e, ok := errors.AsType[*s3client.Error](err); ok && e.Retryable { // the sink starts the window again
@@ -197,7 +197,7 @@ func TestUploadSurvivesTransientFaults(t *testing.T) {
 			fakes3.Rule{Times: 10, Status: 503},
 			fakes3.Rule{Times: 10, Disconnect: fakes3.MidBody},
 			fakes3.Rule{Times: 10, Disconnect: fakes3.BeforeResponse})
-		data := fakes3.Pattern(40 << 20)
+		data := fakes3.Pattern(threeParts)
 		s := newTestStage(b, 5<<20, nil)
 		for n := 0; ; n++ {
 			up, err := uploadWindow(t.Context(), s, testJob(), data)
@@ -235,7 +235,7 @@ func TestInvalidSuccessResponseIsRetried(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
 			b.s3.Script(rule)
-			data := fakes3.Pattern(33 << 20)
+			data := fakes3.Pattern(threeParts)
 			threshold := int64(5 << 20)
 			if rule.Op == "put" {
 				threshold = 64 << 20
@@ -271,7 +271,7 @@ func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 	s := newTestStage(b, 5<<20, func(string) { // between two parts
 		once.Do(func() { rotate("A2", "S2") })
 	})
-	data := fakes3.Pattern(40 << 20)
+	data := fakes3.Pattern(threeParts)
 	if _, err := uploadWindow(t.Context(), s, testJob(), data); err != nil {
 		t.Fatal(err)
 	}

@@ -106,9 +106,17 @@ func describe(format, compression string) (string, string, error) {
 	return "jsonl.zst", "application/zstd", nil
 }
 
+// These are sizes of objects that a stage from newTestStage sends in so many parts.
+const (
+	twoParts   = MinPart + mib
+	threeParts = 2*MinPart + mib
+)
+
+// newTestStage returns a stage with the smallest parts.
 func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
 	return NewStage(StageOptions{
-		Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, Describe: describe, Hook: hook,
+		Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: threshold, PartSize: MinPart,
+		Describe: describe, Hook: hook,
 	})
 }
 

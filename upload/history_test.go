@@ -159,9 +159,9 @@ func TestPartsGetContentMD5OnceTheStoreAsksForIt(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 400,
 			Body: "<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>"})
-		s := newTestStage(b, MinPart, nil)
+		s := newTestStage(b, MinPart-1, nil) // so that the object is one part
 		defer s.Close(t.Context())
-		data := fakes3.Pattern(MinPart + 1)
+		data := fakes3.Pattern(MinPart)
 		_, err := uploadWindow(t.Context(), s, testJob(), data)
 		sum := md5.Sum(data)
 		if sent := fakes3.Transcript(b.s3.Requests(), "Content-Md5"); err != nil ||

@@ -17,7 +17,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
-			fakes3.Pattern(20<<20)); err != nil {
+			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -44,7 +44,7 @@ func TestETagsAreOpaque(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{ETag: func([]byte) string { return tag }}, nil)
-			data := fakes3.Pattern(33 << 20)
+			data := fakes3.Pattern(threeParts)
 			if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data); err != nil {
 				t.Fatalf("tag %s: %v", tag, err)
 			}
@@ -60,7 +60,7 @@ func TestEncryptionHeadersOnlyOnCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
-			fakes3.Pattern(17<<20)); err != nil {
+			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -81,7 +81,7 @@ func TestNoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
-			fakes3.Pattern(17<<20)); err != nil {
+			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range b.s3.Requests() {
@@ -106,7 +106,7 @@ func TestEveryRequestIsObserved(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 503},
 			fakes3.Rule{Op: "put", Times: 1, Disconnect: fakes3.BeforeBody})
 		if _, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(),
-			fakes3.Pattern(17<<20)); err != nil {
+			fakes3.Pattern(twoParts)); err != nil {
 			t.Fatal(err)
 		}
 		if _, _, err := b.Get(t.Context(), testManifestKey, 1<<20); err != nil {

@@ -44,10 +44,13 @@ func TestTranscripts(t *testing.T) {
 				job.Listing.Lost = []record.Range{{Partition: `p"1`, From: 0, To: 59}}
 			}
 			var mu sync.Mutex
-			s := newTestStage(b, int64(threshold), func(point string) {
-				mu.Lock()
-				defer mu.Unlock()
-				fmt.Fprintf(&out, "point %s after request %d\n", point, len(b.s3.Requests()))
+			s := NewStage(StageOptions{
+				Client: b.Client, Sink: "default", Tenant: testTenant, Threshold: int64(threshold), Describe: describe,
+				Hook: func(point string) {
+					mu.Lock()
+					defer mu.Unlock()
+					fmt.Fprintf(&out, "point %s after request %d\n", point, len(b.s3.Requests()))
+				},
 			})
 			start := time.Now()
 			up, err := uploadWindow(t.Context(), s, job, fakes3.Pattern(size))
@@ -144,7 +147,7 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newTestBucket(t, fakes3.Options{}, nil)
 				b.s3.Script(c.rules...)
-				data := fakes3.Pattern(17 << 20)
+				data := fakes3.Pattern(twoParts)
 				_, err := uploadWindow(t.Context(), newTestStage(b, 5<<20, nil), testJob(), data)
 				_, manifest := b.s3.Object(testManifestKey)
 				if c.wantErr != "" {
@@ -176,7 +179,7 @@ func TestAbortOutlivesTheCancel(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cause := errors.New("fenced")
 		time.AfterFunc(time.Second, func() { cancel(cause) })
-		_, err = uploadWindow(ctx, newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(100<<20))
+		_, err = uploadWindow(ctx, newTestStage(b, 5<<20, nil), testJob(), fakes3.Pattern(6*MinPart))
 		if !errors.Is(err, cause) {
 			t.Errorf("got %v", err)
 		}
@@ -199,7 +202,7 @@ func TestCloseAbortsUpload(t *testing.T) {
 		s := newTestStage(b, 5<<20, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		job := testJob()
-		for _, c := range chunked(fakes3.Pattern(20<<20), 1<<20) {
+		for _, c := range chunked(fakes3.Pattern(threeParts), 1<<20) {
 			if err := s.Do(ctx, stages.Chunk{Job: job, Data: c}, nil); err != nil {
 				t.Fatal(err)
 			}
@@ -253,9 +256,9 @@ func TestFinishedJobSendsNoRequest(t *testing.T) {
 func TestRedoIsIdentical(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
-		data := fakes3.Pattern(18 << 20)
+		data := fakes3.Pattern(twoParts)
 		var first []byte
-		for i, threshold := range []int64{64 << 20, 5 << 20, 18 << 20} {
+		for i, threshold := range []int64{64 << 20, 5 << 20, twoParts} {
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
@@ -277,7 +280,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, nil)
-			data := fakes3.Pattern(20 << 20)
+			data := fakes3.Pattern(twoParts)
 			if _, err := uploadWindow(t.Context(), newTestStage(b, threshold, nil), testJob(), data); err != nil {
 				t.Fatal(err)
 			}
@@ -286,7 +289,7 @@ func TestRedoFindsAFinishedUpload(t *testing.T) {
 			job.Redo = true
 			points := 0
 			up, err := uploadWindow(t.Context(), newTestStage(b, threshold, func(string) { points++ }), job, data)
-			if err != nil || up.Records != 3 || up.Bytes != 20<<20 || up.Job != job || points != 0 {
+			if err != nil || up.Records != 3 || up.Bytes != twoParts || up.Job != job || points != 0 {
 				t.Errorf("%+v, %v, %d points", up, err, points)
 			}
 			if got := ops(b.s3.Requests()[n:]); got != "get" {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -113,10 +114,11 @@ func (m *fakeBroker) push(queue, partition string, n int) {
 	}
 	m.clock = max(m.safe(), m.clock+1) + 1
 	a := memAppend{h: record.Header{TS: m.clock, Partition: id, Base: q.next[id], Count: int32(n)}}
+	padding := strings.Repeat("0", max(0, m.pad-32))
 	for i := range n {
 		offset := q.next[id] + int64(i)
 		r := record.Record{Offset: offset, TxID: fmt.Appendf(nil, "tx-%d-%d", id, offset),
-			Payload: fmt.Appendf(nil, `{"queue":%q,"n":%d.50,"text":"%0*d"}`, queue, offset, max(32, m.pad), offset)}
+			Payload: fmt.Appendf(nil, `{"queue":%q,"n":%d.50,"text":"%s%032d"}`, queue, offset, padding, offset)}
 		a.h.Weight += int32(record.Weight(len(r.TxID), len(partition), len(r.Payload)))
 		a.records = append(a.records, r)
 	}
@@ -190,10 +192,14 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 }
 
 func (m *fakeBroker) UnreportedLosses(name string) (records int64) {
-	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, l := range cmp.Or(m.queue(name), &memQueue{}).lost {
+	lost := cmp.Or(m.queue(name), &memQueue{}).lost
+	m.mu.Unlock()
+	if len(lost) == 0 { // tests poll the status, so this must be cheap
+		return 0
+	}
+	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
+	for _, l := range lost {
 		if l.first >= pointer.End {
 			records += l.r.To - l.r.From + 1
 		}

@@ -13,6 +13,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // pushSteadily pushes to the queues every 200 ms until stop is called.
@@ -164,10 +165,11 @@ func TestManyQueuesAtOnce(t *testing.T) {
 func TestBacklogsTakeTurns(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		const n = maxWorkers + 10
+		backlog := rounds.Of(22, 8) // pushes per queue; nearly each makes a window
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%03d", i))
-			for range 22 {
+			for range backlog {
 				w.broker.push(names[i], "p", 5)
 			}
 		}
@@ -198,7 +200,7 @@ func TestBacklogsTakeTurns(t *testing.T) {
 				t.Fatalf("%s had %d windows when %d queues had none", name, peak[name], n-firsts)
 			}
 		}
-		if peak["q000"] < 20 {
+		if peak["q000"] < backlog-2 {
 			t.Errorf("%d windows of q000: no backlog", peak["q000"])
 		}
 		for _, name := range names {

@@ -11,6 +11,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 )
 
 // A node that cannot refresh its lease stops sending when the lease may have expired by its own
@@ -85,11 +86,14 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// pushMultipartWindow makes windows that are uploaded in parts.
+// pushMultipartWindow makes windows that are uploaded in five parts, or three with -short.
 func pushMultipartWindow(w *fixture) func(*config.Sink) {
 	w.broker.pad = 500_000
-	w.broker.push("orders", "p", 45)
-	return func(c *config.Sink) { c.Compression, c.TargetBytes, c.MultipartThreshold = "none", 64<<20, 5<<20 }
+	w.broker.push("orders", "p", rounds.Of(45, 22))
+	return func(c *config.Sink) {
+		c.Compression, c.TargetBytes, c.MultipartThreshold = "none", 64<<20, 5<<20
+		c.MemoryBytes = 64 << 20 // for parts of 5 MiB
+	}
 }
 
 // After a crash between two parts, the next process writes the whole object.
@@ -103,9 +107,7 @@ func TestCrashBetweenParts(t *testing.T) {
 		}
 		l = w.start(change)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if n := w.audit("orders"); n != 45 {
-			t.Errorf("%d records, want 45", n)
-		}
+		w.checkExactlyOnce("orders")
 		l.stop()
 	})
 }

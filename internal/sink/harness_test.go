@@ -235,15 +235,15 @@ func (c processConn) Write(p []byte) (int, error) {
 // elapse lets simulated time pass.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// waitFor waits for cond, for at most limit of simulated time.
+// waitFor waits for cond, for at most limit of simulated time. A long wait polls less often.
 func (w *fixture) waitFor(limit time.Duration, what string, cond func() bool) {
 	w.t.Helper()
-	for end := time.Now().Add(limit); ; elapse(50 * time.Millisecond) {
+	for start := time.Now(); ; elapse(max(50*time.Millisecond, time.Since(start)/300)) {
 		synctest.Wait()
 		if cond() {
 			return
 		}
-		if time.Now().After(end) {
+		if time.Since(start) > limit {
 			w.t.Fatalf("not within %v: %s\n%s", limit, what, w.logs.String())
 		}
 	}

@@ -15,7 +15,7 @@ func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
 	other.s3.Script(rules...)
 	other.broker.push("orders", "p", 1)
-	other.broker.pad = 1_000_000 // the largest width that fmt accepts
+	other.broker.pad = 1_000_000
 	l := other.start(func(c *config.Sink) {
 		c.Queues, c.Compression, c.TargetBytes = []string{"orders", "quick"}, "none", 128<<20
 	})

@@ -12,6 +12,7 @@ import (
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/rounds"
 	"queen/upload"
 )
 
@@ -199,7 +200,7 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 // what is charged for them.
 func TestManyPartitionsInAWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		const partitions = 3000
+		partitions := rounds.Of(3000, 500)
 		w.pushToPartitions(partitions, 1)
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Threads: 1})
 		l := w.start(func(c *config.Sink) { perPartition(c); c.TargetBytes = 64 << 20 })

@@ -105,15 +105,14 @@ func TestEverySetting(t *testing.T) {
 	}
 }
 
-// sent shows the request that carries the first data object.
+// sent shows the request that carries the first data object, whose records have 50 KB each.
 func sent(records int, inspect func(data fakes3.Request, all []fakes3.Request) string) observer {
 	return func(r *settingsFixture) string {
 		r.s3.SetCredentials(fakes3.Credentials{
 			Access: r.cfg.AccessKey, Secret: r.cfg.SecretKey.Reveal(), Token: r.cfg.SessionToken.Reveal(),
 		})
-		for range records {
-			r.broker.push("orders", "p", 1000)
-		}
+		r.broker.pad = 50_000
+		r.broker.push("orders", "p", records)
 		r.first().stop()
 		all := r.s3.Requests()
 		for _, q := range all {
@@ -186,8 +185,8 @@ func requestCases() map[string][]settingCase {
 			{nil, "kms", "aws:kms", header(sse)}},
 		"QUEEN_S3_SSE_KMS_KEY_ID": {{[]string{"QUEEN_S3_SSE=kms"}, "", "", header(kms)},
 			{[]string{"QUEEN_S3_SSE=kms"}, "k1", "k1", header(kms)}},
-		"QUEEN_S3_MULTIPART_THRESHOLD_MB": {{big, "", "0", sent(70, parts)}, {big, "5", "1", sent(70, parts)}},
-		"QUEEN_S3_MEMORY_MB":              {{small, "", "1", sent(70, parts)}, {small, "64", "3", sent(70, parts)}},
+		"QUEEN_S3_MULTIPART_THRESHOLD_MB": {{big, "", "0", sent(220, parts)}, {big, "5", "1", sent(220, parts)}},
+		"QUEEN_S3_MEMORY_MB":              {{small, "", "1", sent(220, parts)}, {small, "64", "3", sent(220, parts)}},
 	}
 }
 

@@ -45,7 +45,10 @@ func SHA256(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Pattern returns n deterministic pseudo-random bytes.
+// Pattern returns n deterministic pseudo-random bytes. It shares no memory, and the race detector
+// would make it twenty times slower.
+//
+//go:norace
 func Pattern(n int) []byte {
 	out := make([]byte, n)
 	x := uint32(1)

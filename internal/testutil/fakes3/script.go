@@ -1,6 +1,7 @@
 package fakes3
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
@@ -130,7 +131,10 @@ func (s *Server) readBody(rec *Request, r *http.Request, limit int64) ([]byte, e
 	if limit >= 0 {
 		src = io.LimitReader(src, limit)
 	}
-	data, err := io.ReadAll(src)
+	// Growing a buffer to many megabytes is slow under the race detector.
+	body := bytes.NewBuffer(make([]byte, 0, max(0, r.ContentLength)+bytes.MinRead))
+	_, err := body.ReadFrom(src)
+	data := body.Bytes()
 	sum := sha256.Sum256(data)
 	s.mu.Lock()
 	defer s.mu.Unlock()
