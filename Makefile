@@ -23,6 +23,9 @@ BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 MODULES    := . cmd/demo test test/sim
 CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./internal/node \
 	./broker ./broker/raftnode ./broker/raftlog
+# These tests repeat sequential work many times, which takes minutes under the race detector.
+# `make test` runs them without it, and `make race` with it.
+SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
@@ -67,25 +70,26 @@ vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs
 
 ##@ Required for every change (.ci/run runs them all)
 
+# golangci-lint includes go vet, so the tests of this section turn it off.
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
-	cd test && $(GO) test -count=1 -short ./lint ./mutation
+	cd test && $(GO) test -count=1 -short -vet=off ./lint ./mutation
 
 test: ## run the unit and integration tests; needs only Go
 	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
-	$(GO) test -race -short -timeout 20m $(CONCURRENT)
+	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
-	cd test && $(GO) test -count=1 -short -timeout 20m -run '^($(CORE_E2E))' ./e2e
+	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
 
 demo-test: ## test the demo and run it to the end
-	cd cmd/demo && $(GO) test ./...
+	cd cmd/demo && $(GO) test -vet=off ./...
 	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
 
 sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
-	cd test/sim && $(GO) test -count=1 -timeout 20m .
+	cd test/sim && $(GO) test -count=1 -vet=off -timeout 20m .
 
 ##@ Slow or randomized
 

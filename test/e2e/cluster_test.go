@@ -157,6 +157,9 @@ func (c *testCluster) waitShares(limit time.Duration, want ...int) time.Duration
 // moves without a reason. When a node is killed, stopped or paused, the others take over its queues
 // in time. In the end the lake equals the log.
 func TestCluster(t *testing.T) {
+	if testing.Short() {
+		t.Parallel() // it mostly waits for leases, and has no time limits then
+	}
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
 	c := &testCluster{t: t, proxy: harness.StartProxy(t, g.URL), work: work}

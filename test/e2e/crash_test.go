@@ -27,6 +27,9 @@ func crashEnv(s3 string) harness.Env {
 // mirrored for each layout: once without a crash, and once for each crash point, with a restart.
 // Every run must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
+	if testing.Short() {
+		t.Parallel() // with TestCluster
+	}
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, randomPayload)
 	perPartition := []string{"QUEEN_S3_LAYOUT", "per-partition"}
