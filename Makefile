@@ -29,7 +29,7 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|Tes
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
-.PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
+.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
 	sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat openapi clients mutation chaos sim fuzz
 
 help:
@@ -43,8 +43,12 @@ build: ## build bin/queen
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
-demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
-	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
+dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, S3_PORT=n)
+	$(GO) -C cmd/demo build -trimpath -o ../../bin/queen-demo .
+	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(S3_PORT),--s3-port $(S3_PORT))
+
+demo: ## push three records, show them in a local S3 bucket, and exit
+	cd cmd/demo && $(GO) run .
 
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
@@ -84,7 +88,7 @@ race-core: ## run the concurrent packages under the race detector
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
 
-demo-test: ## test the demo and run it to the end
+demo-test: ## test make dev, and run the demo to the end
 	cd cmd/demo && $(GO) test -vet=off ./...
 	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
 

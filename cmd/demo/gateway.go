@@ -20,11 +20,7 @@ type gateway struct {
 }
 
 // startGateway returns when the store accepts connections.
-func startGateway(ctx context.Context, dirs directories) (*gateway, error) {
-	address, err := freeAddress()
-	if err != nil {
-		return nil, err
-	}
+func startGateway(ctx context.Context, address string, dirs directories) (*gateway, error) {
 	attributes, err := meta.NewSideCar(dirs.attributes)
 	if err != nil {
 		return nil, fmt.Errorf("s3 store: %w", err)
@@ -38,7 +34,7 @@ func startGateway(ctx context.Context, dirs directories) (*gateway, error) {
 	g := &gateway{address: address, cancel: cancel, done: make(chan error, 1)}
 	go func() {
 		g.done <- embedgw.RunVersityGW(run, backend, &embedgw.Config{
-			RootUserAccess: "queen", RootUserSecret: "queen-secret-key", Ports: []string{address},
+			RootUserAccess: accessKey, RootUserSecret: secretKey, Ports: []string{address},
 			MaxConnections: 200, MaxRequests: 200, MultipartMaxParts: 10000, Quiet: true, KeepAlive: true,
 		})
 	}()

@@ -2,6 +2,9 @@
 // are in the bucket, and shows what is there. Once it is built, it needs no installation and no
 // network. Everything it writes is in one directory, whose name it prints.
 //
+// With --dev, which is what make dev runs, it pushes nothing and keeps running until it is
+// interrupted.
+//
 // The store is versitygw on a directory, so that each object is a plain file. The demo is a
 // separate module because the broker must not link a store.
 package main
@@ -12,12 +15,13 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"queen/internal/config"
 	"queen/internal/lake"
@@ -25,26 +29,38 @@ import (
 	"queen/internal/node"
 )
 
-// timeout limits the demo, apart from --keep. A window takes 10 s, plus guard, discovery and
-// upload.
+// timeout limits the demo. A window takes 10 s, plus guard, discovery and upload.
 const timeout = 60 * time.Second
 
-const bucket = "lake"
+const (
+	bucket    = "lake"
+	accessKey = "queen"
+	secretKey = "queen-secret-key"
+)
 
 func main() {
 	dir := flag.String("dir", "",
 		"directory for the data and the lake (default: a new temporary directory)")
-	keep := flag.Bool("keep", false, "keep pushing orders until interrupted")
-	verbose := flag.Bool("v", false, "show the log lines of broker and sink")
+	dev := flag.Bool("dev", false, "keep running, with the data in ./"+devDir)
+	port := flag.Int("port", defaultPort, "with --dev: the port of the broker")
+	s3Port := flag.Int("s3-port", defaultS3Port, "with --dev: the port of the S3 store")
+	verbose := flag.Bool("v", false, "show all log lines of broker and sink, not only warnings and errors")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	out := os.Stdout
 	if quiet, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0); err == nil {
 		os.Stdout = quiet // the store prints to it as it starts
 	}
-	if err := runDemo(ctx, *dir, *verbose, *keep, out); err != nil {
-		fmt.Fprintln(os.Stderr, "demo:", err)
+	var err error
+	if *dev {
+		err = runDev(ctx, *port, *s3Port, *verbose, out)
+	} else {
+		err = runDemo(ctx, *dir, *verbose, out)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "queen:", err)
 		os.Exit(1)
 	}
 }
@@ -72,9 +88,8 @@ func makeDirectories(dir string) (directories, error) {
 	return dirs, err
 }
 
-// runDemo starts the store and Queen, pushes the sample records and verifies the lake. With keep,
-// it continues until parent ends.
-func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writer) (err error) {
+// runDemo starts the store and Queen, pushes the sample records and verifies the lake.
+func runDemo(parent context.Context, dir string, verbose bool, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(parent, timeout)
 	defer cancel()
 	dirs, err := makeDirectories(dir)
@@ -82,22 +97,22 @@ func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writ
 		return err
 	}
 	fmt.Fprintf(out, "The demo's files are in %s\n\n", dirs.root)
-	g, err := startGateway(ctx, dirs)
+	store, err := freeAddress(0)
+	if err != nil {
+		return err
+	}
+	g, err := startGateway(ctx, store, dirs)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, g.stop()) }()
 
-	env := settings(g.address, dirs)
-	fmt.Fprintln(out, "An S3 store listens on http://"+g.address+". Queen starts with:")
+	env := append(settings(store, dirs), "PORT=0", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_MAX_WINDOW_MS=10000")
+	fmt.Fprintln(out, "An S3 store listens on http://"+store+". Queen starts with:")
 	for _, line := range env {
 		fmt.Fprintln(out, "    "+line)
 	}
-	logs := io.Writer(io.Discard)
-	if verbose {
-		logs = os.Stderr
-	}
-	n, err := startQueen(ctx, env, logs)
+	n, err := startQueen(ctx, env, verbose)
 	if err != nil {
 		return err
 	}
@@ -112,38 +127,35 @@ func runDemo(parent context.Context, dir string, verbose, keep bool, out io.Writ
 	if err := printBucket(dirs, out); err != nil {
 		return err
 	}
-	if err := verifyLake(ctx, dirs, n.URL(), out); err != nil || !keep {
-		return err
-	}
-	tick := time.NewTicker(500 * time.Millisecond)
-	defer tick.Stop()
-	return keepPushing(parent, n.URL(), tick.C, out)
+	return verifyLake(ctx, dirs, n.URL(), out)
 }
 
-// settings returns Queen's environment variables.
+// settings returns the environment variables that the demo and make dev have in common.
 func settings(store string, dirs directories) []string {
 	return []string{
-		"PORT=0", "QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dirs.data,
-		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://" + store,
-		"QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=" + bucket, "QUEEN_S3_ACCESS_KEY=queen",
-		"QUEEN_S3_SECRET_KEY=queen-secret-key",
-		"QUEEN_S3_START=earliest", "QUEEN_S3_MAX_WINDOW_MS=10000", "QUEEN_S3_SAFE_GUARD_MS=1000",
-		"QUEEN_S3_DISCOVERY_INTERVAL_MS=500",
+		"QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dirs.data,
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_ENDPOINT=http://" + store, "QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=" + bucket,
+		"QUEEN_S3_ACCESS_KEY=" + accessKey, "QUEEN_S3_SECRET_KEY=" + secretKey,
+		"QUEEN_S3_START=earliest", "QUEEN_S3_SAFE_GUARD_MS=1000", "QUEEN_S3_DISCOVERY_INTERVAL_MS=500",
 	}
 }
 
-func startQueen(ctx context.Context, env []string, logs io.Writer) (*node.Node, error) {
+func startQueen(ctx context.Context, env []string, verbose bool) (*node.Node, error) {
 	c, err := config.FromEnv(env)
 	if err != nil {
 		return nil, err
 	}
+	log := logline.New(os.Stderr, false, time.Now)
+	if !verbose {
+		log = log.Level(zerolog.WarnLevel)
+	}
 	n, err := node.New(node.Options{
 		Config: c,
 		Now:    time.Now,
-		Log:    logline.New(logs, false, time.Now),
+		Log:    log,
 		Fatal: func(err error) {
-			fmt.Fprintln(os.Stderr, "demo: queen failed:", err)
+			fmt.Fprintln(os.Stderr, "queen: fatal:", err)
 			os.Exit(1)
 		},
 	})
@@ -167,13 +179,4 @@ func verifyLake(ctx context.Context, dirs directories, broker string, out io.Wri
 	}
 	fmt.Fprintf(out, "\nqueen lake verify --broker: ok: %s\n", summary)
 	return nil
-}
-
-// freeAddress finds a port on the loopback that nobody listens on right now.
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
 }
