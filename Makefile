@@ -140,7 +140,7 @@ compat: .venv/compat ## read every format with DuckDB, ClickHouse, Spark, Polars
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
 
-clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
+clients: bin/clients/ready ## run the tests of the public Python client, and the examples in docs/consumers.md
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 

@@ -102,7 +102,7 @@ spec:
             preStop:
               sleep:
                 seconds: 5
-          # For the broker and QUEEN_S3_MEMORY_MB (512): see docs/operate.md#memory.
+          # For the broker and QUEEN_S3_MEMORY_MB (512): see docs/tuning.md#memory.
           resources:
             requests:
               cpu: "1"

@@ -28,7 +28,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster has no leader and rejects pushes.
-          description: A majority of the nodes must run and reach each other. See docs/recovery.md.
+          description: A majority of the nodes must run and reach each other. See docs/troubleshoot.md.
 
       # Each change of leader changes the gauge of up to two nodes. A rolling restart causes up to
       # three of them.
@@ -86,7 +86,7 @@ groups:
           severity: critical
         annotations:
           summary: The sink of tenant {{ or $labels.tenant "default" }} is unhealthy.
-          description: Read health.reason in /status of each node. See docs/operate.md.
+          description: Run queen status to find the cause. See docs/troubleshoot.md.
 
       - alert: QueenQueueMissing
         expr: max by (job, tenant, queue) (queen_s3_queue_missing) == 1

@@ -61,7 +61,7 @@ tests:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
               summary: The cluster has no leader and rejects pushes.
-              description: A majority of the nodes must run and reach each other. See docs/recovery.md.
+              description: A majority of the nodes must run and reach each other. See docs/troubleshoot.md.
 
   - name: the fifth change of leader alerts
     interval: 1m
@@ -167,11 +167,11 @@ tests:
           - exp_labels: {severity: critical, job: queen}
             exp_annotations:
               summary: The sink of tenant default is unhealthy.
-              description: Read health.reason in /status of each node. See docs/operate.md.
+              description: Run queen status to find the cause. See docs/troubleshoot.md.
           - exp_labels: {severity: critical, job: queen, tenant: t1}
             exp_annotations:
               summary: The sink of tenant t1 is unhealthy.
-              description: Read health.reason in /status of each node. See docs/operate.md.
+              description: Run queen status to find the cause. See docs/troubleshoot.md.
 
   - name: a misspelled queue alerts, and one that is created soon does not
     interval: 1m

@@ -10,10 +10,10 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-var update = flag.Bool("update", false, "write the table of metrics in docs/operate.md")
+var update = flag.Bool("update", false, "write the table of metrics in docs/reference/metrics.md")
 
-// TestDocMetrics checks that the table in docs/operate.md matches a scrape of a node with a sink,
-// in order.
+// TestDocMetrics checks that the table in docs/reference/metrics.md matches a scrape of a node with
+// a sink, in order.
 func TestDocMetrics(t *testing.T) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
 	defer store.Close()
@@ -27,7 +27,7 @@ func TestDocMetrics(t *testing.T) {
 		"QUEEN_S3_SECRET_KEY=queen-secret-key")
 	_, scrape := doRequest(t, "GET", n.URL()+"/metrics/prometheus", "")
 
-	const name, begin, end = "../../docs/operate.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
+	const name, begin, end = "../../docs/reference/metrics.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
 	text, err := os.ReadFile(name)
 	if err != nil {
 		t.Fatal(err)

@@ -67,15 +67,15 @@ func TestClientSuitePasses(t *testing.T) {
 	}
 }
 
-func TestREADMEConsumerGetsWhatTheProducerPushed(t *testing.T) {
+func TestDocumentedConsumerGetsWhatTheProducerPushed(t *testing.T) {
 	t.Parallel()
-	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs", "consumers.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	programs := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(string(readme), -1)
+	programs := regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(programs) != 2 {
-		t.Fatalf("README.md has %d Python programs, want a producer and a consumer", len(programs))
+		t.Fatalf("docs/consumers.md has %d Python programs, want a producer and a consumer", len(programs))
 	}
 	broker := startNode(t, nil)
 	address := startProxy(t, broker)

@@ -146,7 +146,7 @@ func (c *Client) transportHint(e *Error) string {
 		e.Cause = CauseCredentials
 		if strings.Contains(text, "no EC2 IMDS role found") { // the last source, so no other is configured
 			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
-				"see docs/operate.md"
+				"see docs/deploy.md"
 		}
 	case errors.Is(e.Err, errThrottled):
 		return "retrying; no data is lost"

@@ -19,7 +19,7 @@ type Health struct {
 	StaleMs *int64 `json:"staleMs,omitempty"`
 }
 
-// Reason says why a queue is not being mirrored; docs/operate.md says what to do.
+// Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
 type Reason string
 
 // The reasons. The first four affect every queue of a sink.

@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// State is the state of a queue as operators see it; docs/operate.md explains each.
+// State is the state of a queue as operators see it; docs/reference/status.md explains each.
 type State string
 
 // The states of a queue.
