@@ -15,12 +15,12 @@ import (
 )
 
 // With many queues, samples are less frequent and fewer, which bounds their CPU time and memory.
-// With 10,000 queues there is one every 13 s, and 20 are kept.
+// With 10,000 queues there is one every 33 s, and 9 are kept.
 const (
 	sampleInterval         = 3 * time.Second
-	sampleIntervalPerQueue = time.Millisecond
+	sampleIntervalPerQueue = 3 * time.Millisecond
 	maxSamples             = 200 // per queue
-	maxSamplesTotal        = 200_000
+	maxSamplesTotal        = 100_000
 	rateSamples            = 3 // how many make up a current rate
 	// backfillSlack is the lag, beyond that of a filling window, from which a queue is behind.
 	backfillSlack = 10 * time.Second
