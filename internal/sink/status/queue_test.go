@@ -37,3 +37,5 @@ func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 }
 
 func (*caughtUp) UnreportedLosses() int64 { return 0 }
+
+func (*caughtUp) Table() *TableProgress { return nil }
