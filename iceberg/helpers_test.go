@@ -60,7 +60,8 @@ func (f *fixture) commit(format string, length time.Duration, objects int) {
 	w.MinTS, w.MaxTS, f.clock = w.Start+1, w.End-1, w.End
 	var list []Object
 	for i := range objects {
-		o := Object{Key: fmt.Sprintf("queen/queue=orders/w-%d-%d-%d.%s", f.k, w.End, i, format), Bytes: 900, Records: 10}
+		key := fmt.Sprintf("queen/queue=orders/w-%d-%d-%d.%s", f.k, w.End, i, format)
+		o := Object{Key: key, Bytes: 900, Records: 10}
 		if objects > 1 {
 			o.PerPartition, o.Partition, o.FirstOffset, o.LastOffset = true, fmt.Sprint("p/é ", i), 20, 29
 		}

@@ -27,9 +27,10 @@ func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f.check(20)
 
 	files := 0
-	for key, got := range f.sent {
+	for key := range f.sent {
 		name := filepath.Join("testdata", "golden", path.Base(key))
-		if got = f.objects[key]; *update {
+		got := f.objects[key]
+		if *update {
 			if err := os.WriteFile(name, got, 0o644); err != nil {
 				t.Fatal(err)
 			}
@@ -104,12 +105,16 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 // The check that the other tests, the simulation and the chaos test rely on must be able to fail.
 func TestCheckFindsWrongTables(t *testing.T) {
 	for want, damage := range map[string]func(f *fixture){
-		"is not listed":   func(f *fixture) { f.objects[f.table.listKey(3)] = f.objects[f.table.listKey(2)] },
-		"no such window":  func(f *fixture) { f.objects[f.table.listKey(2)] = f.objects[f.table.listKey(3)] },
-		"has 0 bytes":     func(f *fixture) { f.removeFiles("m-1-") },
-		"snap-1.avro":     func(f *fixture) { f.removeFiles("snap-1.") },
-		"v4.metadata":     func(f *fixture) { f.objects[f.table.hintKey()] = []byte("4") },
-		"is listed twice": func(f *fixture) { f.windows[3] = f.windows[2]; f.removeFiles(""); clear(f.sent); f.publish() },
+		"is not listed":  func(f *fixture) { f.objects[f.table.listKey(3)] = f.objects[f.table.listKey(2)] },
+		"no such window": func(f *fixture) { f.objects[f.table.listKey(2)] = f.objects[f.table.listKey(3)] },
+		"has 0 bytes":    func(f *fixture) { f.removeFiles("m-1-") },
+		"snap-1.avro":    func(f *fixture) { f.removeFiles("snap-1.") },
+		"v4.metadata":    func(f *fixture) { f.objects[f.table.hintKey()] = []byte("4") },
+		"is listed twice": func(f *fixture) {
+			f.windows[3] = f.windows[2]
+			f.removeFiles("")
+			f.publish()
+		},
 	} {
 		f := newFixture(t)
 		f.addDays(3)

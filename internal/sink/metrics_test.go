@@ -87,7 +87,8 @@ func TestMetricsOfATenant(t *testing.T) {
 			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter",
 			"queen_s3_healthy gauge", "queen_s3_queue_healthy gauge", "queen_s3_queue_missing gauge",
 			"queen_s3_settings_applied gauge",
-			"queen_s3_iceberg_lag_seconds gauge", "queen_s3_iceberg_lag_windows gauge", "queen_s3_iceberg_failing gauge",
+			"queen_s3_iceberg_lag_seconds gauge", "queen_s3_iceberg_lag_windows gauge",
+			"queen_s3_iceberg_failing gauge",
 			"queen_s3_iceberg_excluded_records gauge", "queen_s3_iceberg_missing_windows gauge",
 		}
 		if d := cmp.Diff(want, names); d != "" {

@@ -16,8 +16,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file runs the stage after commit, which publishes a queue as an Iceberg table. It is not part
-// of the pipeline, so that neither its errors nor its delays reach the windows.
+// This file runs the stage after commit, which publishes a queue as an Iceberg table. It is not
+// part of the pipeline, so that neither its errors nor its delays reach the windows.
 
 const (
 	// publishInterval is the least time between two versions of a table that keeps up. Windows that
@@ -43,9 +43,9 @@ func tableWorkers(memory int64, maxConns int) int {
 	return max(1, workers)
 }
 
-// tableRunner schedules the publishing of one queue, on the node that owns it. While the table is up
-// to date, it has a timer and no goroutine. All methods accept a nil receiver, which stands for a
-// sink without tables.
+// tableRunner schedules the publishing of one queue, on the node that owns it. While the table is
+// up to date, it has a timer and no goroutine. The methods that the sink calls accept a nil
+// receiver, which stands for a sink without tables.
 type tableRunner struct {
 	out *queueOutput
 

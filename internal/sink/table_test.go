@@ -219,7 +219,10 @@ func TestHungPublisherHardlyDelaysShutdown(t *testing.T) {
 
 func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		l := w.start(func(c *config.Sink) { withIceberg(c); c.LeaseTTL = time.Hour; c.DiscoveryInterval = 10 * time.Second })
+		l := w.start(func(c *config.Sink) {
+			withIceberg(c)
+			c.LeaseTTL, c.DiscoveryInterval = time.Hour, 10*time.Second
+		})
 		defer l.stop()
 		l.mirror(1)
 		l.waitForTable(1)
@@ -251,7 +254,8 @@ func TestDaysAreDroppedThroughAnyNode(t *testing.T) {
 
 		req := sinkapi.DropRequest{Before: "2000-01-02"}
 		want := sinkapi.DroppedTable{Queue: "orders", Table: "orders", Records: 3}
-		if resp, err := other.s.DropDays(w.t.Context(), req); err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
+		resp, err := other.s.DropDays(w.t.Context(), req)
+		if err != nil || len(resp.Tables) != 1 || resp.Tables[0] != want {
 			t.Errorf("%+v, %v", resp, err)
 		}
 		w.checkTable(2)

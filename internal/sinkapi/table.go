@@ -14,8 +14,8 @@ import (
 // TableNamespace is the Iceberg namespace of all tables of a tenant.
 const TableNamespace = "queen"
 
-// TableKeyPrefix, followed by the name of a table, is the KV key of its Table entry. The key has no
-// sink name, because the table's location has none.
+// TableKeyPrefix and the name of a table make the KV key of its Table entry. The key has no sink
+// name, because the table's location has none.
 const TableKeyPrefix = "iceberg:"
 
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.

@@ -59,7 +59,8 @@ func TestCrashPointsOfTables(t *testing.T) {
 
 				b = harness.StartBroker(t, dir, env)
 				b.WaitTable(t, "orders", k, time.Minute)
-				if got, want := tableOfOrders(t, lake), (tabletest.Head{Version: k, K: uint64(k), Records: 2 * k}); got != want {
+				want := tabletest.Head{Version: k, K: uint64(k), Records: 2 * k}
+				if got := tableOfOrders(t, lake); got != want {
 					t.Errorf("after restart %d: %+v, want %+v", k, got, want)
 				}
 				after := harness.Keys(t, lake)
@@ -92,7 +93,8 @@ func TestDropRoute(t *testing.T) {
 	} {
 		status, text, err := b.Do(http.MethodPost, sinkapi.DropPath, []byte(body))
 		got := fmt.Sprint(status, " ", string(text))
-		if err != nil || !strings.Contains(got, want) || status != http.StatusBadRequest && !strings.HasPrefix(want, "200") {
+		rejected := status == http.StatusBadRequest
+		if err != nil || !strings.Contains(got, want) || rejected == strings.HasPrefix(want, "200") {
 			t.Errorf("%s: %s, %v", body, got, err)
 		}
 	}

@@ -20,7 +20,8 @@ var table = []mutation{
 	{
 		invariant: tables, description: "a publisher that is out of date may write the table's entry",
 		file: "iceberg/publisher.go", from: "Expect:   new(s.entryVersion),", to: "Expect: nil,",
-		pkg: "iceberg", test: "TestStalePublisherWritesTheSameBytes", wantMessage: "was sent with two different bodies",
+		pkg: "iceberg", test: "TestStalePublisherWritesTheSameBytes",
+		wantMessage: "was sent with two different bodies",
 	},
 	{
 		invariant: tables, description: "a redo takes in the windows that were committed after its intent",
