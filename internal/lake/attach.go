@@ -171,7 +171,8 @@ func sparkCatalog(at Location, uri string) (statements string) {
 		{".type", "rest"},
 		{".uri", uri},
 		{".token", "<TOKEN>"},
-		{".cache-enabled", "false"}, // or a table that is queried often stays at its first version
+		{".token-refresh-enabled", "false"}, // the catalog has no OAuth endpoint
+		{".cache-enabled", "false"},         // or a table that is queried often stays at its first version
 		{".io-impl", "org.apache.iceberg.aws.s3.S3FileIO"},
 		{".client.region", at.Region},
 		{".s3.endpoint", at.endpoint()},

@@ -142,7 +142,8 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		f.rows[queue] = rowsSince(rows, "2026-01-11")
 	}
 	f.gc(t)
-	b = f.startWithAuthentication(t)
+	b = f.start(t)
+	f.token = "<TOKEN>" // without authentication, it need not be replaced
 	t.Run("dropped day", func(t *testing.T) { f.read(t, b, everything) })
 	stop(t, b)
 	t.Run("no broker", func(t *testing.T) { f.read(t, nil, everything) })
@@ -156,6 +157,7 @@ type tableFixture struct {
 	bins      harness.Binaries
 	env       harness.Env
 	lake, dir string
+	token     string                  // of the readers
 	pushed    map[string]harness.Item // by transaction id
 	rows      map[string][]row        // what each queue's table must have
 	versions  map[string]int64        // the current snapshot of each
@@ -174,6 +176,7 @@ func newTableFixture(t *testing.T) *tableFixture {
 			"QUEEN_S3_ICEBERG", "true", "CHAOS_CLOCK_FILE", filepath.Join(t.TempDir(), "clock")),
 		lake:     g.Lake("tables"),
 		dir:      t.TempDir(),
+		token:    signToken("read-only"),
 		pushed:   map[string]harness.Item{},
 		rows:     map[string][]row{},
 		versions: map[string]int64{},
@@ -350,7 +353,7 @@ func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableRe
 
 func (f *tableFixture) run(t *testing.T, reader, statements string, checks []check) {
 	statements = strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey,
-		"<TOKEN>", signToken("read-only")).Replace(statements)
+		"<TOKEN>", f.token).Replace(statements)
 	var queries []string
 	for _, c := range checks {
 		queries = append(queries, c.query)
