@@ -23,13 +23,16 @@ PLATFORMS    := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
 MODULES    := . cmd/demo test test/sim
-CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink/... ./internal/node \
-	./broker ./broker/raftnode ./broker/raftlog
+CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink ./internal/sink/scheduler \
+	./internal/sink/status ./internal/node ./broker ./broker/raftnode ./broker/raftlog
+# These tests repeat sequential work many times, which takes minutes under the race detector.
+# `make test` runs them without it, and `make race` with it.
+SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
-.PHONY: help build demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
-	sim-fixed static release deploy-test ci-full test-long race e2e minio corruption compat openapi clients mutation chaos sim fuzz
+.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
+	sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat openapi clients mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -42,8 +45,12 @@ build: ## build bin/queen
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
-demo: ## push three records and show them in a local S3 bucket (KEEP=1 keeps it running)
-	cd cmd/demo && $(GO) run . $(if $(filter-out 0,$(KEEP)),--keep)
+dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, S3_PORT=n)
+	$(GO) -C cmd/demo build -trimpath -o ../../bin/queen-demo .
+	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(S3_PORT),--s3-port $(S3_PORT))
+
+demo: ## push three records, show them in a local S3 bucket, and exit
+	cd cmd/demo && $(GO) run .
 
 generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.yaml in docs/reference
 	$(GO) run ./cmd/queen settings --markdown > docs/reference/settings.md.new
@@ -69,30 +76,31 @@ vulncheck: $(GOVULNCHECK) ## check dependencies for known vulnerabilities (needs
 
 ##@ Required for every change (.ci/run runs them all)
 
+# golangci-lint includes go vet, so the tests of this section turn it off.
 lint: $(GOLANGCI) ## run golangci-lint and test/lint, and check that the mutations still apply
 	for module in $(MODULES); do (cd $$module && "$(CURDIR)/$(GOLANGCI)" run) || exit; done
-	cd test && $(GO) test -count=1 -short ./lint ./mutation
+	cd test && $(GO) test -count=1 -short -vet=off ./lint ./mutation
 
 test: ## run the unit and integration tests; needs only Go
 	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
-	$(GO) test -race -short -timeout 20m $(CONCURRENT)
+	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
-	cd test && $(GO) test -count=1 -short -timeout 20m -run '^($(CORE_E2E))' ./e2e
+	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
 
-demo-test: ## test the demo and run it to the end
-	cd cmd/demo && $(GO) test ./...
+demo-test: ## test make dev, and run the demo to the end
+	cd cmd/demo && $(GO) test -vet=off ./...
 	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
 
 sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
-	cd test/sim && $(GO) test -count=1 -timeout 20m .
+	cd test/sim && $(GO) test -count=1 -vet=off -timeout 20m .
 
 ##@ Slow or randomized
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
-	@test/steps.sh "make e2e" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
+	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
 		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
@@ -118,6 +126,9 @@ race: ## run all packages under the race detector
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
 	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
 
+console: .venv/ready ## test the console and `queen status` (needs chromium; SCREENSHOTS=directory saves pictures)
+	cd test && $(GO) test -count=1 -timeout 30m -v ./console
+
 minio: $(MINIO) .venv/ready ## run the guide, crash points and error advice against MinIO (needs micromamba, or MINIO=path)
 	cd test && QUEEN_TEST_MINIO="$(abspath $(MINIO))" $(GO) test -count=1 -timeout 20m -v -run '^($(MINIO_E2E))' ./e2e
 
@@ -131,7 +142,7 @@ compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read obj
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
 
-clients: bin/clients/ready ## run the tests of the public Python client, and the examples in README.md
+clients: bin/clients/ready ## run the tests of the public Python client, and the examples in docs/consumers.md
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 

@@ -150,7 +150,7 @@ func (s *metadataStore) takeUsage() (usage tableUsage) {
 func (s *metadataStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	key, query := strings.TrimPrefix(r.URL.Path, "/"+benchBucket+"/"), r.URL.Query()
 	if query.Has("list-type") {
-		s.list(w, query.Get("prefix"), query.Get("start-after"))
+		s.list(w, query.Get("prefix"), query.Get("start-after"), int(parseFloat(query.Get("max-keys"))))
 		return
 	}
 	if !strings.Contains(key, "/_queen/") {
@@ -189,8 +189,8 @@ func (s *metadataStore) access(method, key string, body []byte) (data []byte, fo
 	return data, found
 }
 
-// list responds with all matching keys in one page.
-func (s *metadataStore) list(w io.Writer, prefix, after string) {
+// list responds with a page of keys.
+func (s *metadataStore) list(w io.Writer, prefix, after string, limit int) {
 	var keys []string
 	s.mu.Lock()
 	for key := range s.objects {
@@ -200,8 +200,8 @@ func (s *metadataStore) list(w io.Writer, prefix, after string) {
 	}
 	s.mu.Unlock()
 	slices.Sort(keys)
-	fmt.Fprint(w, `<ListBucketResult>`)
-	for _, key := range keys {
+	fmt.Fprintf(w, `<ListBucketResult><IsTruncated>%t</IsTruncated>`, len(keys) > limit)
+	for _, key := range keys[:min(len(keys), limit)] {
 		fmt.Fprintf(w, `<Contents><Key>%s</Key></Contents>`, key)
 	}
 	fmt.Fprint(w, `</ListBucketResult>`)

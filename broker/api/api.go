@@ -78,6 +78,8 @@ type Options struct {
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
 	Tables sinkapi.Tables
+	// Console serves the web console. Nil disables its routes.
+	Console Console
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
 	// Ready is closed when the node has replayed its log after startup; until then /api returns

@@ -13,7 +13,7 @@ import (
 	"queen/stages"
 )
 
-// State is the state of a queue as operators see it; docs/operate.md explains each.
+// State is the state of a queue as operators see it; docs/reference/status.md explains each.
 type State string
 
 // The states of a queue.
@@ -150,6 +150,9 @@ func (q *Queue) Restored(position commit.Position) {
 			q.lastError = nil // it is about the lease, which the resume has deleted
 		}
 		q.blocked = false
+		if position.Resumed && q.stats != nil {
+			q.stats.unreportedK = position.K // no window has listed those losses
+		}
 		q.state = Filling
 		q.k = position.K
 		q.redo = position.Redo != nil
@@ -241,6 +244,10 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		q.state = Filling
 		q.redo = false
 		q.stopped = false
+		if q.lastError != nil && !q.lastError.Recovered {
+			q.lastError = new(*q.lastError) // reports share the old one
+			q.lastError.Recovered = true
+		}
 		q.k = p.K
 		q.end = p.End
 		q.through = max(q.through, p.End)
@@ -395,7 +402,12 @@ func (q *Queue) stop(state State, err error) *zerolog.Event {
 }
 
 func (q *Queue) setErrorLocked(err error) {
-	q.lastError = &LastError{At: record.MicrosOf(q.reporter.opts.Now()).ISO(), Message: err.Error()}
+	q.lastError = &LastError{
+		At:        record.MicrosOf(q.reporter.opts.Now()).ISO(),
+		Message:   err.Error(),
+		Err:       err,
+		LakeAhead: q.blocked,
+	}
 }
 
 func (q *Queue) enterLocked(state State) {
