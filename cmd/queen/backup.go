@@ -46,7 +46,7 @@ func newBackupCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(0, "FILE"),
 	})
 	cmd.Flags().BoolVar(&stale, "stale", false, "save what the node has, even if it is behind or has lost its quorum")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, from *client.Client, args []string) error {
 		if args[0] == "-" && wantsJSON(cmd) {
 			return usagef("--json needs a FILE other than -, because both would go to standard output")
 		}
@@ -59,7 +59,8 @@ func newBackupCommand(environ []string) *cobra.Command {
 			}
 			return saveBackup(args[0], download)
 		})
-	})
+	}
+	return withBroker(environ, cmd, do)
 }
 
 func newRestoreCommand() *cobra.Command {
@@ -105,7 +106,8 @@ func runTransfer(cmd *cobra.Command, size int64, transfer func(progress io.Write
 	cluster := fmt.Sprintf("%x", m.ClusterID)
 	size = snapshot.StreamSize(m)
 	return report(cmd, map[string]any{"clusterId": cluster, "entry": m.Applied, "bytes": size}, func(io.Writer) {
-		fmt.Fprintf(cmd.ErrOrStderr(), "ok: %s of cluster %s at entry %d, %d bytes\n", cmd.Name(), cluster, m.Applied, size)
+		fmt.Fprintf(cmd.ErrOrStderr(), "ok: %s of cluster %s at entry %d, %d bytes\n",
+			cmd.Name(), cluster, m.Applied, size)
 	})
 }
 

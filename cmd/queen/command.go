@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -64,10 +65,13 @@ func usagef(format string, args ...any) error {
 }
 
 // action returns the RunE of a command. An error of do ends the process with exitFailed, unless it
-// is an exitError. The first signal cancels ctx, so that the command can clean up; the second ends
-// the process.
-func action(do func(ctx context.Context, cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
+// is an exitError. The first signal cancels the context, so that the command can clean up; the
+// second ends the process.
+func action(do func(context.Context, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
+		if err := rejectEmptyFlags(cmd, "queue", "partition", "into"); err != nil {
+			return err
+		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
 		defer stop()
 		context.AfterFunc(ctx, stop)
@@ -80,6 +84,17 @@ func action(do func(ctx context.Context, cmd *cobra.Command, args []string) erro
 		}
 		return exitError{code: exitFailed, err: err}
 	}
+}
+
+// rejectEmptyFlags fails for a flag that narrows a command but is empty. A script with an unset
+// variable would otherwise act on all queues.
+func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		if f := cmd.Flag(name); f != nil && f.Changed && f.Value.String() == "" {
+			return usagef("--%s must not be empty", name)
+		}
+	}
+	return nil
 }
 
 // printError reports the error that ended cmd and returns the exit code. Errors that did not pass
@@ -134,6 +149,7 @@ func payloadOutput(cmd *cobra.Command) io.Writer {
 }
 
 func warnf(cmd *cobra.Command, format string, args ...any) {
+	terminal.ClearLine(cmd.ErrOrStderr())
 	fmt.Fprintln(cmd.ErrOrStderr(), "queen: warning:", terminal.Escape(fmt.Sprintf(format, args...)))
 }
 
@@ -194,7 +210,7 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 }
 
 const timeHelp = `A time is a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z, UTC unless it has a zone),
-how long ago it was (90s, 15m, 48h), or start.`
+how long ago it was (90s, 15m, 6h, 7d), or start.`
 
 // timeFlag is a flag that takes a time as timeHelp describes it.
 type timeFlag struct {
@@ -208,6 +224,11 @@ func (f *timeFlag) Set(text string) error {
 	if text == "start" {
 		f.at = new(record.Micros(0))
 		return nil
+	}
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
+			text = fmt.Sprint(days*24, "h")
+		}
 	}
 	if ago, err := time.ParseDuration(text); err == nil && text != "0" { // 0 could mean an offset
 		f.at = new(record.MicrosOf(time.Now().Add(-ago.Abs())))

@@ -113,7 +113,7 @@ func numbers(first, end int) string {
 	return b.String()
 }
 
-// oddPayloads are lines that decoding and encoding would change, or that encoding/json cannot embed.
+// oddPayloads are lines that re-encoding would change, or that encoding/json cannot embed.
 var oddPayloads = "9007199254740993\n{ \"a\" :\t1.50e0, \"a\":\"<\\u00e9\u2028\u009b>\"}\n\"cut \\ud83d\"\nnull\n" +
 	strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + "\n"
 
@@ -286,7 +286,8 @@ func TestSettingsAreEffectiveAndMasked(t *testing.T) {
 	sh = sh.with("JWT_JWKS_URL=https://h/keys?key=hunter2", "QUEEN_S3_ENDPOINT=user:hunter2@host",
 		"QUEEN_TLS_KEY=-----BEGIN PRIVATE KEY----- hunter2", "JWT_SECRET_FILE="+writeFile(t, "hunter2"))
 	for _, name := range []string{
-		"QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY", "QUEEN_PROXY_CP_TOKEN",
+		"QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN", "QUEEN_RAFT_TOKEN", "QUEEN_ENCRYPTION_KEY",
+		"QUEEN_PROXY_CP_TOKEN",
 	} {
 		sh = sh.with(name + "=hunter2")
 	}

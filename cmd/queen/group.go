@@ -174,6 +174,7 @@ func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.C
 		return fmt.Errorf(`found no group %q: "queen group list" shows the groups of each queue`, args[0])
 	}
 	return report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "deleted group %s from %s\n", terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))
+		fmt.Fprintf(w, "deleted group %s from %s\n",
+			terminal.Escape(args[0]), terminal.Count(len(resp.Queues), "queue"))
 	})
 }

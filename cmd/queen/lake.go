@@ -82,7 +82,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 		return verifyLake(ctx, cmd, l)
 	})
 	broker.register(verify)
-	verify.Flag("broker").Usage = "compare the records of the caller's tenant with the broker or proxy at this `address`"
+	verify.Flag("broker").Usage = "compare the caller's records with the broker or proxy at this `address`"
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newReplayCommand(environ), newResumeCommand(environ))
@@ -158,13 +158,13 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	bar := l.showProgress(cmd)
 	l.options.Warn = func(p lake.Problem) {
 		warnings = append(warnings, p)
-		bar.Clear()
 		warnf(cmd, "%s", p)
 	}
 	summary, err := lake.Verify(ctx, l.store, l.options, func(p lake.Problem) {
-		if bar.Clear(); wantsJSON(cmd) {
+		if wantsJSON(cmd) {
 			problems = append(problems, p)
 		} else {
+			terminal.ClearLine(cmd.ErrOrStderr())
 			fmt.Fprintln(cmd.OutOrStdout(), terminal.Escape(p.String()))
 		}
 	})

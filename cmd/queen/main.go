@@ -95,8 +95,8 @@ func newRootCommand(environ []string) *cobra.Command {
 	return root
 }
 
-// addBuiltinCommands adds cobra's help and completion commands, and makes all commands reject unknown
-// subcommands. The output of root must already be set.
+// addBuiltinCommands adds cobra's help and completion commands, and makes all commands reject
+// unknown subcommands. The output of root must already be set.
 func addBuiltinCommands(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()

@@ -44,14 +44,14 @@ func newPushCommand(environ []string) *cobra.Command {
 		Args:       exactArgs(1, "QUEUE"),
 	})
 	flags := cmd.Flags()
-	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition for all records (default: Default)")
-	flags.StringVar(&opts.PartitionField, "partition-field", "", "`field` that has a record's partition, such as user.id")
+	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default)")
+	flags.StringVar(&opts.PartitionField, "partition-field", "", "`field` with the partition, such as user.id")
 	flags.StringVar(&opts.ID, "id", "", "`ID` of this input, the start of its transaction IDs (default: random)")
-	flags.StringVar(&opts.IDField, "id-field", "", "`field` that has a record's transaction ID")
+	flags.StringVar(&opts.IDField, "id-field", "", "`field` with the transaction ID")
 	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if opts.Skip < 0 {
 			return usagef("--skip must not be negative")
 		}
@@ -66,7 +66,8 @@ func newPushCommand(environ []string) *cobra.Command {
 		defer in.Close()
 		result, err := push(ctx, cmd, c, in, size, opts)
 		return errors.Join(reportPush(cmd, opts, result, err), explainPush(ctx, opts, result, err))
-	})
+	}
+	return withBroker(environ, cmd, do)
 }
 
 // push pushes a file of the given size, or a stream if that is 0.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -75,7 +76,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 	if err := c.Get(ctx, client.QueuesPath, &resp); err != nil {
 		return err
 	}
-	slices.SortFunc(resp.Queues, func(a, b api.QueueInfo) int { return strings.Compare(string(a.Name), string(b.Name)) })
+	slices.SortFunc(resp.Queues, func(a, b api.QueueInfo) int { return cmp.Compare(a.Name, b.Name) })
 	return report(cmd, orEmpty(resp.Queues), func(w io.Writer) {
 		if len(resp.Queues) == 0 {
 			fmt.Fprintln(w, `no queues: "queen push" and "queen queue create" make one`)
@@ -83,7 +84,8 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "RECORDS", "PENDING", "LEASED", "DEAD LETTERS")
 		for _, q := range resp.Queues {
-			t.Row(q.Name, q.Partitions, q.Messages.Total, q.Messages.Pending, q.Messages.Processing, q.Messages.DeadLetter)
+			m := q.Messages
+			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter)
 		}
 		t.Flush()
 	})
@@ -105,7 +107,9 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Queue:", q.Name)
 		t.Row("Created:", q.CreatedAt)
 		t.Row("Partitions:", len(q.Partitions))
-		t.Row("Records:", fmt.Sprintf("%d (%d pending, %d leased)", q.Totals.Total, q.Totals.Pending, q.Totals.Processing))
+		t.Row("Records:", q.Totals.Total)
+		t.Row("Pending:", q.Totals.Pending)
+		t.Row("Leased:", q.Totals.Processing)
 		t.Row("Dead letters:", q.Totals.DeadLetter)
 		if b := q.OldestUncompleted; b != nil {
 			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))

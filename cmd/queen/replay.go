@@ -56,7 +56,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
 	flags.BoolVar(&r.Append, "append", false, "allow a target queue that has records from elsewhere")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		r.From = from.or(record.Beginning)
 		r.To = to.or(math.MaxInt64)
 		switch {
@@ -84,7 +84,8 @@ func newReplayCommand(environ []string) *cobra.Command {
 		r.Lake = l.options
 		r.Broker = c
 		return runReplay(ctx, cmd, &r, queues)
-	})
+	}
+	return withBroker(environ, cmd, do)
 }
 
 func countRecords(queues ...lake.Queue) (n int64) {
@@ -120,7 +121,6 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 	for _, q := range queues {
 		result, err := r.Replay(ctx, q)
 		results = append(results, result)
-		bar.Clear()
 		if q.Expired {
 			warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
 		}
@@ -135,7 +135,7 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 			if ctx.Err() != nil {
 				err = errInterrupted
 			}
-			failure = fmt.Errorf("replay queue %q: %w\nRun the command again to continue: it adds no duplicate", q.Name, err)
+			failure = fmt.Errorf("replay queue %q: %w\nThe command can be repeated, and adds no duplicate", q.Name, err)
 			break
 		}
 	}

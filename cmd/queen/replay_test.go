@@ -154,7 +154,7 @@ func TestReplayKeepsRecordsWithTheSameTransactionID(t *testing.T) {
 	target, broker := startBroker(t)
 	target = target.with(source.bucket...)
 	target.loseResponses(broker, "/api/v1/transaction", func(n int64) bool { return n == 1 }).
-		expect(exitOK, "lake replay s3://lake --json", `"newIds": 3`, "3 records of queue \"q\" got a new transaction ID")
+		expect(exitOK, "lake replay s3://lake --json", `"newIds": 3`, "got a new transaction ID")
 	target.expectPayloads("q", lines)
 	target.expect(exitOK, "tail q --json", `"offset":5,"transactionId":"d"`)
 	target.expect(exitOK, "queue create all dedupWindowSeconds=0")

@@ -47,7 +47,7 @@ func newTailCommand(environ []string) *cobra.Command {
 	flags.Bool("json", false, "print JSON lines, as in a lake")
 	cmd.MarkFlagsMutuallyExclusive("lines", "from")
 	cmd.MarkFlagsMutuallyExclusive("raw", "json")
-	return withBroker(environ, cmd, func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if opts.Last < 0 {
 			return usagef("--lines must not be negative")
 		}
@@ -80,5 +80,6 @@ func newTailCommand(environ []string) *cobra.Command {
 			fmt.Fprintln(cmd.ErrOrStderr(), "no records: add --follow to wait for some")
 		}
 		return err
-	})
+	}
+	return withBroker(environ, cmd, do)
 }

@@ -34,6 +34,10 @@ const DefaultAddress = "127.0.0.1:" + defaultPort
 // callTimeout limits a Call. It is longer than the broker's own timeouts, which say more.
 const callTimeout = 150 * time.Second
 
+// maxUnconfirmedBody is the largest body that is sent without asking first. A broker that rejects a
+// larger one closes the connection, and its response may be lost while the client is still sending.
+const maxUnconfirmedBody = 256 << 10
+
 // ParseAddress parses HOST, HOST:PORT, or an http or https URL. Without a scheme it is http, and
 // the port defaults to that of a broker.
 func ParseAddress(address string) (*url.URL, error) {
@@ -134,6 +138,9 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 		return nil, err
 	}
 	req.Header.Set("Content-Type", "application/json")
+	if len(body) > maxUnconfirmedBody {
+		req.Header.Set("Expect", "100-continue")
+	}
 	resp, err := (&http.Client{Transport: c}).Do(req)
 	if isDialError(err) && ctx.Err() == nil {
 		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and --broker or QUEEN_BROKER",

@@ -146,7 +146,8 @@ func field(value jsontext.Value, path string) (string, error) {
 	}
 	text, err := value.Unquote()
 	if err != nil || len(text) == 0 {
-		return "", fmt.Errorf("the field %q must be a number or a non-empty Unicode string, not %.40s", path, value.Text)
+		return "", fmt.Errorf("the field %q must be a number or a non-empty Unicode string, not %.40s",
+			path, value.Text)
 	}
 	return string(text), nil
 }
@@ -166,14 +167,15 @@ func (p *pusher) flush(ctx context.Context) error {
 	return p.store(ctx, batch)
 }
 
-// store sends lines. If the broker rejects them, it sends each half, down to the line at fault. That
-// also fits a batch into a low QUEEN_MAX_BODY_BYTES.
+// store sends lines. If the broker rejects them, it sends each half, down to the line at fault.
+// That also fits a batch into a low QUEEN_MAX_BODY_BYTES.
 func (p *pusher) store(ctx context.Context, lines []line) error {
 	if len(lines) == 0 {
 		return nil
 	}
 	err := p.send(ctx, lines)
-	rejected := client.HasStatus(err, http.StatusRequestEntityTooLarge) || client.HasStatus(err, http.StatusBadRequest)
+	e, ok := errors.AsType[*client.Error](err)
+	rejected := ok && (e.Status == http.StatusRequestEntityTooLarge || e.Code == "bad_request")
 	switch {
 	case !rejected:
 		return err

@@ -41,17 +41,18 @@ func newReadAhead(ctx context.Context, in io.Reader, idle func() error) *readAhe
 }
 
 func (r *readAhead) Read(p []byte) (int, error) {
-	for open := true; len(r.rest) == 0; {
+	for len(r.rest) == 0 {
 		if len(r.chunks) == 0 {
 			if err := r.idle(); err != nil {
 				return 0, err
 			}
 		}
 		select {
-		case r.rest, open = <-r.chunks:
+		case chunk, open := <-r.chunks:
 			if !open {
 				return 0, r.err
 			}
+			r.rest = chunk
 		case <-r.ctx.Done():
 			return 0, context.Cause(r.ctx)
 		}

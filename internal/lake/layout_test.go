@@ -70,7 +70,8 @@ func TestPartitionedLake(t *testing.T) {
 		out.String() != parts[0].lines+parts[1].lines+parts[2].lines {
 		t.Errorf("%v %v\n%s", s, err, out.String())
 	}
-	if s, err := printList(t.Context(), partitioned(t), Options{Prefix: "queen"}, &list); err != nil || s.Objects != 3 ||
+	if s, err := printList(t.Context(), partitioned(t), Options{Prefix: "queen"}, &list); err != nil ||
+		s.Objects != 3 ||
 		s.Windows != 2 || strings.Count(list.String(), "\n") != 5 {
 		t.Errorf("%v %v\n%s", s, err, list.String())
 	}

@@ -103,8 +103,9 @@ func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) 
 }
 
 // ReadWindow calls each for the records of a window, in the order of partition and time, which is
-// the same for every format and layout. Each object is first copied to a temporary file and compared
-// with its hash, so no record of a corrupt object is passed on. An error of each is returned as is.
+// the same for every format and layout. Each object is first copied to a temporary file and
+// compared with its hash, so no record of a corrupt object is passed on. An error of each is
+// returned as is.
 func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
 	m, err := (&audit{store: store, options: o}).readManifest(ctx, w.manifest)
 	if err != nil {

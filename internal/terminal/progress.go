@@ -1,6 +1,7 @@
 package terminal
 
 import (
+	"fmt"
 	"io"
 	"time"
 
@@ -54,17 +55,18 @@ func (p Progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Clear erases the bar until the next Add, so that a line can be printed.
-func (p Progress) Clear() {
-	if p.bar != nil {
-		_ = p.bar.Clear()
-	}
-}
-
 // Close erases the bar for good.
 func (p Progress) Close() {
 	if p.bar != nil {
 		_ = p.bar.Finish()
-		p.Clear()
+		_ = p.bar.Clear()
+	}
+}
+
+// ClearLine erases a progress bar, if w is a terminal, so that a line can be printed. The bar
+// returns with its next update.
+func ClearLine(w io.Writer) {
+	if Is(w) {
+		fmt.Fprint(w, "\r\x1b[K")
 	}
 }

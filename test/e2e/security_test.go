@@ -161,6 +161,12 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 		"--tenant", tenant)
 	mirror(apiKey, proxy, 3)
 	queen(0, "1 compared with the log", "QUEEN_TOKEN="+apiKey, verify("--broker", proxy, "--tenant", tenant)...)
+
+	replay := []string{"lake", "replay", g.Lake("lake"), "--broker", proxy, "--queue", "orders", "--into", "again"}
+	queen(64, "several tenants", "QUEEN_TOKEN="+apiKey, replay...)
+	queen(0, `"pushed": 3`, "QUEEN_TOKEN="+apiKey, append(replay, "--tenant", tenant, "--json")...)
+	queen(0, proxy, "QUEEN_TOKEN="+apiKey, "tail", "again", "--broker", proxy)
+	queen(1, "does not exist", "QUEEN_TOKEN="+admin, "tail", "again", "--broker", broker)
 }
 
 // selfSigned returns the paths of a new certificate for 127.0.0.1 and of its key.
