@@ -4303,7 +4303,7 @@ components:
         tEnd: {description: the end of window K, type: [string, "null"]}
         windowsCommitted: {type: integer, format: int64}
     status.Reason:
-      description: Reason says why a queue is not being mirrored; docs/operate.md says what to do.
+      description: Reason says why a queue is not being mirrored; docs/reference/status.md says what to do.
       type: string
       enum: [settings, bucket, crashed, stalled, failed, unclaimed, lag, missing]
     status.Report:
@@ -4378,7 +4378,7 @@ components:
         uptimeMs: {description: 0 unless running, type: integer, format: int64}
         version: {type: string}
     status.State:
-      description: State is the state of a queue as operators see it; docs/operate.md explains each.
+      description: State is the state of a queue as operators see it; docs/reference/status.md explains each.
       type: string
       enum:
         - claiming
