@@ -196,7 +196,7 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 func writeQueues(w io.Writer, page console.QueuePage) {
 	fmt.Fprintln(w)
 	if page.Total == 0 {
-		fmt.Fprintln(w, "No queues.")
+		fmt.Fprintln(w, "No queues found.")
 		return
 	}
 	table := terminal.NewTable(w,

@@ -3590,6 +3590,8 @@ components:
       description: Cause identifies a kind of Problem. Scripts may branch on it.
       type: string
       enum:
+        - not_a_member
+        - raft_token
         - lost_quorum
         - no_leader
         - node_down
@@ -3681,7 +3683,7 @@ components:
         id: {type: integer}
         ownedQueues: {description: 'that it mirrors, of all tenants', type: integer}
         role:
-          description: Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an older version.
+          description: Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an older version; or nonmember, if the node that responded is not in the cluster.
           type: string
         self: {description: it is the node that responded, type: boolean}
         uptimeSeconds: {type: number}
@@ -3763,6 +3765,9 @@ components:
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
         queue: {$ref: '#/components/schemas/console.Queue'}
+        skippedBefore:
+          description: SkippedBefore is set if the sink began at that time, with the start "latest", and so has not mirrored earlier records.
+          type: string
         sql:
           description: empty if no sink mirrors it
           type: array
@@ -3855,14 +3860,15 @@ components:
     console.WindowDetail:
       description: WindowDetail is the body of GET window.
       type: object
-      required: [window, last, manifestUrl, manifest, manifestTruncated, records]
+      required: [window, last, manifestUrl, manifest, manifestTruncated, records, fromLog]
       properties:
+        fromLog: {description: 'they are from the broker, not from the bucket', type: boolean}
         last: {type: integer, minimum: 0}
         manifest: {description: 'its text, indented', type: string}
         manifestTruncated: {type: boolean}
         manifestUrl: {type: string}
         records:
-          description: the first ones, from the bucket
+          description: the first ones
           type: array
           items: {$ref: '#/components/schemas/lake.PreviewRecord'}
         recordsError: {description: why there are not more, type: string}

@@ -27,6 +27,8 @@ type Broker interface {
 	State() *state.State
 	Status() raftnode.Status
 	Node() *raftnode.Node
+	Log(tenant string) sinkapi.Log
+	Queues(tenant, sink string) sinkapi.Queues
 	LocalKV(tenant string) sinkapi.LocalKV
 	Ready() <-chan struct{}
 }

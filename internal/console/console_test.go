@@ -27,6 +27,8 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 		return nodeReport{Node: Node{ID: id, Voter: true, Role: "follower"}, Sinks: []sinkReport{sink}}
 	}
 	down := func(id int) nodeReport { return nodeReport{Node: Node{ID: id, Voter: true, Role: roleUnreachable}} }
+	rejecting := down(2)
+	rejecting.Node.Error = "peer rejected this node's token: QUEEN_RAFT_TOKEN must be the same on every node"
 	older := nodeReport{Node: Node{ID: 3, Voter: true, Role: roleUnknown, Error: "older"}}
 	lagging := func(name string, owner int) queueReport {
 		return queueReport{name, Mirror{State: status.Upload, OwnerNode: owner, Problem: newProblem(CauseLag, "")}}
@@ -49,6 +51,9 @@ func TestMergeNamesTheCauseAndNotItsConsequences(t *testing.T) {
 			[]string{"error bucket_unreachable [1 2] [a b]"}},
 		{"an election", false, []nodeReport{up(1, nil), up(2, nil), down(3)},
 			[]string{"error no_leader [] []", "warning node_down [3] []"}},
+		{"a removed node", false, []nodeReport{up(1, nil), {Node: Node{ID: 2, Role: roleNonMember}}},
+			[]string{"error not_a_member [2] []"}},
+		{"a wrong token", false, []nodeReport{up(1, stalled), rejecting, down(3)}, []string{"error raft_token [] []"}},
 		{"no quorum", false, []nodeReport{up(1, stalled, lagging("a", 1)), down(2), down(3)},
 			[]string{"error lost_quorum [2 3] []"}},
 	} {

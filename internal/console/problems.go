@@ -15,6 +15,8 @@ type Cause string
 
 // The causes.
 const (
+	CauseNotMember         Cause = "not_a_member"
+	CauseRaftToken         Cause = "raft_token"
 	CauseLostQuorum        Cause = "lost_quorum"
 	CauseNoLeader          Cause = "no_leader"
 	CauseNodeDown          Cause = "node_down"
@@ -39,8 +41,9 @@ const (
 
 const (
 	troubleshoot = "docs/troubleshoot.md"
-	// bucketAdvice follows the advice on an error of the bucket.
-	bucketAdvice = "The records stay in the broker until retention removes them."
+	// latestAdvice is added while a sink with the start "latest" has not reached its bucket.
+	latestAdvice = "A queue that has never been mirrored starts only once the bucket works: to include the " +
+		"records that are pushed until then, set the start to earliest (QUEEN_S3_START)."
 	// maxProblemQueues limits Problem.Queues.
 	maxProblemQueues = 5
 )
@@ -54,21 +57,26 @@ type causeSpec struct {
 
 // causes is the complete list, with causes before their usual consequences.
 var causes = []causeSpec{
+	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
+		"It serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
+			"Add this node with `queen cluster add`, or stop it.", ""},
+	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
+		"Give every node the same QUEEN_RAFT_TOKEN, and restart this one.", ""},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
-			"If they are gone for good, recover the cluster from one node (docs/recovery.md).", "#lost-quorum"},
+			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
 		"It exits by itself. Fix the cause, then start it again.", "#node-down"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
 	{CauseNoLeader, SeverityError, "No leader", "The cluster has no leader",
-		"An election takes a few seconds. If this lasts, check the logs of the nodes, and that this node has " +
-			"been added to the cluster.", "#lost-quorum"},
+		"An election takes a few seconds. If this lasts, check the logs of the nodes.", "#lost-quorum"},
 	{CauseWrongCredentials, SeverityError, "Wrong credentials", "The bucket rejects the credentials",
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
 		"#wrong-credentials"},
-	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access", "", "#wrong-credentials"},
+	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
+		"The sink continues by itself once it has access.", "#missing-permission"},
 	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
 		"The sink starts as soon as it exists. Its name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
 	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
@@ -76,14 +84,15 @@ var causes = []causeSpec{
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
 		"The sink keeps retrying, and catches up by itself.", "#bucket-unreachable"},
 	{CauseBucketError, SeverityError, "Bucket error", "The bucket returns errors",
-		"The sink keeps retrying, and catches up by itself.", "#bucket-unreachable"},
+		"The sink keeps retrying, and catches up by itself.", "#uploads-rejected"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
 		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
 			"If another broker writes to this prefix, give each its own.", "#lake-ahead-of-the-broker"},
 	{CauseSinkSettings, SeverityError, "Invalid settings", "The settings of the sink cannot be used",
-		"Send corrected settings to the control plane (docs/tenants.md).", ""},
+		"Send corrected settings to the control plane (docs/tenants.md).", "#tenant-settings-not-applied"},
 	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",
-		"It restarts by itself and loses nothing. Please report this bug, with the stack from the log.", ""},
+		"It restarts by itself and loses nothing. Please report this bug, with the stack from the log.",
+		"#sink-crashed"},
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
 		"Fix what the message names. The queue is tried again every minute.", ""},
 	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
@@ -94,11 +103,11 @@ var causes = []causeSpec{
 		"The others take over its queues, and it catches up when it returns. Start it again, or replace it " +
 			"(docs/recovery.md), before another one fails.", "#node-down"},
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
-		"The backlog is not shrinking. Check the speed of the bucket, or raise QUEEN_S3_FETCH_CONCURRENCY " +
-			"(docs/tuning.md).", "#lag-keeps-growing"},
+		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
+			"QUEEN_S3_FETCH_CONCURRENCY (docs/tuning.md).", "#lag-keeps-growing"},
 	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list them under `lost`. Raise the queue's retention above the longest outage of the bucket.",
-		""},
+		"#records-missing-from-the-lake"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
 		"It is mirrored once something is pushed to it. If it should exist, check its spelling in the settings.",
 		""},
@@ -140,14 +149,14 @@ func diagnose(tenant string, err error) *Problem {
 	case s3Err.Status == 0:
 		cause = CauseBucketUnreachable
 	}
-	p := newProblem(cause, "%s", strings.Replace(err.Error(), " ("+s3Err.Hint+")", "", 1))
+	p := newProblem(cause, "%v", err)
 	if tenant != record.DefaultTenant && strings.Contains(p.Advice, "QUEEN_S3_") {
 		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant has no variables
 	}
-	if hint := s3Err.Hint; hint != "" {
-		p.Advice = strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice
+	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") { // that one is no advice
+		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
+		p.Advice = strings.TrimSpace(strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice)
 	}
-	p.Advice = strings.TrimSpace(p.Advice) + " " + bucketAdvice
 	return p
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/sink/status"
 )
@@ -70,6 +71,7 @@ func (c *Console) report(all bool) nodeReport {
 		Failure:       raft.Failure,
 	}}
 	for _, s := range c.opts.Sinks.Status("").Sinks {
+		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)
 		sink := sinkReport{
 			Sink: Sink{
 				Tenant:      s.Tenant,
@@ -82,9 +84,8 @@ func (c *Console) report(all bool) nodeReport {
 				Compression: s.Compression,
 				Layout:      s.Layout,
 			},
-			Problems: sinkProblems(&s),
+			Problems: sinkProblems(&s, cfg),
 		}
-		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)
 		for _, q := range s.Queues {
 			deleted := q.State == status.Missing && cfg != nil && cfg.All
 			if !deleted && (all || q.State != status.Held) {
@@ -97,9 +98,14 @@ func (c *Console) report(all bool) nodeReport {
 	return r
 }
 
-func sinkProblems(s *status.SinkReport) (problems []*Problem) {
+// sinkProblems returns the problems that affect all queues of a sink. cfg may be nil.
+func sinkProblems(s *status.SinkReport, cfg *config.Sink) (problems []*Problem) {
 	if s.Bucket.Err != nil {
-		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
+		p := diagnose(s.Tenant, s.Bucket.Err)
+		if s.Phase == status.PhaseStarting && cfg != nil && cfg.Start == "latest" {
+			p.Advice += " " + latestAdvice
+		}
+		problems = append(problems, p)
 	}
 	if s.Error != "" {
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,10 +25,11 @@ const (
 
 var errPeerTimeout = fmt.Errorf("no response within %v", peerTimeout)
 
-// Values of Node.Role for a node without a report.
+// Values of Node.Role besides those of raft.
 const (
 	roleUnreachable = "unreachable"
 	roleUnknown     = "unknown"
+	roleNonMember   = "nonmember"
 )
 
 // snapshot is the state of the cluster and of all tenants. It is immutable.
@@ -56,7 +58,8 @@ func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 	ctx, cancel := withPeerTimeout(context.Background()) // other requests share the result
 	defer cancel()
 	members := membership.Members
-	if !slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID }) {
+	isMember := slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID })
+	if !isMember {
 		members = append(members, raftnode.Member{NodeID: membership.NodeID})
 	}
 	reports := make([]nodeReport, len(members))
@@ -67,6 +70,9 @@ func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 			if member.NodeID == membership.NodeID {
 				*r = c.report(true)
 				r.Node.Self = true
+				if !isMember {
+					r.Node.Role = roleNonMember
+				}
 			} else if err := c.ask(ctx, member.NodeID, query{}, r); err != nil {
 				*r = nodeReport{Node: Node{ID: member.NodeID, Role: roleUnreachable, Error: err.Error()}}
 				if errors.Is(err, raftnode.ErrQueryUnsupported) {
@@ -171,7 +177,16 @@ func authority(m *Mirror) int {
 func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLeader *Problem) {
 	voters := 0
 	var down []int
+	rejected := 0 // voters with another token
 	for _, n := range nodes {
+		if n.Role == roleNonMember {
+			noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
+			problems.add(noLeader, "", n.ID, "")
+			return noLeader
+		}
+		if n.Voter && strings.Contains(n.Error, "QUEEN_RAFT_TOKEN") {
+			rejected++
+		}
 		if n.Voter {
 			voters++
 		}
@@ -189,7 +204,11 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 	up, quorum := voters-len(down), voters/2+1
 	counts := fmt.Sprintf("%d of %d voters respond, and the cluster needs %d.", up, voters, quorum)
 	switch {
-	case !hasLeader && voters > 0 && up < quorum:
+	case !hasLeader && up < quorum && up+rejected >= quorum:
+		noLeader = newProblem(CauseRaftToken, "%d of %d voters have another token.", rejected, voters)
+		problems.add(noLeader, "", 0, "")
+		return noLeader
+	case !hasLeader && up < quorum:
 		noLeader = newProblem(CauseLostQuorum, "%s", counts)
 		for _, id := range down {
 			problems.add(noLeader, "", id, "")

@@ -62,7 +62,7 @@ type Node struct {
 	Error   string `json:"error,omitempty"`
 
 	// Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an
-	// older version.
+	// older version; or nonmember, if the node that responded is not in the cluster.
 	Role          string  `json:"role"`
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptimeSeconds"`
@@ -154,6 +154,9 @@ type QueueDetail struct {
 	Queue  Queue   `json:"queue"`
 	Groups []Group `json:"groups"` // the first 50 by name
 	SQL    []SQL   `json:"sql"`    // empty if no sink mirrors it
+	// SkippedBefore is set if the sink began at that time, with the start "latest", and so has not
+	// mirrored earlier records.
+	SkippedBefore string `json:"skippedBefore,omitempty"`
 }
 
 // SQL is a script that queries the lake of a queue.
@@ -202,6 +205,7 @@ type WindowDetail struct {
 	ManifestURL       string               `json:"manifestUrl"`
 	Manifest          string               `json:"manifest"` // its text, indented
 	ManifestTruncated bool                 `json:"manifestTruncated"`
-	Records           []lake.PreviewRecord `json:"records"`                // the first ones, from the bucket
+	Records           []lake.PreviewRecord `json:"records"`                // the first ones
+	FromLog           bool                 `json:"fromLog"`                // they are from the broker, not from the bucket
 	RecordsError      string               `json:"recordsError,omitempty"` // why there are not more
 }

@@ -11,7 +11,9 @@ import (
 	"queen/broker/api"
 	"queen/broker/consume"
 	"queen/broker/state"
+	"queen/commit"
 	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 const (
@@ -74,7 +76,8 @@ func forTenant(p *Problem) *Problem {
 	p = new(*p)
 	p.Nodes = nil
 	switch p.Cause {
-	case CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull, CauseSinkCrashed, CauseSinkStalled:
+	case CauseNotMember, CauseRaftToken, CauseLostQuorum, CauseNoLeader, CauseNodeFailed, CauseDiskFull,
+		CauseSinkCrashed, CauseSinkStalled:
 		p.Detail = ""
 		p.Advice = "Tell the operator of this cluster."
 	}
@@ -236,6 +239,13 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	}
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
 		out.SQL = queryScripts(cfg, req.Queue)
+		key := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue)).Start()
+		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key}) // the state was just read
+		for _, entry := range entries {
+			if start, err := sinkapi.ParseStart(entry.Value); err == nil && start > config.Created {
+				out.SkippedBefore = start.ISO()
+			}
+		}
 	}
 	return out, nil
 }

@@ -67,6 +67,7 @@ func (l *bucketLimiter) acquire(ctx context.Context, tenant uuid.UUID) (release 
 
 // queueLake reads the committed windows of one queue.
 type queueLake struct {
+	broker Broker
 	cfg    *config.Sink
 	client *s3client.Client
 	queue  string
@@ -80,7 +81,7 @@ func (c *Console) readLake(
 	if !req.OwnTenant {
 		return nil, api.ForbiddenError("only a tenant itself can read its windows: sign in with one of its API keys")
 	}
-	l := queueLake{queue: req.Queue}
+	l := queueLake{broker: c.opts.Broker, queue: req.Queue}
 	if l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String()); l.cfg == nil {
 		return nil, api.NotFoundError("this node runs no sink for the tenant")
 	}
@@ -141,18 +142,71 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		_ = json.Indent(&indented, text, "", "  ") // it has been parsed
 		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
 		out.ManifestTruncated = indented.Len() > 0
-		for _, object := range manifest.Objects[:min(len(manifest.Objects), previewRecords)] {
-			records, err := l.preview(ctx, manifest, object, previewRecords-len(out.Records))
-			out.Records = append(out.Records, records...)
-			if err != nil {
-				out.RecordsError = fmt.Sprintf("%.1000v", err)
-			}
-			if err != nil || len(out.Records) == previewRecords {
-				break
-			}
+		// A tenant controls its bucket, so the broker never parses Parquet from it.
+		read := l.recordsFromBucket
+		if out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant; out.FromLog {
+			read = l.recordsFromLog
+		}
+		records, err := read(ctx, manifest)
+		if out.Records = append(out.Records, records...); err != nil {
+			out.RecordsError = fmt.Sprintf("%.1000v", err)
 		}
 		return out, nil
 	})
+}
+
+func (l queueLake) recordsFromBucket(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {
+	for _, object := range m.Objects[:min(len(m.Objects), previewRecords)] {
+		more, err := l.preview(ctx, m, object, previewRecords-len(records))
+		if records = append(records, more...); err != nil || len(records) == previewRecords {
+			return records, err
+		}
+	}
+	return records, nil
+}
+
+// recordsFromLog returns the oldest records of a window that the broker still has.
+func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {
+	queue, exists := l.broker.Queues(l.cfg.Tenant, l.cfg.Name).Find(l.queue)
+	if !exists {
+		return nil, errors.New("the queue has been deleted")
+	}
+	log := l.broker.Log(l.cfg.Tenant)
+	end, count := m.Start, 0
+	for h, err := range log.Headers(ctx, queue.ID, m.Start, m.End) {
+		if err != nil {
+			return nil, err
+		}
+		end = h.TS + 1
+		if count += int(h.Count); count >= previewRecords {
+			break
+		}
+	}
+	list, err := log.Preview(ctx, queue.ID, l.cfg.Name, m.K, m.Start, end)
+	if err != nil {
+		return nil, err
+	}
+	appends := list.Appends[:min(len(list.Appends), previewRecords)]
+	err = log.Bodies(ctx, &list, appends, func(i int, body record.Body) error {
+		for r, err := range body.Records() {
+			if err != nil || len(records) == previewRecords {
+				return err
+			}
+			p := lake.PreviewRecord{
+				Partition:     list.Partitions[appends[i].Partition].Name,
+				Offset:        r.Offset,
+				TransactionID: string(r.TxID),
+				TS:            body.Header().TS.ISO(),
+			}
+			p.SetPayload(r.Payload)
+			records = append(records, p)
+		}
+		return nil
+	})
+	if err == nil && len(records) == 0 && m.Records > 0 {
+		err = errors.New("the broker no longer has them")
+	}
+	return records, err
 }
 
 func (l queueLake) manifestKey(k uint64) string {

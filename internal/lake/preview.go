@@ -17,7 +17,7 @@ import (
 )
 
 // This file reads the beginning of an object for the console. Unlike an audit it runs inside a
-// broker, on a bucket that a tenant may control, so its memory and time have low limits.
+// broker, so its memory and time have low limits.
 const (
 	previewPayload = 8 << 10  // bytes that are kept of a payload
 	previewLine    = 64 << 10 // bytes that are read of a line
@@ -35,12 +35,16 @@ type PreviewRecord struct {
 	Truncated     bool   `json:"truncated"` // Payload has only the first 8 KiB
 }
 
-func (r *PreviewRecord) setPayload(text []byte) {
+// SetPayload keeps the beginning of a payload. A missing one is null, as in JSONL.
+func (r *PreviewRecord) SetPayload(text []byte) {
+	if len(text) == 0 {
+		text = []byte("null")
+	}
 	r.Truncated = len(text) > previewPayload
 	r.Payload = strings.ToValidUTF8(string(text[:min(len(text), previewPayload)]), "")
 }
 
-// PreviewJSONL returns up to n records from the beginning of a JSONL object.
+// PreviewJSONL returns up to n records from the beginning of a JSONL object, which may be hostile.
 func PreviewJSONL(object io.Reader, compression string, n int) (records []PreviewRecord, err error) {
 	switch compression {
 	case "gzip":
@@ -70,7 +74,7 @@ func PreviewJSONL(object io.Reader, compression string, n int) (records []Previe
 		if !found || json.Unmarshal([]byte(string(envelope)+"}"), &r) != nil {
 			return records, fmt.Errorf("line %d is not a record", len(records)+1)
 		}
-		r.setPayload(bytes.TrimSuffix(payload, []byte("}\n")))
+		r.SetPayload(bytes.TrimSuffix(payload, []byte("}\n")))
 		records = append(records, r)
 		for errors.Is(err, bufio.ErrBufferFull) {
 			_, err = in.ReadSlice('\n')
@@ -80,6 +84,8 @@ func PreviewJSONL(object io.Reader, compression string, n int) (records []Previe
 }
 
 // PreviewParquet returns up to n records from the beginning of a Parquet object of size bytes.
+// The object must come from a trusted store: the Parquet library can allocate gigabytes for a
+// crafted file of a few hundred KB.
 func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (records []PreviewRecord, err error) {
 	f, err := parquetfile.OpenLimited(object, size, compression, previewBlock)
 	if err != nil {
@@ -90,9 +96,7 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 			return records, err
 		}
 		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID, TS: iso(row.TS)}
-		if r.setPayload(row.Payload); row.Payload == nil {
-			r.Payload = "null" // as in JSONL
-		}
+		r.SetPayload(row.Payload)
 		if records = append(records, r); len(records) == n {
 			break
 		}

@@ -44,7 +44,7 @@ func TestPreviewStopsOnHostileObjects(t *testing.T) {
 
 	var wide bytes.Buffer
 	z, _ := zstd.NewWriter(&wide, zstd.WithWindowSize(2*previewBlock))
-	z.Write([]byte(previewHead + "1}\n"))
+	_, _ = z.Write([]byte(previewHead + "1}\n"))
 	z.Flush() // or the window shrinks to the content
 	z.Close()
 	if _, err := PreviewJSONL(&wide, "zstd", 1); err == nil {

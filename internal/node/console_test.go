@@ -30,6 +30,12 @@ func TestConsoleHasAStrictPolicy(t *testing.T) {
 }
 
 func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
+	for _, format := range []string{"jsonl", "parquet"} {
+		t.Run(format, func(t *testing.T) { testConsoleOfTenant(t, format) })
+	}
+}
+
+func testConsoleOfTenant(t *testing.T, format string) {
 	store := fakes3.New(fakes3.Options{Bucket: "classified-lake", Secret: s3Secret})
 	defer store.Close()
 	endpoint, err := store.ListenTCP()
@@ -45,7 +51,7 @@ func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
 		expect("201")
 	f.control("PUT", "clusters/classified/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,
 		"bucket":"classified-lake","accessKey":"queen","secretKey":%q,"queues":"orders,classified-typo",
-		"start":"earliest","maxWindowMs":100}`, endpoint, s3Secret)).expect("200")
+		"start":"earliest","maxWindowMs":100,"format":%q}`, endpoint, s3Secret, format)).expect("200")
 
 	await := func(view, text string) {
 		t.Helper()
@@ -83,7 +89,9 @@ func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
 	manifestKey := "queen/_queen/tenant=" + tenant + "/queue=orders/windows/0000000001.json"
 	manifest, _ := store.Object(manifestKey)
 	store.Put(manifestKey, []byte(strings.Replace(string(manifest), `"key":"queen/`, `"key":"private/`, 1)))
-	await("window?queue=orders", "outside of its queue")
+	await("window?queue=orders", "private/")
+	// Parquet that a tenant controls is not read at all, so the records are still those of the log.
+	await("window?queue=orders", map[string]string{"jsonl": "outside of its", "parquet": "classified-payload"}[format])
 	store.Delete(manifestKey)
 	await("windows?queue=orders", "has expired")
 }

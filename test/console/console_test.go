@@ -219,6 +219,8 @@ func TestCluster(t *testing.T) {
 	c.Nodes[self].Kill() // a node that starts without a quorum never becomes ready
 	alone := c.Launch(self)
 	expectStatus(t, alone, 1, "The cluster has lost its quorum")
+	expectStatus(t, c.Launch(other, "QUEEN_RAFT_TOKEN", "another-token-of-the-test"), 1, "reject this node's token")
+	expectStatus(t, c.Launch(4, "QUEEN_RAFT_JOIN", "true", "QUEEN_RAFT_PEERS", c.Peers(4)), 1, "is not a member")
 }
 
 func TestBackfill(t *testing.T) {
@@ -249,6 +251,16 @@ func TestBackfill(t *testing.T) {
 	p.expect("#windows footer", `^\d+–\d+ of \d\d`)
 	p.activate("Older")
 	p.expect("#windows tbody", `Window 1 `)
+}
+
+func TestSkippedBacklogIsShown(t *testing.T) {
+	_, env := newLake(t, "orders")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, nil)
+	push(t, b, "orders", "1")
+	b.Kill()
+	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_START", "latest"))
+	openPage(t, b.URL+"/#/queue?queue=orders").expect("#mirror", `Not mirrored Records before .* \(start: latest\)`)
 }
 
 func TestBucketDown(t *testing.T) {
@@ -289,8 +301,8 @@ func TestCauses(t *testing.T) {
 	}{
 		{"wrong-secret", []string{"QUEEN_S3_SECRET_KEY", harness.SecretKey + "-wrong"},
 			"The bucket rejects the credentials", "secret key is wrong.*QUEEN_S3_SECRET_KEY"},
-		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo"},
-			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL},
+		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo", "QUEEN_S3_START", "latest"},
+			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL + ".*set the start to earliest"},
 		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
 			"The bucket is in another region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},

@@ -52,6 +52,7 @@ const Welcome = () => html`
 function NodeBadge({ node: n }) {
   let [tone, text] = [n.role === "leader" ? "ok" : "none", n.voter ? n.role : "learner"];
   if (n.role === "unreachable") [tone, text] = ["error", n.role];
+  if (n.role === "nonmember") [tone, text] = ["error", "not a member"];
   if (n.diskFull) [tone, text] = ["error", `${text}, disk full`];
   if (n.failure) [tone, text] = ["error", "failed"];
   return html`<span title=${n.error}><${Badge} tone=${tone}>${text[0].toUpperCase() + text.slice(1)}<//></span>`;

@@ -35,7 +35,10 @@ export function QueuePage({ params: { queue, tenant }, theme }) {
       ]}
     />
     <${Charts} queue=${queue} tenant=${tenant} theme=${theme} />
-    <div class="columns"><${Mirror} mirror=${m} /><${Groups} groups=${data.groups} total=${q.groupCount} /></div>
+    <div class="columns">
+      <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
+      <${Groups} groups=${data.groups} total=${q.groupCount} />
+    </div>
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -44,7 +47,7 @@ export function QueuePage({ params: { queue, tenant }, theme }) {
   `;
 }
 
-const Mirror = ({ mirror: m }) => html`
+const Mirror = ({ mirror: m, skippedBefore }) => html`
   <${Card} id="mirror" title="Sink">
     ${m
       ? html`<${Facts}
@@ -52,10 +55,11 @@ const Mirror = ({ mirror: m }) => html`
             ["Owner", m.ownerNode ? `${ownerOf(m)} (${m.owner})` : ownerOf(m)],
             ["State", m.state],
             ["Complete through", m.completeThrough ? `${format.time(m.completeThrough)} UTC` : "–"],
+            skippedBefore && ["Not mirrored", `Records before ${format.time(skippedBefore)} UTC (start: latest)`],
             m.recordsLost > 0 && ["Records lost", format.count(m.recordsLost)],
           ]}
         />`
-      : html`<${Empty}>No sink mirrors this queue. A sink looks for new queues every 20 seconds.<//>`}
+      : html`<${Empty}>No sink mirrors this queue. A sink may take 20 seconds to find a new one.<//>`}
   <//>
 `;
 

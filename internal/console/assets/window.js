@@ -40,7 +40,8 @@ export function WindowPage({ params: { queue = "", k } }) {
         ["To (UTC)", w.end.slice(11, 19), w.end.slice(0, 10)],
       ]}
     />
-    <${Card} id="records" title="First records">
+    <${Card} id="records" title="First records"
+      actions=${data.fromLog && html`<span class="muted">The oldest that the broker's log still has</span>`}>
       ${data.records.length > 0 &&
       html`<${Table} columns=${columns} rows=${data.records} rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
       ${data.recordsError &&
