@@ -193,7 +193,8 @@ func printDropped(w io.Writer, resp sinkapi.DropResponse, before string) {
 		if t.Error != "" {
 			fmt.Fprintf(w, "queue %q: cannot drop days: %s\n", t.Queue, terminal.Escape(t.Error))
 		} else {
-			fmt.Fprintf(w, "queue %q: %s %s from before %s\n", t.Queue, dropped, terminal.Count(t.Records, "record"), before)
+			records := terminal.Count(t.Records, "record")
+			fmt.Fprintf(w, "queue %q: %s %s from before %s\n", t.Queue, dropped, records, before)
 		}
 	}
 	switch {

@@ -69,7 +69,9 @@ func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders()
 // Attach prints the statements with which a reader opens the Iceberg tables of a bucket: through
 // the REST catalog with the URI catalog, or directly if that is "". They have placeholders for the
 // credentials.
-func Attach(ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer) error {
+func Attach(
+	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
+) error {
 	r, ok := icebergReaders()[reader]
 	if !ok || catalog == "" && r.open == nil {
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)

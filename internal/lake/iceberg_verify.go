@@ -164,8 +164,8 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 	queue := m.Properties["queen.queue"]
 	for _, c := range []struct{ what, got, want string }{
 		{"format version", strconv.Itoa(m.FormatVersion), "2"},
-		{"schemas", fmt.Sprint(m.Schemas),
-			"[{[{1 partition string} {2 offset long} {3 transaction_id string} {4 ts timestamptz} {5 payload string}]}]"},
+		{"schemas", fmt.Sprint(m.Schemas), "[{[{1 partition string} {2 offset long} {3 transaction_id string} " +
+			"{4 ts timestamptz} {5 payload string}]}]"},
 		{"partition specs", fmt.Sprint(m.Specs), "[{[{4 day}]}]"},
 		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
 		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},

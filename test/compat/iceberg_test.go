@@ -120,11 +120,12 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 			}
 		}
 		newest := slices.MaxFunc(f.rows[bothLayouts], func(a, b row) int { return strings.Compare(a.TS, b.TS) }).TS
+		literal := strings.Replace(newest, "Z", "+00:00", 1) // PyIceberg rejects Z
 		f.read(t, b, func(r tableReader, tables map[string]string) []check {
 			table := tables[bothLayouts]
 			delete(tables, bothLayouts)
 			return slices.Concat(everything(r, tables), timeTravel(r, tables), []check{
-				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, strings.Replace(newest, "Z", "+00:00", 1)),
+				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, literal),
 				{query: fmt.Sprintf(r.all, table), fails: true},
 			})
 		})
@@ -360,7 +361,8 @@ func (f *tableFixture) run(t *testing.T, reader, statements string, checks []che
 	}
 	input, _ := json.Marshal(queries)
 	python := f.bins.Python
-	if fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python"); err == nil && reader == "duckdb" {
+	fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python") // see the Makefile
+	if err == nil && reader == "duckdb" {
 		python = fallback
 	}
 	resultFile := writeFile(t, nil)
@@ -386,7 +388,8 @@ func (f *tableFixture) run(t *testing.T, reader, statements string, checks []che
 		case c.fails && got.Error != "":
 			t.Logf("fails as it should: %.60s: %.300q", c.query, got.Error)
 		case c.fails, got.Error != "", len(got.Rows) != c.count, c.count == 0:
-			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s", c.query, len(got.Rows), c.count, c.fails, got.Error)
+			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s",
+				c.query, len(got.Rows), c.count, c.fails, got.Error)
 		default:
 			for j, want := range c.rows {
 				if !slices.Equal(got.Rows[j], want) {
