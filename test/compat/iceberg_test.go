@@ -120,11 +120,12 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 			}
 		}
 		newest := slices.MaxFunc(f.rows[bothLayouts], func(a, b row) int { return strings.Compare(a.TS, b.TS) }).TS
+		literal := strings.Replace(newest, "Z", "+00:00", 1) // PyIceberg rejects Z
 		f.read(t, b, func(r tableReader, tables map[string]string) []check {
 			table := tables[bothLayouts]
 			delete(tables, bothLayouts)
 			return slices.Concat(everything(r, tables), timeTravel(r, tables), []check{
-				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, strings.Replace(newest, "Z", "+00:00", 1)),
+				wantRows(rowsSince(f.rows[bothLayouts], newest), r.since, table, literal),
 				{query: fmt.Sprintf(r.all, table), fails: true},
 			})
 		})
@@ -142,7 +143,8 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		f.rows[queue] = rowsSince(rows, "2026-01-11")
 	}
 	f.gc(t)
-	b = f.startWithAuthentication(t)
+	b = f.start(t)
+	f.token = "<TOKEN>" // without authentication, it need not be replaced
 	t.Run("dropped day", func(t *testing.T) { f.read(t, b, everything) })
 	stop(t, b)
 	t.Run("no broker", func(t *testing.T) { f.read(t, nil, everything) })
@@ -156,6 +158,7 @@ type tableFixture struct {
 	bins      harness.Binaries
 	env       harness.Env
 	lake, dir string
+	token     string                  // of the readers
 	pushed    map[string]harness.Item // by transaction id
 	rows      map[string][]row        // what each queue's table must have
 	versions  map[string]int64        // the current snapshot of each
@@ -174,6 +177,7 @@ func newTableFixture(t *testing.T) *tableFixture {
 			"QUEEN_S3_ICEBERG", "true", "CHAOS_CLOCK_FILE", filepath.Join(t.TempDir(), "clock")),
 		lake:     g.Lake("tables"),
 		dir:      t.TempDir(),
+		token:    signToken("read-only"),
 		pushed:   map[string]harness.Item{},
 		rows:     map[string][]row{},
 		versions: map[string]int64{},
@@ -350,14 +354,15 @@ func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableRe
 
 func (f *tableFixture) run(t *testing.T, reader, statements string, checks []check) {
 	statements = strings.NewReplacer("<ACCESS_KEY>", harness.AccessKey, "<SECRET_KEY>", harness.SecretKey,
-		"<TOKEN>", signToken("read-only")).Replace(statements)
+		"<TOKEN>", f.token).Replace(statements)
 	var queries []string
 	for _, c := range checks {
 		queries = append(queries, c.query)
 	}
 	input, _ := json.Marshal(queries)
 	python := f.bins.Python
-	if fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python"); err == nil && reader == "duckdb" {
+	fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python") // see the Makefile
+	if err == nil && reader == "duckdb" {
 		python = fallback
 	}
 	resultFile := writeFile(t, nil)
@@ -383,7 +388,8 @@ func (f *tableFixture) run(t *testing.T, reader, statements string, checks []che
 		case c.fails && got.Error != "":
 			t.Logf("fails as it should: %.60s: %.300q", c.query, got.Error)
 		case c.fails, got.Error != "", len(got.Rows) != c.count, c.count == 0:
-			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s", c.query, len(got.Rows), c.count, c.fails, got.Error)
+			t.Errorf("%s: got %d rows, want %d (failure: %v); %.1500s",
+				c.query, len(got.Rows), c.count, c.fails, got.Error)
 		default:
 			for j, want := range c.rows {
 				if !slices.Equal(got.Rows[j], want) {
