@@ -29,8 +29,9 @@ SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|Tes
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
-.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core demo-test \
-	sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat openapi clients mutation chaos sim fuzz
+.PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \
+	demo-test sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat \
+	openapi clients mutation chaos sim fuzz
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -87,6 +88,9 @@ race-core: ## run the concurrent packages under the race detector
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
+
+console-core: .venv/ready ## follow a queue through the console in Chromium, and check that it names common causes
+	cd test && $(GO) test -count=1 -vet=off -timeout 20m -run '^(TestOrders|TestCauses)$$' ./console
 
 demo-test: ## test make dev, and run the demo to the end
 	cd cmd/demo && $(GO) test -vet=off ./...

@@ -89,7 +89,7 @@ func (c *Console) report(all bool) nodeReport {
 		for _, q := range s.Queues {
 			deleted := q.State == status.Missing && cfg != nil && cfg.All
 			if !deleted && (all || q.State != status.Held) {
-				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, &q, r.Node.ID)})
+				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, cfg, &q, r.Node.ID)})
 			}
 		}
 		r.Node.OwnedQueues += s.Placement.Held
@@ -119,7 +119,8 @@ func sinkProblems(s *status.SinkReport, cfg *config.Sink) (problems []*Problem) 
 	return problems
 }
 
-func (c *Console) mirror(s *status.SinkReport, q *status.QueueReport, node int) Mirror {
+// mirror describes a queue of a sink. cfg may be nil.
+func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.QueueReport, node int) Mirror {
 	m := Mirror{
 		State:           q.State,
 		Owner:           string(q.HeldBy),
@@ -132,7 +133,11 @@ func (c *Console) mirror(s *status.SinkReport, q *status.QueueReport, node int) 
 		m.Owner = s.Instance
 		m.OwnerNode = node
 		tenant, _ := uuid.Parse(s.Tenant)
-		m.Backfill = c.sampler.backfill(queueKey{Tenant: tenant, Queue: q.Name})
+		key := queueKey{Tenant: tenant, Queue: q.Name}
+		// It may have caught up since the last sample.
+		if b := c.sampler.backfill(key); b != nil && cfg != nil && c.sampler.backlog(key, *q, cfg) > 0 {
+			m.Backfill = b
+		}
 	}
 	retrying := false
 	if e := q.LastError; e != nil {

@@ -103,7 +103,7 @@ func (s *sampler) observe() map[queueKey]observation {
 // backlog returns the bytes that a queue has yet to mirror, or 0 if that is only its open window.
 func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) (size int64) {
 	through, err := record.ParseISO(string(q.CompleteThrough))
-	if err != nil {
+	if err != nil || q.LagSeconds == nil {
 		return 0
 	}
 	var log segment.View
