@@ -131,6 +131,7 @@ func (s clusterStatus) write(w io.Writer) {
 	}
 	writeSinks(w, s.Sinks)
 	writeQueues(w, s.Queues)
+	writeTables(w, s.Queues.Queues)
 }
 
 func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
@@ -226,6 +227,23 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 	if more := page.Total - len(page.Queues); more > 0 {
 		fmt.Fprintf(w, "and %d more: use --search or --limit\n", more)
 	}
+}
+
+// writeTables lists the Iceberg tables of some queues, if they have any.
+func writeTables(w io.Writer, queues []console.Queue) {
+	queues = slices.DeleteFunc(slices.Clone(queues), func(q console.Queue) bool {
+		return q.Mirror == nil || q.Mirror.Iceberg == nil
+	})
+	if len(queues) == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	table := terminal.NewTable(w, "ICEBERG TABLE", "SNAPSHOT", "RECORDS", "WINDOWS BEHIND", "EXCLUDED RECORDS")
+	for _, q := range queues {
+		t := q.Mirror.Iceberg
+		table.Row(t.Table, t.Version, t.Records, t.LagWindows, t.ExcludedRecords)
+	}
+	table.Flush()
 }
 
 // formatSeconds returns "" for nil.

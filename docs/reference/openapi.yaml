@@ -3790,6 +3790,7 @@ components:
         - queue_error
         - unclaimed
         - lag
+        - iceberg
         - records_lost
         - missing_queue
     console.Group:
@@ -3833,6 +3834,9 @@ components:
       properties:
         backfill: {anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]}
         completeThrough: {type: string}
+        iceberg:
+          $ref: '#/components/schemas/status.TableReport'
+          description: if the owner publishes a table
         k:
           description: the last committed window, if the owner responded
           type: integer

@@ -35,6 +35,7 @@ const (
 	CauseQueueError        Cause = "queue_error"
 	CauseUnclaimed         Cause = "unclaimed"
 	CauseLag               Cause = "lag"
+	CauseIceberg           Cause = "iceberg"
 	CauseRecordsLost       Cause = "records_lost"
 	CauseMissingQueue      Cause = "missing_queue"
 )
@@ -105,6 +106,9 @@ var causes = []causeSpec{
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
 			"QUEEN_S3_FETCH_CONCURRENCY (docs/tuning.md).", "#lag-keeps-growing"},
+	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
+		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
+			"by itself (docs/iceberg.md).", ""},
 	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
 		"The manifests list them under `lost`. Raise the queue's retention above the longest outage of the bucket.",
 		"#records-missing-from-the-lake"},

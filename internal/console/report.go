@@ -128,6 +128,7 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		CompleteThrough: string(q.CompleteThrough),
 		K:               q.K,
 		RecordsLost:     q.RecordsLost,
+		Iceberg:         q.Iceberg,
 	}
 	if q.OwnedHere {
 		m.Owner = s.Instance
@@ -162,6 +163,8 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		m.Problem = newProblem(CauseUnclaimed, "It has had no owner for more than three windows.")
 	case q.Reason == status.ReasonLag && !shrinking:
 		m.Problem = newProblem(CauseLag, "The lag exceeds %v.", time.Duration(s.Health.LimitMs)*time.Millisecond)
+	case q.Iceberg != nil && q.Iceberg.LastError != "":
+		m.Problem = newProblem(CauseIceberg, "%s", q.Iceberg.LastError)
 	case q.RecordsLost > 0:
 		m.Problem = newProblem(CauseRecordsLost, "Queue %q has lost %d.", q.Name, q.RecordsLost)
 	case q.State == status.Missing:

@@ -112,6 +112,8 @@ type Mirror struct {
 	Backfill        *Backfill  `json:"backfill"`
 	Problem         *Problem   `json:"problem"`   // what is wrong now
 	LastError       *LastError `json:"lastError"` // stays after the queue has recovered
+
+	Iceberg *status.TableReport `json:"iceberg,omitempty"` // if the owner publishes a table
 }
 
 // LastError is the most recent error of a queue.

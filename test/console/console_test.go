@@ -321,6 +321,32 @@ func TestCauses(t *testing.T) {
 	}
 }
 
+func TestIcebergTable(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, env)
+	push(t, b, "orders", "1", "2") // as JSONL, which no table can have
+	b.WaitWindows(t, "orders", 1, patience)
+	b.Kill()
+
+	proxy := harness.StartProxy(t, gateway.URL)
+	proxy.SetFault(harness.OnlyKeysWith("/iceberg/", harness.Reject(403, "AccessDenied", "Access Denied", nil)))
+	b = harness.StartBroker(t, dir,
+		env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true"))
+	push(t, b, "orders", "3")
+	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p.expect(".problem.warning", "^The Iceberg table cannot be published.*AccessDenied")
+	p.expect("#iceberg", "None yet .* Behind the lake 2 windows")
+	p.screenshot("iceberg-failing")
+	expectStatus(t, b, 0, "WARNING: The Iceberg table cannot be published")
+
+	proxy.SetFault(nil)
+	p.expect("#health", "Healthy")
+	p.expect("#iceberg", "up to window 2 Records 1 Behind the lake No Not in the table 2 records")
+	p.screenshot("iceberg")
+	expectStatus(t, b, 0, `EXCLUDED RECORDS\norders +\d +1 +0 +2\n`)
+}
+
 func TestLogin(t *testing.T) {
 	const secret, controlToken = "a-secret-of-at-least-thirty-two-bytes", "a-token-for-the-control-plane"
 	gateway, env := newLake(t, "orders")

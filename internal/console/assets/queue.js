@@ -39,6 +39,7 @@ export function QueuePage({ params: { queue, tenant }, theme }) {
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
       <${Groups} groups=${data.groups} total=${q.groupCount} />
     </div>
+    ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
@@ -62,6 +63,26 @@ const Mirror = ({ mirror: m, skippedBefore }) => html`
       : html`<${Empty}>No sink mirrors this queue. A sink may take 20 seconds to find a new one.<//>`}
   <//>
 `;
+
+function IcebergTable({ table: t }) {
+  const behind = `${format.plural(t.lagWindows, "window")}, for ${format.duration(t.lagSeconds)}`;
+  const excluded = `${format.plural(t.excludedRecords, "record")}, in JSONL or in windows that span days`;
+  return html`
+    <${Card} id="iceberg" title="Iceberg table">
+      <${Facts}
+        items=${[
+          ["Table", `queen.${t.table}`],
+          ["Snapshot", t.version ? `${t.version}, up to window ${t.k}` : "None yet"],
+          ["Records", format.count(t.records)],
+          ["Behind the lake", t.lagWindows ? behind : "No"],
+          t.excludedRecords > 0 && ["Not in the table", excluded],
+          t.missingWindows > 0 && ["Windows without a manifest", format.count(t.missingWindows)],
+          t.droppedBefore && ["Dropped", `The days before ${t.droppedBefore}`],
+        ]}
+      />
+    <//>
+  `;
+}
 
 // The group of the consumers that name none.
 const QUEUE_MODE = "__QUEUE_MODE__";
