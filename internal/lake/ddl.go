@@ -212,9 +212,9 @@ func duckDB(t *table) string {
 			globs = append(globs, quoted(t.url("s3")+s.glob(ext)))
 		}
 		files := "[" + strings.Join(globs, ", ") + "],\n      " +
-			"hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE"
+			"hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'"
 		if s.hour {
-			files += ", hour: VARCHAR"
+			files += ", hour: 'VARCHAR'"
 		}
 		files += "}"
 		rest := duckDBPayload + ", dt, " + s.hourOr("NULL::VARCHAR")

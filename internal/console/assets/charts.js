@@ -86,7 +86,7 @@ export function Charts({ queue, tenant, theme }) {
   ];
   const lags = data?.lag.map((s) => ({ ...s, label: `Node ${s.node}`, color: `series-${(s.node + 4) % 5}` }));
   const waiting = "Waiting for the first samples…";
-  const noLag = lags?.length === 0 ? "Nothing is being mirrored." : waiting;
+  const noLag = lags?.length === 0 && data.pushed.times.length > 2 ? "Nothing is being mirrored." : waiting;
   return html`
     <div class="columns">
       ${card("rates", "Messages per second", rates ?? [], format.compact, waiting)}

@@ -8,7 +8,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.gz', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a%2Fb.c/dt=*/hour=*/w-*.jsonl.zst'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864));
 
@@ -22,7 +22,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.gz', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/w-*.jsonl.zst'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864))
 UNION ALL
@@ -34,7 +34,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c/dt=*/hour=*/w-*.jsonl'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864));
 
@@ -48,7 +48,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.gz', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=a_b_c_2/dt=*/hour=*/w-*.jsonl.zst'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864));
 
@@ -59,7 +59,7 @@ SELECT partition, "offset", transaction_id, ts,
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=events/dt=*/hour=*/w-*.parquet'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=mixed
 CREATE OR REPLACE VIEW "mixed" AS
@@ -71,7 +71,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.jsonl.gz'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864))
 UNION ALL
@@ -80,7 +80,7 @@ SELECT partition, "offset", transaction_id, ts,
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload, dt, hour
   FROM read_parquet(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=mixed/dt=*/hour=*/w-*.parquet'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR});
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'});
 
 -- tenant=00000000-0000-0000-0000-000000000001/queue=order
 CREATE OR REPLACE VIEW "order" AS
@@ -92,7 +92,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.gz', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=order/dt=*/hour=*/w-*.jsonl.zst'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864));
 
@@ -106,7 +106,7 @@ SELECT head->>'partition' AS partition, (head->>'offset')::BIGINT AS "offset",
   FROM (SELECT *, concat(substr(line, 1, strpos(line, ',"payload":') - 1), '}') AS head,
       substr(line, strpos(line, ',"payload":') + 11, length(line) - strpos(line, ',"payload":') - 11) AS payload
     FROM read_csv(['s3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.gz', 's3://lake/queen/tenant=00000000-0000-0000-0000-000000000001/queue=orders/dt=*/hour=*/w-*.jsonl.zst'],
-      hive_partitioning = true, hive_types = {tenant: VARCHAR, queue: VARCHAR, dt: DATE, hour: VARCHAR},
+      hive_partitioning = true, hive_types = {tenant: 'VARCHAR', queue: 'VARCHAR', dt: 'DATE', hour: 'VARCHAR'},
       columns = {line: 'VARCHAR'}, auto_detect = false, header = false, delim = chr(1), quote = '', escape = '',
       max_line_size = 67108864, buffer_size = 67108864));
 
