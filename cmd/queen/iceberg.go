@@ -148,9 +148,7 @@ func newDropCommand(environ []string) *cobra.Command {
 			return usagef("--before is %q: it must be a date such as 2026-01-31", req.Before)
 		}
 		which := fmt.Sprintf("the table of queue %q", req.Queue)
-		if req.Queue == "" && cmd.Flags().Changed("queue") { // a script with an unset variable
-			return usagef("--queue is empty: leave it out to change all tables")
-		} else if req.Queue == "" {
+		if req.Queue == "" {
 			which = "all tables"
 		}
 		if !req.DryRun {

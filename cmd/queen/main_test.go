@@ -89,7 +89,7 @@ func TestArguments(t *testing.T) {
 		{"lake gc ../../docs", exitFailed, "", "no Iceberg table under queen/"},
 		{"lake gc --min-age -1h a", exitUsage, "", "must not be negative"},
 		{"lake drop --before yesterday --yes", exitUsage, "", "must be a date"},
-		{"lake drop --before 2026-01-01 --queue= --yes", exitUsage, "", "--queue is empty"},
+		{"lake drop --before 2026-01-01 --queue= --yes", exitUsage, "", "--queue must not be empty"},
 		{"lake stats --for duckdb a", exitUsage, "", "unknown flag: --for"},
 		{"lake ddl --for duckdb /nonexistent", exitFailed, "", "no such file"},
 		{"lake stats /nonexistent", exitFailed, "", "no such file"},
