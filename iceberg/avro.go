@@ -133,10 +133,9 @@ type partitionSummary struct {
 
 func (m *manifestFile) files() int64 { return int64(m.AddedFiles) + int64(m.ExistingFiles) }
 
-// startsBefore reports whether the manifest may have an object of a day before this one.
+// startsBefore reports whether the manifest has an object of a day before this one.
 func (m *manifestFile) startsBefore(day int32) bool {
-	return len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 ||
-		int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
+	return int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
 }
 
 // container is a kind of Avro object container file: a fixed header and one uncompressed block. The
@@ -196,10 +195,13 @@ func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) e
 	rest := block[width:]
 	for range n {
 		var v T
-		var err error
-		if rest, err = c.schema.Decode(rest, &v); err != nil {
+		// An array can take many times its encoded size in memory.
+		input := rest[:min(len(rest), maxRecordBytes)]
+		unread, err := c.schema.Decode(input, &v)
+		if err != nil {
 			return fmt.Errorf("%w: %w", errForeignFile, err)
 		}
+		rest = rest[len(input)-len(unread):]
 		if err := visit(v); err != nil {
 			return err
 		}

@@ -19,6 +19,8 @@ type Lake interface {
 	// Get reads an object, and fails if it has more than limit bytes. A missing one is not an error.
 	Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error)
 	Put(ctx context.Context, key, contentType string, data []byte) error
+	// ListKeys yields the keys that begin with prefix.
+	ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error]
 	// Window returns window k of the queue, or nil if it has no manifest.
 	Window(ctx context.Context, k uint64) (*Window, error)
 	// NextWindow returns the first window after k that has a manifest, or 0.

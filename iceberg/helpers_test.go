@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -194,6 +195,21 @@ func (f *fixture) Put(_ context.Context, key, _ string, data []byte) error {
 	f.sent[key] = data
 	f.put += len(data)
 	return f.do(func() { f.objects[key] = data })
+}
+
+func (f *fixture) ListKeys(_ context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		var keys []string
+		if err := f.do(func() { keys = f.Keys() }); err != nil {
+			yield("", err)
+			return
+		}
+		for _, key := range keys {
+			if strings.HasPrefix(key, prefix) && !yield(key, nil) {
+				return
+			}
+		}
+	}
 }
 
 func (f *fixture) Window(_ context.Context, k uint64) (w *Window, err error) {

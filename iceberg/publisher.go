@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"queen/internal/sinkapi"
 )
@@ -12,8 +13,8 @@ import (
 const (
 	// maxWindows limits how many windows one version adds, and so how long it holds its memory.
 	maxWindows = 64
-	// maxProbes limits how many unknown versions one step looks for.
-	maxProbes = 100
+	// versionBits limits the version numbers that are accepted from the bucket.
+	versionBits = 48
 )
 
 // Publisher moves the table of one queue towards its commit pointer. It keeps no state: each step
@@ -139,7 +140,7 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	newest, err := p.findNewest(ctx, max(hint, s.LastVersion))
+	newest, err := p.findNewest(ctx, s, hint)
 	switch {
 	case err != nil:
 		return err
@@ -297,15 +298,28 @@ func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error 
 	return nil
 }
 
-// findNewest returns the last version in the bucket that follows a given one without a gap.
-func (p *Publisher) findNewest(ctx context.Context, version int64) (int64, error) {
-	for range maxProbes {
-		if _, found, err := p.readMetadata(ctx, version+1); !found || err != nil {
-			return version, err
+// findNewest returns the highest version number that the entry, the hint or the bucket has.
+//
+// Usually the hint confirms the entry, and the next version does not exist. Otherwise the entry may
+// be out of date, and only a listing gets past the gaps that `queen lake gc` leaves.
+func (p *Publisher) findNewest(ctx context.Context, s *state, hint int64) (int64, error) {
+	newest := max(hint, s.LastVersion)
+	if hint > 0 && hint == s.Published.Version {
+		if _, found, err := p.readMetadata(ctx, newest+1); !found || err != nil {
+			return newest, err
 		}
-		version++
 	}
-	return version, nil
+	prefix := p.Table.key("v")
+	for key, err := range p.Lake.ListKeys(ctx, prefix) {
+		if err != nil {
+			return 0, err
+		}
+		number := strings.TrimSuffix(strings.TrimPrefix(key, prefix), ".metadata.json")
+		if version, err := strconv.ParseUint(number, 10, versionBits); err == nil {
+			newest = max(newest, int64(version))
+		}
+	}
+	return newest, nil
 }
 
 func (p *Publisher) readMetadata(ctx context.Context, version int64) (file []byte, found bool, err error) {
@@ -343,7 +357,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 // readHint returns the version that the hint names, or 0 if it is missing or is no number.
 func (p *Publisher) readHint(ctx context.Context) (int64, error) {
 	text, _, err := p.Lake.Get(ctx, p.Table.hintKey(), 1<<10)
-	version, parseErr := strconv.ParseUint(string(text), 10, 48)
+	version, parseErr := strconv.ParseUint(string(text), 10, versionBits)
 	if parseErr != nil {
 		return 0, err
 	}

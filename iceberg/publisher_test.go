@@ -282,3 +282,51 @@ func TestTableIsRebuiltIfItsWindowsAreReplaced(t *testing.T) {
 		f.check(int64(10 + 10*replacements))
 	}
 }
+
+// The fixture fails the test if a key gets a second body.
+func TestVersionNumbersAreNotReusedAfterGC(t *testing.T) {
+	for _, hint := range []string{"", "1"} {
+		f := newFixture(t)
+		f.commit("parquet", 24*time.Hour, 1)
+		restore := f.backup()
+		f.addDays(6)
+		for version := range 5 {
+			f.removeFiles(fmt.Sprintf("v%d.", version))
+		}
+		f.objects[f.table.hintKey()] = []byte(hint)
+		restore()
+		f.setPointer() // the resume
+		f.addDays(1)
+		f.check(80)
+	}
+}
+
+// A tenant can replace the files of its table, which the broker reads.
+func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
+	for name, craft := range map[string]func(*manifestFile){
+		"no length":       func(m *manifestFile) { m.Length = 0 },
+		"a short length":  func(m *manifestFile) { m.Length = 100 },
+		"another path":    func(m *manifestFile) { m.Path = "s3://lake/private" },
+		"many partitions": func(m *manifestFile) { m.Partitions = append(m.Partitions, make([]partitionSummary, 9)...) },
+	} {
+		f := newFixture(t)
+		f.addDays(1)
+		key := f.table.listKey(1)
+		_ = decodeFile(listContainer(), f.objects[key], 1, func(m manifestFile) error {
+			craft(&m)
+			line, _ := listContainer().schema.AppendEncode(nil, &m)
+			f.objects[key] = listContainer().file(1, line)
+			return nil
+		})
+		f.commit("parquet", time.Hour, 1)
+		if err := f.tryPublish(); err == nil {
+			t.Errorf("%s: it was merged", name)
+		}
+	}
+
+	huge := manifestFile{Partitions: make([]partitionSummary, maxRecordBytes)}
+	line, _ := listContainer().schema.AppendEncode(nil, &huge)
+	if decodeFile(listContainer(), listContainer().file(1, line), 1, func(manifestFile) error { return nil }) == nil {
+		t.Error("a huge record was decoded")
+	}
+}

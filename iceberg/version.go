@@ -32,6 +32,10 @@ const (
 	maxManifests = 1 << 15
 	// listBytesPerManifest covers a line of the list in the old file, decoded, and in the new file.
 	listBytesPerManifest = 2 << 10
+	// maxLineOverhead limits an encoded line of the list, apart from the directory in its path.
+	maxLineOverhead = 256
+	// maxRecordBytes limits one Avro record. Ours have a few KB at most.
+	maxRecordBytes = 64 << 10
 )
 
 // versionMemory returns how many bytes it takes to write the version after base: the windows, a
@@ -98,9 +102,16 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	limit := int64(len(listContainer().header)) + w.base.Manifests*listBytesPerManifest
+	dir := w.table.url(w.table.key(""))
+	limit := int64(len(listContainer().header)) + (w.base.Manifests+1)*int64(len(dir)+maxLineOverhead)
 	return w.read(ctx, w.table.listKey(w.base.Version), limit, func(file []byte) error {
 		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
+			// Merging relies on the lengths to bound its memory.
+			if !strings.HasPrefix(m.Path, dir) || len(m.Path) > len(dir)+maxLineOverhead ||
+				m.Length <= 0 || m.Length > 2*maxManifestBytes ||
+				len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 || len(m.Partitions[0].Upper) != 4 {
+				return errForeignFile
+			}
 			w.list = append(w.list, m)
 			return nil
 		})
@@ -221,7 +232,7 @@ func (w *versionWriter) dropDays(ctx context.Context, date string) error {
 
 // readManifest calls visit with the entries of an earlier version's manifest file.
 func (w *versionWriter) readManifest(ctx context.Context, m manifestFile, visit func(manifestEntry) error) error {
-	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), 2*maxManifestBytes, func(file []byte) error {
+	return w.read(ctx, strings.TrimPrefix(m.Path, w.table.url("")), m.Length, func(file []byte) error {
 		return decodeFile(manifestContainer(), file, m.files(), func(e manifestEntry) error {
 			e.Status = statusExisting
 			return visit(e)
@@ -295,7 +306,7 @@ func (w *versionWriter) read(ctx context.Context, key string, limit int64, parse
 
 func (t Table) unreadable(key string, err error) error {
 	return fmt.Errorf("read %s: %w; Queen must be the only writer of the table: "+
-		"delete everything under %s/, and it is built again from the windows", key, err, t.Location())
+		"delete the files v*.metadata.json under %s/metadata/, and it is built again from the windows", key, err, t.Location())
 }
 
 // manifestBuffer collects the entries of one manifest file.

@@ -78,6 +78,7 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 // parent, the base, was. So the catalog serves the base or a later version, and every later version
 // is built from the base, from one after it, or from nothing. Thus what was written before the base
 // is needed only if the base leads to it, or the version in the hint does, which may be older.
+// The versions after the hint stay too: by them, a restored broker notices that it is out of date.
 func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
 	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
 	if atCutoff == 0 {
@@ -103,7 +104,7 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(r.files), func(f tableFile) bool {
-		return f.version >= base || needed[path.Base(f.Key)]
+		return f.version >= min(base, hint) || needed[path.Base(f.Key)]
 	}), nil
 }
 

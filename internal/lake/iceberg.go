@@ -127,13 +127,19 @@ func (t *tableKeys) metadataKey(version int64) string {
 type tableMetadata struct {
 	FormatVersion int    `json:"format-version"`
 	Location      string `json:"location"`
+	UUID          string `json:"table-uuid"`
+	LastColumn    int    `json:"last-column-id"`
+	CurrentSchema int    `json:"current-schema-id"`
+	DefaultSpec   int    `json:"default-spec-id"`
 	Schemas       []struct {
+		ID     int `json:"schema-id"`
 		Fields []struct {
 			ID         int
 			Name, Type string
 		}
 	} `json:"schemas"`
 	Specs []struct {
+		ID     int `json:"spec-id"`
 		Fields []struct {
 			Source    int `json:"source-id"`
 			Transform string

@@ -370,12 +370,12 @@ func TestGCKeepsWhatReadersNeed(t *testing.T) {
 	}
 }
 
-func TestGCKeepsTheVersionOfAStaleHint(t *testing.T) {
+func TestGCKeepsTheVersionsFromAStaleHintOn(t *testing.T) {
 	l := newTableLake(t)
 	l.publish(20)
-	l.replace(hintName, "20", "2")
+	l.replace(hintName, "20", "16")
 	l.gc(0)
-	if versions := l.checkVersionsAreComplete(); !slices.Equal(versions, []int{20, 19, 2}) {
+	if versions := l.checkVersionsAreComplete(); !slices.Equal(versions, []int{20, 19, 18, 17, 16}) {
 		t.Errorf("versions %v are left", versions)
 	}
 }
@@ -436,6 +436,16 @@ func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 		_, statements, _ := bytes.Cut(out.Bytes(), []byte("requires one.\n"))
 		if err != nil || len(statements) == 0 || !bytes.Contains(page, statements) {
 			t.Errorf("%s: %v; the page must contain\n%s", reader, err, statements)
+		}
+	}
+}
+
+func (l *tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for object, err := range l.List(ctx, prefix) {
+			if !yield(object.Key, err) {
+				return
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/google/uuid"
 
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -164,9 +167,11 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 	queue := m.Properties["queen.queue"]
 	for _, c := range []struct{ what, got, want string }{
 		{"format version", strconv.Itoa(m.FormatVersion), "2"},
-		{"schemas", fmt.Sprint(m.Schemas), "[{[{1 partition string} {2 offset long} {3 transaction_id string} " +
+		{"schemas", fmt.Sprint(m.Schemas), "[{0 [{1 partition string} {2 offset long} {3 transaction_id string} " +
 			"{4 ts timestamptz} {5 payload string}]}]"},
-		{"partition specs", fmt.Sprint(m.Specs), "[{[{4 day}]}]"},
+		{"partition specs", fmt.Sprint(m.Specs), "[{0 [{4 day}]}]"},
+		{"schema, spec and last column id", fmt.Sprint(m.CurrentSchema, m.DefaultSpec, m.LastColumn), "0 0 5"},
+		{"UUID", m.UUID, uuid.NewSHA1(uuid.NameSpaceURL, []byte(m.Location)).String()},
 		{"property gc.enabled", m.Properties["gc.enabled"], "false"},
 		{"property queen.tenant", m.Properties["queen.tenant"], t.tenant},
 		{"queue of table", sinkapi.TableName(queue), t.name},
@@ -175,8 +180,10 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 			t.reportf(t.metadataKey(version), "has the %s %q, not %q", c.what, c.got, c.want)
 		}
 	}
-	if m.Properties["schema.name-mapping.default"] == "" {
-		t.reportf(t.metadataKey(version), "has no name mapping, so older objects may be read as NULL")
+	var mapping []struct{ Names []string }
+	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // compared below
+	if fmt.Sprint(mapping) != "[{[partition]} {[offset]} {[transaction_id]} {[ts]} {[payload]}]" {
+		t.reportf(t.metadataKey(version), "has no name mapping of its columns, so older objects may be read as NULL")
 	}
 	for _, s := range slices.Backward(m.Snapshots) {
 		if t.problems > 0 {

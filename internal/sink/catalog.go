@@ -106,7 +106,7 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	metadata, found, err := s.output.client.Get(ctx, key, iceberg.MaxMetadataBytes)
 	if err == nil && !found {
 		err = fmt.Errorf("%s is not in the bucket; the queue's owner builds the table again "+
-			"with its next window", key)
+			"with its next window; after a restore, run `queen lake resume` first", key)
 	}
 	return table, metadata, err
 }

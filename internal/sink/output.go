@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/commit"
 	"queen/encode"
 	"queen/internal/record"
@@ -39,7 +41,8 @@ type output struct {
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
-	slowQueues atomic.Int32 // see stallWatch
+	slowQueues  atomic.Int32        // see stallWatch
+	tableMemory *semaphore.Weighted // see tableShare
 }
 
 // newOutput creates the S3 client. While contended returns true, a request that times out is not
@@ -68,6 +71,8 @@ func newOutput(
 		plan:     env.shared.planFor(cfg, format, cfg.FetchConcurrency),
 		key:      opts.Key,
 		abort:    opts.Abort,
+
+		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
 	}
 	var err error
 	o.client, err = s3client.New(s3client.Options{

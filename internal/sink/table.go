@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"sync"
 	"time"
 
@@ -28,10 +29,17 @@ const (
 	idleCheckInterval = time.Hour
 	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
 	tableDrainTimeout = 2 * time.Second
+	// maxTableHold is how long one version may hold its memory while anyone waits for some.
+	maxTableHold = 10 * time.Second
+	// tablePageSize is the number of keys in a listing, whose response is outside the budget.
+	tablePageSize = 100
 )
 
 var errPublishStalled = errors.New("the bucket was slow while others waited for memory, so publishing gave way: " +
 	"check the bucket, or raise QUEEN_S3_MEMORY_MB")
+
+// tableShare returns how much of the memory budget the tables of one sink may hold.
+func tableShare(memory int64) int64 { return max(memory/4, 16<<20) }
 
 // tableWorkers returns how many tables of a sink are published at once. Each needs about 8 MiB and
 // one connection; together they get a quarter of the memory and of the connections.
@@ -238,11 +246,20 @@ func (o *output) publisher(queue string) *iceberg.Publisher {
 }
 
 // withTableMemory calls fn while it holds memory of the budget. If a request takes longer than
-// stallTimeout while anyone waits for memory, fn is cancelled: windows come first.
+// stallTimeout, or all of fn longer than maxTableHold, while anyone waits for memory, fn is
+// cancelled: windows come first.
 func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 	if err := o.bucket.waitUntilResponsive(ctx); err != nil {
 		return err
 	}
+	if share := tableShare(o.cfg.MemoryBytes); bytes > share {
+		return fmt.Errorf("the table is so large that a version takes %d MiB, and tables get %d MiB: "+
+			"raise QUEEN_S3_MEMORY_MB to %d", bytes>>20, share>>20, 4*(bytes>>20+1))
+	}
+	if err := o.tableMemory.Acquire(ctx, bytes); err != nil {
+		return context.Cause(ctx)
+	}
+	defer o.tableMemory.Release(bytes)
 	budget := o.shared.budget
 	granted, err := budget.Acquire(ctx, o, bytes)
 	if err != nil {
@@ -255,6 +272,7 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 	defer watcher.Wait()
 	defer cancel(nil)
 	stalled := time.NewTimer(stallTimeout)
+	deadline := o.now().Add(maxTableHold)
 	watcher.Go(func() {
 		for {
 			select {
@@ -269,7 +287,7 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 		}
 	})
 	return fn(s3client.WithWatch(ctx, func() func() {
-		stalled.Reset(stallTimeout)
+		stalled.Reset(min(stallTimeout, deadline.Sub(o.now())))
 		return func() {}
 	}))
 }
@@ -287,6 +305,16 @@ func (l tableLake) Get(ctx context.Context, key string, limit int64) ([]byte, bo
 
 func (l tableLake) Put(ctx context.Context, key, contentType string, data []byte) error {
 	return l.history.Client.Put(ctx, key, contentType, data)
+}
+
+func (l tableLake) ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error] {
+	return func(yield func(string, error) bool) {
+		for object, err := range l.history.Client.ListPaged(ctx, prefix, "", tablePageSize) {
+			if !yield(object.Key, err) {
+				return
+			}
+		}
+	}
 }
 
 func (l tableLake) NextWindow(ctx context.Context, k uint64) (uint64, error) {

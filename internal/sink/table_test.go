@@ -312,3 +312,22 @@ func TestResumedLakeContinuesItsTable(t *testing.T) {
 		l.waitForTable(15)
 	})
 }
+
+// No request is slow enough to count as stalled, but together they take a minute.
+func TestSlowVersionGivesItsMemoryToAWindow(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		l := w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg = false })
+		for range 40 {
+			l.mirror(1)
+		}
+		l.stop()
+		w.s3.Script(fakes3.Rule{Op: "get", Key: "*.json", Delay: stallTimeout * 3 / 4})
+		l = w.start(func(c *config.Sink) { withIceberg(c); c.MemoryBytes = 16 << 20 })
+		defer l.stop()
+		began := time.Now()
+		if l.mirror(1); time.Since(began) > 3*maxTableHold {
+			t.Errorf("a window took %v", time.Since(began))
+		}
+		l.waitForTable(41)
+	})
+}
