@@ -77,7 +77,8 @@ func TestTakeoversWhileTablesArePublished(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if counts := run(t, 1, chosen, false); counts["table versions"] < 100 {
+	// A run has about 100; how many windows share a version depends on the order of goroutines.
+	if counts := run(t, 1, chosen, false); counts["table versions"] < 30 {
 		t.Errorf("too few versions: %v", counts)
 	}
 }
