@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net/http"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,13 @@ is pushed with a new one; a queue with dedupWindowSeconds=0 keeps all IDs.
 The broker stores the progress atomically with the records. So the command can be killed and run
 again at any time, from any machine, even concurrently, and adds no duplicate. It pushes only what
 the target queue has not received from this lake yet: the rest, new windows, or another range.
-Replay ranges oldest first to keep their order. A queue that was deleted starts over.
+A queue that was deleted starts over.
+
+A replay must continue what the target queue has. It is refused if the queue has its records from
+elsewhere, such as another lake or queue, if it would leave a gap after the last replay, or if it
+would push older records after newer ones. --append allows all three. A lake is recognized by its
+windows, so it may be copied or moved. An age such as --from 6h is a later time in each run: if
+that leaves a gap, the command prints the time to continue from.
 
 A lake has plain text and no queue options. To encrypt a queue, or to set other options, run
 "queen queue create" first. If the broker mirrors the target queue, give it another bucket or
@@ -54,7 +61,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 	flags.Var(&from, "from", "replay the records from this time on")
 	flags.Var(&to, "to", "replay the records before this time")
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
-	flags.BoolVar(&r.Append, "append", false, "allow a target queue that has records from elsewhere")
+	flags.BoolVar(&r.Append, "append", false, "allow records from elsewhere in the target, a gap, or another order")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		r.From = from.or(record.Beginning)
@@ -77,7 +84,11 @@ func newReplayCommand(environ []string) *cobra.Command {
 			return l.finish(ctx, cmd, summary, map[string]any{"queues": []any{}}, cmd.OutOrStdout())
 		case slices.ContainsFunc(queues, func(q lake.Queue) bool { return q.Tenant != queues[0].Tenant }):
 			return usagef("the lake has several tenants, such as %s: select one with --tenant", queues[0].Tenant)
-		case dryRun:
+		}
+		for _, q := range queues {
+			warnIncomplete(cmd, q)
+		}
+		if dryRun {
 			return reportRange(cmd, queues)
 		}
 		r.Store = l.store
@@ -86,6 +97,20 @@ func newReplayCommand(environ []string) *cobra.Command {
 		return runReplay(ctx, cmd, &r, queues)
 	}
 	return withBroker(environ, cmd, do)
+}
+
+// warnIncomplete warns about the records of the range that cannot be replayed.
+func warnIncomplete(cmd *cobra.Command, q lake.Queue) {
+	if q.Expired {
+		warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
+	}
+	if q.Lost > 0 {
+		warnf(cmd, "the lake lists %s of queue %q as lost", terminal.Count(q.Lost, "record"), q.Name)
+	}
+	if q.Uncommitted > 0 {
+		warnf(cmd, "leaving out %s of queue %q after its last manifest: an upload is in progress, "+
+			"or manifests are missing", terminal.Count(q.Uncommitted, "data object"), q.Name)
+	}
 }
 
 func countRecords(queues ...lake.Queue) (n int64) {
@@ -121,21 +146,12 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 	for _, q := range queues {
 		result, err := r.Replay(ctx, q)
 		results = append(results, result)
-		if q.Expired {
-			warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
-		}
-		if q.Lost > 0 {
-			warnf(cmd, "the lake lists %s of queue %q as lost", terminal.Count(q.Lost, "record"), q.Name)
-		}
 		if result.NewIDs > 0 {
 			warnf(cmd, "%s of queue %q got a new transaction ID, because the partition already had the original one",
 				terminal.Count(result.NewIDs, "record"), q.Name)
 		}
 		if err != nil {
-			if ctx.Err() != nil {
-				err = errInterrupted
-			}
-			failure = fmt.Errorf("replay queue %q: %w\nThe command can be repeated, and adds no duplicate", q.Name, err)
+			failure = fmt.Errorf("replay queue %q: %w", q.Name, explainReplay(ctx, r, err))
 			break
 		}
 	}
@@ -147,4 +163,24 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 		}
 		t.Flush()
 	}))
+}
+
+// explainReplay adds how to continue to an error that may not happen again.
+func explainReplay(ctx context.Context, r *replay.Replayer, err error) error {
+	if ctx.Err() != nil {
+		err = errInterrupted
+	} else if !r.Broker.IsTemporary(ctx, err) && !client.HasStatus(err, http.StatusInsufficientStorage) {
+		return err
+	}
+	var times string // an age would be another time by then
+	if r.From != record.Beginning {
+		times += " --from " + r.From.ISO()
+	}
+	if r.To != math.MaxInt64 {
+		times += " --to " + r.To.ISO()
+	}
+	if times != "" {
+		times = " with" + times
+	}
+	return fmt.Errorf("%w\nTo continue, run the command again%s", err, times)
 }

@@ -2,10 +2,13 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,20 +17,23 @@ import (
 	"testing"
 	"time"
 
+	"queen/internal/client"
+	"queen/internal/replay"
 	"queen/internal/testutil/fakes3"
 )
 
 // testLake is a broker whose sink writes a lake.
 type testLake struct {
 	shell
+	broker *process
 	store  *fakes3.Server
 	bucket []string // the settings for reading it
 }
 
 func startLake(t *testing.T, env ...string) testLake {
 	store, bucket := startBucket(t)
-	sh, _ := startBroker(t, slices.Concat(bucket, env)...)
-	return testLake{shell: sh.with(bucket...), store: store, bucket: bucket}
+	sh, broker := startBroker(t, slices.Concat(bucket, env)...)
+	return testLake{shell: sh.with(bucket...), broker: broker, store: store, bucket: bucket}
 }
 
 // wait waits until the lake has this many records.
@@ -137,8 +143,69 @@ func TestReplayAddsNoDuplicates(t *testing.T) {
 	other := startLake(t)
 	other.run(exitOK, "1", "push q")
 	other.wait(1)
-	target.with(other.bucket...).expect(exitOK, line, "q concurrent 1 0")
+	target.with(other.bucket...).expect(exitFailed, line, "not from a replay of the lake's windows")
+	target.with(other.bucket...).expect(exitOK, line+" --append", "q concurrent 1 0")
 	source.expect(exitFailed, "lake replay s3://lake", "already has records that are not from a replay")
+}
+
+func TestReplayOnlyContinuesItsTarget(t *testing.T) {
+	t.Parallel()
+	for name, windowEach := range map[string]bool{"one window": false, "several windows": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			source := startLake(t, "QUEEN_S3_MAX_WINDOW_MS=500")
+			var times []string
+			for n := range 3 {
+				body := fmt.Sprintf(`{"items":[{"queue":"q","payload":%d}]}`, n)
+				request(t, source.broker, "POST", "/api/v1/push", body)
+				if windowEach {
+					source.wait(int64(n + 1))
+				}
+			}
+			source.run(exitOK, "9", "push other")
+			source.wait(4)
+			stdout, _ := source.run(exitOK, "", "tail q")
+			for line := range strings.Lines(stdout) {
+				times = append(times, strings.Fields(line)[0])
+			}
+			const into = "lake replay s3://lake --queue q --into "
+			target, _ := startBroker(t)
+			target = target.with(source.bucket...)
+
+			target.expect(exitOK, into+"gap --to "+times[1], "q gap 1 0")
+			for _, from := range []string{times[2], "0s"} { // the range of the latter is empty
+				target.expect(exitFailed, into+"gap --from "+from, "continue it with --from "+times[0])
+			}
+			target.expect(exitOK, into+"gap --from "+times[1], "q gap 2 0")
+			target.expect(exitOK, into+"gap --from 0s", "q gap 0 0")
+			target.expect(exitFailed, "lake replay s3://lake --queue other --into gap", "not from a replay of")
+			target.expectPayloads("gap", "0\n1\n2\n")
+			target.expect(exitOK, "queue describe gap", "leaseTime 60")
+
+			target.expect(exitOK, into+"order --from "+times[1], "q order 2 0")
+			target.expect(exitFailed, into+"order", "out of order")
+			target.expectPayloads("order", "1\n2\n")
+			target.expect(exitOK, into+"order --append", "q order 1 2")
+		})
+	}
+}
+
+func TestReplaySaysHowToContinueOnlyIfThatHelps(t *testing.T) {
+	r := &replay.Replayer{Broker: new(client.Client), From: 1, To: math.MaxInt64}
+	const hint = "again with --from 1970-01-01T00:00:00.000001Z"
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, err := range []error{
+		explainReplay(interrupted, r, context.Canceled),
+		explainReplay(t.Context(), r, &client.Error{Status: http.StatusServiceUnavailable}),
+	} {
+		if !strings.HasSuffix(err.Error(), hint) {
+			t.Error(err)
+		}
+	}
+	if err := explainReplay(t.Context(), r, errors.New("refused")); err.Error() != "refused" {
+		t.Error(err)
+	}
 }
 
 func TestReplayKeepsRecordsWithTheSameTransactionID(t *testing.T) {
@@ -183,7 +250,8 @@ func TestReplayStopsAtWhatItCannotPush(t *testing.T) {
 		return bytes.Replace(data, []byte(":222}"), []byte(":223}"), 1)
 	}), "sha256 is")
 	target.expectPayloads("q", "111\n")
-	target.expect(exitOK, "lake replay "+without("/0000000003.json"), "q q 1 1") // its object is not committed
+	target.expect(exitOK, "lake replay "+without("/0000000003.json"), "q q 1 1", "leaving out 1 data object")
+	target.expect(exitFailed, "lake replay "+without("/_queen/"), "3 data objects but no manifest")
 	target.expect(exitFailed, "lake replay "+without("nothing"), "20002 bytes", "QUEEN_MAX_BODY_BYTES")
 	target.expectPayloads("q", "111\n222\n"+numbers(0, 500))
 

@@ -19,7 +19,7 @@ const RetryTime = time.Minute
 // because its address is probably wrong.
 func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	err := attempt()
-	if !c.isTemporary(ctx, err) {
+	if !c.IsTemporary(ctx, err) {
 		return err
 	}
 	if c.opts.Retrying != nil {
@@ -28,7 +28,7 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	waiting, cancel := context.WithTimeout(ctx, RetryTime)
 	defer cancel()
 	backoff := retry.Backoff{First: 50 * time.Millisecond, Max: 2 * time.Second}
-	for n := 0; c.isTemporary(ctx, err) && retry.Sleep(waiting, backoff.Delay(n)) == nil; n++ {
+	for n := 0; c.IsTemporary(ctx, err) && retry.Sleep(waiting, backoff.Delay(n)) == nil; n++ {
 		err = attempt()
 	}
 	return err
@@ -39,7 +39,8 @@ func (c *Client) CallWithRetry(ctx context.Context, method, target string, reque
 	return c.Retry(ctx, func() error { return c.Call(ctx, method, target, request, response) })
 }
 
-func (c *Client) isTemporary(ctx context.Context, err error) bool {
+// IsTemporary reports whether Retry would repeat a request that failed with err.
+func (c *Client) IsTemporary(ctx context.Context, err error) bool {
 	if err == nil || ctx.Err() != nil {
 		return false
 	}

@@ -22,6 +22,15 @@ type Queue struct {
 	Windows      []Window // those with records, in order
 	Lost         int64    // records that retention removed before the sink read them
 	Expired      bool     // the range begins before the oldest window that is left
+	Uncommitted  int      // data objects after the last manifest, if the range goes beyond that
+
+	audit *audit
+	keys  *queueKeys
+}
+
+// Select returns another range of the same queue, as Windows would.
+func (q Queue) Select(ctx context.Context, from, to record.Micros) (Queue, error) {
+	return q.audit.selectWindows(ctx, q.keys, from, to)
 }
 
 // Window describes a window that has records.
@@ -51,14 +60,18 @@ func Windows(ctx context.Context, store Store, o Options, from, to record.Micros
 }
 
 func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record.Micros) (out Queue, err error) {
-	out = Queue{Tenant: unescapeName(q.tenant), Name: unescapeName(q.queue), Expired: q.expired > 0}
+	out = Queue{Tenant: unescapeName(q.tenant), Name: unescapeName(q.queue), audit: a, keys: q}
+	if q.last == 0 && len(q.data) > 0 {
+		return out, fmt.Errorf("%s has %s but no manifest: unless its first window is still being uploaded, "+
+			"restore %s/_queen/", q, count(len(q.data), "data object"), a.options.Prefix)
+	}
 	ks := slices.Sorted(maps.Keys(q.manifests))
 	first := sort.Search(len(ks), func(i int) bool {
 		m, readErr := a.readManifest(ctx, q.manifests[ks[i]])
 		err = cmp.Or(err, readErr)
 		return m.End > from
 	})
-	out.Expired = out.Expired && first == 0
+	out.Expired = q.expired > 0 && first == 0
 	for i := first; i < len(ks) && err == nil; i++ {
 		key := q.manifests[ks[i]]
 		m, err := a.readManifest(ctx, key)
@@ -70,7 +83,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 				"select a time range without them", q, ks[i-1]+1, ks[i]-1, iso(m.Start))
 		}
 		if m.Start >= to {
-			break
+			return out, nil
 		}
 		for _, l := range m.Lost {
 			out.Lost += l.To - l.From + 1
@@ -80,7 +93,12 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 			out.Windows = append(out.Windows, w)
 		}
 		if m.End >= to {
-			break
+			return out, nil
+		}
+	}
+	for key := range q.data {
+		if parseKey(a.options.Prefix+"/", key).k > q.last {
+			out.Uncommitted++
 		}
 	}
 	return out, err

@@ -73,10 +73,36 @@ func (p *progress) put(spans []span) map[string]any {
 	}
 }
 
-// hasProgress reports whether any replay has pushed to a queue.
-func hasProgress(ctx context.Context, broker *client.Client, queueID string) (bool, error) {
-	op := map[string]any{"op": "getPrefix", "ns": namespace, "prefix": queueID + ":", "limit": 1, "keysOnly": true}
-	var resp struct{ Results [1]struct{ Rows []any } }
-	err := broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/kv", map[string]any{"operations": []any{op}}, &resp)
-	return len(resp.Results[0].Rows) > 0, err
+// lastProgress returns the span with the newest records that any replay has pushed to a queue, and
+// the key of its document, which is empty if there is none.
+func lastProgress(ctx context.Context, broker *client.Client, queueID string) (key string, last span, _ error) {
+	op := map[string]any{"op": "getPrefix", "ns": namespace, "prefix": queueID + ":", "limit": 1000}
+	for {
+		var resp struct {
+			Results [1]struct {
+				Rows []struct {
+					Key   string
+					Value []span
+				}
+				NextAfter string
+			}
+		}
+		err := broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/kv", map[string]any{"operations": []any{op}}, &resp)
+		if err != nil {
+			return "", span{}, fmt.Errorf("read the progress: %w", err)
+		}
+		page := resp.Results[0]
+		for _, doc := range page.Rows {
+			for _, s := range doc.Value {
+				if key == "" || s.To >= last.To {
+					key = doc.Key
+					last = s
+				}
+			}
+		}
+		if page.NextAfter == "" {
+			return key, last, nil
+		}
+		op["after"] = page.NextAfter
+	}
 }

@@ -10,6 +10,8 @@
 //     partition.
 //   - No batch has a transaction ID twice in a partition, because the broker would drop the second
 //     record. An ID that it already has rolls the transaction back instead.
+//   - Unless Append is set, a replay only continues what its target has: from the same source,
+//     without a gap, and with no older record (target.go).
 package replay
 
 import (
@@ -34,7 +36,7 @@ type Replayer struct {
 	Broker   *client.Client
 	From, To record.Micros // records with From <= ts < To
 	Into     string        // the target queue; empty means the name in the lake
-	Append   bool          // allow a target queue that has other records
+	Append   bool          // allow records from elsewhere in the target, a gap, and another order
 	Advance  func(n int64) // called for each n records of the windows that are done
 }
 
@@ -52,20 +54,18 @@ type Result struct {
 // too.
 func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	result := Result{Queue: q.Name, Into: cmp.Or(r.Into, q.Name), Lost: q.Lost}
-	if len(q.Windows) == 0 {
-		return result, nil
-	}
-	id, err := r.openTarget(ctx, result.Into)
-	if err != nil {
+	t, err := r.openTarget(ctx, q, result.Into)
+	if t == nil {
 		return result, err
 	}
 	for _, w := range q.Windows {
 		c := &windowCopy{
 			Replayer: r,
+			target:   t,
 			window:   w,
 			result:   &result,
 			want:     span{From: max(r.From, w.MinTS), To: min(r.To, w.MaxTS+1)},
-			progress: progress{key: progressKey(id, q, w)},
+			progress: progress{key: progressKey(t.id, q, w)},
 			ids:      map[[2]string]bool{},
 		}
 		if err := c.run(ctx); err != nil {
@@ -74,37 +74,12 @@ func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	}
 	return result, r.Broker.Retry(ctx, func() error {
 		now, err := r.Broker.Queue(ctx, result.Into)
-		if err == nil && (now == nil || now.ID != id) {
+		if err == nil && (now == nil || now.ID != t.id) {
 			return fmt.Errorf("queue %q was deleted during the replay: delete what it has now, and replay again",
 				result.Into)
 		}
 		return err
 	})
-}
-
-// openTarget creates a queue if necessary, and returns its ID. Progress is stored under that, so it
-// does not apply to a later queue of the same name.
-func (r *Replayer) openTarget(ctx context.Context, name string) (id string, err error) {
-	queue, err := r.Broker.Configure(ctx, name, nil)
-	if err != nil || r.Append {
-		return queue.QueueID, err
-	}
-	// In this order: a concurrent replay may add both records and progress at any time.
-	for page, err := range r.Broker.Partitions(ctx, name, "") {
-		if err != nil {
-			return "", err
-		}
-		if !slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.LastOffset >= 0 }) {
-			continue
-		}
-		replayed, err := hasProgress(ctx, r.Broker, queue.QueueID)
-		if err == nil && !replayed {
-			err = fmt.Errorf("queue %q already has records that are not from a replay, and may be the same: "+
-				"name another queue with --into, or add to them with --append", name)
-		}
-		return queue.QueueID, err
-	}
-	return queue.QueueID, nil
 }
 
 // row is a record with its place in the window.
@@ -117,6 +92,7 @@ type row struct {
 // windowCopy is the replay of one window.
 type windowCopy struct {
 	*Replayer
+	target   *target
 	window   lake.Window
 	want     span // the part of the window's time to replay
 	progress progress
@@ -179,6 +155,11 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 		})
 		if c.result.Skipped += int64(before - len(rows)); len(rows) == 0 {
 			return nil
+		}
+		for _, r := range rows {
+			if err := c.checkOrder(r); err != nil {
+				return err
+			}
 		}
 		rollback, err := c.commit(ctx, rows, end)
 		tooLarge := client.HasStatus(err, http.StatusRequestEntityTooLarge)

@@ -1,0 +1,105 @@
+package replay
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"queen/internal/client"
+	"queen/internal/lake"
+	"queen/internal/record"
+)
+
+// pushLeaseTime is the leaseTime of a queue that a push creates, in seconds.
+const pushLeaseTime = 60
+
+// target is the queue that a replay pushes to.
+type target struct {
+	name string
+	id   string // progress is stored under it, so it does not apply to a later queue of the same name
+	// newest is a time in the newest window that the queue had received when the replay began.
+	newest record.Micros
+}
+
+// openTarget creates the target of q if necessary. Unless r.Append is set, it fails if the replay
+// would not continue what the queue has. It returns nil if there is nothing to replay.
+func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*target, error) {
+	t := &target{name: name, newest: record.Beginning}
+	err := r.Broker.Retry(ctx, func() error {
+		existing, err := r.Broker.Queue(ctx, name)
+		if existing != nil {
+			t.id = existing.ID
+		}
+		return err
+	})
+	if err == nil && t.id != "" && !r.Append {
+		err = r.checkTarget(ctx, q, t)
+	}
+	if err != nil || len(q.Windows) == 0 {
+		return nil, err
+	}
+	if t.id == "" {
+		created, err := r.Broker.Configure(ctx, name, map[string]any{"leaseTime": pushLeaseTime})
+		if err != nil {
+			return nil, err
+		}
+		t.id = created.QueueID
+	}
+	return t, nil
+}
+
+// checkTarget sets t.newest. It fails if the queue has records, unless the newest that were
+// replayed are from a window of q, and q has none between those and the range. So a source is
+// recognized by its content, wherever it is stored.
+func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) error {
+	// In this order: a concurrent replay may add both records and progress at any time.
+	used, err := hasRecords(ctx, r.Broker, t.name)
+	if err != nil {
+		return err
+	}
+	key, last, err := lastProgress(ctx, r.Broker, t.id)
+	if err != nil || key == "" && !used {
+		return err
+	}
+	var since lake.Queue // from the last span up to the range
+	if key != "" {
+		if since, err = q.Select(ctx, last.From, max(r.From, last.From+1)); err != nil {
+			return fmt.Errorf("look for the records that queue %q already has, which --append skips: %w", t.name, err)
+		}
+	}
+	if len(since.Windows) == 0 || progressKey(t.id, q, since.Windows[0]) != key {
+		if len(q.Windows) == 0 {
+			return nil
+		}
+		return fmt.Errorf("queue %q already has records that are not from a replay of the lake's windows of %q, "+
+			"and may be the same: name another queue with --into, or add to them with --append", t.name, q.Name)
+	}
+	t.newest = last.From
+	w := since.Windows[0]
+	before := span{From: last.From, To: min(r.From, w.MaxTS+1), Rows: w.Records}
+	if r.From > last.From && (len(since.Windows) > 1 || !last.covers(before)) {
+		return fmt.Errorf("the last replay into queue %q ended before %s, so this one could leave a gap: "+
+			"continue it with --from %s, or accept the gap with --append", t.name, r.From.ISO(), last.From.ISO())
+	}
+	return nil
+}
+
+func hasRecords(ctx context.Context, broker *client.Client, queue string) (bool, error) {
+	for page, err := range broker.Partitions(ctx, queue, "") {
+		used := slices.ContainsFunc(page.Partitions, func(p client.Partition) bool { return p.LastOffset >= 0 })
+		if err != nil || used {
+			return used, err
+		}
+	}
+	return false, nil
+}
+
+// checkOrder fails if the target may already have a record that belongs after r, which it lacks.
+func (c *windowCopy) checkOrder(r row) error {
+	later := func(s span) bool { return s.From > r.ts && s.Rows > r.index }
+	if c.Append || c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later) {
+		return nil
+	}
+	return fmt.Errorf("queue %q already has later records than that of %s, so they would be out of order: "+
+		"name another queue with --into, or accept that with --append", c.target.name, r.ts.ISO())
+}
