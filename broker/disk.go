@@ -23,13 +23,19 @@ type diskSpace struct {
 	low  atomic.Bool // less than the reserve plus lowSpaceMargin is free
 }
 
+// DiskReserve returns the free bytes below which pushes are rejected, for a value of
+// Options.DiskReserve and a disk of total bytes.
+func DiskReserve(option int64, total uint64) uint64 {
+	return cmp.Or(uint64(option), min(defaultDiskReserve, total/2))
+}
+
 // checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
 // its free space (in memory) is never full.
 func (b *Broker) checkDiskSpace() {
 	b.space.mu.Lock()
 	defer b.space.mu.Unlock()
 	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
-	reserve := cmp.Or(uint64(b.opts.DiskReserve), min(defaultDiskReserve, usage.TotalBytes/2))
+	reserve := DiskReserve(b.opts.DiskReserve, usage.TotalBytes)
 	b.space.low.Store(err == nil && usage.AvailBytes < reserve+lowSpaceMargin)
 	full := err == nil && usage.AvailBytes < reserve
 	if was := b.space.full.Swap(full); was == full {

@@ -113,7 +113,7 @@ func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ erro
 		return nil, nil, badBodyAt(0, "queue is missing")
 	}
 	cmd := &command.Configure{Queue: string(queue)}
-	if err := checkNames(cmd.Queue, ""); err != nil {
+	if err := CheckNames(cmd.Queue, ""); err != nil {
 		return nil, nil, err
 	}
 	mode, err := parseString(top["mode"], "mode")

@@ -135,7 +135,7 @@ func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error)
 	case cmd.Conflation && p.autoAck:
 		return nil, badRequestf("conflation cannot be combined with autoAck")
 	}
-	return p, cmp.Or(checkNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
+	return p, cmp.Or(CheckNames(cmd.Queue, cmd.Partition), checkGroupName(cmd.Queue, cmd.Group))
 }
 
 // parseSubscription returns where a new group starts.

@@ -14,7 +14,7 @@ import (
 
 // Limits of names and ids, in bytes.
 const (
-	maxTransactionID = 65_535
+	MaxTransactionID = 65_535
 	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
 )
 
@@ -209,9 +209,9 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	if err != nil {
 		return err
 	}
-	if len(tx) > maxTransactionID {
+	if len(tx) > MaxTransactionID {
 		return newError(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed",
-			len(p.items), len(tx), maxTransactionID))
+			len(p.items), len(tx), MaxTransactionID))
 	}
 	if len(tx)+2 == len(f.tx.Text) { // it has no escapes
 		it.tx = span{offset: uint32(f.tx.Offset) + 1, size: uint32(len(tx))}
@@ -293,7 +293,7 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 			return uint32(g), nil
 		}
 	}
-	if err := checkNames(string(queue), string(partition)); err != nil {
+	if err := CheckNames(string(queue), string(partition)); err != nil {
 		return 0, err
 	}
 	if len(p.groups) == command.MaxAppends {
@@ -337,9 +337,9 @@ func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	return parseUUID(v.Text[1 : len(v.Text)-1])
 }
 
-// checkNames enforces the limit on the combined length of the names. The error names the longest
+// CheckNames enforces the limit on the combined length of the names. The error names the longest
 // one.
-func checkNames(queue, partition string) error {
+func CheckNames(queue, partition string) error {
 	tenant := len(record.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= maxNameBytes {
 		return nil

@@ -96,7 +96,7 @@ func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string
 func (s *server) handleCancelTimer(w http.ResponseWriter, r *http.Request, params []string) error {
 	q := parseQuery(r)
 	op := timerOp{TimerOp: command.TimerOp{Queue: params[0], Key: params[1], Cancel: true}, txn: q.text("txn")}
-	if err := cmp.Or(q.err, op.checkNames()); err != nil {
+	if err := cmp.Or(q.err, op.CheckNames()); err != nil {
 		return err
 	}
 	t := newTransaction(r)
@@ -108,7 +108,7 @@ func (s *server) handleCancelTimer(w http.ResponseWriter, r *http.Request, param
 	return writeJSON(w, http.StatusOK, op.response(0, result.Timers[0]))
 }
 
-func (op *timerOp) checkNames() error {
+func (op *timerOp) CheckNames() error {
 	switch {
 	case op.Queue == "" || op.Key == "":
 		return badRequestf("a timer needs a queue and a timerKey")
@@ -117,7 +117,7 @@ func (op *timerOp) checkNames() error {
 	case len(op.txn) > maxTimerKey:
 		return badRequestf("txn has %d bytes, at most %d are allowed", len(op.txn), maxTimerKey)
 	}
-	return checkNames(op.Queue, "")
+	return CheckNames(op.Queue, "")
 }
 
 func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
@@ -160,7 +160,7 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 		member{name: "delayMs", to: &delay},
 		member{name: "payload", to: &payload},
 		member{name: "payloadZstd", to: &compressed})
-	if err := cmp.Or(err, op.checkNames()); err != nil {
+	if err := cmp.Or(err, op.CheckNames()); err != nil {
 		return err
 	}
 	op.Cancel = kind == "cancel"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -36,7 +37,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 			ids, err := parseNodeIDs(args)
 			if err == nil && cmd.Flag("yes") != nil {
-				err = confirm(ctx, cmd, fmt.Sprintf("remove node %d from the cluster", ids[0]))
+				err = confirmRemoval(ctx, cmd, c, ids[0])
 			}
 			if err != nil {
 				return err
@@ -105,6 +106,21 @@ func newClusterCommand(environ []string) *cobra.Command {
 		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
 	})
 	return parent
+}
+
+// confirmRemoval fails for a node that is not a member, whose removal the broker would accept.
+func confirmRemoval(ctx context.Context, cmd *cobra.Command, c *client.Client, id int) error {
+	if err := confirm(ctx, cmd, fmt.Sprintf("remove node %d from the cluster", id)); err != nil {
+		return err
+	}
+	var resp api.MembershipResponse
+	if err := c.Get(ctx, membershipPath, &resp); err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(resp.Membership.Members, func(m raftnode.Member) bool { return m.NodeID == id }) {
+		return fmt.Errorf(`node %d is not a member: "queen cluster list" shows those that are`, id)
+	}
+	return nil
 }
 
 func parseNodeIDs(args []string) (ids []int, _ error) {

@@ -144,8 +144,17 @@ func TestPush(t *testing.T) {
 
 	// Batches shrink to the broker's limit, and a line beyond it is named.
 	large := numbers(0, 6000) + `"` + strings.Repeat("x", 100_000) + "\"\n1\n"
-	sh.expect(exitData, "push large "+writeFile(t, large), "line 6001: the broker returned 413", "Lines 1 to 6000 are")
+	sh.expect(exitData, "push large "+writeFile(t, large), "line 6001: the broker returned 413", "Nothing was stored")
+	if _, stderr := sh.run(exitData, large, "push large"); !strings.Contains(stderr, "line 6001: ") ||
+		!strings.Contains(stderr, "Lines 1 to 6000 are") {
+		t.Error(stderr)
+	}
 	sh.expectPayloads("large", numbers(0, 6000))
+	long := writeFile(t, `{"a":1}`+"\n"+`{"a":"`+strings.Repeat("x", 70_000)+`"}`)
+	sh.expect(exitData, "push long --id-field a "+long, "line 2: the transaction ID has", "Nothing was stored")
+	sh.expect(exitData, "push long --partition-field a "+long, "partition is too long", "Nothing was stored")
+	sh.expect(exitOK, "push long "+long, "pushed 2 records")
+	sh.expect(exitUsage, "push "+long, "is a file")
 
 	lossy := sh.loseResponses(broker, "/api/v1/push", func(n int64) bool { return n%2 == 1 })
 	lossy.expect(exitOK, "push retried "+writeFile(t, "1\n2\n"), "retrying")
@@ -153,6 +162,7 @@ func TestPush(t *testing.T) {
 	sh.expect(exitOK, "queue create no-dedup dedupWindowSeconds=0")
 	lossy.expect(exitFailed, "push no-dedup "+writeFile(t, "1\n2\n"), "could store duplicates", "Lines 1 to 2 may be")
 	sh.expectPayloads("no-dedup", "1\n2\n")
+	sh.expect(exitOK, "push no-dedup --id x", "has dedupWindowSeconds=0")
 }
 
 func TestTailFollowsASlowPipe(t *testing.T) {
@@ -164,6 +174,10 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 	if got, _ := sh.run(exitOK, "", "tail q -n 3 --raw"); got != "2\n3\n4\n" {
 		t.Errorf("the last three are %q", got)
 	}
+	if stdout, stderr := sh.run(exitOK, "", "tail q -n 0"); stdout+stderr != "" {
+		t.Errorf("the last 0 are %q", stdout+stderr)
+	}
+	sh.expect(exitOK, "tail q --from 7d --raw -p a", "1 2 4")
 	tail, push := selfCommand(t, "queen", sh.with().env...), selfCommand(t, "queen", sh.with().env...)
 	tail.Args = append(tail.Args, "tail", "q", "-n", "1", "-f", "--raw")
 	push.Args = append(push.Args, "push", "q", "-p", "new")
@@ -197,6 +211,7 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitFailed, "queue create a/b", "already exists")
 	sh.expect(exitFailed, "queue configure typo leaseTime=1", "does not exist")
 	sh.expect(exitUsage, "queue configure a/b leasetime=1", `unknown option "leasetime"`)
+	sh.expect(exitUsage, "queue configure a/b retentionSeconds=-5", "0 or more")
 	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
@@ -213,11 +228,14 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitFailed, "group delete g --yes", "found no group")
 
 	sh.expect(exitUsage, "queue delete a/b", "add --yes")
-	sh.expect(exitOK, "queue list", "a/b 1 3 3 0 0")
+	sh.expect(exitOK, "queue list", "PARTITIONS DEPTH", "a/b 1 3 3 0 0")
+	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb", "")
+	sh.expect(exitOK, "group list", "__QUEUE_MODE__ is the group of")
 	sh.expect(exitOK, "queue delete a/b --yes")
 	sh.expect(exitFailed, "queue describe a/b", "does not exist")
 
 	sh.expect(exitOK, "cluster list", "1 leader")
+	sh.expect(exitFailed, "cluster remove 9 --yes", "node 9 is not a member")
 	sh.expect(exitFailed, "cluster add 2 --raft 127.0.0.1:1 --http 127.0.0.1:2", "single-node mode")
 }
 
@@ -273,6 +291,8 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_S3_SECRET_KEY=wrong").expect(exitFailed, "check", "FAILED bucket", "the secret key is wrong")
 	sh.with("QUEEN_S3_ENDPOINT=http://127.0.0.1:1").expect(exitFailed, "check", "connection refused")
 	sh.with("QUEEN_RAFT_DIR="+writeFile(t, "")).expect(exitFailed, "check", "FAILED data directory")
+	sh.with("QUEEN_DISK_RESERVE_MB=2000000000").expect(exitFailed, "check", "FAILED data directory", "MiB free")
+	shell{t: t}.expect(exitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)

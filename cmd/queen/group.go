@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
+	"queen/broker/consume"
 	"queen/internal/client"
 	"queen/internal/terminal"
 )
@@ -96,6 +97,9 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			t.Row(g.Name, g.QueueName, g.State, g.Members, g.TotalLag, time.Duration(g.MaxTimeLag)*time.Second)
 		}
 		t.Flush()
+		if slices.ContainsFunc(groups, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
+			fmt.Fprintf(w, "\n%s is the group of the consumers that name none\n", consume.DefaultGroup)
+		}
 	})
 }
 

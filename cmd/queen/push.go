@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -20,9 +21,9 @@ const pushHelp = `Push each line of FILE, or of standard input, to a queue, whic
 A line is one JSON value, and becomes the payload of a record unchanged. Blank lines are skipped.
 Records keep their order within each partition.
 
-A bad line stops the command with its number and exit code 65. A file is checked before anything
-is sent. From a pipe, the lines before the bad one are stored. After any failure, the command says
-which lines are stored and how to continue.
+A bad line stops the command with its number and exit code 65. A file is checked first, for valid
+JSON and the sizes of lines, partitions and IDs. From a pipe, the lines before the bad one are
+stored. After any failure, the command says which lines are stored and how to continue.
 
 Each record gets the transaction ID "ID:LINE", and requests that fail are repeated for up to a
 minute without storing anything twice. ID is random, so pushing a file again stores it again. With
@@ -56,8 +57,13 @@ func newPushCommand(environ []string) *cobra.Command {
 			return usagef("--skip must not be negative")
 		}
 		opts.Queue = args[0]
+		if len(args) == 1 && looksLikeFile(opts.Queue) {
+			return usagef("%q is a file: name the queue before it, or if it is the queue, add - as FILE", opts.Queue)
+		}
 		if opts.ID == "" && opts.IDField == "" {
 			opts.ID = strings.ToLower(rand.Text()[:16])
+		} else if window, known, _ := ingest.DedupWindow(ctx, c, opts.Queue); known && window == 0 {
+			warnf(cmd, "queue %q has dedupWindowSeconds=0, so it stores records with the same ID again", opts.Queue)
 		}
 		in, size, err := openInput(cmd, append(args, "-")[1])
 		if err != nil {
@@ -70,6 +76,13 @@ func newPushCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, do)
 }
 
+// looksLikeFile reports whether name is a file with an extension or a directory. A plain name may
+// well be both a queue and the file that is piped to it.
+func looksLikeFile(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && !info.IsDir() && strings.ContainsAny(name, "./")
+}
+
 // push pushes a file of the given size, or a stream if that is 0.
 func push(
 	ctx context.Context, cmd *cobra.Command, to *client.Client, in io.Reader, size int64, opts ingest.Options,
@@ -77,7 +90,7 @@ func push(
 	if file, ok := in.(io.ReaderAt); ok && size > 0 {
 		in = io.NewSectionReader(file, 0, size)
 		bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", size, terminal.Bytes)
-		err := ingest.Check(ctx, io.TeeReader(io.NewSectionReader(file, 0, size), bar), opts)
+		err := ingest.Check(ctx, to, io.TeeReader(io.NewSectionReader(file, 0, size), bar), opts)
 		if bar.Close(); err != nil {
 			return ingest.Result{LastLine: opts.Skip}, err
 		}

@@ -34,7 +34,8 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
-		Long:    "List the queues. PENDING and LEASED count for the consumer group that is furthest behind.",
+		Long: "List the queues. DEPTH is the records that the broker has, consumed or not.\n" +
+			"PENDING and LEASED count for the consumer group that is furthest behind.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
 	}, listQueues)
@@ -82,7 +83,7 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			fmt.Fprintln(w, `no queues: "queen push" and "queen queue create" make one`)
 			return
 		}
-		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "RECORDS", "PENDING", "LEASED", "DEAD LETTERS")
+		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS")
 		for _, q := range resp.Queues {
 			m := q.Messages
 			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter)
@@ -107,7 +108,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Queue:", q.Name)
 		t.Row("Created:", q.CreatedAt)
 		t.Row("Partitions:", len(q.Partitions))
-		t.Row("Records:", q.Totals.Total)
+		t.Row("Depth:", q.Totals.Total)
 		t.Row("Pending:", q.Totals.Pending)
 		t.Row("Leased:", q.Totals.Processing)
 		t.Row("Dead letters:", q.Totals.DeadLetter)
@@ -125,7 +126,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 			return
 		}
 		fmt.Fprintln(w)
-		t = terminal.NewTable(w, "PARTITION", "RECORDS", "PENDING", "LEASED", "OLDEST", "NEWEST")
+		t = terminal.NewTable(w, "PARTITION", "DEPTH", "PENDING", "LEASED", "OLDEST", "NEWEST")
 		for _, p := range q.Partitions {
 			t.Row(p.Name, p.Messages, p.Stats.Pending, p.Stats.Processing, cell(p.OldestMessage), cell(p.NewestMessage))
 		}
@@ -179,7 +180,8 @@ func optionsHelp() string {
 	return text
 }
 
-// parseOptions parses OPTION=VALUE arguments. The broker would ignore a misspelled name.
+// parseOptions parses OPTION=VALUE arguments. The broker would ignore a misspelled name, and store
+// a negative number.
 func parseOptions(args []string) (map[string]any, error) {
 	options := map[string]any{}
 	for _, arg := range args {
@@ -199,8 +201,8 @@ func parseOptions(args []string) (map[string]any, error) {
 				return nil, usagef("%s must be true or false, not %q", name, value)
 			}
 		default:
-			if options[name], err = strconv.ParseInt(value, 10, 64); err != nil {
-				return nil, usagef("%s must be an integer, not %q", name, value)
+			if options[name], err = strconv.ParseUint(value, 10, 63); err != nil {
+				return nil, usagef("%s must be an integer of 0 or more, not %q", name, value)
 			}
 		}
 	}

@@ -70,8 +70,8 @@ func printSettings(w io.Writer, values []config.Value) {
 
 const checkHelp = `Check the settings in this environment without starting a broker.
 
-It validates every setting, loads the TLS certificates, and tests access to the data directory
-and the bucket. For the bucket, it starts an upload and aborts it. A broker may be running.
+It validates every setting, loads the TLS certificates, and tests the data directory, its free
+space and the bucket. For the bucket, it starts an upload and aborts it. A broker may be running.
 
 The exit code is 78 for a missing or invalid setting, and 1 if another check fails.`
 

@@ -76,7 +76,7 @@ func newTailCommand(environ []string) *cobra.Command {
 		switch {
 		case opts.Follow && ctx.Err() != nil:
 			return nil
-		case err == nil && printed == 0:
+		case err == nil && printed == 0 && opts.Last > 0:
 			fmt.Fprintln(cmd.ErrOrStderr(), "no records: add --follow to wait for some")
 		}
 		return err

@@ -69,16 +69,15 @@ func BucketFromEnv(environ []string) (Config, error) {
 	if err := env.readFiles(PerSink); err != nil {
 		return Config{}, err
 	}
+	var invalid error
 	for _, s := range targetSettings() {
 		switch s.Env {
 		case "QUEEN_S3_QUEUES", "QUEEN_S3_SINK", "QUEEN_S3_SSE", "QUEEN_S3_SSE_KMS_KEY_ID":
 			continue // only for writing
 		}
-		if err := s.load(&c, env); err != nil {
-			return Config{}, err
-		}
+		invalid = errors.Join(invalid, s.load(&c, env))
 	}
-	if err := cmp.Or(c.Sink.resolveCredentials(env), checkProxies(env)); err != nil {
+	if err := errors.Join(invalid, c.Sink.resolveCredentials(env), checkProxies(env)); err != nil {
 		return Config{}, err
 	}
 	return c, nil

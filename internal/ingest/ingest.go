@@ -7,6 +7,7 @@ package ingest
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,10 +18,13 @@ import (
 	"strings"
 	"time"
 
+	"queen/broker/api"
 	"queen/internal/client"
 	"queen/internal/config"
 	"queen/internal/jsontext"
 )
+
+const pushPath = "/api/v1/push"
 
 // Options say how lines become records.
 type Options struct {
@@ -55,9 +59,34 @@ type line struct {
 	client.Item
 }
 
-// Check reads all of in, and returns a *LineError for its first bad line.
-func Check(ctx context.Context, in io.Reader, opts Options) error {
-	return opts.scan(in, func(line) error { return context.Cause(ctx) })
+// smallRequest is a size, in bytes, that any usable QUEEN_MAX_BODY_BYTES allows.
+const smallRequest = 4 << 10
+
+// Check reads all of in, and returns a *LineError for its first bad line, or for the largest if
+// that is too large for the broker. It stores nothing.
+func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Options) error {
+	var largest int64
+	var request []byte
+	size := smallRequest
+	err := opts.scan(in, func(l line) error {
+		if request = appendRequest(request[:0], opts.Queue, l); len(request) > size {
+			size = len(request)
+			largest = l.number
+		}
+		return context.Cause(ctx)
+	})
+	if err != nil || largest == 0 {
+		return err
+	}
+	// The broker does not publish its limit, so it gets a push of that size without items. Push
+	// reports any other error.
+	const empty = `{"items":[]}`
+	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
+	err = broker.Call(ctx, http.MethodPost, pushPath, request, nil)
+	if client.HasStatus(err, http.StatusRequestEntityTooLarge) {
+		return &LineError{Line: largest, Err: err}
+	}
+	return nil
 }
 
 // Push pushes the lines of in. At a bad line, it stores those before it and returns a *LineError.
@@ -122,7 +151,11 @@ func (o *Options) parse(text []byte, number int64) (client.Item, error) {
 	if o.IDField != "" && err == nil {
 		item.TxID, err = field(value, o.IDField)
 	}
-	return item, err
+	if err == nil && len(item.TxID) > api.MaxTransactionID {
+		err = fmt.Errorf("the transaction ID has %d bytes, at most %d are allowed",
+			len(item.TxID), api.MaxTransactionID)
+	}
+	return item, cmp.Or(err, api.CheckNames(o.Queue, item.Partition))
 }
 
 // field returns the string, or the text of the number, at a path in a value.
@@ -188,12 +221,17 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	return p.store(ctx, lines[len(lines)/2:])
 }
 
-func (p *pusher) send(ctx context.Context, lines []line) error {
-	body := []byte(`{"items":[`)
+// appendRequest appends the body of a push of at least one line.
+func appendRequest(dst []byte, queue string, lines ...line) []byte {
+	dst = append(dst, `{"items":[`...)
 	for _, l := range lines {
-		body = append(l.Append(body, p.queue), ',')
+		dst = append(l.Append(dst, queue), ',')
 	}
-	body = append(body[:len(body)-1], "]}"...)
+	return append(dst[:len(dst)-1], "]}"...)
+}
+
+func (p *pusher) send(ctx context.Context, lines []line) error {
+	body := appendRequest(nil, p.queue, lines...)
 	last := lines[len(lines)-1].number
 	var results []struct{ Status string }
 	err := p.broker.Retry(ctx, func() error {
@@ -202,7 +240,7 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 				return err
 			}
 		}
-		err := p.broker.Call(ctx, http.MethodPost, "/api/v1/push", body, &results)
+		err := p.broker.Call(ctx, http.MethodPost, pushPath, body, &results)
 		if client.OutcomeUnknown(err) {
 			p.result.UnknownUntil = max(p.result.UnknownUntil, last)
 		}
@@ -230,19 +268,24 @@ const minDedupWindow = 5 * time.Minute
 // checkDeduplication fails if the queue may have forgotten the transaction IDs of a batch by the
 // time that it is sent again. A write-only token cannot find out, and relies on the default.
 func (p *pusher) checkDeduplication(ctx context.Context) error {
-	queue, err := p.broker.Queue(ctx, p.queue)
+	window, known, err := DedupWindow(ctx, p.broker, p.queue)
+	if known && window < minDedupWindow.Seconds() {
+		return fmt.Errorf("a request failed, and repeating it could store duplicates: "+
+			"the queue's dedupWindowSeconds is %v, below %v", window, minDedupWindow.Seconds())
+	}
+	return err
+}
+
+// DedupWindow returns the dedupWindowSeconds of a queue. It is not known if the queue does not
+// exist, or the token may not read it.
+func DedupWindow(ctx context.Context, broker *client.Client, name string) (seconds float64, known bool, _ error) {
+	queue, err := broker.Queue(ctx, name)
 	if client.HasStatus(err, http.StatusForbidden) {
-		return nil
+		return 0, false, nil
 	} else if queue == nil {
-		return err
+		return 0, false, err
 	}
 	var options struct{ DedupWindowSeconds float64 }
-	if err := json.Unmarshal(queue.Options, &options); err != nil {
-		return err
-	}
-	if options.DedupWindowSeconds < minDedupWindow.Seconds() {
-		return fmt.Errorf("a request failed, and repeating it could store duplicates: "+
-			"the queue's dedupWindowSeconds is %v, below %v", options.DedupWindowSeconds, minDedupWindow.Seconds())
-	}
-	return nil
+	err = json.Unmarshal(queue.Options, &options)
+	return options.DedupWindowSeconds, err == nil, err
 }

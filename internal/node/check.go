@@ -9,9 +9,11 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 
+	"queen/broker"
 	"queen/internal/config"
 	"queen/upload/s3client"
 )
@@ -35,7 +37,7 @@ func Check(ctx context.Context, c config.Config, now func() time.Time) (results 
 		}
 		results = append(results, CheckResult{Name: name, OK: err == nil, Detail: detail})
 	}
-	add("data directory", c.Dir+" is writable", checkDir(c.Dir))
+	add("data directory", c.Dir+" is writable and has free space", checkDir(c.Dir, c.Limits.DiskReserve))
 	if c.Security.TLSCert != "" {
 		_, err := newTLSConfig(Options{Config: c, Now: now, Log: zerolog.Nop()})
 		add("TLS", c.Security.TLSCert+" matches its key", err)
@@ -63,12 +65,13 @@ func Check(ctx context.Context, c config.Config, now func() time.Time) (results 
 	return results
 }
 
-// checkDir checks that dir, or the directory in which it would be created, is writable.
-func checkDir(dir string) error {
+// checkDir checks that dir, or the directory in which it would be created, is writable, and has
+// the free space that pushes need.
+func checkDir(dir string, reserve int64) error {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && filepath.Dir(dir) != dir:
-		return checkDir(filepath.Dir(dir))
+		return checkDir(filepath.Dir(dir), reserve)
 	case err == nil && !info.IsDir():
 		err = unix.ENOTDIR
 	case err == nil:
@@ -76,6 +79,11 @@ func checkDir(dir string) error {
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write to %s: %w: set QUEEN_RAFT_DIR to a writable directory", dir, err)
+	}
+	usage, err := vfs.Default.GetDiskUsage(dir)
+	if wanted := broker.DiskReserve(reserve, usage.TotalBytes); err == nil && usage.AvailBytes < wanted {
+		return fmt.Errorf("%s has %d MiB free, and pushes are rejected below %d MiB: "+
+			"free disk space, or lower QUEEN_DISK_RESERVE_MB", dir, usage.AvailBytes>>20, wanted>>20)
 	}
 	return nil
 }

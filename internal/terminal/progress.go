@@ -22,6 +22,10 @@ func NewProgress(w io.Writer, label string, total int64, unit string) Progress {
 	if !Is(w) {
 		return Progress{}
 	}
+	return startProgress(w, label, total, unit)
+}
+
+func startProgress(w io.Writer, label string, total int64, unit string) Progress {
 	if total <= 0 {
 		total = -1
 	}
@@ -29,7 +33,7 @@ func NewProgress(w io.Writer, label string, total int64, unit string) Progress {
 	if unit == Bytes {
 		rate = progressbar.OptionShowBytes(true)
 	}
-	return Progress{bar: progressbar.NewOptions64(total, rate,
+	p := Progress{bar: progressbar.NewOptions64(total, rate,
 		progressbar.OptionSetWriter(w),
 		progressbar.OptionSetDescription(Escape(label)),
 		progressbar.OptionSetItsString(" "+unit),
@@ -40,6 +44,8 @@ func NewProgress(w io.Writer, label string, total int64, unit string) Progress {
 		progressbar.OptionSetSpinnerChangeInterval(0), // or it starts a goroutine
 		progressbar.OptionClearOnFinish(),
 	)}
+	p.Add(0) // starts the clock of the rate, or the first units would seem to take no time
+	return p
 }
 
 // Add counts n more units.

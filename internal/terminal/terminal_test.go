@@ -31,3 +31,11 @@ func TestCellsCannotForgeRowsOrColumns(t *testing.T) {
 		t.Errorf("got\n%s", &got)
 	}
 }
+
+func TestProgressMeasuresItsRateFromTheStart(t *testing.T) {
+	p := startProgress(new(strings.Builder), "pushing", 10, "records")
+	defer p.Close()
+	if !p.bar.IsStarted() {
+		t.Error("the clock starts only with the first records")
+	}
+}
