@@ -304,10 +304,10 @@ func TestVersionNumbersAreNotReusedAfterGC(t *testing.T) {
 // A tenant can replace the files of its table, which the broker reads.
 func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 	for name, craft := range map[string]func(*manifestFile){
-		"no length":       func(m *manifestFile) { m.Length = 0 },
-		"a short length":  func(m *manifestFile) { m.Length = 100 },
-		"another path":    func(m *manifestFile) { m.Path = "s3://lake/private" },
-		"many partitions": func(m *manifestFile) { m.Partitions = append(m.Partitions, make([]partitionSummary, 9)...) },
+		"no length":      func(m *manifestFile) { m.Length = 0 },
+		"a short length": func(m *manifestFile) { m.Length = 100 },
+		"another path":   func(m *manifestFile) { m.Path = "s3://lake/private" },
+		"two partitions": func(m *manifestFile) { m.Partitions = append(m.Partitions, m.Partitions...) },
 	} {
 		f := newFixture(t)
 		f.addDays(1)

@@ -4046,7 +4046,7 @@ components:
       type: object
       required: [window, last, manifestUrl, manifest, manifestTruncated, records, fromLog]
       properties:
-        fromLog: {description: 'they are from the broker, not from the bucket', type: boolean}
+        fromLog: {description: they are not from the bucket, type: boolean}
         last: {type: integer, minimum: 0}
         manifest: {description: 'its text, indented', type: string}
         manifestTruncated: {type: boolean}

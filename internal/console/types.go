@@ -208,6 +208,6 @@ type WindowDetail struct {
 	Manifest          string               `json:"manifest"` // its text, indented
 	ManifestTruncated bool                 `json:"manifestTruncated"`
 	Records           []lake.PreviewRecord `json:"records"`                // the first ones
-	FromLog           bool                 `json:"fromLog"`                // they are from the broker, not from the bucket
+	FromLog           bool                 `json:"fromLog"`                // they are not from the bucket
 	RecordsError      string               `json:"recordsError,omitempty"` // why there are not more
 }
