@@ -84,11 +84,11 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 	}
 	// parquet-go names the type of every plain integer.
 	const schema = `message queen_record {
-	required binary partition (STRING);
-	required int64 offset (INT(64,true));
-	required binary transaction_id (STRING);
-	required int64 ts (TIMESTAMP(isAdjustedToUTC=true,unit=MICROS));
-	optional binary payload (STRING);
+	required binary partition (STRING) = 1;
+	required int64 offset (INT(64,true)) = 2;
+	required binary transaction_id (STRING) = 3;
+	required int64 ts (TIMESTAMP(isAdjustedToUTC=true,unit=MICROS)) = 4;
+	optional binary payload (STRING) = 5;
 }`
 	if got := opened.Schema().String(); got != schema {
 		t.Errorf("%s: schema\n%s", name, got)
