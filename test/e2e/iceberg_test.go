@@ -36,7 +36,7 @@ func TestCrashPointsOfTables(t *testing.T) {
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "data")
 			g := harness.StartStore(t, t.TempDir(), "lake")
-			lake, env := g.Lake("lake"), icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition")
+			env := icebergEnv(g.URL).With("QUEEN_S3_LAYOUT", "per-partition")
 			for k := int64(1); k <= 2; k++ {
 				b := harness.StartBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", "after_iceberg_"+point))
 				if err := b.Push(
@@ -52,18 +52,18 @@ func TestCrashPointsOfTables(t *testing.T) {
 				if point == "hint" {
 					visible = k
 				}
-				if got := tableOfOrders(t, lake); got.Records != 2*visible {
+				if got := tableOfOrders(t, g.Lake("lake")); got.Records != 2*visible {
 					t.Errorf("after crash %d: %+v", k, got)
 				}
-				before := harness.Keys(t, lake)
+				before := harness.Keys(t, g.Lake("lake"))
 
 				b = harness.StartBroker(t, dir, env)
 				b.WaitTable(t, "orders", k, time.Minute)
 				want := tabletest.Head{Version: k, K: uint64(k), Records: 2 * k}
-				if got := tableOfOrders(t, lake); got != want {
+				if got := tableOfOrders(t, g.Lake("lake")); got != want {
 					t.Errorf("after restart %d: %+v, want %+v", k, got, want)
 				}
-				after := harness.Keys(t, lake)
+				after := harness.Keys(t, g.Lake("lake"))
 				for key, sum := range before {
 					if after[key] != sum && !strings.HasSuffix(key, "/version-hint.text") {
 						t.Errorf("%s has changed", key)
