@@ -133,9 +133,10 @@ type partitionSummary struct {
 
 func (m *manifestFile) files() int64 { return int64(m.AddedFiles) + int64(m.ExistingFiles) }
 
-// startsBefore reports whether the manifest has an object of a day before this one.
+// startsBefore reports whether the manifest may have an object of a day before this one.
 func (m *manifestFile) startsBefore(day int32) bool {
-	return int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
+	return len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 ||
+		int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
 }
 
 // container is a kind of Avro object container file: a fixed header and one uncompressed block. The
