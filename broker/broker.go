@@ -253,7 +253,7 @@ func (b *Broker) Close() error {
 // (raftnode.Node.Propose). While the disk has less than its reserve free, a push fails with
 // raftlog.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	b.awaitClusterVersion(ctx, kind)
+	b.awaitClusterVersion(ctx, kind.ClusterVersion())
 	if err := b.admit(kind, body); err != nil {
 		return nil, err
 	}

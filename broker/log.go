@@ -65,6 +65,9 @@ func (l *tenantLog) Headers(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
+		if state.IsPlaceholder(queue) {
+			return
+		}
 		var view segment.View
 		var live []retention.Span
 		err := l.state.Read(func(r *state.Reader) error {
@@ -141,20 +144,20 @@ func (l *tenantLog) listWindow(
 	var live []retention.Span
 	var lost []record.Range
 	err := l.state.Read(func(r *state.Reader) error {
-		meta, err := l.lookupQueue(r, queue)
+		name, err := l.queueName(r, queue, sink)
 		if err != nil {
 			return err
 		}
-		start, end, err = bounds(r, meta.Name)
+		start, end, err = bounds(r, name)
 		if err == nil {
-			err = l.checkListable(r, meta, sink)
+			err = l.checkListable(r, queue, sink, name)
 		}
 		if err != nil {
 			return err
 		}
 		view = r.Segments(queue)
 		live = r.Removed(queue).Live(start, end)
-		lost, err = r.LostRanges(l.tenant, sink, meta.Name, lostFrom, end)
+		lost, err = r.LostRanges(l.tenant, sink, name, lostFrom, end)
 		return err
 	})
 	if err != nil {
@@ -171,14 +174,26 @@ func (l *tenantLog) listWindow(
 	return list, l.fillPartitionNames(queue, list.Partitions)
 }
 
-// checkListable rejects a deleted queue that is kept only for the windows of other sinks. The
-// records that this sink had not read count as lost.
-func (l *tenantLog) checkListable(r *state.Reader, meta *state.QueueConfig, sink string) error {
-	if !r.IsHidden(meta.ID) {
+// queueName returns the name of a queue, or the name that a placeholder stands for.
+func (l *tenantLog) queueName(r *state.Reader, id record.QueueID, sink string) (string, error) {
+	if name, ok := r.PlaceholderName(l.tenant, sink, id); ok {
+		return name, nil
+	}
+	meta, err := l.lookupQueue(r, id)
+	if err != nil {
+		return "", err
+	}
+	return meta.Name, nil
+}
+
+// checkListable rejects a deleted queue or a placeholder unless the sink's next window comes from
+// it. Otherwise the window might leave out the records of another queue of that name.
+func (l *tenantLog) checkListable(r *state.Reader, id record.QueueID, sink, name string) error {
+	if !r.IsHidden(id) && !state.IsPlaceholder(id) {
 		return nil
 	}
-	kept, ok, err := r.HiddenQueue(l.tenant, sink, meta.Name)
-	if err == nil && (!ok || kept.ID != meta.ID) {
+	current, _, err := findForSink(r, l.tenant, sink, name)
+	if err == nil && current.ID != id {
 		err = errNoQueue
 	}
 	return err
@@ -229,6 +244,9 @@ func (l *tenantLog) Bodies(
 // Positions returns, for each partition of a queue, the offset at which reading resumes from time
 // at, which must not be ahead of the log clock.
 func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
+	if state.IsPlaceholder(queue) {
+		return nil, nil
+	}
 	var out []sinkapi.Position
 	var after record.PartitionID
 	for more := true; more; {

@@ -26,7 +26,7 @@ var ErrSinkActive = errors.New("a sink still has a lease or a presence entry")
 // leave objects without a manifest in the lake.
 func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, "", func(_ *state.Reader, entry kv.Entry) error {
-		if entry.Expires != kv.Never { // only leases and presence entries expire
+		if entry.Expires != kv.Never { // only leases, presence entries and flush requests expire
 			return ErrSinkActive
 		}
 		return nil
@@ -52,9 +52,16 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 }
 
 // nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if there is
-// none. KV entries go first: without those of the sinks, deleting a queue neither keeps an open
-// window nor records lost ranges.
+// none. Registrations and KV entries go first: without those of the sinks, deleting a queue neither
+// keeps an open window nor records lost ranges.
 func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body []byte, err error) {
+	unregister, err := r.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
+	if err != nil {
+		return 0, nil, err
+	}
+	if len(unregister) > 0 {
+		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: unregister}.Append(nil), nil
+	}
 	names, err := r.DocumentNames(tenant, kv.MaxOps)
 	if err != nil {
 		return 0, nil, err
@@ -74,9 +81,9 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body
 	}
 	// Only the commit of a window removes lost ranges. The next command deletes its intent and its
 	// pointer again.
-	key, err := r.PointerWithLosses(tenant)
-	if err != nil || key == "" {
-		return 0, nil, err
+	key := r.PointerWithLosses(tenant)
+	if key == "" {
+		return 0, nil, nil
 	}
 	end := r.SafeTime() + 1
 	intent, intentErr := sinkapi.MarshalEntry(sinkapi.Intent{K: 1, End: end})

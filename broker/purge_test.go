@@ -28,14 +28,14 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 	expect := func(want string) {
 		t.Helper()
 		must(t, b.State().Read(func(r *state.Reader) error {
-			entries, _, listErr := r.Documents(tenant, sinkNamespace, "", 10)
-			lost, err := r.LostRecords(tenant, "lake", "a/b")
+			entries, _, err := r.Documents(tenant, sinkNamespace, "", 10)
+			lost := r.Losses(tenant, "lake", "a/b").Records
 			got := fmt.Sprintf("%d queues, %d hidden, %d entries, %d lost",
 				len(r.Queues(tenant)), len(r.HiddenQueueIDs(tenant)), len(entries), lost)
 			if got != want {
 				t.Errorf("got %s, want %s", got, want)
 			}
-			return errors.Join(listErr, err)
+			return err
 		}))
 	}
 

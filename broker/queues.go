@@ -1,7 +1,13 @@
 package broker
 
 import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	"queen/broker/kv"
 	"queen/broker/state"
+	"queen/internal/record"
 	"queen/internal/sinkapi"
 )
 
@@ -15,28 +21,38 @@ type tenantQueues struct {
 
 var _ sinkapi.Queues = (*tenantQueues)(nil)
 
-// Find returns the queue with this name. If a queue of that name was deleted while a window of this
-// sink was open, Find returns the deleted one until the window is committed: the sink has to finish
-// it before it continues with the next queue of that name.
+// Find implements sinkapi.Queues.
 func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	if q.tenantErr != nil {
 		return found, false
 	}
-	err := q.state.Read(func(r *state.Reader) error {
-		meta, exists, err := r.HiddenQueue(q.tenant, q.sink, name)
-		if err != nil {
-			return err
-		}
-		if !exists {
-			meta, exists = r.Queue(q.tenant, name)
-		}
-		if exists {
-			found = toQueueInfo(r, meta)
-			ok = true
-		}
-		return nil
+	err := q.state.Read(func(r *state.Reader) (err error) {
+		found, ok, err = findForSink(r, q.tenant, q.sink, name)
+		return err
 	})
 	return found, ok && err == nil
+}
+
+// findForSink returns the queue that a sink has to write its next window from. That is the first of:
+//  1. a deleted queue that is kept for the sink's open window,
+//  2. the queue that has the name now,
+//  3. a placeholder without records, if the sink has losses to list.
+func findForSink(r *state.Reader, tenant [16]byte, sink, name string) (sinkapi.QueueInfo, bool, error) {
+	meta, exists, err := r.HiddenQueue(tenant, sink, name)
+	if err != nil {
+		return sinkapi.QueueInfo{}, false, err
+	}
+	if !exists {
+		meta, exists = r.Queue(tenant, name)
+	}
+	if exists {
+		return toQueueInfo(r, meta), true, nil
+	}
+	losses := r.Losses(tenant, sink, name)
+	if losses.Records == 0 || !r.UsesRegistrations() {
+		return sinkapi.QueueInfo{}, false, nil
+	}
+	return sinkapi.QueueInfo{ID: losses.Placeholder, Name: name}, true, nil
 }
 
 func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
@@ -49,8 +65,7 @@ func toQueueInfo(r *state.Reader, meta *state.QueueConfig) sinkapi.QueueInfo {
 	}
 }
 
-// List returns all queues in creation order, or nil if the state has failed. Deleted queues that
-// Find still returns come last: a sink of all queues has to finish their windows, too.
+// List implements sinkapi.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	if q.tenantErr != nil {
 		return nil
@@ -62,10 +77,21 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 		for _, meta := range queues {
 			list = append(list, toQueueInfo(r, meta))
 		}
-		deleted, err := r.HiddenQueues(q.tenant, q.sink)
-		for _, meta := range deleted {
+		deleted := r.DeletedWithLosses(q.tenant, q.sink)
+		hidden, err := r.HiddenQueues(q.tenant, q.sink)
+		for _, meta := range hidden {
 			if _, recreated := r.Queue(q.tenant, meta.Name); !recreated {
-				list = append(list, toQueueInfo(r, meta))
+				deleted = append(deleted, meta.Name)
+			}
+		}
+		slices.Sort(deleted)
+		for _, name := range slices.Compact(deleted) {
+			info, ok, err := findForSink(r, q.tenant, q.sink, name)
+			if err != nil {
+				return err
+			}
+			if ok {
+				list = append(list, info)
 			}
 		}
 		return err
@@ -76,11 +102,50 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 	return list
 }
 
-// UnreportedLosses implements sinkapi.Queues. It returns 0 if the state has failed.
-func (q *tenantQueues) UnreportedLosses(name string) (records int64) {
-	_ = q.state.Read(func(r *state.Reader) (err error) {
-		records, err = r.LostRecords(q.tenant, q.sink, name)
+// Urgent implements sinkapi.Queues. It returns nil if the state has failed.
+func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
+	_ = q.state.Read(func(r *state.Reader) error {
+		for _, name := range r.DeletedWithLosses(q.tenant, q.sink) {
+			urgent = append(urgent, sinkapi.UrgentQueue{Name: name})
+		}
+		return nil
+	})
+	_ = q.state.ScanDocuments(q.tenant, sinkNamespace, flushPrefix, func(_ *state.Reader, entry kv.Entry) error {
+		var request flushRequest
+		if json.Unmarshal(entry.Value, &request) == nil {
+			urgent = append(urgent, sinkapi.UrgentQueue{Name: request.Queue, FlushThrough: request.Through})
+		}
+		return nil
+	})
+	return urgent
+}
+
+// Start implements sinkapi.Queues. A queue that the registration does not cover starts at its
+// beginning: the sink is about to be replaced, and must not skip anything until then.
+func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
+	start = record.Beginning
+	err = q.state.Read(func(r *state.Reader) error {
+		registered, err := r.Registrations(q.tenant)
+		registration, _ := registered.Find(q.sink)
+		coverage, covered := registration.Coverage(name)
+		queue, exists := r.Queue(q.tenant, name)
+		if covered && exists && queue.Created < coverage.Start {
+			start = coverage.Start
+		}
 		return err
 	})
-	return records
+	return start, cmp.Or(q.tenantErr, err)
+}
+
+// UnreportedLosses implements sinkapi.Queues. It returns none if the state has failed.
+func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
+	_ = q.state.Read(func(r *state.Reader) error {
+		found := r.Losses(q.tenant, q.sink, name)
+		losses.Records = found.Records
+		if r.UsesRegistrations() {
+			losses.Since = found.First
+		}
+		return nil
+	})
+	return losses
 }

@@ -83,7 +83,7 @@ func isRetriable(err error) bool {
 }
 
 // logLostRecords logs, once, the records that a command removed before a sink had read them. The
-// window that reports them may come much later, or never.
+// window that reports them has to wait for the bucket.
 func (b *Broker) logLostRecords(response any) {
 	var removed state.RetainResult
 	cause := "retention"

@@ -43,10 +43,9 @@ func (b *Broker) upgradeLoop(ctx context.Context) {
 	}
 }
 
-// awaitClusterVersion gives a cluster that has just started the time to reach the version that a
-// kind of command needs.
-func (b *Broker) awaitClusterVersion(ctx context.Context, kind command.Kind) {
-	supported := func() bool { return b.state.ClusterVersion() >= kind.ClusterVersion() }
+// awaitClusterVersion gives a cluster that has just started the time to reach a version.
+func (b *Broker) awaitClusterVersion(ctx context.Context, version int) {
+	supported := func() bool { return b.state.ClusterVersion() >= version }
 	if supported() {
 		return
 	}

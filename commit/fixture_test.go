@@ -306,3 +306,13 @@ func formatError(err error) string {
 	}
 	return "error: " + err.Error()
 }
+
+// start returns the argument of Ledger.Recover for the start latest or earliest.
+func (fx *fixture) start(latest bool) func() (record.Micros, error) {
+	return func() (record.Micros, error) {
+		if latest {
+			return fx.SafeTime(), nil
+		}
+		return record.Beginning, nil
+	}
+}

@@ -159,6 +159,7 @@ func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkap
 		Writer:      spec.Writer,
 		Encoder:     spec.Encoder,
 		Key:         queue.Key,
+		OmitEmpty:   w.Reason == stages.Loss,
 	}
 	if w.Start != record.Beginning {
 		in.From = &w.Start

@@ -134,7 +134,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 			t.Fatal(c, err)
 		}
 		ledger := commit.NewLedger(l, sinkapi.QueueInfo{ID: queueID, Name: "q"}, fx)
-		pos, err := ledger.Recover(t.Context(), true)
+		pos, err := ledger.Recover(t.Context(), fx.start(true))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -93,17 +93,18 @@ func (l *Ledger) key(t target) string { return l.lease.keys.of(t) }
 // Recover reads the queue's entries and returns where it resumes. Call it after acquiring the lease
 // and after a failed pipeline run.
 //
-// The first recovery of a queue fixes its start (contract S11): the current safe time if latest is
-// set, otherwise the beginning of the log. Later calls ignore latest.
-func (l *Ledger) Recover(ctx context.Context, latest bool) (Position, error) {
+// The first recovery of a queue fixes its start (contract S11) at the result of start, which is at
+// most the safe time, or record.Beginning. start is called only then, and only after this node has
+// caught up with the log.
+func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error)) (Position, error) {
 	r, err := l.loadEntries(ctx)
 	if err != nil {
 		return Position{}, err
 	}
 	if r.targets[startEntry].Version == 0 {
-		at := record.Beginning
-		if latest {
-			at = l.store().Log.SafeTime()
+		at, err := start()
+		if err != nil {
+			return Position{}, err
 		}
 		// The write is fenced and expects version 0, so two nodes cannot both decide it.
 		if r.targets[startEntry], err = l.writeStart(ctx, at); err != nil {

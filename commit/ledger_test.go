@@ -28,7 +28,7 @@ func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 		recoverLedger := func() {
 			t.Helper()
 			var err error
-			if p.pos, err = p.ledger.Recover(t.Context(), true); err != nil {
+			if p.pos, err = p.ledger.Recover(t.Context(), fx.start(true)); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -39,7 +39,7 @@ func (fx *fixture) step(t *testing.T, d *datadriven.TestData) string {
 		fx.printf("%+v %s", c, formatError(err))
 	case "recover":
 		var err error
-		p.pos, err = p.ledger.Recover(t.Context(), d.HasArg("latest"))
+		p.pos, err = p.ledger.Recover(t.Context(), fx.start(d.HasArg("latest")))
 		fx.printf("k=%d at=%s redo=%v %s", p.pos.K, formatMicros(p.pos.At), p.pos.Redo != nil, formatError(err))
 	case "window", "redo":
 		fx.printf("%s", formatError(p.runWindow(t, d)))

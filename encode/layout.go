@@ -14,7 +14,7 @@ type Layout struct {
 	Name string // as in settings, intents and manifests
 	// next returns how many of the remaining sorted appends form the next object. rest is not
 	// empty, and the result is at least 1. If next is nil, every window is one object, even an
-	// empty window; otherwise an empty window has no objects.
+	// empty window unless its intent has OmitEmpty; otherwise an empty window has no objects.
 	next func(list *record.Listing, rest []record.Append) int
 }
 
@@ -54,11 +54,11 @@ func (s *Stage) encodeObjects(ctx context.Context, f Format, w *chunker) error {
 	if err != nil {
 		return err
 	}
+	if len(job.Sorted) == 0 && (layout.next != nil || job.Intent.OmitEmpty) {
+		return w.emit(stages.Chunk{Job: job, EndOfJob: true})
+	}
 	if layout.next == nil {
 		return s.encodeObject(ctx, f, &job.Listing, job.Sorted, w, true)
-	}
-	if len(job.Sorted) == 0 {
-		return w.emit(stages.Chunk{Job: job, EndOfJob: true})
 	}
 	for rest := job.Sorted; len(rest) > 0; {
 		n := layout.next(&job.Listing, rest)

@@ -24,7 +24,9 @@ const (
 	Age      Reason = "age"
 	Pressure Reason = "pressure"
 	Drain    Reason = "drain"
-	Redo     Reason = "redo" // an existing intent fixes the end
+	Flush    Reason = "flush" // a delete of the queue is waiting for the window
+	Loss     Reason = "loss"  // the window is empty, and only lists lost records
+	Redo     Reason = "redo"  // an existing intent fixes the end
 )
 
 // Window is the K-th time range of a queue: the records with Start <= ts < End.

@@ -92,7 +92,7 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 }
 
 func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
-	if w.multiObject && in.Object == nil { // the end of an empty window
+	if w.job.Listing.Records == 0 && (w.multiObject || w.job.Intent.OmitEmpty) { // there is no object
 		in.Release()
 		return w.finish(ctx)
 	}

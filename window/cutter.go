@@ -69,7 +69,7 @@ func (a Align) floor(t record.Micros) record.Micros {
 // Invariants:
 //
 //  1. Windows are contiguous: each starts at the End of the previous one, k increases by one, and
-//     none is empty.
+//     only those with reason Loss are empty.
 //  2. An end is never above the watermark of the batch that closed it (a redo's end was below one
 //     when it was first decided).
 //  3. A window never splits a timestamp: its records are exactly those with Start <= ts < End.
@@ -84,7 +84,7 @@ func (a Align) floor(t record.Micros) record.Micros {
 //	open weight >= Target:      close at s (or at b, with reason Size)
 //	open + s over MaxAppends:   close at s
 //	s below the watermark:      add s to the open window
-//	at the watermark only:      close there for age, pressure or drain
+//	at the watermark only:      close there for age, pressure, drain, flush or loss
 //
 // The age rule is suspended while a timestamp equals the watermark. That means the source is still
 // reading, and a backlog must not be cut by age before it has been read completely (contract B7).
@@ -99,6 +99,8 @@ type Cutter struct {
 	skipBefore record.Micros // earlier appends belong to windows that were already cut
 	redo       *sinkapi.Intent
 	force      stages.Reason // "" = none
+	flush      record.Micros // see FlushThrough; Beginning = none
+	loss       record.Micros // see ReportLoss; 0 = none
 	paused     bool          // Do closes nothing
 	watermark  record.Micros
 	open       totals           // appends below the watermark
@@ -139,7 +141,14 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	case redo != nil && redo.End <= position:
 		return nil, fmt.Errorf("window: the intent to redo ends at %d, the position is %d", redo.End, position)
 	}
-	c := &Cutter{rules: rules, k: nextK, position: position, watermark: record.Beginning, skipBefore: position}
+	c := &Cutter{
+		rules:      rules,
+		k:          nextK,
+		position:   position,
+		watermark:  record.Beginning,
+		skipBefore: position,
+		flush:      record.Beginning,
+	}
 	c.startAt(position)
 	if redo != nil {
 		c.redo = redo
@@ -229,6 +238,22 @@ func (c *Cutter) Force(reason stages.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.force = reason
+}
+
+// FlushThrough requests that the records up to and including the timestamp t do not wait for their
+// window to fill: it closes as soon as the watermark has passed t.
+func (c *Cutter) FlushThrough(t record.Micros) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.flush = max(c.flush, t)
+}
+
+// ReportLoss requests a window that ends after t, the timestamp of a lost record, even if there is
+// no record to put into it. The next window of any kind clears the request, and so does a t of 0.
+func (c *Cutter) ReportLoss(t record.Micros) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.loss = t
 }
 
 // SetMaxAppends changes Rules.MaxAppends, also for the open window.
@@ -321,6 +346,7 @@ func (c *Cutter) takeRedo() stages.Window {
 	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.redo.Start, End: c.redo.End, Reason: stages.Redo}
 	c.position = w.End
 	c.redo = nil
+	c.loss = 0
 	c.startAt(w.End)
 	c.k++
 	return w
@@ -346,6 +372,10 @@ func (c *Cutter) cutBefore(g timestampGroup) (cut, bool) {
 // have more appends with exactly that timestamp.
 func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
+		if c.loss != 0 && c.watermark > max(c.loss, c.start) && !reading {
+			c.skipBoundaries(c.watermark - 1) // so that the window starts before it ends
+			return cut{end: c.watermark, reason: stages.Loss}, true
+		}
 		if c.start != record.Beginning {
 			c.skipBoundaries(c.watermark)
 		}
@@ -364,6 +394,8 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 		return cut{end: c.watermark, reason: stages.Pressure}, true
 	case c.force != "":
 		return cut{end: c.watermark, reason: c.force}, true
+	case !reading && c.open.first <= c.flush && c.flush < c.watermark:
+		return cut{end: c.watermark, reason: stages.Flush}, true
 	default:
 		return cut{}, false
 	}
@@ -425,6 +457,7 @@ func (c *Cutter) closeWindow(x cut) stages.Window {
 	c.startAt(x.end)
 	c.open = totals{}
 	c.force = ""
+	c.loss = 0
 	return w
 }
 
@@ -461,12 +494,12 @@ func (c *Cutter) Status() Status {
 	return s
 }
 
-// HasPending reports whether the cutter holds appends, or a window that is to be redone: time alone
-// may make a window due.
+// HasPending reports whether the cutter holds appends, a loss or a window that is to be redone:
+// time alone may make a window due.
 func (c *Cutter) HasPending() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.open.appends > 0 || len(c.pending) > 0 || c.redo != nil
+	return c.open.appends > 0 || len(c.pending) > 0 || c.redo != nil || c.loss != 0
 }
 
 // EmitsOnDrain reports whether Drain would emit a window: one that is to be redone, or one that

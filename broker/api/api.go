@@ -29,6 +29,9 @@ type Broker interface {
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// CatchUp waits until this node has applied every command whose result any node has returned.
 	CatchUp(ctx context.Context) error
+	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone means that
+	// another request has deleted it meanwhile.
+	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
 	// State returns this node's applied state.
 	State() *state.State
 	// Log reads bodies for one tenant.
@@ -76,14 +79,16 @@ type Options struct {
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
 	// request is invalid. It is nil if the node runs no sink.
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
+	// Unregister ends the registration of a sink. It may return a RequestError.
+	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
 	Tables sinkapi.Tables
 	// Console serves the web console. Nil disables its routes.
 	Console Console
 	// Gatherers are added to /metrics/prometheus.
 	Gatherers []prometheus.Gatherer
-	// Ready is closed when the node has replayed its log after startup; until then /api returns
-	// 503. If nil, the node is ready.
+	// Ready is closed when the node has replayed its log and registered its sinks; until then /api
+	// returns 503. If nil, the node is ready.
 	Ready <-chan struct{}
 	// Stop, if not nil, is closed at shutdown. Pending long polls then complete, and /health
 	// returns 503.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/consume"
@@ -200,22 +201,48 @@ func newPartitionInfo(
 	return info, nil
 }
 
+// deleteWait is how long a delete waits for the sinks. With default settings they need up to 10 s,
+// and the public clients give up after 30 s.
+const deleteWait = 20 * time.Second
+
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not
 // an error, so that a delete can be repeated.
 func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
+	name := params[0]
+	tenant := callerOf(r.Context()).tenantID
+	query := parseQuery(r)
+	wait := deleteWait
+	if !query.flag("wait", true) {
+		wait = 0
+	}
+	if query.err != nil {
+		return query.err
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
-	out, err := propose[*state.DeleteResult](ctx, s, command.KindDelete,
-		command.Delete{Tenant: callerOf(r.Context()).tenantID, Queue: params[0]}.Append(nil))
+	gone, err := s.opts.Broker.PrepareDelete(ctx, tenant, name, wait)
 	if err != nil {
-		s.logIfOutcomeUnknown(r, err, params[0], "queue may have been deleted")
 		return err
 	}
-	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(params[0])}
+	out := &state.DeleteResult{}
+	if !gone {
+		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
+		if out, err = propose[*state.DeleteResult](ctx, s, command.KindDelete, body); err != nil {
+			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
+			return err
+		}
+	}
+	resp := DeleteQueueResponse{Deleted: out.Existed, Existed: out.Existed, Queue: Text(name)}
 	if out.Existed {
-		s.logChange(r).Str("queue", params[0]).Msg("queue deleted")
+		s.logChange(r).Str("queue", name).Msg("queue deleted")
 	} else {
 		resp.Message = "Queue not found"
+	}
+	for _, removal := range out.RetainResult {
+		for _, l := range removal.Lost {
+			resp.Lost = append(resp.Lost, LostRecords{Sink: l.Sink, Records: l.Records})
+			resp.Message = "Some records were not mirrored: the lake will list them as lost"
+		}
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

@@ -225,6 +225,14 @@ type DeleteQueueResponse struct {
 	Existed bool   `json:"existed"`
 	Queue   Text   `json:"queue"`
 	Message string `json:"message,omitempty"`
+	// Lost has an element for each sink that had not mirrored all records of the queue.
+	Lost []LostRecords `json:"lost,omitempty"`
+}
+
+// LostRecords is the number of records that a sink will list as lost instead of mirroring them.
+type LostRecords struct {
+	Sink    string `json:"sink"`
+	Records int64  `json:"records"`
 }
 
 // MembershipResponse is the body of a successful membership request.

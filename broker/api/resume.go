@@ -72,7 +72,7 @@ func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any
 		return "", badBody(err)
 	}
 	if r.URL.RawQuery != "" {
-		return "", newError(codeBadRequest, "this route takes no query parameters: put queue and dryRun in the body")
+		return "", newError(codeBadRequest, "this route takes no query parameters: put everything in the body")
 	}
 	id, ok := parseUUID([]byte(cmp.Or(*tenant, record.DefaultTenant)))
 	if !ok {

@@ -15,7 +15,11 @@ const (
 	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 3
+	MaxClusterVersion = 4
+
+	// RegistrationVersion added no command. From this version on, retention and deletes respect the
+	// registrations of sinks, and a window may exist only to list lost records.
+	RegistrationVersion = 4
 )
 
 // ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not

@@ -39,6 +39,9 @@ type Sink struct {
 	Position record.Micros // records below it are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
 	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
+	// Retired means that no registration covers the queue any more. Wait is then 0. Losses are still
+	// recorded, so that the lake has no unexplained gap if the sink comes back.
+	Retired bool
 }
 
 // Cutoff returns the timestamp below which records are removed. end is the tEnd of the commit

@@ -7,7 +7,6 @@ import (
 	"queen/broker/command"
 	"queen/broker/retention"
 	"queen/broker/watch"
-	"queen/internal/record"
 )
 
 // DeleteResult is the result of a delete command.
@@ -17,9 +16,8 @@ type DeleteResult struct {
 }
 
 // deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
-// Records that a sink had not read are lost; the next queue of that name reports them. Records in
-// an open window stay readable under the queue's ID until the window is committed (design invariant
-// 2).
+// Records that a sink had not read are lost, and its next window lists them. Records in an open
+// window stay readable under the queue's ID until the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -45,9 +43,6 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	sinks, err := tx.sinkReader(d.Tenant).sinksOf(d.Queue)
 	if err != nil {
 		return nil, err
-	}
-	for _, sink := range sinks {
-		tx.s.lostTotals.Delete(string(lostPrefix(d.Tenant, sink.Name, record.EscapeName(d.Queue))))
 	}
 	budget := Unbounded
 	r := tx.newRemover(q, removalPlan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &budget)

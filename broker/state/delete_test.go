@@ -96,8 +96,8 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 		t.Error(diff)
 	}
 	n.read(func(r *state.Reader) {
-		if total, err := r.LostRecords(tenantOne, "s", "q"); total != appends+2 {
-			t.Errorf("%d lost records, %v", total, err)
+		if total := r.Losses(tenantOne, "s", "q").Records; total != appends+2 {
+			t.Errorf("%d lost records", total)
 		}
 		lost, err := r.LostRanges(tenantOne, "s", "q", record.Beginning, 1<<60)
 		want := []record.Range{

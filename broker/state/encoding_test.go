@@ -44,7 +44,7 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		"dropped": {appendDropped(segment.DroppedSet{{From: 1, To: 2}, {From: 5, To: 9}}),
 			"0102" + "00000001" + "00000002" + "00000005" + "00000009"},
 		"lost": {exampleLost().append(), "01" + "0170" + u64(3) + u64(9)},
-		"lost key": {exampleLost().key(lostPrefix([16]byte{1}, "lake", "a%2Fb")),
+		"lost key": {exampleLost().key(lostPrefix(sinkID{tenant: [16]byte{1}, name: "lake"}, "a/b")),
 			"4c01" + strings.Repeat("00", 15) + "046c616b65" + "000561253246" + "62" + u64(4) + u64(5)},
 		"ids up to": {dedupMarker{segment.Tail{Seg: 1, Len: 2}, 3}.append(), "01" + "00000001" + u64(2) + u64(3)},
 		"id":        {appendID(5), "01" + u64(5)},

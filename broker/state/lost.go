@@ -12,13 +12,14 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
+	"queen/broker/retention"
 	"queen/internal/record"
 )
 
 // Records removed before a sink has read them are tracked until the window that reports them is
 // committed (contract B6). There is one lost range per sink and partition incarnation, or two while
-// a window is open. Ranges are keyed by queue name rather than ID, because the next queue of that
-// name reports the records lost to a delete. For the same reason they store partition names.
+// a window is open. Ranges are keyed by queue name rather than ID, because the records lost to a
+// delete are reported after their queue is gone. For the same reason they store partition names.
 //
 // A range belongs to the next window with first < tEnd. It starts below the sink's position only
 // after a resume, which moves the pointer without a window. The listing of an open window must not
@@ -33,12 +34,14 @@ type lostRange struct {
 	from, to int64         // offsets, both inclusive
 }
 
-// lostPrefix is the key prefix of the lost ranges of a sink and a queue. The queue's name is
-// escaped.
-func lostPrefix(tenant [16]byte, sink, queue string) []byte {
-	b := append([]byte{tableLost}, tenant[:]...)
-	b = append(b, byte(len(sink)))
-	b = append(b, sink...)
+func (l *lostRange) records() int64 { return l.to - l.from + 1 }
+
+// lostPrefix is the key prefix of the lost ranges of a sink and a queue.
+func lostPrefix(sink sinkID, queue string) []byte {
+	b := append([]byte{tableLost}, sink.tenant[:]...)
+	b = append(b, byte(len(sink.name)))
+	b = append(b, sink.name...)
+	queue = record.EscapeName(queue)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(queue)))
 	return append(b, queue...)
 }
@@ -76,17 +79,17 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 	return l, nil
 }
 
-// scanLost calls fn for each lost range in a key range.
-func scanLost(tx kv.Reader, prefix, lower, upper []byte, fn func(l lostRange) error) error {
-	var visitErr error
-	err := tx.Scan(lower, upper, func(key, value []byte) bool {
+// scanLost calls fn for each lost range with this prefix.
+func scanLost(tx kv.Reader, prefix []byte, fn func(l lostRange)) error {
+	var decodeErr error
+	err := tx.Scan(prefix, prefixEnd(prefix), func(key, value []byte) bool {
 		var l lostRange
-		if l, visitErr = decodeLost(prefix, key, value); visitErr == nil {
-			visitErr = fn(l)
+		if l, decodeErr = decodeLost(prefix, key, value); decodeErr == nil {
+			fn(l)
 		}
-		return visitErr == nil
+		return decodeErr == nil
 	})
-	return cmp.Or(err, visitErr)
+	return cmp.Or(err, decodeErr)
 }
 
 // prefixEnd returns the first key above all keys with this prefix. The prefix needs one byte below
@@ -101,20 +104,53 @@ func prefixEnd(prefix []byte) []byte {
 }
 
 // deleteLostRanges removes the lost ranges whose windows lie below a timestamp.
-func (tx *transaction) deleteLostRanges(prefix []byte, below record.Micros) error {
+func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.Micros) error {
+	if tx.s.losses.bySink[sink][queue] == nil {
+		return nil
+	}
+	prefix := lostPrefix(sink, queue)
 	docs := tx.documents()
 	var keys [][]byte
-	err := scanLost(docs, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
+	var records int64
+	oldestKept := retention.Forever
+	err := scanLost(docs, prefix, func(l lostRange) {
 		if l.first < below {
 			keys = append(keys, l.key(prefix))
+			records += l.records()
+		} else {
+			oldestKept = min(oldestKept, l.first)
 		}
-		return nil
 	})
-	if len(keys) > 0 {
-		tx.s.lostTotals.Delete(string(prefix))
-	}
+	tx.s.losses.subtract(sink, queue, records, oldestKept)
 	for _, key := range keys {
 		err = cmp.Or(err, docs.Delete(key))
+	}
+	return err
+}
+
+// inheritLostRanges runs when a resume has moved a sink's pointer to end. If the sink was renamed,
+// the window that ends there was written under its old name. That name has the exact record of what
+// was removed since, which replaces the sink's own.
+func (tx *transaction) inheritLostRanges(sink sinkID, queue string, end record.Micros) error {
+	sinks, err := tx.sinkReader(sink.tenant).sinksOf(queue)
+	i := slices.IndexFunc(sinks, func(s retention.Sink) bool {
+		return s.Name != sink.name && (s.Position == end || s.Open.To == end)
+	})
+	if i < 0 {
+		return err
+	}
+	old := sinks[i]
+	var inherited []lostRange
+	err = scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: old.Name}, queue), func(l lostRange) {
+		if old.Position == end || l.first >= end { // otherwise the manifest of its open window lists the range
+			inherited = append(inherited, l)
+		}
+	})
+	err = cmp.Or(err, tx.deleteLostRanges(sink, queue, retention.Forever))
+	prefix := lostPrefix(sink, queue)
+	for _, l := range inherited {
+		err = cmp.Or(err, tx.documents().Set(l.key(prefix), l.append()))
+		tx.s.losses.add(sink, queue, l.records(), l.first)
 	}
 	return err
 }
@@ -122,17 +158,21 @@ func (tx *transaction) deleteLostRanges(prefix []byte, below record.Micros) erro
 // lossRecorder collects the lost ranges of one sink that a command adds or extends.
 type lossRecorder struct {
 	tx          *transaction
+	sink        sinkID
+	queue       string
 	prefix      []byte
 	mutableFrom record.Micros // ranges that start below it belong to a committed or open window
 	ranges      map[record.PartitionID]*lostRange
 	iter        *pebble.Iterator // sees storage as of the first lookup; later changes are in ranges
 	count       int64
+	oldest      record.Micros // of the records in count
 }
 
 // add records the loss of a range of offsets of a partition, from one append or several. at is the
 // timestamp of the first record.
 func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error {
 	l.count += to - from + 1
+	l.oldest = min(l.oldest, at)
 	lost, err := l.newest(p.ID)
 	if err != nil {
 		return err
@@ -197,8 +237,8 @@ func (l *lossRecorder) put(lost *lostRange) error {
 
 // store writes the entries that have changed or may have changed.
 func (l *lossRecorder) store() error {
-	if total, ok := l.tx.s.lostTotals.Load(string(l.prefix)); ok {
-		l.tx.s.lostTotals.Store(string(l.prefix), total.(int64)+l.count)
+	if l.count > 0 {
+		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest)
 	}
 	// There may be thousands, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {

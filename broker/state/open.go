@@ -215,6 +215,7 @@ func (s *State) load() error {
 		{table: tableRemoved, read: s.loadRemoved},
 		{table: tableDropped, read: s.loadDropped},
 		{table: tableIDs, read: s.loadDedupMarker},
+		{table: tableLost, read: s.loadLost},
 	} {
 		if err := s.loadTable(t.table, t.read); err != nil {
 			return err

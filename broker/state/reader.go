@@ -214,8 +214,7 @@ func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, 
 	if t == nil || len(t.hidden) == 0 {
 		return nil, false, nil
 	}
-	reader := sinkReader{tx: dbReader{s: r.s}, tenant: tenant, now: r.s.meta.now, ttlNow: r.s.meta.ttlNow}
-	s, _, err := reader.readSink(sink, name)
+	s, _, err := r.sinkReader(tenant).readSink(sink, name)
 	if err != nil {
 		return nil, false, err
 	}
@@ -254,13 +253,14 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 // LostRanges returns the records of a queue that a sink has lost and not reported yet, as ranges
 // that begin at from <= timestamp < before. They are sorted by partition name, then by time.
 func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
-	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
+	if r.Losses(tenant, sink, queue).Records == 0 {
+		return nil, nil
+	}
 	var ranges []lostRange
-	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
+	err := scanLost(dbReader{s: r.s}, lostPrefix(sinkID{tenant: tenant, name: sink}, queue), func(l lostRange) {
 		if l.first >= from && l.first < before {
 			ranges = append(ranges, l)
 		}
-		return nil
 	})
 	slices.SortFunc(ranges, func(a, b lostRange) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))
@@ -270,24 +270,6 @@ func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before re
 		lost = append(lost, record.Range{Partition: l.name, From: l.from, To: l.to})
 	}
 	return lost, err
-}
-
-// LostRecords returns the number of records in all lost ranges of a sink and a queue.
-func (r *Reader) LostRecords(tenant [16]byte, sink, queue string) (int64, error) {
-	prefix := lostPrefix(tenant, sink, record.EscapeName(queue))
-	if total, ok := r.s.lostTotals.Load(string(prefix)); ok {
-		return total.(int64), nil
-	}
-	var total int64
-	err := scanLost(dbReader{s: r.s}, prefix, prefix, prefixEnd(prefix), func(l lostRange) error {
-		total += l.to - l.from + 1
-		return nil
-	})
-	if err != nil {
-		return 0, err
-	}
-	r.s.lostTotals.Store(string(prefix), total)
-	return total, nil
 }
 
 // Removed returns what was removed from a queue. Such records must not be served, even if the
@@ -350,12 +332,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 }
 
 func (r *Reader) isDue(q *queue) (bool, error) {
-	p, err := q.planRemoval(sinkReader{
-		tx:     dbReader{s: r.s},
-		tenant: q.config.Tenant,
-		now:    r.s.meta.now,
-		ttlNow: r.s.meta.ttlNow,
-	})
+	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))
 	if err != nil {
 		return false, err
 	}

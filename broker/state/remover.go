@@ -27,9 +27,13 @@ type remover struct {
 func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remover {
 	r := &remover{tx: tx, q: q, plan: p, view: tx.s.segments.View(q.config.ID), budget: budget, last: record.Beginning}
 	for _, s := range p.sinks {
+		sink := sinkID{tenant: q.config.Tenant, name: s.Name}
 		r.lost = append(r.lost, lossRecorder{
 			tx:          tx,
-			prefix:      lostPrefix(q.config.Tenant, s.Name, record.EscapeName(q.config.Name)),
+			sink:        sink,
+			queue:       q.config.Name,
+			prefix:      lostPrefix(sink, q.config.Name),
+			oldest:      retention.Forever,
 			mutableFrom: max(s.Position, s.Open.To),
 			ranges:      make(map[record.PartitionID]*lostRange),
 		})
@@ -117,7 +121,7 @@ func (r *remover) finish() (QueueRemoval, error) {
 		if err := r.lost[i].store(); err != nil {
 			return out, err
 		}
-		if n := r.lost[i].count; n > 0 {
+		if n := r.lost[i].count; n > 0 && !r.plan.sinks[i].Retired {
 			out.Lost = append(out.Lost, LostCount{Sink: r.plan.sinks[i].Name, Records: n})
 		}
 	}

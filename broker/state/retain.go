@@ -21,7 +21,7 @@ type RetainResult []QueueRemoval
 type QueueRemoval struct {
 	Queue   string
 	Records int64       // for a deleted queue, only records that a sink had not read
-	Lost    []LostCount // one for each sink that had not read all of it
+	Lost    []LostCount // one for each sink that covers the queue and had not read all of it
 }
 
 // LostCount is the number of removed records that a sink had not read.
@@ -62,9 +62,6 @@ type removalPlan struct {
 	frozen []retention.Span // except these open windows
 }
 
-// discoveryTime is how long a running sink may need to find a new queue, with a wide margin.
-const discoveryTime = time.Minute
-
 // retentionRules returns the rules of a queue, with the progress of its groups.
 func (q *queue) retentionRules() retention.Rules {
 	rules := q.config.retentionRules()
@@ -86,12 +83,20 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
-	var others bool
-	if p.sinks, others, err = reader.scanSinks(q.config.Name); err != nil {
+	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
 	}
-	if others && reader.now.Sub(q.config.Created) < discoveryTime { // consumers can be faster than a sink
-		rules.CompletedBelow = 0
+	now := reader.s.meta.now
+	if !reader.usesRegistrations() && now.Sub(q.config.Created) < time.Minute {
+		// Older builds give a sink a minute to find a new queue. Entries of their logs, and those of
+		// a cluster that still has such a member, must be applied as they do.
+		names, err := reader.sinkNames()
+		if err != nil {
+			return p, err
+		}
+		if len(names) > len(p.sinks) {
+			rules.CompletedBelow = 0
+		}
 	}
 	var end record.Micros
 	var known bool
@@ -100,7 +105,7 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 			return p, err
 		}
 	}
-	p.before = max(rules.Cutoff(reader.now, p.sinks, end, known), q.removed.Below)
+	p.before = max(rules.Cutoff(now, p.sinks, end, known), q.removed.Below)
 	p.frozen = retention.Frozen(p.sinks)
 	return p, nil
 }

@@ -1,8 +1,11 @@
 package state
 
 import (
+	"net/url"
+	"slices"
 	"strings"
 
+	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/internal/record"
@@ -15,42 +18,47 @@ const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"
 
-// sinkReader reads the entries of a tenant's sinks, always in their current state. There is no
-// separate list of sinks that would have to be updated when one is renamed or removed.
+// sinkReader reads the registrations and the KV entries of a tenant's sinks, always in their current
+// state.
 type sinkReader struct {
-	tx interface {
-		Get(key []byte) ([]byte, error)
-		Scan(lower, upper []byte, fn func(key, value []byte) bool) error
-	}
-	tenant      [16]byte
-	now, ttlNow record.Micros
+	s      *State
+	tx     kv.Reader
+	tenant [16]byte
 }
 
 func (tx *transaction) sinkReader(tenant [16]byte) sinkReader {
-	return sinkReader{tx: tx.documents(), tenant: tenant, now: tx.s.meta.now, ttlNow: tx.s.meta.ttlNow}
+	return sinkReader{s: tx.s, tx: tx.documents(), tenant: tenant}
 }
 
+func (r *Reader) sinkReader(tenant [16]byte) sinkReader {
+	return sinkReader{s: r.s, tx: dbReader{s: r.s}, tenant: tenant}
+}
+
+// UsesRegistrations is false while the cluster may have members that know no registrations.
+func (r *Reader) UsesRegistrations() bool {
+	return r.s.meta.clusterVersion >= command.RegistrationVersion
+}
+
+func (r sinkReader) usesRegistrations() bool { return (&Reader{s: r.s}).UsesRegistrations() }
+
 func (r sinkReader) get(key string) ([]byte, error) {
-	doc, ok, err := kv.Find(r.tx, r.tenant, r.now, r.ttlNow, SinkNamespace, key)
+	doc, ok, err := kv.Find(r.tx, r.tenant, r.s.meta.now, r.s.meta.ttlNow, SinkNamespace, key)
 	if !ok || err != nil {
 		return nil, err
 	}
 	return doc.Value, nil
 }
 
-// sinksOf returns the sinks that have a start entry for the named queue, sorted by name.
-func (r sinkReader) sinksOf(queue string) ([]retention.Sink, error) {
-	sinks, _, err := r.scanSinks(queue)
-	return sinks, err
-}
-
-// scanSinks is sinksOf, and also reports whether the tenant has other sinks. Sink names contain no
-// colon, so the scan takes one or two seeks per sink, however many queues it has.
-func (r sinkReader) scanSinks(queue string) (sinks []retention.Sink, others bool, err error) {
+// sinkNames returns the sinks that are registered or have KV entries. Sink names contain no colon,
+// so the scan takes one or two seeks per sink, however many queues it has.
+func (r sinkReader) sinkNames() (names []string, err error) {
 	for from := sinkPrefix; ; {
 		key, ok, err := kv.NextKey(r.tx, r.tenant, SinkNamespace, from)
-		if err != nil || !ok || !strings.HasPrefix(key, sinkPrefix) {
-			return sinks, others, err
+		if err != nil {
+			return nil, err
+		}
+		if !ok || !strings.HasPrefix(key, sinkPrefix) {
+			break
 		}
 		sink, _, ok := strings.Cut(key[len(sinkPrefix):], ":")
 		if !ok {
@@ -58,32 +66,79 @@ func (r sinkReader) scanSinks(queue string) (sinks []retention.Sink, others bool
 			continue
 		}
 		from = sinkPrefix + sink + ";" // greater than all keys of this sink
-		if s, registered, err := r.readSink(sink, queue); err != nil {
-			return nil, false, err
-		} else if registered {
-			sinks = append(sinks, s)
-		} else {
-			others = true
+		names = append(names, sink)
+	}
+	if !r.usesRegistrations() {
+		return names, nil
+	}
+	registered, err := r.readRegistrations()
+	for _, sink := range registered.sinks {
+		if !slices.Contains(names, sink.Name) {
+			names = append(names, sink.Name)
 		}
 	}
+	return names, err
+}
+
+// sinksOf returns the sinks that cover the named queue, or have ever started to mirror it.
+func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
+	names, err := r.sinkNames()
+	for _, name := range names {
+		s, found, err := r.readSink(name, queue)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			sinks = append(sinks, s)
+		}
+	}
+	return sinks, err
+}
+
+// readStart returns a sink as it was before its first window: from its start entry or, until it has
+// written one, from its registration.
+func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool, err error) {
+	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
+	if err != nil {
+		return s, false, err
+	}
+	started := value != nil
+	s = retention.Sink{Name: name}
+	if started {
+		s.Wait = sinkapi.ParseWait(value)
+		if s.Position, err = sinkapi.ParseStart(value); err != nil {
+			s.Position = record.Beginning
+		}
+	}
+	if !r.usesRegistrations() {
+		return s, started, nil
+	}
+	registered, err := r.readRegistrations()
+	registration, _ := registered.sinks.Find(name)
+	coverage, covered := registration.Coverage(queue)
+	switch {
+	case !covered:
+		s.Retired = true
+		s.Wait = 0
+	case !started:
+		s.Position = coverage.Start
+		s.Wait = registration.Wait
+	}
+	return s, started || covered, err
 }
 
 // readSink returns the progress of a sink. A sink whose entries are unreadable stops until an
 // operator repairs them. In that case everything from its start counts as unread, and everything up
 // to the end of its intent as frozen.
-func (r sinkReader) readSink(name, queue string) (s retention.Sink, registered bool, err error) {
+func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, err error) {
+	if s, found, err = r.readStart(name, queue); !found || err != nil {
+		return retention.Sink{}, false, err
+	}
 	base := sinkKeyPrefix(name, queue)
-	value, err := r.get(base + "start")
-	if value == nil || err != nil {
-		return s, false, err
-	}
-	s = retention.Sink{Name: name, Wait: sinkapi.ParseWait(value)}
-	if s.Position, err = sinkapi.ParseStart(value); err != nil {
-		s.Position = record.Beginning
-	}
 	k := uint64(0)
 	known := true
-	if value, err = r.get(base + "committed"); err != nil {
+	value, err := r.get(base + "committed")
+	if err != nil {
 		return s, false, err
 	}
 	if value != nil {
@@ -102,6 +157,11 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, registered b
 	return s, true, nil
 }
 
+// Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.
+func (r *Reader) Sinks(tenant [16]byte, queue string) ([]retention.Sink, error) {
+	return r.sinkReader(tenant).sinksOf(queue)
+}
+
 // readPointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's entries.
 // known is false if the entry is missing or cannot be read.
 func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err error) {
@@ -113,29 +173,13 @@ func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err
 	return p.End, err == nil, nil
 }
 
-// committedWindowEnd returns the tEnd of a sink's pointer if it commits the window of the intent.
-// The pointer of a resume does not, so no manifest lists the losses below it yet.
-func (r sinkReader) committedWindowEnd(base string) (end record.Micros, ok bool, err error) {
-	pointerValue, err := r.get(base + "committed")
-	if err != nil {
-		return 0, false, err
-	}
-	intentValue, err := r.get(base + "intent")
-	if err != nil {
-		return 0, false, err
-	}
-	pointer, pointerErr := sinkapi.ParsePointer(pointerValue)
-	intent, intentErr := sinkapi.ParseIntent(intentValue)
-	return pointer.End, pointerErr == nil && intentErr == nil && intent.K == pointer.K, nil
-}
-
 // sinkKeyPrefix returns the key prefix of the entries of a sink and a queue.
 func sinkKeyPrefix(sink, queue string) string {
 	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
 }
 
-// handleCommits runs after a KV batch. For each committed window, it deletes the lost ranges that
-// the window reported and purges any deleted queue that was kept only for it.
+// handleCommits runs after a KV batch. For each commit pointer in it, it updates the lost ranges and
+// purges any deleted queue that was kept only for the window.
 func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {
@@ -143,16 +187,13 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 		}
 		base, ok := strings.CutSuffix(ops[i].Key, "committed")
 		sink, rest, hasSink := strings.Cut(strings.TrimPrefix(base, sinkPrefix), ":")
-		queue, hasQueue := strings.CutSuffix(rest, ":")
-		if !ok || !hasSink || !hasQueue {
+		escaped, hasQueue := strings.CutSuffix(rest, ":")
+		queue, err := url.PathUnescape(escaped)
+		if !ok || !hasSink || !hasQueue || err != nil {
 			continue
 		}
-		if end, ok, err := tx.sinkReader(tenant).committedWindowEnd(base); err != nil {
+		if err := tx.handlePointer(sinkID{tenant: tenant, name: sink}, queue, ops[i].Kind == kv.Put); err != nil {
 			return err
-		} else if ok {
-			if err := tx.deleteLostRanges(lostPrefix(tenant, sink, queue), end); err != nil {
-				return err
-			}
 		}
 		if err := tx.releaseHidden(tenant, queue); err != nil {
 			return err
@@ -161,16 +202,42 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 	return nil
 }
 
-// releaseHidden removes what is left of deleted queues with this escaped name, unless an open
+// handlePointer deletes the lost ranges that a committed window has listed. A pointer that was
+// written without an intent belongs to a resume, and no manifest lists the losses below it yet.
+func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) error {
+	reader := tx.sinkReader(sink.tenant)
+	base := sinkKeyPrefix(sink.name, queue)
+	pointerValue, err := reader.get(base + "committed")
+	if err != nil {
+		return err
+	}
+	intentValue, err := reader.get(base + "intent")
+	if err != nil {
+		return err
+	}
+	pointer, pointerErr := sinkapi.ParsePointer(pointerValue)
+	intent, intentErr := sinkapi.ParseIntent(intentValue)
+	switch {
+	case pointerErr != nil:
+		return nil
+	case intentErr == nil && intent.K == pointer.K:
+		return tx.deleteLostRanges(sink, queue, pointer.End)
+	case intentValue == nil && written && reader.usesRegistrations():
+		return tx.inheritLostRanges(sink, queue, pointer.End)
+	}
+	return nil
+}
+
+// releaseHidden removes what is left of deleted queues with this name, unless an open
 // window still needs it.
-func (tx *transaction) releaseHidden(tenant [16]byte, escaped string) error {
+func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 	t := tx.s.tenants[tenant]
 	if t == nil || len(t.hidden) == 0 {
 		return nil
 	}
 	var same []*queue
 	for _, q := range t.hidden {
-		if record.EscapeName(q.config.Name) == escaped {
+		if q.config.Name == name {
 			same = append(same, q)
 		}
 	}

@@ -95,9 +95,8 @@ type State struct {
 	now     atomic.Int64  // meta.now, published
 	pushes  atomic.Uint64 // applied by this process
 
-	// lostTotals caches Reader.LostRecords, because there can be a million ranges: lostPrefix as a
-	// string to int64. Readers fill it, and Apply keeps it current.
-	lostTotals sync.Map
+	losses        lossIndex
+	registrations sync.Map // cache: tenant to registrationEntry
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
 

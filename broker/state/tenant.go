@@ -69,13 +69,14 @@ func (r *Reader) HiddenQueueIDs(tenant [16]byte) (ids []record.QueueID) {
 
 // PointerWithLosses returns the key of the commit pointer of some sink and queue for which a tenant
 // has lost ranges, or "" if it has none. The pointer need not exist.
-func (r *Reader) PointerWithLosses(tenant [16]byte) (pointer string, err error) {
-	prefix := append([]byte{tableLost}, tenant[:]...)
-	err = dbReader{s: r.s}.Scan(prefix, prefixEnd(prefix), func(key, _ []byte) bool {
-		sinkLen := int(key[len(prefix)])
-		names := string(key[len(prefix)+1 : len(key)-16]) // see lostPrefix and lostRange.key
-		pointer = sinkPrefix + names[:sinkLen] + ":" + names[sinkLen+2:] + ":committed"
-		return false
-	})
-	return pointer, err
+func (r *Reader) PointerWithLosses(tenant [16]byte) string {
+	for sink, queues := range r.s.losses.bySink {
+		if sink.tenant != tenant {
+			continue
+		}
+		for queue := range queues {
+			return sinkKeyPrefix(sink.name, queue) + "committed"
+		}
+	}
+	return ""
 }

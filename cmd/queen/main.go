@@ -82,6 +82,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newBackupCommand(environ),
 		newRestoreCommand(),
 		newLakeCommand(environ),
+		newSinkCommand(environ),
 		newSettingsCommand(environ),
 		newCheckCommand(environ),
 		newPushCommand(environ),

@@ -21,6 +21,11 @@ import (
 	"queen/internal/terminal"
 )
 
+const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.
+
+If the queue is mirrored, the broker first waits up to 20 s until its records are in the lake.
+Those that are not by then are deleted too, and the lake lists them as lost.`
+
 func newQueueCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:        "queue",
@@ -61,14 +66,16 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
 		Args:       exactArgs(anyNumber, "QUEUE", "OPTION=VALUE"),
 	}, configureQueue)
-	add(withConfirmation(&cobra.Command{
+	remove := withConfirmation(&cobra.Command{
 		Use:     "delete QUEUE",
 		Aliases: []string{"rm"},
 		Short:   "Delete a queue and its records",
-		Long:    "Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.",
+		Long:    deleteQueueHelp,
 		Example: "  queen queue delete orders --yes",
 		Args:    exactArgs(0, "QUEUE"),
-	}), deleteQueue)
+	})
+	remove.Flags().Bool("no-wait", false, "do not wait for the sink: what it has not mirrored yet is lost")
+	add(remove, deleteQueue)
 	return parent
 }
 
@@ -214,11 +221,21 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 		return err
 	}
 	var resp api.DeleteQueueResponse
-	if err := c.Call(ctx, http.MethodDelete, client.QueuePath(args[0]), nil, &resp); err != nil {
+	path := client.QueuePath(args[0])
+	if cmd.Flag("no-wait").Value.String() == "true" {
+		path += "?wait=false"
+	}
+	if err := c.Call(ctx, http.MethodDelete, path, nil, &resp); err != nil {
 		return err
 	}
 	if !resp.Existed {
 		return client.QueueNotFound(args[0])
 	}
-	return report(cmd, resp, func(w io.Writer) { fmt.Fprintln(w, "deleted queue", terminal.Escape(args[0])) })
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintln(w, "deleted queue", terminal.Escape(args[0]))
+		for _, l := range resp.Lost {
+			fmt.Fprintf(w, "%d record(s) were not mirrored by sink %q: the lake will list them as lost\n",
+				l.Records, l.Sink)
+		}
+	})
 }

@@ -11,7 +11,9 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/internal/sinkapi"
 )
 
 // Config holds all settings of a process.
@@ -105,6 +107,25 @@ type Sink struct {
 
 // HasQueues reports whether s describes a sink. Otherwise it has only the node-wide settings.
 func (s Sink) HasQueues() bool { return s.All || len(s.Queues) > 0 }
+
+// RetentionWait is how long retention waits for the sink past a record's deadline: as long as a
+// sink that keeps up can need (contract S10).
+func (s Sink) RetentionWait() record.Micros {
+	return record.Micros(0).Add(2*s.MaxWindow + s.SafeGuard + time.Minute)
+}
+
+// Spec returns the settings that are registered in the log.
+func (s Sink) Spec() sinkapi.SinkSpec {
+	return sinkapi.SinkSpec{
+		Name:     s.Name,
+		Endpoint: s.Endpoint,
+		Lake:     "s3://" + s.Bucket + "/" + s.Prefix,
+		Wait:     s.RetentionWait(),
+		All:      s.All,
+		Queues:   s.Queues,
+		Start:    s.Start,
+	}
+}
 
 // Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet,
 // else QUEEN_S3_COMPRESSION.

@@ -42,9 +42,6 @@ const (
 
 const (
 	troubleshoot = "docs/troubleshoot.md"
-	// latestAdvice is added while a sink with the start "latest" has not reached its bucket.
-	latestAdvice = "A queue that has never been mirrored starts only once the bucket works: to include the " +
-		"records that are pushed until then, set the start to earliest (QUEEN_S3_START)."
 	// maxProblemQueues limits Problem.Queues.
 	maxProblemQueues = 5
 )

@@ -84,10 +84,10 @@ func (c *Console) report(all bool) nodeReport {
 				Compression: s.Compression,
 				Layout:      s.Layout,
 			},
-			Problems: sinkProblems(&s, cfg),
+			Problems: sinkProblems(&s),
 		}
 		for _, q := range s.Queues {
-			deleted := q.State == status.Missing && cfg != nil && cfg.All
+			deleted := q.State == status.Missing && cfg != nil && cfg.All && q.RecordsLost == 0
 			if !deleted && (all || q.State != status.Held) {
 				sink.Queues = append(sink.Queues, queueReport{Name: q.Name, Mirror: c.mirror(&s, cfg, &q, r.Node.ID)})
 			}
@@ -98,14 +98,10 @@ func (c *Console) report(all bool) nodeReport {
 	return r
 }
 
-// sinkProblems returns the problems that affect all queues of a sink. cfg may be nil.
-func sinkProblems(s *status.SinkReport, cfg *config.Sink) (problems []*Problem) {
+// sinkProblems returns the problems that affect all queues of a sink.
+func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	if s.Bucket.Err != nil {
-		p := diagnose(s.Tenant, s.Bucket.Err)
-		if s.Phase == status.PhaseStarting && cfg != nil && cfg.Start == "latest" {
-			p.Advice += " " + latestAdvice
-		}
-		problems = append(problems, p)
+		problems = append(problems, diagnose(s.Tenant, s.Bucket.Err))
 	}
 	if s.Error != "" {
 		problems = append(problems, newProblem(CauseSinkSettings, "%s", s.Error))

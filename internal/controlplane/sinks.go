@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"queen/broker/encryption"
+	"queen/broker/state"
 	"queen/internal/record"
 	"queen/internal/secret"
 	"queen/internal/sinkapi"
@@ -27,7 +28,6 @@ type Sink struct {
 	Tenant    string // the broker tenant's UUID
 	Config    []byte // a JSON object for config.Sink.ForTenant
 	SecretKey secret.String
-	CreatedAt int64 // UpdatedAt of the first write
 	UpdatedAt int64 // microseconds since the epoch; every write increases it
 	Err       error // set if this node cannot decrypt the secret
 }
@@ -83,7 +83,6 @@ func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 		}
 		if row.Enabled && c.EffectiveStatus.Serving() && s.brokerTenant(&c.Cluster) != defaultTenant {
 			sink := Sink{Cluster: c.Slug, Tenant: row.BrokerTenant, Config: row.Config, UpdatedAt: int64(row.UpdatedAt)}
-			sink.CreatedAt = int64(row.CreatedAt)
 			sink.SecretKey, sink.Err = s.decrypt(row.EncryptedSecret)
 			running = append(running, sink)
 		}
@@ -188,7 +187,8 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	// The settings can be validated, and a sink disabled, on a node that cannot decrypt the secret.
 	stored, _ := s.decrypt(row.EncryptedSecret)
 	secretKey := cmp.Or(req.secretKey, stored, secret.Mask)
-	if _, err := s.opts.Sink.ForTenant(row.BrokerTenant, req.config, secretKey); err != nil {
+	cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, req.config, secretKey)
+	if err != nil {
 		return resp, CodeInvalid.Errorf("%v", err)
 	}
 	switch {
@@ -205,6 +205,11 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	row.Config = req.config
 	row.UpdatedAt = max(tx.reader.SafeTime(), row.UpdatedAt+1)
 	row.CreatedAt = cmp.Or(row.CreatedAt, row.UpdatedAt)
+	if err := tx.register(c.BrokerTenant, cfg.Spec(), tx.reader.SafeTime()+1); errors.Is(err, state.ErrTooManyNames) {
+		return resp, CodeInvalid.Errorf("queues: %v: use *", err)
+	} else if err != nil {
+		return resp, err
+	}
 	return row.response(c.Slug), sinks.put(tx, row)
 }
 
@@ -263,7 +268,7 @@ func (h *handler) handleDeleteSink(w http.ResponseWriter, r *request) error {
 		if resp.Removed {
 			sinks.delete(tx, row)
 		}
-		return nil
+		return tx.unregister(c.BrokerTenant)
 	})
 	if err != nil {
 		return err

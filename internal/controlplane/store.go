@@ -8,6 +8,7 @@ package controlplane
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 	"github.com/rs/zerolog"
@@ -53,6 +54,8 @@ type Store struct {
 	opts Options
 	// writer is held during an update, so that only those of different nodes can conflict.
 	writer chan struct{}
+
+	repaired atomic.Bool // see RepairRegistrations
 }
 
 // NewStore returns a store. It does no I/O.

@@ -91,6 +91,7 @@ type Node struct {
 	client    *httpPort   // PORT
 	ports     []*httpPort // all that are bound
 	opened    bool
+	ready     chan struct{} // closed once the log is replayed and the sinks are registered
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
 	serving   sync.WaitGroup
 	closeOnce sync.Once
@@ -121,7 +122,7 @@ func New(o Options) (*Node, error) {
 			return nil, fmt.Errorf("parse encryption key: %w", err)
 		}
 	}
-	return &Node{opts: o, key: key, stopping: make(chan struct{})}, nil
+	return &Node{opts: o, key: key, ready: make(chan struct{}), stopping: make(chan struct{})}, nil
 }
 
 // Open binds the port, opens the broker, starts the sink and begins serving. It returns once the
@@ -179,6 +180,11 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	if n.opts.Config.Cluster != nil {
+		n.serving.Go(n.registerSinksInCluster)
+	} else if err := n.registerSinks(ctx); err != nil {
+		return err
+	}
 	n.serve(n.client, handler)
 	if n.proxy != nil {
 		n.serveProxy(handler)
@@ -205,11 +211,10 @@ func (n *Node) connectionLimit() int {
 	return shares.ClientConns
 }
 
-// startSink starts the sink once this node has replayed its log. In single-node mode, that is
-// already done when the broker is open.
+// startSink starts the sink once this node is ready.
 func (n *Node) startSink() {
 	select {
-	case <-n.broker.Ready():
+	case <-n.ready:
 		n.sink.start()
 		n.checkAllSinkHolds()
 	case <-n.stopping:
@@ -230,7 +235,9 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Version: Version,
 		Log:     logline.Named(n.opts.Log, "api"),
 		Stop:    n.stopping,
-		Ready:   n.broker.Ready(),
+		Ready:   n.ready,
+
+		Unregister: n.unregisterSink,
 
 		BodyMemory:    n.opts.Config.Limits.BodyMemory,
 		MaxQueues:     n.opts.Config.Limits.Queues,

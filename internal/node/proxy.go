@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"net/http"
 
 	"queen/internal/controlplane"
@@ -36,11 +35,10 @@ func (n *Node) serveProxy(broker http.Handler) {
 		MaxRequests: n.proxy.listener.limit * 3 / 4,
 		Log:         logline.Named(n.opts.Log, "proxy"),
 	}))
-	ctx, cancel := context.WithCancel(context.Background())
-	n.serving.Go(func() { n.controlPlane.RunSweeper(ctx) })
 	n.serving.Go(func() {
-		<-n.stopping
-		cancel()
+		ctx, cancel := n.untilStopping()
+		defer cancel()
+		n.controlPlane.RunSweeper(ctx)
 	})
 }
 

@@ -78,6 +78,11 @@ func (n *Node) tenantSinks(ctx context.Context) (settings []sink.TenantSettings,
 	if n.controlPlane == nil {
 		return nil, nil
 	}
+	ctx, cancel := context.WithTimeout(ctx, registerTimeout)
+	defer cancel()
+	if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
+		return nil, err
+	}
 	sinks, err := n.controlPlane.Sinks(ctx)
 	for _, s := range sinks {
 		settings = append(settings, sink.TenantSettings(s))

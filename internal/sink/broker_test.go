@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"queen/commit"
+	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
@@ -24,6 +25,7 @@ type fakeBroker struct {
 	mu     sync.Mutex
 	clock  record.Micros
 	queues []*memQueue
+	sinks  sinkapi.Registrations
 	nextID record.QueueID
 	parts  record.PartitionID
 	behind bool // this node has not applied the intents yet
@@ -191,20 +193,43 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
-func (m *fakeBroker) UnreportedLosses(name string) (records int64) {
+// register gives the sink's settings the effect that they have in a node.
+func (m *fakeBroker) register(cfg *config.Sink) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.clock = m.safe() + 1
+	m.sinks = m.sinks.Add(cfg.Spec(), m.clock)
+}
+
+func (m *fakeBroker) Start(name string) (record.Micros, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, sink := range m.sinks {
+		coverage, covered := sink.Coverage(name)
+		if q := m.queue(name); covered && q != nil && q.info.CreatedAt <= coverage.Start {
+			return coverage.Start, nil
+		}
+	}
+	return record.Beginning, nil
+}
+
+func (m *fakeBroker) Urgent() []sinkapi.UrgentQueue { return nil }
+
+func (m *fakeBroker) UnreportedLosses(name string) (losses sinkapi.Losses) {
 	m.mu.Lock()
 	lost := cmp.Or(m.queue(name), &memQueue{}).lost
 	m.mu.Unlock()
 	if len(lost) == 0 { // tests poll the status, so this must be cheap
-		return 0
+		return losses
 	}
 	pointer, _ := sinkapi.ParsePointer(m.kv.Get(commit.NewKeys("default", name).Committed()).Value)
 	for _, l := range lost {
 		if l.first >= pointer.End {
-			records += l.r.To - l.r.From + 1
+			losses.Records += l.r.To - l.r.From + 1
+			losses.Since = cmp.Or(losses.Since, l.first)
 		}
 	}
-	return records
+	return losses
 }
 
 func (m *fakeBroker) ChangedQueues(

@@ -56,7 +56,13 @@ func (c *cursor) From() record.Micros { return c.cutter.From() }
 
 func (c *cursor) HasPending() bool { return c.cutter.HasPending() }
 
+// Fill is called only while no pipeline runs, so no window that lists the losses is under way.
 func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
+	since := c.out.catalog.UnreportedLosses(c.out.name).Since
+	if since != 0 && !c.isCurrent() {
+		since = 0 // the next cursor lists them
+	}
+	c.cutter.ReportLoss(since)
 	c.observeBatch(b)
 	return c.cutter.Fill(b)
 }
@@ -118,8 +124,14 @@ func (c *cursor) progress() status.Progress {
 		through = open.Watermark
 	}
 	// Check this last: a queue that is recreated afterwards has only later timestamps.
-	if current, ok := c.out.catalog.Find(c.out.name); ok && current.ID == c.queue.ID {
+	if c.isCurrent() {
 		progress.CompleteThrough = through
 	}
 	return progress
+}
+
+// isCurrent reports whether the cursor's queue was neither deleted nor created again.
+func (c *cursor) isCurrent() bool {
+	current, ok := c.out.catalog.Find(c.out.name)
+	return ok && current.ID == c.queue.ID
 }

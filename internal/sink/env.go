@@ -14,7 +14,6 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/stages"
 )
@@ -49,7 +48,6 @@ func (e *env) listInterval() time.Duration { return max(time.Second, 10*e.cfg.Di
 type lifecycle struct {
 	// Sink.Run sets these before it starts any component.
 	started time.Time
-	origin  origin
 	abort   context.CancelCauseFunc
 
 	stopping  <-chan struct{}
@@ -58,12 +56,6 @@ type lifecycle struct {
 	crashOnce sync.Once
 	crashed   chan struct{}
 	crash     *crashError // the first panic; set before crashed is closed
-}
-
-// origin is when the first sink of this process started, on the wall clock and on the log clock.
-type origin struct {
-	wall     time.Time
-	safeTime record.Micros
 }
 
 func newLifecycle() *lifecycle {

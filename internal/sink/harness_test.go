@@ -127,6 +127,7 @@ func (w *fixture) start(change func(*config.Sink)) *process {
 
 // options returns the options for the sink of a process.
 func (w *fixture) options(l *process, cfg *config.Sink) Options {
+	w.broker.register(cfg)
 	now := w.now
 	if now == nil {
 		now = l.stall.now

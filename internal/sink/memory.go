@@ -234,7 +234,8 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 func (r *reservation) estimate(w stages.Window, format encode.Format, layout string, listings int64) *windowMemory {
 	out := r.out
 	workers := out.cfg.FetchConcurrency
-	if w.Appends > 0 && w.Weight < smallWindowBytes {
+	sizeKnown := w.Appends > 0 || w.Reason == stages.Loss
+	if sizeKnown && w.Weight < smallWindowBytes {
 		workers = 1
 	}
 	plan := out.shared.planFor(out.cfg, format, workers)
@@ -244,7 +245,7 @@ func (r *reservation) estimate(w stages.Window, format encode.Format, layout str
 		objects = w.Appends
 	}
 	unused := plan.unusedOutputBytes(w.Weight, objects)
-	if w.Appends == 0 { // the queue was deleted, and only the listing will show the window's size
+	if !sizeKnown { // the queue was deleted, and only the listing will show the window's size
 		w.Appends = plan.maxAppends(partitions, layout)
 		unused = 0
 	}

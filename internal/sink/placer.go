@@ -90,12 +90,6 @@ func (p *placer) finishHandoff(queue string) {
 	p.planner.MarkReleased(p.instant(), queue)
 }
 
-func (p *placer) nodeCount() int {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.planner.NodeCount()
-}
-
 // report returns the placement status, except for the number of held queues.
 func (p *placer) report() status.Placement {
 	queues := len(p.queues.all())

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"queen/commit"
+	"queen/internal/record"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
@@ -52,7 +53,6 @@ type queuePlacer interface {
 	claimLost(queue, holder string)
 	cancelHandoff(queue string)
 	finishHandoff(queue string)
-	nodeCount() int
 }
 
 // leaseManager is what a runner needs from the leaseKeeper.
@@ -234,7 +234,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	} else {
 		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
 	}
-	position, err := ledger.Recover(ctx, q.skipsBacklog(info))
+	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
 	if err != nil {
 		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
 	}
@@ -252,20 +252,6 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	q.cursor = cur
 	q.out.partitions.Store(int64(info.Partitions))
 	return cur, nil
-}
-
-// skipsBacklog reports whether a queue that has never been mirrored starts at the current time. One
-// that was created while the sink runs does not: the records pushed until the sink finds it belong
-// in the lake.
-func (q *queueRunner) skipsBacklog(info sinkapi.QueueInfo) bool {
-	// A lagging node starts its sink before it has caught up, so the safeTime of the origin may be
-	// too old. The claim went through the raft log, so the current one is not: count back from it.
-	origin := q.lifecycle.origin
-	started := max(origin.safeTime, q.log.SafeTime().Add(-q.now().Sub(origin.wall)))
-	if q.placer.nodeCount() > 1 { // other nodes ran the sink earlier, and may not have found the queue yet
-		started = started.Add(-2 * q.listInterval())
-	}
-	return q.cfg.Start == "latest" && info.CreatedAt <= started
 }
 
 // runPipeline runs the pipeline once, where the event handlers below can stop it.
@@ -521,6 +507,16 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.task.Start()
 }
 
+// onFlushRequested closes the window with the records up to a timestamp. The request is polled, so
+// a queue that has no cursor yet gets it again.
+func (q *queueRunner) onFlushRequested(through record.Micros) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.cursor.valid() {
+		q.cursor.cutter.FlushThrough(through)
+	}
+}
+
 func (q *queueRunner) onShutdown() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -576,7 +572,7 @@ func (q *queueRunner) Progress() status.Progress {
 func (q *queueRunner) Table() *status.TableProgress { return q.table.progress() }
 
 // UnreportedLosses implements status.Source.
-func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name) }
+func (q *queueRunner) UnreportedLosses() int64 { return q.catalog.UnreportedLosses(q.name).Records }
 
 // ledgerListener implements commit.Listener.
 type ledgerListener struct{ q *queueRunner }

@@ -1,7 +1,6 @@
 package sink
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -19,7 +18,6 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
 	"queen/internal/sinkapi"
@@ -33,6 +31,9 @@ const Version = "2.0.0"
 // maxWorkers is how many queues may run at once. A small window spends most of its time waiting for
 // the bucket, and holds about 2 MiB meanwhile.
 const maxWorkers = 128
+
+// urgentInterval is how often a sink checks for queues that are being deleted.
+const urgentInterval = 500 * time.Millisecond
 
 // Options configure a sink.
 type Options struct {
@@ -56,9 +57,6 @@ type Options struct {
 	Abort func()
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.
 	Shared *Shared
-	// Since is when the sink was configured: with start "latest", a queue that was created later is
-	// still mirrored from its first record. The default is the start of Run.
-	Since time.Time
 }
 
 // Sink mirrors the queues of one tenant into one bucket.
@@ -85,14 +83,15 @@ type Sink struct {
 
 // New validates the options and returns a sink. It opens nothing.
 func New(opts Options) (*Sink, error) {
-	s, err := newSink(opts, carryOver{})
+	s, err := newSink(opts, status.History{})
 	if err != nil {
 		return nil, fmt.Errorf("sink: %w", err)
 	}
 	return s, nil
 }
 
-func newSink(opts Options, previous carryOver) (*Sink, error) {
+// newSink returns a sink that continues the counters and errors in history.
+func newSink(opts Options, history status.History) (*Sink, error) {
 	cfg := opts.Config
 	if cfg == nil || opts.Log == nil || opts.KV == nil || opts.Applied == nil || opts.Queues == nil || opts.Now == nil {
 		return nil, errors.New("the options Config, Log, KV, Applied, Queues and Now are required")
@@ -108,10 +107,6 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		return nil, err
 	}
 	lifecycle := newLifecycle()
-	lifecycle.origin = previous.origin
-	if !opts.Since.IsZero() {
-		lifecycle.origin = origin{wall: opts.Since, safeTime: record.MicrosOf(opts.Since)}
-	}
 	s := &Sink{
 		env: &env{
 			cfg:     cfg,
@@ -149,7 +144,7 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		SafeTime: s.log.SafeTime,
 		Budget:   s.shared.budget,
 		Queues:   s.queues.statuses,
-		History:  previous.history,
+		History:  history,
 		Level:    format.Level(),
 		Workers:  s.shared.planFor(cfg, format, cfg.FetchConcurrency).workers,
 	})
@@ -164,8 +159,8 @@ func newSink(opts Options, previous carryOver) (*Sink, error) {
 		Instance: cfg.Instance,
 		TTL:      cfg.LeaseTTL,
 		Backoff:  s.backoff,
-		// Retention waits as long as a sink that keeps up can need.
-		RetentionWait: record.Micros(0).Add(2*cfg.MaxWindow + cfg.SafeGuard + time.Minute),
+
+		RetentionWait: cfg.RetentionWait(),
 	}
 	incarnation, err := newIncarnation(opts.Rand)
 	if err != nil {
@@ -208,7 +203,6 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer s.output.client.Close()
 
 	s.lifecycle.started = s.now()
-	s.lifecycle.origin = cmp.Or(s.lifecycle.origin, origin{wall: s.now(), safeTime: s.log.SafeTime()})
 	s.lifecycle.abort = abort
 	s.cancelWork = cancelWork
 	s.running.Store(true)
@@ -311,14 +305,19 @@ func (s *Sink) addQueue(name string) (*queueRunner, error) {
 
 // listLoop keeps the runners in sync with the broker's queues until ctx ends.
 func (s *Sink) listLoop(ctx context.Context) {
-	tick := time.NewTicker(s.listInterval())
-	defer tick.Stop()
+	all := time.NewTicker(s.listInterval())
+	defer all.Stop()
+	urgent := time.NewTicker(urgentInterval)
+	defer urgent.Stop()
+	s.syncQueues()
 	for {
-		s.syncQueues()
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-all.C:
+			s.syncQueues()
+		case <-urgent.C:
+			s.syncUrgentQueues()
 		}
 	}
 }
@@ -333,10 +332,36 @@ func (s *Sink) syncQueues() {
 	for _, q := range s.queues.all() {
 		info, exists := s.catalog.Find(q.name)
 		q.onQueueInfo(info, exists)
-		if !exists && s.cfg.All && q.tryRemove() {
+		if !exists && s.cfg.All && !q.status.LostRecently() && q.tryRemove() {
 			s.queues.remove(q.name)
 		}
 	}
+}
+
+// syncUrgentQueues does the same for the queues that are being deleted, and closes the windows that
+// a delete is waiting for.
+func (s *Sink) syncUrgentQueues() {
+	for _, urgent := range s.catalog.Urgent() {
+		info, exists := s.catalog.Find(urgent.Name)
+		if exists && s.cfg.All {
+			if q := s.tryAddQueue(urgent.Name); q != nil {
+				q.wake()
+			}
+		}
+		if q := s.queues.get(urgent.Name); q != nil {
+			q.onQueueInfo(info, exists)
+			q.onFlushRequested(urgent.FlushThrough)
+		}
+	}
+}
+
+// tryAddQueue is addQueue for a caller that tries again later.
+func (s *Sink) tryAddQueue(name string) *queueRunner {
+	q, err := s.addQueue(name)
+	if err != nil {
+		s.reporter.Retrying("list", err)
+	}
+	return q
 }
 
 // addNewQueues creates the missing runners if QUEEN_S3_QUEUES is *. It does not start them.
@@ -345,11 +370,7 @@ func (s *Sink) addNewQueues() (added []*queueRunner) {
 		return nil
 	}
 	for _, info := range s.catalog.List() {
-		q, err := s.addQueue(info.Name)
-		if err != nil {
-			s.reporter.Retrying("list", err)
-		}
-		if q != nil {
+		if q := s.tryAddQueue(info.Name); q != nil {
 			added = append(added, q)
 		}
 	}

@@ -30,12 +30,6 @@ type crashError struct {
 func (e *crashError) Error() string { return e.component + ": " + e.err.Error() }
 func (e *crashError) Unwrap() error { return e.err }
 
-// carryOver is what a sink inherits from the one that it replaces.
-type carryOver struct {
-	history status.History
-	origin  origin
-}
-
 // Supervisor runs a sink, and replaces it when a component that serves all queues panics. A sink
 // recovers all its state from the KV store, so this is as good as restarting the process, and the
 // broker is not affected. (A panic in a single queue only suspends that queue.)
@@ -133,7 +127,7 @@ func (v *Supervisor) restart(ctx context.Context, s *Sink, crash *crashError, de
 	if v.draining || ctx.Err() != nil {
 		return false, context.Cause(ctx)
 	}
-	next, err := newSink(v.opts, carryOver{history: s.reporter.History(), origin: s.lifecycle.origin})
+	next, err := newSink(v.opts, s.reporter.History())
 	if err != nil {
 		return false, fmt.Errorf("restart after a panic (%w): %w", crash, err)
 	}

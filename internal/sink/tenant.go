@@ -30,7 +30,6 @@ type TenantSettings struct {
 	Cluster, Tenant string
 	Config          []byte // see config.Sink.ForTenant
 	SecretKey       secret.String
-	CreatedAt       int64 // UpdatedAt of the first write
 	UpdatedAt       int64 // microseconds since the epoch; changes with every write
 	Err             error // why this node cannot read the settings
 }
@@ -161,7 +160,6 @@ func (t *tenantSink) build(settings TenantSettings) (*Supervisor, error) {
 	}
 	opts := t.opts.Connect(cfg)
 	opts.MaxConns = t.opts.TenantConns
-	opts.Since = time.UnixMicro(settings.CreatedAt)
 	return NewSupervisor(opts)
 }
 

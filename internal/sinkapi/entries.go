@@ -118,6 +118,7 @@ func ParseIntent(value []byte) (Intent, error) {
 		"writer":      &in.Writer,
 		"encoder":     &in.Encoder,
 		"key":         &in.Key,
+		"omitEmpty":   &in.OmitEmpty,
 		"notBefore":   &in.NotBefore,
 	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {

@@ -35,6 +35,8 @@ type Intent struct {
 	Encoder     string `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
 	// Key is the fingerprint of the queue's encryption key (QueueInfo.Key), or empty.
 	Key string `json:"key,omitempty"`
+	// OmitEmpty means that the window has no data object if it has no record, in any layout.
+	OmitEmpty bool `json:"omitEmpty,omitempty"`
 	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
 	// time reaches it, so that the previous owner's in-flight requests finish first.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
@@ -99,14 +101,36 @@ type Log interface {
 	) error
 }
 
-// Queues finds queues of one tenant by name, in this node's applied state.
+// Queues finds the queues of one tenant for one sink, in this node's applied state. A deleted queue
+// is found until the sink has committed its open window and listed its losses.
 type Queues interface {
 	Find(name string) (QueueInfo, bool)
-	// List returns all queues of the tenant in creation order.
+	// List returns all queues in creation order, and then the deleted ones.
 	List() []QueueInfo
-	// UnreportedLosses returns how many records of a queue were removed before the sink read them
-	// and are not listed by a committed window yet.
-	UnreportedLosses(name string) int64
+	// Urgent returns the queues that are about to be deleted, or were deleted with losses. It is
+	// cheap enough to be polled.
+	Urgent() []UrgentQueue
+	// Start returns where the sink's registration says that mirroring of a queue starts. It is
+	// record.Beginning if nothing is to be skipped.
+	Start(name string) (record.Micros, error)
+	// UnreportedLosses returns the records of a queue that were removed before the sink read them,
+	// and that no committed window lists yet.
+	UnreportedLosses(name string) Losses
+}
+
+// UrgentQueue is a queue that the sink has to look at now.
+type UrgentQueue struct {
+	Name string
+	// FlushThrough is the timestamp of the last record that a delete is waiting for, or 0.
+	FlushThrough record.Micros
+}
+
+// Losses describes lost records.
+type Losses struct {
+	Records int64
+	// Since is the timestamp of the oldest one: a window that ends after it lists it. It is 0 if
+	// there is none, or if the cluster version does not allow a window that only lists losses.
+	Since record.Micros
 }
 
 // OpKind is the kind of one KV operation.

@@ -61,7 +61,7 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 	switch {
 	case r.phase == PhaseBackoff:
 		c.sinkReason = ReasonCrashed
-	case r.phase == PhaseStarting && r.probeErr != nil:
+	case r.awaitsBucketLocked():
 		c.sinkReason = ReasonBucket
 	case now.Sub(r.advancedAt) > minLagLimit:
 		c.sinkReason = ReasonStalled
@@ -71,6 +71,15 @@ func (r *Reporter) newHealthCheck() *healthCheck {
 	}
 	return c
 }
+
+// awaitsBucket reports whether the sink has tried to reach its bucket, and has never succeeded.
+func (r *Reporter) awaitsBucket() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.awaitsBucketLocked()
+}
+
+func (r *Reporter) awaitsBucketLocked() bool { return r.phase == PhaseStarting && r.probeErr != nil }
 
 func (r *Reporter) observeSafeTimeLocked() {
 	if safe := r.opts.SafeTime(); safe != r.safeTime {

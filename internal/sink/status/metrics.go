@@ -137,7 +137,8 @@ func oneIf(b bool) float64 {
 
 func (q queueSnapshot) hasGauges() bool { return q.owned && q.State != Crashed }
 
-// collectCounters sends the counters of a queue. One that has never counted has no sample.
+// collectCounters sends the counters of a queue. One that has never counted has no sample, except
+// that of lost records: an alert on its increase needs the 0.
 func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string, stats queueStats) {
 	count := func(d *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n),
@@ -150,9 +151,7 @@ func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string
 	for _, b := range stats.bytes {
 		count(g.bytes, b.n, b.format)
 	}
-	if stats.lost > 0 {
-		count(g.lost, stats.lost)
-	}
+	count(g.lost, stats.lost)
 	if stats.fetches > 0 {
 		count(g.fetches, stats.fetches, "ok")
 	}

@@ -81,6 +81,7 @@ type Queue struct {
 	stats      *queueStats   // nil until something is counted
 	checkpoint checkpoint
 	lastError  *LastError
+	lostAt     time.Time // when the last window with lost records was committed
 
 	failedCheckpoint uint64 // last window whose checkpoint could not be written
 	bucketWarning    uint64 // last window for which a changed bucket was logged
@@ -150,7 +151,7 @@ func (q *Queue) Restored(position commit.Position) {
 			q.lastError = nil // it is about the lease, which the resume has deleted
 		}
 		q.blocked = false
-		if position.Resumed && q.stats != nil {
+		if q.stats != nil && (position.Resumed || q.k == 0) {
 			q.stats.unreportedK = position.K // no window has listed those losses
 		}
 		q.state = Filling
@@ -252,6 +253,9 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		q.end = p.End
 		q.through = max(q.through, p.End)
 		q.statsLocked().addWindow(c, lost)
+		if lost > 0 {
+			q.lostAt = q.reporter.opts.Now()
+		}
 	})
 	q.reporter.counters.windowRecords.Observe(float64(p.Records))
 	q.reporter.counters.windowBytes.Observe(float64(p.Bytes))
@@ -503,13 +507,25 @@ func (q *Queue) snapshot() queueSnapshot {
 	}
 }
 
+// lossVisibility is how long a deleted queue stays in the status and the metrics after a loss, so
+// that it is scraped.
+const lossVisibility = 15 * time.Minute
+
+// LostRecently reports whether the queue has lost records within lossVisibility.
+func (q *Queue) LostRecently() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !q.lostAt.IsZero() && q.reporter.opts.Now().Sub(q.lostAt) < lossVisibility
+}
+
 // countLosses counts the lost records of an owned queue without waiting for the window that lists
-// them, which a quiet queue may never get.
+// them, which needs the bucket. Until a sink has reached its bucket, no queue has an owner, and it
+// counts them all.
 func (q *Queue) countLosses() {
 	var k uint64
 	var owned bool
 	q.update(func() { k, owned = q.k, q.owned && q.state != Claiming && q.state != Restoring })
-	if !owned {
+	if !owned && !q.reporter.awaitsBucket() {
 		return
 	}
 	unreported := q.source.UnreportedLosses()

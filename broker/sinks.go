@@ -1,0 +1,155 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/retention"
+	"queen/broker/state"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// RegisterSink makes a sink cover its queues from now on, in addition to those that it covers
+// already (sinkapi.Registrations.Add). It can be repeated, and then writes nothing.
+func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
+	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
+		return rs.Add(spec, now)
+	})
+}
+
+// UnregisterSink ends the registration of a sink, or its selection of one queue
+// (sinkapi.Registrations.Remove). found is false if there was none.
+func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string) (found bool, err error) {
+	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
+		rs, found = rs.Remove(sink, queue)
+		return rs
+	})
+	return found, err
+}
+
+// changeRegistrations replaces the registrations of a tenant by the result of change, which also
+// gets the lowest timestamp that a new record can have. If another node changes them first, change
+// is called again.
+func (b *Broker) changeRegistrations(
+	ctx context.Context, tenant string, change func(sinkapi.Registrations, record.Micros) sinkapi.Registrations,
+) error {
+	id, err := parseTenantID(tenant)
+	if err != nil {
+		return err
+	}
+	if err := b.CatchUp(ctx); err != nil {
+		return err
+	}
+	for {
+		var ops []kv.Op
+		err := b.state.Read(func(r *state.Reader) (err error) {
+			ops, err = r.RegistrationOps(id, func(rs sinkapi.Registrations) sinkapi.Registrations {
+				return change(rs, r.SafeTime()+1)
+			})
+			return err
+		})
+		if err != nil || len(ops) == 0 {
+			return err
+		}
+		result, err := b.Propose(ctx, command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: ops}.Append(nil))
+		if outcome, ok := result.(*kv.Outcome); !ok || outcome.Conflict == nil {
+			return err
+		}
+	}
+}
+
+// flushPrefix and the escaped name of a queue make the KV key of its flushRequest.
+const flushPrefix = "flush:"
+
+// flushRequest asks the sinks of a queue to close their open window. It is a KV entry, because any
+// node may own the queue.
+type flushRequest struct {
+	Queue   string        `json:"queue"`
+	Through record.Micros `json:"through"` // timestamp of the last record that has to be committed
+}
+
+// flushPollInterval is how often PrepareDelete reads the sinks' positions.
+const flushPollInterval = 50 * time.Millisecond
+
+// PrepareDelete has the sinks of a queue close their open window, and waits until they have
+// committed every record that the queue has now. wait is a whole number of seconds, and may be 0.
+// It is not an error if the sinks take longer: the delete then lists the rest as lost.
+//
+// gone is true if another request has deleted the queue in the meantime. Its name may then belong
+// to a new queue, which must not be deleted.
+func (b *Broker) PrepareDelete(
+	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
+) (gone bool, err error) {
+	b.awaitClusterVersion(ctx, command.RegistrationVersion) // before it, the delete may record no loss
+	if wait == 0 {
+		return false, nil
+	}
+	if err := b.CatchUp(ctx); err != nil {
+		return false, err
+	}
+	var id record.QueueID
+	request := flushRequest{Queue: name}
+	err = b.state.Read(func(r *state.Reader) error {
+		if queue, exists := r.Queue(tenant, name); exists {
+			id = queue.ID
+			request.Through, _ = r.LastTimestamp(id)
+		}
+		return nil
+	})
+	if err != nil || request.Through == 0 {
+		return false, err
+	}
+	timeout := time.NewTimer(wait)
+	defer timeout.Stop()
+	for requested := false; ; requested = true {
+		flushed, gone, err := b.checkFlush(tenant, id, request)
+		if flushed || gone || err != nil {
+			return gone, err
+		}
+		if !requested {
+			if err := b.requestFlush(ctx, tenant, request, wait); err != nil {
+				return false, err
+			}
+		}
+		select {
+		case <-time.After(flushPollInterval):
+		case <-timeout.C:
+			return false, nil
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		}
+	}
+}
+
+// checkFlush reports whether no sink needs the records of a request any more, and whether the queue
+// was deleted.
+func (b *Broker) checkFlush(tenant [16]byte, id record.QueueID, request flushRequest) (flushed, gone bool, err error) {
+	err = b.state.Read(func(r *state.Reader) error {
+		queue, exists := r.Queue(tenant, request.Queue)
+		gone = !exists || queue.ID != id
+		sinks, err := r.Sinks(tenant, request.Queue)
+		isBehind := func(s retention.Sink) bool { return !s.Retired && s.Position <= request.Through }
+		flushed = !r.Removed(id).IsLive(request.Through) || !slices.ContainsFunc(sinks, isBehind)
+		return err
+	})
+	return flushed, gone, err
+}
+
+// requestFlush writes a flushRequest that expires after ttl.
+func (b *Broker) requestFlush(ctx context.Context, tenant [16]byte, request flushRequest, ttl time.Duration) error {
+	key := flushPrefix + record.EscapeName(request.Queue)
+	if len(key) > kv.MaxKey {
+		return nil // no sink can mirror the queue either (contract B9)
+	}
+	value, err := sinkapi.MarshalEntry(request)
+	if err != nil {
+		return err
+	}
+	store := replicatedKV{propose: b.Propose, tenant: tenant}
+	_, _, err = store.Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpPut, Key: key, Value: value, TTL: ttl}})
+	return err
+}

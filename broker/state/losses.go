@@ -1,0 +1,124 @@
+package state
+
+import (
+	"encoding/binary"
+	"errors"
+	"net/url"
+
+	"queen/internal/record"
+)
+
+// Losses sums up the lost ranges of one sink and one queue name (lost.go).
+type Losses struct {
+	Queue   string
+	Records int64
+	First   record.Micros // timestamp of the oldest lost record
+	// Placeholder is the ID by which the sink addresses the name while no queue has it. It is local
+	// to this process, and ends with the last lost range.
+	Placeholder record.QueueID
+}
+
+// firstPlaceholder is above the ID of every real queue.
+const firstPlaceholder = record.QueueID(1 << 62)
+
+// IsPlaceholder reports whether id is or was the Placeholder of some Losses.
+func IsPlaceholder(id record.QueueID) bool { return id >= firstPlaceholder }
+
+// sinkID names a sink among those of all tenants.
+type sinkID struct {
+	tenant [16]byte
+	name   string
+}
+
+// lossIndex keeps all Losses in memory, because sinks poll them and there can be a million ranges.
+type lossIndex struct {
+	bySink        map[sinkID]map[string]*Losses
+	byPlaceholder map[record.QueueID]*Losses
+	placeholders  record.QueueID // how many were given out
+}
+
+// add counts lost records, the oldest of which has the timestamp first.
+func (x *lossIndex) add(sink sinkID, queue string, records int64, first record.Micros) {
+	if x.bySink == nil {
+		x.bySink = map[sinkID]map[string]*Losses{}
+		x.byPlaceholder = map[record.QueueID]*Losses{}
+	}
+	if x.bySink[sink] == nil {
+		x.bySink[sink] = map[string]*Losses{}
+	}
+	l := x.bySink[sink][queue]
+	if l == nil {
+		l = &Losses{Queue: queue, First: first, Placeholder: firstPlaceholder + x.placeholders}
+		x.placeholders++
+		x.bySink[sink][queue] = l
+		x.byPlaceholder[l.Placeholder] = l
+	}
+	l.Records += records
+	l.First = min(l.First, first)
+}
+
+// subtract takes away lost records. first is the timestamp of the oldest one that remains.
+func (x *lossIndex) subtract(sink sinkID, queue string, records int64, first record.Micros) {
+	l := x.bySink[sink][queue]
+	l.Records -= records
+	l.First = first
+	if l.Records > 0 {
+		return
+	}
+	delete(x.byPlaceholder, l.Placeholder)
+	delete(x.bySink[sink], queue)
+	if len(x.bySink[sink]) == 0 {
+		delete(x.bySink, sink)
+	}
+}
+
+// loadLost adds an entry of tableLost to the index. See lostPrefix for the parts of its key.
+func (s *State) loadLost(key, value []byte) error {
+	const sinkAt = 1 + 16 + 1
+	if len(key) < sinkAt {
+		return errors.New("bad key")
+	}
+	queueAt := sinkAt + int(key[sinkAt-1]) + 2
+	if len(key) < queueAt || len(key) != queueAt+int(binary.BigEndian.Uint16(key[queueAt-2:]))+16 {
+		return errors.New("bad key")
+	}
+	prefix := key[:len(key)-16]
+	queue, err := url.PathUnescape(string(prefix[queueAt:]))
+	if err != nil {
+		return err
+	}
+	l, err := decodeLost(prefix, key, value)
+	if err == nil {
+		s.losses.add(sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}, queue, l.records(), l.first)
+	}
+	return err
+}
+
+// Losses returns what a sink has lost of the queues with this name, and has not listed in a
+// committed window yet. Records is 0 if there is nothing.
+func (r *Reader) Losses(tenant [16]byte, sink, queue string) Losses {
+	if l := r.s.losses.bySink[sinkID{tenant: tenant, name: sink}][queue]; l != nil {
+		return *l
+	}
+	return Losses{}
+}
+
+// PlaceholderName returns the queue name that a placeholder of this sink stands for.
+func (r *Reader) PlaceholderName(tenant [16]byte, sink string, id record.QueueID) (name string, ok bool) {
+	l := r.s.losses.byPlaceholder[id]
+	if l == nil || r.Losses(tenant, sink, l.Queue).Placeholder != id {
+		return "", false
+	}
+	return l.Queue, true
+}
+
+// DeletedWithLosses returns, in any order, the names for which a sink has Losses but the tenant has
+// no queue.
+func (r *Reader) DeletedWithLosses(tenant [16]byte, sink string) (names []string) {
+	for name := range r.s.losses.bySink[sinkID{tenant: tenant, name: sink}] {
+		if r.s.findQueue(tenant, name) == nil {
+			names = append(names, name)
+		}
+	}
+	return names
+}

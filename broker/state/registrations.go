@@ -1,0 +1,105 @@
+package state
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+
+	"github.com/google/uuid"
+
+	"queen/broker/kv"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// The registrations of a tenant's sinks are one KV entry, whose key is the tenant's UUID. All these
+// entries belong to the control plane's tenant, which no client can reach. So the control plane can
+// change a sink and its registration in one batch.
+const registrationNamespace = "sinks"
+
+// RegistrationTenant is the tenant of the batches that contain RegistrationOps.
+var RegistrationTenant = [16]byte(uuid.MustParse(record.ProxyTenant))
+
+// registrationEntry is the parsed KV entry of a tenant. Its version is 0 if there is none.
+type registrationEntry struct {
+	version uint64
+	sinks   sinkapi.Registrations
+}
+
+// readRegistrations returns a tenant's entry. Retention reads it for every queue, and it may name
+// thousands of them, so each version is parsed only once.
+func (r sinkReader) readRegistrations() (registrationEntry, error) {
+	key := uuid.UUID(r.tenant).String()
+	doc, ok, err := kv.Find(r.tx, RegistrationTenant, r.s.meta.now, r.s.meta.ttlNow, registrationNamespace, key)
+	if !ok || err != nil {
+		r.s.registrations.Delete(r.tenant)
+		return registrationEntry{}, err
+	}
+	cached, ok := r.s.registrations.Load(r.tenant)
+	if ok && cached.(registrationEntry).version == doc.Version {
+		return cached.(registrationEntry), nil
+	}
+	entry := registrationEntry{version: doc.Version}
+	if json.Unmarshal(doc.Value, &entry.sinks) != nil {
+		entry.sinks = nil // an error would stop every node; the next registration replaces the entry
+	}
+	r.s.registrations.Store(r.tenant, entry)
+	return entry, nil
+}
+
+// Registrations returns the registered sinks of a tenant. The caller must not modify them.
+func (r *Reader) Registrations(tenant [16]byte) (sinkapi.Registrations, error) {
+	entry, err := r.sinkReader(tenant).readRegistrations()
+	return entry.sinks, err
+}
+
+// ScanRegisteredTenants calls fn for every tenant that has a registered sink.
+func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
+	return s.ScanDocuments(RegistrationTenant, registrationNamespace, "", func(_ *Reader, entry kv.Entry) error {
+		tenant, err := uuid.Parse(entry.Key)
+		if err == nil {
+			fn(tenant)
+		}
+		return err
+	})
+}
+
+// RegistrationOps returns the KV operation that replaces a tenant's registrations by the result of
+// change, or none if that changes nothing. The operation fails its batch if the registrations have
+// changed since this view.
+func (r *Reader) RegistrationOps(
+	tenant [16]byte, change func(sinkapi.Registrations) sinkapi.Registrations,
+) ([]kv.Op, error) {
+	current, err := r.sinkReader(tenant).readRegistrations()
+	if err != nil {
+		return nil, err
+	}
+	next := change(current.sinks)
+	if reflect.DeepEqual(next, current.sinks) || len(next)+len(current.sinks) == 0 {
+		return nil, nil
+	}
+	op := kv.Op{
+		Kind:     kv.Delete,
+		NS:       registrationNamespace,
+		Key:      uuid.UUID(tenant).String(),
+		Expect:   &current.version,
+		Required: true,
+	}
+	if len(next) == 0 {
+		return []kv.Op{op}, nil
+	}
+	op.Kind = kv.Put
+	op.Forever = true
+	if op.Value, err = sinkapi.MarshalEntry(next); err != nil {
+		return nil, err
+	}
+	if len(op.Value) > kv.MaxValue {
+		return nil, fmt.Errorf("%w: their names take %d bytes, and the limit is %d",
+			ErrTooManyNames, len(op.Value), kv.MaxValue)
+	}
+	return []kv.Op{op}, nil
+}
+
+// ErrTooManyNames means that the registrations of a tenant do not fit into their KV entry.
+var ErrTooManyNames = errors.New("too many queues are selected by name")

@@ -1,0 +1,147 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/api"
+	"queen/broker/state"
+	"queen/commit"
+	"queen/internal/logline"
+	"queen/internal/record"
+	"queen/internal/retry"
+	"queen/internal/sinkapi"
+)
+
+// registerTimeout limits one attempt of a cluster member to register its sinks.
+const registerTimeout = 10 * time.Second
+
+// registerSinks registers the sink of this node's settings, and those of the tenants. The node
+// accepts no push before that, so a sink with the start "latest" skips none of them.
+func (n *Node) registerSinks(ctx context.Context) error {
+	cfg := n.opts.Config.Sink
+	if cfg != nil && cfg.HasQueues() {
+		err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
+		if errors.Is(err, state.ErrTooManyNames) {
+			return fmt.Errorf("QUEEN_S3_QUEUES: %w: use *, or drop earlier names with `queen sink unregister`", err)
+		}
+		if err != nil {
+			return fmt.Errorf("register sink %q: %w", cfg.Name, err)
+		}
+	}
+	if n.controlPlane != nil {
+		if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
+			return fmt.Errorf("register the sinks of the tenants: %w", err)
+		}
+	}
+	n.warnAboutUnusedRegistrations()
+	close(n.ready)
+	return nil
+}
+
+// registerSinksInCluster calls registerSinks once the node has replayed its log, and retries until
+// it succeeds or the node stops.
+func (n *Node) registerSinksInCluster() {
+	ctx, cancel := n.untilStopping()
+	defer cancel()
+	select {
+	case <-n.broker.Ready():
+	case <-ctx.Done():
+		return
+	}
+	log := logline.Named(n.opts.Log, "queen")
+	backoff := retry.Backoff{First: 100 * time.Millisecond, Max: 2 * time.Second}
+	for attempt := 0; ; attempt++ {
+		attemptCtx, cancel := context.WithTimeout(ctx, registerTimeout)
+		err := n.registerSinks(attemptCtx)
+		cancel()
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return
+		case errors.Is(err, state.ErrTooManyNames):
+			n.opts.Fatal(err)
+			return
+		case attempt%30 == 5: // the first attempts may meet an election
+			log.Warn().Err(err).Msg("not ready until the sink is registered, retrying")
+		}
+		if retry.Sleep(ctx, backoff.Delay(attempt)) != nil {
+			return
+		}
+	}
+}
+
+// untilStopping returns a context that ends when the node begins to stop.
+func (n *Node) untilStopping() (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	n.serving.Go(func() {
+		select {
+		case <-n.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, cancel
+}
+
+// selects reports whether the settings of this node run a sink with a selection: a queue, "*", or
+// "" for any.
+func (n *Node) selects(sink, queue string) bool {
+	cfg := n.opts.Config.Sink
+	if cfg == nil || !cfg.HasQueues() || cfg.Name != sink {
+		return false
+	}
+	return queue == "" || cfg.All || slices.Contains(cfg.Queues, queue)
+}
+
+// warnAboutUnusedRegistrations logs what is registered for the default tenant, but missing from the
+// settings. In a cluster, other nodes may run other sinks, so only this node's sink is checked.
+func (n *Node) warnAboutUnusedRegistrations() {
+	var registered sinkapi.Registrations
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
+		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
+		return err
+	})
+	log := logline.Named(n.opts.Log, "queen")
+	for _, r := range registered {
+		var unused []string
+		for _, s := range r.Selections {
+			unused = append(unused, s.Names()...)
+		}
+		unused = slices.DeleteFunc(unused, func(queue string) bool { return n.selects(r.Name, queue) })
+		checked := n.opts.Config.Cluster == nil || n.selects(r.Name, "")
+		if checked && len(unused) > 0 {
+			log.Warn().Str("sink", r.Name).Str("queue", unused[0]).Int("other_queues", len(unused)-1).
+				Msg("a sink is registered for queues that this node does not mirror, so retention and deletes " +
+					"wait for it: if it is gone for good, run `queen sink unregister`")
+		}
+	}
+}
+
+// unregisterSink implements api.Options.Unregister.
+func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
+	if n.selects(req.Sink, req.Queue) {
+		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: first restart every node "+
+			"without it, or without that queue in QUEEN_S3_QUEUES", req.Sink))
+	}
+	if req.Queue == "" {
+		nodes, err := n.broker.LocalKV(record.DefaultTenant).Prefix(ctx, commit.PresencePrefix(req.Sink))
+		if err != nil {
+			return err
+		}
+		if len(nodes) > 0 {
+			return api.RequestError(fmt.Sprintf("sink %q still runs on %s: first restart that node without it",
+				req.Sink, commit.HolderOf(nodes[0].Entry)))
+		}
+	}
+	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
+	if err == nil && !found {
+		return api.RequestError("no such sink or queue is registered: `queen sink list` shows those that are")
+	}
+	return err
+}

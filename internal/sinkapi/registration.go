@@ -1,0 +1,246 @@
+package sinkapi
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"queen/internal/record"
+)
+
+// A sink may take minutes or days to reach a queue: its bucket may be down, or it may be disabled.
+// Retention and deletes go on meanwhile. So a sink is registered in the log when it is configured,
+// before it touches its bucket. From then on it covers its queues, even those that do not exist
+// yet: retention waits for it, and whatever is removed unread is listed as lost (contract S10).
+
+// Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
+type Registration struct {
+	Name     string `json:"name"`
+	Endpoint string `json:"endpoint"`
+	Lake     string `json:"lake"` // s3://bucket/prefix
+	// Wait is how long retention waits for the sink past a record's deadline, in microseconds.
+	Wait       record.Micros `json:"wait"`
+	Selections []Selection   `json:"selections"` // oldest first
+}
+
+// Selection is a set of queues that a sink has covered since the same time.
+type Selection struct {
+	All    bool          `json:"all,omitempty"` // every queue of the tenant
+	Queues []string      `json:"queues,omitempty"`
+	Start  string        `json:"start"` // earliest or latest
+	Since  record.Micros `json:"since"` // on the log clock, in microseconds since the epoch
+}
+
+// Names returns the selected queues as QUEEN_S3_QUEUES spells them.
+func (s Selection) Names() []string {
+	if s.All {
+		return append([]string{"*"}, s.Queues...)
+	}
+	return s.Queues
+}
+
+// Coverage says from when a sink covers one queue.
+type Coverage struct {
+	Since record.Micros // when the queue was first selected, by name or by *
+	Start record.Micros // where mirroring starts: Since, or record.Beginning for earliest
+}
+
+func (c Coverage) union(other Coverage) Coverage {
+	return Coverage{Since: min(c.Since, other.Since), Start: min(c.Start, other.Start)}
+}
+
+func (s Selection) coverage() Coverage {
+	if s.Start == "earliest" {
+		return Coverage{Since: s.Since, Start: record.Beginning}
+	}
+	return Coverage{Since: s.Since, Start: s.Since}
+}
+
+// Coverage returns from when the sink covers a queue. ok is false if it does not cover it.
+func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
+	for _, s := range r.Selections {
+		if !s.All && !slices.Contains(s.Queues, queue) {
+			continue
+		}
+		if !ok {
+			c = s.coverage()
+			ok = true
+		}
+		c = c.union(s.coverage())
+	}
+	return c, ok
+}
+
+// SinkSpec is the part of a sink's settings that is registered.
+type SinkSpec struct {
+	Name, Endpoint, Lake string // as in Registration
+	Wait                 record.Micros
+	All                  bool
+	Queues               []string
+	Start                string // earliest or latest
+}
+
+// Registrations are the sinks of one tenant, sorted by name. Its methods do not modify it.
+type Registrations []Registration
+
+// Find returns the registration of a sink.
+func (rs Registrations) Find(sink string) (Registration, bool) {
+	i := slices.IndexFunc(rs, func(r Registration) bool { return r.Name == sink })
+	if i < 0 {
+		return Registration{}, false
+	}
+	return rs[i], true
+}
+
+// Add registers a sink at the time now, and ends no coverage. That suits the settings of a node:
+// during a rolling restart, other nodes may still mirror other queues.
+//
+// A queue that is covered already keeps its time, and its start can only move to earliest. A sink
+// that writes to the lake of another is that sink under a new name, and replaces it.
+func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
+	others, covered := rs.split(spec)
+	maps.Copy(covered, covered.selectedBy(spec, now))
+	return others.with(covered.registration(spec))
+}
+
+// Replace is like Add, but ends all coverage that spec does not select. That suits a tenant's sink,
+// whose settings are the same on every node.
+func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
+	_, covered := rs.split(spec)
+	return Registrations{covered.selectedBy(spec, now).registration(spec)}
+}
+
+// Remove ends the registration of a sink, or, if queue is not empty, only its selection of that
+// queue. The queue "*" is the selection of all queues. found is false if there is nothing to end.
+func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bool) {
+	r, found := rs.Find(sink)
+	if !found {
+		return rs, false
+	}
+	rest = slices.DeleteFunc(slices.Clone(rs), func(r Registration) bool { return r.Name == sink })
+	if queue == "" {
+		return rest, true
+	}
+	covered := coverageByQueue{}
+	covered.addAll(r)
+	if queue == "*" {
+		queue = allQueues
+	}
+	_, found = covered[queue]
+	delete(covered, queue)
+	r.Selections = covered.selections()
+	if len(r.Selections) == 0 {
+		return rest, found
+	}
+	return rest.with(r), found
+}
+
+// split returns the registrations that spec leaves alone, and the coverage of those it continues.
+func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
+	covered = coverageByQueue{}
+	for _, r := range rs {
+		sameLake := r.Endpoint == spec.Endpoint && r.Lake == spec.Lake
+		if r.Name == spec.Name || sameLake {
+			covered.addAll(r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return others, covered
+}
+
+func (rs Registrations) with(r Registration) Registrations {
+	byName := func(a, b Registration) int { return cmp.Compare(a.Name, b.Name) }
+	return slices.SortedFunc(slices.Values(append(slices.Clip(rs), r)), byName)
+}
+
+// coverageByQueue is a list of selections in a form that is easy to change.
+type coverageByQueue map[string]Coverage
+
+// allQueues is the key for *. No queue has an empty name.
+const allQueues = ""
+
+func selectedKeys(all bool, queues []string) []string {
+	if all {
+		return append(slices.Clip(queues), allQueues)
+	}
+	return queues
+}
+
+func (m coverageByQueue) addAll(r Registration) {
+	for _, s := range r.Selections {
+		for _, key := range selectedKeys(s.All, s.Queues) {
+			m[key] = m.widen(key, s.coverage())
+		}
+	}
+}
+
+// widen returns the union of c and the coverage under key, if there is one.
+func (m coverageByQueue) widen(key string, c Coverage) Coverage {
+	if known, ok := m[key]; ok {
+		return c.union(known)
+	}
+	return c
+}
+
+// selectedBy returns the coverage of the queues that spec selects. With *, those are also the
+// queues that were named before.
+func (m coverageByQueue) selectedBy(spec SinkSpec, now record.Micros) coverageByQueue {
+	keys := selectedKeys(spec.All, spec.Queues)
+	if spec.All {
+		keys = slices.AppendSeq(keys, maps.Keys(m))
+	}
+	fresh := m.widen(allQueues, Selection{Start: spec.Start, Since: now}.coverage())
+	selected := coverageByQueue{}
+	for _, key := range keys {
+		selected[key] = m.widen(key, fresh)
+	}
+	return selected
+}
+
+func (m coverageByQueue) registration(spec SinkSpec) Registration {
+	return Registration{
+		Name:       spec.Name,
+		Endpoint:   spec.Endpoint,
+		Lake:       spec.Lake,
+		Wait:       spec.Wait,
+		Selections: m.selections(),
+	}
+}
+
+// selections groups the queues by their coverage.
+func (m coverageByQueue) selections() (list []Selection) {
+	keys := slices.SortedFunc(maps.Keys(m), func(a, b string) int {
+		return cmp.Or(cmp.Compare(m[a].Since, m[b].Since), cmp.Compare(m[a].Start, m[b].Start), cmp.Compare(a, b))
+	})
+	for i, key := range keys {
+		if i == 0 || m[key] != m[keys[i-1]] {
+			list = append(list, Selection{Start: StartAt(m[key].Start, 0).Start, Since: m[key].Since})
+		}
+		last := &list[len(list)-1]
+		if key == allQueues {
+			last.All = true
+		} else {
+			last.Queues = append(last.Queues, key)
+		}
+	}
+	return list
+}
+
+// SinksPath is the route that returns a SinksResponse.
+const SinksPath = "/api/v1/sinks"
+
+// SinksResponse lists the registered sinks of a tenant, sorted by name.
+type SinksResponse struct {
+	Sinks []Registration `json:"sinks"`
+}
+
+// UnregisterPath is the route that takes an UnregisterRequest by POST. It returns a SinksResponse
+// with the registrations that are left.
+const UnregisterPath = "/api/v1/system/s3/unregister"
+
+// UnregisterRequest ends the registration of a sink of the default tenant.
+type UnregisterRequest struct {
+	Sink  string `json:"sink"`
+	Queue string `json:"queue,omitempty"` // end only the selection of this queue, or of *
+}
