@@ -92,7 +92,8 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 }
 
 func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
-	if w.job.Listing.Records == 0 && (w.multiObject || w.job.Intent.OmitEmpty) { // there is no object
+	omitted := w.job.Intent.OmitEmpty && w.job.Listing.Records == 0
+	if in.Object == nil && (w.multiObject || omitted) { // the end of a window without objects
 		in.Release()
 		return w.finish(ctx)
 	}
