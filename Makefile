@@ -28,7 +28,7 @@ CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink ./internal
 # These tests repeat sequential work many times, which takes minutes under the race detector.
 # `make test` runs them without it, and `make race` with it.
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
-CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop
+CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \

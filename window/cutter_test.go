@@ -23,6 +23,8 @@ import (
 //	      [position=<t>] [k=<n>] [redo=(<tStart>,<tEnd>)]
 //	batch watermark=<t>    followed by lines of appends, each <t>:<weight>[x<count>]
 //	force reason=<reason>
+//	flush through=<t>
+//	loss at=<t>
 //	drain
 //
 // A <t> is microseconds, "begin", or hours:minutes[:seconds] of the day after the epoch, with "d+"
@@ -50,6 +52,14 @@ func TestCutter(t *testing.T) {
 				var reason string
 				d.ScanArgs(t, "reason", &reason)
 				c.Force(stages.Reason(reason))
+			case "flush":
+				var through string
+				d.ScanArgs(t, "through", &through)
+				c.FlushThrough(parseTime(t, through))
+			case "loss":
+				var at string
+				d.ScanArgs(t, "at", &at)
+				c.ReportLoss(parseTime(t, at))
 			case "drain":
 				err = c.Drain(t.Context(), emit)
 			default:

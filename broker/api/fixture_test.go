@@ -78,6 +78,10 @@ func (d *fakeBroker) apply(kind command.Kind, body []byte) (any, error) {
 
 func (d *fakeBroker) CatchUp(context.Context) error { return nil }
 
+func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, string, time.Duration) (bool, error) {
+	return false, nil
+}
+
 func (d *fakeBroker) State() *state.State     { return d.st }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }

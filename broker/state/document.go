@@ -15,6 +15,10 @@ func (d kvEffect) apply(tx *transaction) (any, error) { return d.run(tx) }
 
 func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	m := &tx.s.meta
+	renames, err := tx.findRenames(d.KV)
+	if err != nil {
+		return nil, err
+	}
 	docs := tx.documents()
 	docs.ordered = true
 	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, d.Ops)
@@ -24,6 +28,11 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	if out.Conflict == nil {
 		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {
 			return nil, err
+		}
+		for _, r := range renames {
+			if err := tx.inheritAtRename(r); err != nil {
+				return nil, err
+			}
 		}
 		for i := range d.Ops {
 			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.ttlNow {

@@ -128,21 +128,12 @@ func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.
 	return err
 }
 
-// inheritLostRanges runs when a resume has moved a sink's pointer to end. If the sink was renamed,
-// the window that ends there was written under its old name. That name has the exact record of what
-// was removed since, which replaces the sink's own.
-func (tx *transaction) inheritLostRanges(sink sinkID, queue string, end record.Micros) error {
-	sinks, err := tx.sinkReader(sink.tenant).sinksOf(queue)
-	i := slices.IndexFunc(sinks, func(s retention.Sink) bool {
-		return s.Name != sink.name && (s.Position == end || s.Open.To == end)
-	})
-	if i < 0 {
-		return err
-	}
-	old := sinks[i]
+// replaceLostRanges gives a renamed sink the lost ranges of its old name that start at or after
+// from, in place of its own. It must have no open window.
+func (tx *transaction) replaceLostRanges(sink sinkID, oldName, queue string, from record.Micros) error {
 	var inherited []lostRange
-	err = scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: old.Name}, queue), func(l lostRange) {
-		if old.Position == end || l.first >= end { // otherwise the manifest of its open window lists the range
+	err := scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: oldName}, queue), func(l lostRange) {
+		if l.first >= from {
 			inherited = append(inherited, l)
 		}
 	})

@@ -223,7 +223,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 	case intentErr == nil && intent.K == pointer.K:
 		return tx.deleteLostRanges(sink, queue, pointer.End)
 	case intentValue == nil && written && reader.usesRegistrations():
-		return tx.inheritLostRanges(sink, queue, pointer.End)
+		return tx.inheritAtResume(sink, queue, pointer.End)
 	}
 	return nil
 }

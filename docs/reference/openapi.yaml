@@ -233,8 +233,15 @@ paths:
       operationId: deleteQueue
       tags: [Queues]
       summary: Delete a queue
-      description: Deletes its records, groups, timers and dead letters, but nothing in the bucket.
+      description: >-
+        Deletes its records, groups, timers and dead letters, but nothing in the bucket. If the queue is mirrored,
+        the request first waits up to 20 s until its records are in the lake. `lost` counts those that are not.
       security: [{token: [admin]}]
+      parameters:
+        - name: wait
+          in: query
+          description: With `false`, the queue is deleted at once.
+          schema: {type: boolean, default: true}
       responses:
         '200':
           description: The queue does not exist any more.
@@ -265,6 +272,20 @@ paths:
               schema: {$ref: '#/components/schemas/api.DepthResponse'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/sinks:
+    get:
+      operationId: listSinks
+      tags: [Queues]
+      summary: List the registered sinks, and since when each has covered its queues
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The sinks of the caller's tenant.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.SinksResponse'}
         default: {$ref: '#/components/responses/Error'}
 
   /api/v1/pop:
@@ -1375,6 +1396,28 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/sinkapi.ResumeResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/system/s3/unregister:
+    post:
+      operationId: unregisterSink
+      tags: [Node]
+      summary: End the registration of a sink of the default tenant that is gone for good
+      description: Unknown members are rejected, and so is a sink that still runs.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/sinkapi.UnregisterRequest'}
+            example: {sink: retired}
+      responses:
+        '200':
+          description: The registrations that are left.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/sinkapi.SinksResponse'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -3140,6 +3183,10 @@ components:
       properties:
         deleted: {type: boolean}
         existed: {type: boolean}
+        lost:
+          description: Lost has an element for each sink that had not mirrored all records of the queue.
+          type: array
+          items: {$ref: '#/components/schemas/api.LostRecords'}
         message: {type: string}
         queue: {type: string}
     api.DepthResponse:
@@ -3378,6 +3425,11 @@ components:
         renewed: {type: boolean}
         slot: {type: integer, format: int64}
         token: {type: integer, minimum: 0}
+    api.LostRecords:
+      description: LostRecords is the number of records that a sink will list as lost instead of mirroring them.
+      type: object
+      required: [sink, records]
+      properties: {records: {type: integer, format: int64}, sink: {type: string}}
     api.MembershipErrorResponse:
       description: MembershipErrorResponse is the body of a rejected membership request.
       type: object
@@ -4367,6 +4419,22 @@ components:
       description: Presence says whether the lake has some records, according to its manifests.
       type: string
       enum: ["yes", "no", unknown]
+    sinkapi.Registration:
+      description: Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
+      type: object
+      required: [name, endpoint, lake, wait, selections]
+      properties:
+        endpoint: {type: string}
+        lake: {description: 's3://bucket/prefix', type: string}
+        name: {type: string}
+        selections:
+          description: oldest first
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.Selection'}
+        wait:
+          description: Wait is how long retention waits for the sink past a record's deadline, in microseconds.
+          type: integer
+          format: int64
     sinkapi.ResumeRequest:
       description: ResumeRequest asks the sink to continue after the last window in its lake (docs/recovery.md).
       type: object
@@ -4417,6 +4485,23 @@ components:
         skippedRecords: {type: integer, format: int64}
         tEnd: {description: mirroring continues at this time; ISO 8601, type: string}
         unknownRecords: {description: and the part that is Unknown, type: integer, format: int64}
+    sinkapi.Selection:
+      description: Selection is a set of queues that a sink has covered since the same time.
+      type: object
+      required: [start, since]
+      properties:
+        all: {description: every queue of the tenant, type: boolean}
+        queues: {type: array, items: {type: string}}
+        since:
+          description: on the log clock, in microseconds since the epoch
+          type: integer
+          format: int64
+        start: {description: earliest or latest, type: string}
+    sinkapi.SinksResponse:
+      description: SinksResponse lists the registered sinks of a tenant, sorted by name.
+      type: object
+      required: [sinks]
+      properties: {sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}}
     sinkapi.SkippedRange:
       description: SkippedRange is a range of offsets, both ends included.
       type: object
@@ -4426,6 +4511,13 @@ components:
         inLake: {$ref: '#/components/schemas/sinkapi.Presence'}
         partition: {type: string}
         to: {type: integer, format: int64}
+    sinkapi.UnregisterRequest:
+      description: UnregisterRequest ends the registration of a sink of the default tenant.
+      type: object
+      required: [sink]
+      properties:
+        queue: {description: 'end only the selection of this queue, or of *', type: string}
+        sink: {type: string}
     status.Bucket:
       description: Bucket describes the bucket and the result of its last probe.
       type: object

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -168,7 +167,6 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 	_, acme := f.provision("acme")
 	const path = "clusters/acme/s3"
 	var last controlplane.SinkResponse
-	var firstWrite int64
 	for _, tt := range []struct {
 		fields string
 		writes bool
@@ -188,9 +186,6 @@ func TestS3SecretIsKeptRotatedAndEncrypted(t *testing.T) {
 		secret := ""
 		for _, sink := range f.sinks() {
 			secret += sink.SecretKey.Reveal()
-			if firstWrite = cmp.Or(firstWrite, sink.UpdatedAt); sink.CreatedAt != firstWrite {
-				t.Errorf("%+v: created at %d, want %d", tt, sink.CreatedAt, firstWrite)
-			}
 		}
 		if (last.UpdatedAt > before) != tt.writes || secret != tt.secret {
 			t.Errorf("%+v: updatedAt went from %s to %s, the secret is %q", tt, before, last.UpdatedAt, secret)

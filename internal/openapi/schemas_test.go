@@ -48,6 +48,7 @@ var overrides = map[string]schema{
 	"bool":            {Type: "boolean"},
 	"int":             {Type: "integer"},
 	"int64":           {Type: "integer", Format: "int64"},
+	"record.Micros":   {Type: "integer", Format: "int64"},
 	"uint64":          {Type: "integer", Minimum: new(int64(0))},
 	"float32":         {Type: "number"},
 	"float64":         {Type: "number"},

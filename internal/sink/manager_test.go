@@ -2,7 +2,6 @@ package sink
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,9 +91,12 @@ func (n *managedNode) put(tenant string, key secret.String, fields string) {
 	n.change(func() {
 		n.settings[tenant] = TenantSettings{
 			Tenant: tenant, SecretKey: key, UpdatedAt: time.Now().UnixMicro(),
-			CreatedAt: cmp.Or(n.settings[tenant].CreatedAt, time.Now().UnixMicro()),
 			Config: []byte(`{"endpoint":"http://fakes3.test","region":"us-east-1","bucket":"lake","pathStyle":true,` +
 				`"accessKey":"key","queues":"*","maxWindowMs":10000,"compression":"none"` + fields + `}`),
+		}
+		// The control plane registers a sink together with its settings.
+		if cfg, err := settings("").ForTenant(tenant, n.settings[tenant].Config, key); err == nil {
+			n.tenants[tenant].broker.register(cfg)
 		}
 	})
 }
@@ -280,6 +282,7 @@ func TestCorrectingTheSettingsSkipsNoRecords(t *testing.T) {
 		tenant := n.tenants["t0"]
 		n.change(func() { delete(n.settings, "t0") })
 		elapse(5 * time.Second)
+		tenant.broker.sinks = nil
 		tenant.broker.push("older", "p", 5)
 		elapse(time.Second)
 		n.put("t0", "wrong", "")

@@ -30,8 +30,8 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 			Lost:    lost,
 		})
 	}
-	if got := queueSamples(t, s); len(got) != 0 {
-		t.Errorf("an idle queue has samples: %q", got)
+	if got := queueSamples(t, s); !slices.Equal(got, []string{`queen_s3_records_lost_total{queue="orders"} 0`}) {
+		t.Errorf("an idle queue has the samples: %q", got)
 	}
 	st.Fetched(errors.New("torn"))
 	window("jsonl", 3, 100)

@@ -90,47 +90,6 @@ func TestLatestMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	})
 }
 
-// laggingLog is the log of a node that was away for long: it shows what it missed once the first
-// claim is applied.
-type laggingLog struct {
-	sinkapi.Log
-	kv *committest.KV
-}
-
-func (a laggingLog) SafeTime() record.Micros {
-	if a.kv.Get("s3:default:orders:lease").Version == 0 {
-		return 1
-	}
-	return a.Log.SafeTime()
-}
-
-// A node that starts its sink before it has caught up with the log leaves out a backlog anyway.
-func TestLatestOnANodeThatWasAway(t *testing.T) {
-	withFixture(t, func(w *fixture) {
-		w.broker.push("orders", "p1", 12)
-		elapse(time.Minute)
-		l := &process{w: w}
-		o := w.options(l, settings(w.s3.Endpoint()))
-		o.Config.Start, o.Log = "latest", laggingLog{w.broker, w.broker.kv}
-		var err error
-		if l.s, err = New(o); err != nil {
-			t.Fatal(err)
-		}
-		ended := make(chan error, 1)
-		go func() { ended <- l.s.Run(w.t.Context()) }()
-		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
-		elapse(time.Second)
-		w.broker.push("orders", "p1", 6)
-		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
-		if n := w.audit("orders"); n != 6 {
-			t.Errorf("%d records, want 6", n)
-		}
-		if err := l.s.Drain(w.t.Context()); err != nil || <-ended != nil {
-			t.Error(err)
-		}
-	})
-}
-
 // A queue is created while the sink runs on one node. Another node that starts right after that, as
 // in a rolling restart, finds it first.
 func TestLatestOnANodeThatBegins(t *testing.T) {

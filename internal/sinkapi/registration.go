@@ -71,6 +71,11 @@ func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 	return c, ok
 }
 
+// WritesTo reports whether the sink has this endpoint and lake.
+func (r Registration) WritesTo(endpoint, lake string) bool {
+	return r.Endpoint == endpoint && r.Lake == lake
+}
+
 // SinkSpec is the part of a sink's settings that is registered.
 type SinkSpec struct {
 	Name, Endpoint, Lake string // as in Registration
@@ -139,8 +144,7 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
 	covered = coverageByQueue{}
 	for _, r := range rs {
-		sameLake := r.Endpoint == spec.Endpoint && r.Lake == spec.Lake
-		if r.Name == spec.Name || sameLake {
+		if r.Name == spec.Name || r.WritesTo(spec.Endpoint, spec.Lake) {
 			covered.addAll(r)
 		} else {
 			others = append(others, r)

@@ -23,16 +23,22 @@ func oldBinary(t *testing.T) string {
 	if path := os.Getenv("QUEEN_TEST_OLD_BINARY"); path != "" {
 		return path
 	}
+	return buildRevision(t, oldRevision)
+}
+
+// buildRevision builds the program as it was at an earlier commit.
+func buildRevision(t *testing.T, revision string) string {
+	t.Helper()
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "source.tar")
-	if out, err := exec.Command("git", "-C", "../..", "archive", "-o", archive, oldRevision).
+	if out, err := exec.Command("git", "-C", "../..", "archive", "-o", archive, revision).
 		CombinedOutput(); err != nil {
-		t.Skipf("needs commit %s or QUEEN_TEST_OLD_BINARY: %v: %s", oldRevision, err, out)
+		t.Skipf("needs commit %s: %v: %s", revision, err, out)
 	}
 	build := exec.Command("sh", "-c", "tar xf source.tar && go build -buildvcs=false -o queen ./cmd/queen")
 	build.Dir = dir
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v: %s", oldRevision, err, out)
+		t.Fatalf("build %s: %v: %s", revision, err, out)
 	}
 	return filepath.Join(dir, "queen")
 }
@@ -86,7 +92,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	c.Stop(1)
 	c.Launch(1)
 	for _, b := range c.Nodes {
-		waitForClusterVersion(t, b, 3)
+		waitForClusterVersion(t, b, 4)
 	}
 
 	launchOld(4, "QUEEN_RAFT_JOIN", "true").Membership(t)
@@ -97,7 +103,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	requireRefusal(t, launchOld(1), "version")
 	removeDataDir(t, c.Dir(1))
 	launchOld(1)
-	waitForLine(1, "a stream of kind 17") // a raft stream that requires version 3
+	waitForLine(1, "a stream of kind 25") // a raft stream that requires version 4
 	pushIDs(t, c.Nodes[2], "c")
 	if m := c.Nodes[1].Membership(t); m.Leader != 0 || len(m.Voters) > 0 {
 		t.Errorf("an old node has taken the place of a member: %+v", m)

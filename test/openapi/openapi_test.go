@@ -106,6 +106,10 @@ func startFuzzer(t *testing.T) *fuzzer {
 		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32), "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true")
 	c := harness.NewCluster(t, env)
 	port := fmt.Sprint(harness.FreePort(t))
+	// The example of unregisterSink needs a sink that is registered and does not run.
+	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "retired", "QUEEN_S3_PREFIX", "retired",
+		"QUEEN_S3_QUEUES", "unused").WaitHealthy(t)
+	c.Stop(1)
 	b := c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1))
 	b.WaitHealthy(t)
 	if err := b.Push(harness.Item{Queue: "mirrored", Partition: "p", Payload: `{"order":0}`}); err != nil {

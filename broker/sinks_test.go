@@ -1,0 +1,236 @@
+package broker
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+const testWait = time.Minute
+
+// sinkFixture is a broker whose clock and retention the test drives. No sink runs.
+type sinkFixture struct {
+	t      *testing.T
+	dir    string
+	clock  *manualClock
+	b      *Broker
+	pushed uint64
+}
+
+func newSinkFixture(t *testing.T, version int) *sinkFixture {
+	f := &sinkFixture{t: t, dir: t.TempDir(), clock: &manualClock{start: time.Now()}}
+	f.b = startBroker(t, f.clock.options(t, f.dir))
+	for next := command.MinClusterVersion + 1; next <= version; next++ {
+		must(t, f.b.node.RaiseClusterVersion(t.Context(), next))
+	}
+	return f
+}
+
+func (f *sinkFixture) restart() {
+	must(f.t, f.b.Close())
+	f.b = startBroker(f.t, f.clock.options(f.t, f.dir))
+}
+
+func (f *sinkFixture) propose(kind command.Kind, body []byte) any {
+	f.t.Helper()
+	result, err := f.b.Propose(f.t.Context(), kind, body)
+	must(f.t, err)
+	return result
+}
+
+func (f *sinkFixture) register(sink, start string) {
+	f.t.Helper()
+	spec := sinkapi.SinkSpec{Name: sink, Lake: "s3://lake/queen", All: true, Start: start}
+	spec.Wait = record.Micros(testWait.Microseconds())
+	must(f.t, f.b.RegisterSink(f.t.Context(), record.DefaultTenant, spec))
+}
+
+func (f *sinkFixture) push(count int) {
+	f.t.Helper()
+	mustPush(f.t, f.b, "q", "p", f.pushed, count)
+	f.pushed += uint64(count)
+}
+
+func (f *sinkFixture) put(key, format string, args ...any) {
+	f.t.Helper()
+	op := sinkapi.Op{Kind: sinkapi.OpPut, Key: key, Value: fmt.Appendf(nil, format, args...), Forever: true}
+	_, _, err := f.b.KV(record.DefaultTenant).Batch(f.t.Context(), []sinkapi.Op{op})
+	must(f.t, err)
+}
+
+// commit commits window k of a sink, with everything that was pushed so far, and returns its end.
+func (f *sinkFixture) commit(sink string, k int) record.Micros {
+	f.t.Helper()
+	end := f.b.state.Now() + 1
+	f.put("s3:"+sink+":q:start", `{"start":"earliest","wait":%d}`, testWait.Microseconds())
+	f.put("s3:"+sink+":q:intent", `{"k":%d,"tStart":0,"tEnd":%d}`, k, end)
+	f.put("s3:"+sink+":q:committed", `{"k":%d,"tEnd":%d}`, k, end)
+	return end
+}
+
+// retainAfter gives the queue a retention of one second, lets time pass and enforces it.
+func (f *sinkFixture) retainAfter(d time.Duration) {
+	f.t.Helper()
+	f.propose(command.KindConfigure, command.Configure{
+		Tenant: uuid.MustParse(record.DefaultTenant),
+		Queue:  "q",
+		Options: []command.Option{
+			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
+			{Number: command.OptRetentionSeconds, Type: command.TypeInt, Int: 1},
+		},
+	}.Append(nil))
+	f.clock.elapsed.Add(int64(d))
+	f.propose(command.KindTick, nil)
+	must(f.t, f.b.enforceRetention(f.t.Context()))
+}
+
+func (f *sinkFixture) delete() *state.DeleteResult {
+	f.t.Helper()
+	body := command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: "q"}.Append(nil)
+	return f.propose(command.KindDelete, body).(*state.DeleteResult)
+}
+
+// expect checks how many records the queue has, and the ranges that a sink has to list as lost.
+func (f *sinkFixture) expect(sink string, stored int64, lost string) {
+	f.t.Helper()
+	tenant := uuid.MustParse(record.DefaultTenant)
+	must(f.t, f.b.state.Read(func(r *state.Reader) error {
+		var p state.Partition
+		if q, ok := r.Queue(tenant, "q"); ok {
+			p, _ = r.Partition(q.ID, "p")
+		}
+		ranges, err := r.LostRanges(tenant, sink, "q", record.Beginning, r.SafeTime()+1)
+		if got := fmt.Sprint(ranges); p.Next-p.Start != stored || got != lost {
+			f.t.Errorf("%d records are stored and %s lost, want %d and %s", p.Next-p.Start, got, stored, lost)
+		}
+		return err
+	}))
+}
+
+func TestRetentionWaitsForARegisteredSinkAndRecordsWhatItMissed(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion)
+	f.push(2)
+	f.register("s", "latest")
+	f.push(3)
+	f.restart()
+	f.register("s", "latest")
+	f.retainAfter(testWait)
+	f.expect("s", 3, "[]") // the first two are older than the sink
+	f.retainAfter(2 * time.Second)
+	f.expect("s", 0, "[{p 2 4}]")
+}
+
+// A member with an older build applies the same entries, and must get the same state.
+func TestRegistrationHasNoEffectOnApplyBeforeItsClusterVersion(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion-1)
+	f.register("s", "earliest")
+	f.push(3)
+	f.retainAfter(2 * time.Second)
+	f.expect("s", 0, "[]")
+
+	f.commit("s", 1)
+	f.push(1)
+	f.delete()
+	queues := f.b.Queues(record.DefaultTenant, "s")
+	if losses := queues.UnreportedLosses("q"); losses != (sinkapi.Losses{Records: 1}) || len(queues.List()) > 0 {
+		t.Errorf("the sink is asked for a window that older builds do not know: %+v, %+v", losses, queues.List())
+	}
+}
+
+func TestRetentionDoesNotWaitForAnUnregisteredSink(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion)
+	f.register("s", "latest")
+	f.push(1)
+	f.commit("s", 1)
+	f.push(2)
+	if found, err := f.b.UnregisterSink(t.Context(), record.DefaultTenant, "s", ""); !found || err != nil {
+		t.Fatal(found, err)
+	}
+	f.retainAfter(2 * time.Second)
+	f.expect("s", 0, "[{p 1 2}]") // in case it comes back
+	f.push(1)
+	if result := f.delete(); len(result.RetainResult[0].Lost) > 0 {
+		t.Errorf("the delete reports a loss: %+v", result)
+	}
+}
+
+func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion)
+	f.register("s", "latest")
+	f.push(3)
+	if got := fmt.Sprint(f.delete().RetainResult[0].Lost); got != "[{s 3}]" {
+		t.Errorf("the delete reports %s", got)
+	}
+	f.restart()
+	queues := f.b.Queues(record.DefaultTenant, "s")
+	placeholder, found := queues.Find("q")
+	if !found || len(queues.List()) != 1 || len(queues.Urgent()) != 1 {
+		t.Fatalf("found: %v, listed: %+v, urgent: %+v", found, queues.List(), queues.Urgent())
+	}
+	f.put("s3:s:q:start", `{"start":"earliest"}`)
+	f.put("s3:s:q:intent", `{"k":1,"tStart":0,"tEnd":%d}`, f.b.state.Now())
+	log := f.b.Log(record.DefaultTenant)
+	if list, err := log.Listing(t.Context(), placeholder.ID, "s", 1); err != nil || fmt.Sprint(list.Lost) != "[{p 0 2}]" {
+		t.Errorf("the listing has lost %v: %v", list.Lost, err)
+	}
+
+	// The sink may have cut its window after the queue was created again.
+	f.push(1)
+	if _, err := log.Listing(t.Context(), placeholder.ID, "s", 1); err == nil {
+		t.Error("the placeholder is listed although the name has a queue")
+	}
+	f.commit("s", 1)
+	f.delete()
+	if info, found := queues.Find("q"); found {
+		t.Errorf("nothing is left to list, but the sink finds %+v", info)
+	}
+}
+
+func TestRenamedSinkInheritsLosses(t *testing.T) {
+	t.Run("before the first window", func(t *testing.T) {
+		f := newSinkFixture(t, command.RegistrationVersion)
+		f.register("old", "latest")
+		f.push(2)
+		f.retainAfter(2 * testWait)
+		f.push(3)
+		f.register("new", "latest")
+		f.retainAfter(2 * testWait)
+		f.expect("new", 0, "[{p 0 4}]")
+	})
+	t.Run("at a resume", func(t *testing.T) {
+		f := newSinkFixture(t, command.RegistrationVersion)
+		f.register("old", "latest")
+		f.push(2)
+		end := f.commit("old", 1)
+		f.push(3)
+		f.register("new", "latest")
+		f.retainAfter(2 * testWait)
+		f.put("s3:new:q:committed", `{"k":1,"tEnd":%d}`, end)
+		f.expect("new", 0, "[{p 2 4}]")
+	})
+}
+
+func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion)
+	f.register("s", "latest")
+	f.push(1)
+	done := make(chan string)
+	go func() {
+		gone, err := f.b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), "q", time.Hour)
+		done <- fmt.Sprint(gone, err)
+	}()
+	queues := f.b.Queues(record.DefaultTenant, "s")
+	must(t, f.b.awaitState(t.Context(), func() bool { return len(queues.Urgent()) > 0 }))
+	f.delete()
+	f.push(1)
+	if got := <-done; got != "true <nil>" {
+		t.Errorf("got %s", got)
+	}
+}

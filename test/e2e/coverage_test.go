@@ -1,0 +1,336 @@
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/test/harness"
+)
+
+// The tests in this file check contract S10: from the moment that a sink is configured, every
+// acknowledged record is in the lake or listed as lost.
+
+// retentionRounds is long enough for a retention of one second to run twice.
+const retentionRounds = 12 * time.Second
+
+// coverEnv is a sink of all queues with the default start, latest.
+func coverEnv(endpoint string) harness.Env {
+	return quickSinkEnv(endpoint).With("QUEEN_S3_START", "", "QUEEN_S3_QUEUES", "*", "QUEEN_S3_LEASE_TTL_MS", "3000")
+}
+
+func numberedItems(queue string, n int) (items []harness.Item) {
+	for i := range n {
+		items = append(items, harness.Item{Queue: queue, Partition: fmt.Sprint("p", i%2), Payload: fmt.Sprint(i)})
+	}
+	return items
+}
+
+func pushRecords(t *testing.T, b *harness.Broker, queue string, n int) {
+	t.Helper()
+	if err := b.Push(numberedItems(queue, n)...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func shortRetention(queue string) string {
+	return fmt.Sprintf(`{"queue":%q,"options":{"retentionEnabled":true,"retentionSeconds":1}}`, queue)
+}
+
+// countInLake sums up the manifests of a queue.
+func countInLake(t *testing.T, lake, queue string) (mirrored, lost int64) {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(lake, "queen/_queen/tenant=*", "queue="+queue, "windows/*.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range paths {
+		var manifest struct {
+			Records int64
+			Lost    []struct{ From, To int64 }
+		}
+		text, err := os.ReadFile(path)
+		if err == nil {
+			err = json.Unmarshal(text, &manifest)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		mirrored += manifest.Records
+		for _, r := range manifest.Lost {
+			lost += r.To - r.From + 1
+		}
+	}
+	return mirrored, lost
+}
+
+func waitForCounts(t *testing.T, lake, queue string, mirrored, lost int64) {
+	t.Helper()
+	harness.Eventually(t, 90*time.Second, func() (bool, string) {
+		gotMirrored, gotLost := countInLake(t, lake, queue)
+		return gotMirrored == mirrored && gotLost == lost,
+			fmt.Sprintf("%s: %d records are mirrored and %d lost, want %d and %d", queue, gotMirrored, gotLost, mirrored, lost)
+	})
+}
+
+func waitForRemoval(t *testing.T, b *harness.Broker, sink string) {
+	t.Helper()
+	harness.Eventually(t, 2*time.Minute, func() (bool, string) {
+		return b.Count("sink="+sink+" records=") > 0, "no records were removed before sink " + sink + " read them"
+	})
+}
+
+func TestWrongSecretSkipsNothing(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, nil)
+	pushRecords(t, b, "orders", 7) // older than the sink
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SECRET_KEY", "mistyped-secret"))
+	pushRecords(t, b, "orders", 120)
+	pushRecords(t, b, "new", 5)
+	waitForText(t, b, "/status", "SignatureDoesNotMatch")
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, coverEnv(g.URL))
+	pushRecords(t, b, "orders", 1)
+	waitForCounts(t, g.Lake("lake"), "orders", 121, 0)
+	waitForCounts(t, g.Lake("lake"), "new", 5, 0)
+	waitForText(t, b, "/metrics/prometheus", `queen_s3_records_lost_total{queue="orders"} 0`)
+}
+
+// The restart also adds a queue, so for a while the nodes have different settings.
+func TestRollingRestartAfterWrongSecretSkipsNothing(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	c := harness.StartCluster(t, coverEnv(g.URL).With("QUEEN_S3_QUEUES", "orders", "QUEEN_S3_SECRET_KEY", "mistyped-secret"))
+	pushRecords(t, c.Nodes[1], "orders", 100)
+	for id := 1; id <= 3; id++ {
+		c.Stop(id)
+		if id == 1 {
+			pushRecords(t, c.Nodes[2], "clicks", 100) // older than its selection, although node 1 has not seen them
+		}
+		c.Launch(id, "QUEEN_S3_SECRET_KEY", harness.SecretKey, "QUEEN_S3_QUEUES", "orders,clicks").WaitHealthy(t)
+		pushRecords(t, c.Nodes[id], "orders", 10)
+		pushRecords(t, c.Nodes[id], "clicks", 10)
+	}
+	waitForCounts(t, g.Lake("lake"), "orders", 130, 0)
+	waitForCounts(t, g.Lake("lake"), "clicks", 30, 0)
+}
+
+func TestRetentionWaitsUntilTheSinkFindsANewQueue(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	b := harness.StartBroker(t, t.TempDir(), coverEnv(g.URL).With("QUEEN_S3_DISCOVERY_INTERVAL_MS", "2000"))
+	waitForText(t, b, "/status", `"reachable":true`)
+	time.Sleep(time.Second) // the sink has listed the queues, and does so again in 20 s
+	requestOK(t, b, "POST", "/api/v1/configure", shortRetention("new"))
+	pushRecords(t, b, "new", 89)
+	waitForCounts(t, g.Lake("lake"), "new", 89, 0)
+}
+
+func TestRetentionWaitsWhileAllWorkersWaitForTheBucket(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	proxy := harness.StartProxy(t, g.URL)
+	b := harness.StartBroker(t, t.TempDir(), coverEnv(proxy.URL).With("QUEEN_S3_LEASE_TTL_MS", ""))
+	busy := onePerQueue("busy", 140)
+	pushWithin(t, b, time.Minute, busy...)
+	for _, item := range busy {
+		waitForCounts(t, g.Lake("lake"), item.Queue, 1, 0)
+	}
+	proxy.SetFault(harness.Down)
+	pushWithin(t, b, time.Minute, onePerQueue("busy", 140)...)
+	time.Sleep(5 * time.Second) // until those queues have taken all workers
+	requestOK(t, b, "POST", "/api/v1/configure", shortRetention("new"))
+	pushRecords(t, b, "new", 217)
+	time.Sleep(retentionRounds)
+	proxy.SetFault(nil)
+	waitForCounts(t, g.Lake("lake"), "new", 217, 0)
+}
+
+func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	lake := g.Lake("lake")
+	proxy := harness.StartProxy(t, g.URL)
+	defaults := harness.SinkEnv(proxy.URL, "lake").
+		With("QUEEN_S3_START", "", "QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "")
+	b := harness.StartBroker(t, t.TempDir(), defaults)
+	deleteQueue := func(queue, want string, flags ...string) {
+		t.Helper()
+		code, out := harness.RunCommand(t, append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)...)
+		if code != 0 || out != "deleted queue "+queue+"\n"+want {
+			t.Fatalf("exit code %d:\n%s", code, out)
+		}
+	}
+	const lost = " record(s) were not mirrored by sink \"default\": the lake will list them as lost\n"
+
+	pushRecords(t, b, "orders", 100)
+	deleteQueue("orders", "")
+	if mirrored, _ := countInLake(t, lake, "orders"); mirrored != 100 {
+		t.Fatalf("%d of 100 records are in the lake after the delete", mirrored)
+	}
+	pushRecords(t, b, "orders", 1)
+	deleteQueue("orders", "")
+	waitForCounts(t, lake, "orders", 101, 0)
+
+	pushRecords(t, b, "brief", 5)
+	deleteQueue("brief", "5"+lost, "--no-wait")
+	waitForCounts(t, lake, "brief", 0, 5)
+	waitForText(t, b, "/metrics/prometheus", `queen_s3_records_lost_total{queue="brief"} 5`)
+	for key := range harness.Keys(t, lake) {
+		if strings.Contains(key, "queue=brief/") && !strings.Contains(key, "/_queen/") {
+			t.Errorf("a window without records has the object %s", key)
+		}
+	}
+
+	proxy.SetFault(harness.Down)
+	pushRecords(t, b, "orders", 3)
+	deleteQueue("orders", "3"+lost)
+	proxy.SetFault(nil)
+	waitForCounts(t, lake, "orders", 101, 3)
+	harness.MustBeClean(t, lake, "")
+}
+
+// In a cluster, the node that gets the delete may not be the owner of the queue.
+func TestDeleteOnAnyNodeWaitsForTheOwner(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	c := harness.StartCluster(t, coverEnv(g.URL).With("QUEEN_S3_MAX_WINDOW_MS", ""))
+	for id, b := range c.Nodes {
+		queue := fmt.Sprint("q", id)
+		pushRecords(t, c.Nodes[1], queue, 10)
+		out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/"+queue, "")
+		if mirrored, _ := countInLake(t, g.Lake("lake"), queue); mirrored != 10 || strings.Contains(out, "lost") {
+			t.Errorf("node %d: %d of 10 records are in the lake after %s", id, mirrored, out)
+		}
+	}
+}
+
+func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
+	t.Parallel()
+	c := &tenantCell{t: t}
+	c.ports[1] = harness.FreePort(t)
+	b := harness.StartBroker(t, t.TempDir(), harness.Env{
+		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
+		"QUEEN_PROXY_CP_TOKEN": walkthroughToken, "QUEEN_ENCRYPTION_KEY": strings.Repeat("ab", 32),
+		"QUEEN_S3_SAFE_GUARD_MS": "100", "QUEEN_S3_DISCOVERY_INTERVAL_MS": "100",
+		"QUEEN_PROXY_PORT": fmt.Sprint(c.ports[1]),
+	})
+	acme := c.provision("acme", "jsonl")
+	call := func(method, path, body string) string {
+		t.Helper()
+		status, out := c.call(1, method, path, body, http.Header{"Authorization": {"Bearer " + acme.key}})
+		if status/100 != 2 {
+			t.Fatalf("%s %s: %d %s", method, path, status, out)
+		}
+		return out
+	}
+	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(`{"enabled":false,"endpoint":%q,"region":"us-east-1",`+
+		`"pathStyle":true,"bucket":"acme","accessKey":"acme","queues":"*","maxWindowMs":1000}`, acme.store.URL))
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		out := requestOK(t, b, "GET", "/status", "")
+		return !strings.Contains(out, acme.uuid), out
+	})
+	call("POST", "/api/v1/configure", shortRetention("new"))
+	call("POST", "/api/v1/push", string(harness.PushBody(numberedItems("new", 20))))
+	waitForRemoval(t, b, "default")
+	acme.putSink("hidden-acme")
+	waitForCounts(t, acme.store.Lake("acme"), "new", 0, 20) // without a later record
+
+	c.control("DELETE", "clusters/acme/s3", "")
+	if out := call("GET", "/api/v1/sinks", ""); strings.TrimSpace(out) != `{"sinks":[]}` {
+		t.Errorf("after the DELETE: %s", out)
+	}
+}
+
+func TestRenamedSinkListsWhatWasLostBeforeItsResume(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, coverEnv(g.URL))
+	pushRecords(t, b, "orders", 10)
+	b.WaitWindows(t, "orders", 1, time.Minute)
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, nil)
+	pushRecords(t, b, "orders", 110)
+	requestOK(t, b, "POST", "/api/v1/configure", shortRetention("orders"))
+	waitForRemoval(t, b, "default")
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SINK", "renamed"))
+	waitForText(t, b, "/status", "queen lake resume")
+	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
+	pushRecords(t, b, "orders", 1)
+	waitForCounts(t, g.Lake("lake"), "orders", 11, 110)
+	if _, out := harness.RunCommand(t, "sink", "list", "--broker", b.URL); strings.Contains(out, "default") {
+		t.Errorf("the old name is still registered:\n%s", out)
+	}
+}
+
+func TestOperatorUnregistersASinkThatIsGone(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, coverEnv(g.URL))
+	run := func(wantCode int, want string, args ...string) {
+		t.Helper()
+		code, out := harness.RunCommand(t, append(args, "--broker", b.URL)...)
+		if code != wantCode || !strings.Contains(out, want) {
+			t.Fatalf("%q: exit code %d, want %d and %q in:\n%s", args, code, wantCode, want, out)
+		}
+	}
+	run(0, "s3://lake/queen", "sink", "list")
+	run(1, "in the settings of this node", "sink", "unregister", "default")
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_QUEUES", "orders"))
+	expectLine(t, b.Process, "queen sink unregister", "queue=*")
+	run(1, "in the settings of this node", "sink", "unregister", "default", "--queue", "orders")
+	run(0, "orders", "sink", "unregister", "default", "--queue", "*")
+	run(1, "no such sink or queue", "sink", "unregister", "default", "--queue", "*")
+	expectCleanExit(t, b)
+
+	b = harness.StartBroker(t, dir, nil)
+	pushRecords(t, b, "orders", 1)
+	run(0, "no sink is registered", "sink", "unregister", "default")
+	if out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders", ""); strings.Contains(out, "lost") {
+		t.Errorf("the delete reports a loss: %s", out)
+	}
+}
+
+// lastRevisionWithoutRegistrations has cluster version 3.
+const lastRevisionWithoutRegistrations = "53e905c"
+
+func TestRollingUpgradeListsLossesOfTheOlderBuild(t *testing.T) {
+	old := buildRevision(t, lastRevisionWithoutRegistrations)
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	lake := g.Lake("lake")
+	c := harness.NewCluster(t, coverEnv(g.URL).With("QUEEN_S3_START", "earliest", "QUEEN_S3_SAFE_GUARD_MS", "3000"))
+	for id := 1; id <= 3; id++ {
+		c.Nodes[id] = harness.LaunchBroker(t, c.Dir(id), c.Env(id), "sh", "-c", `exec "$0"`, old)
+	}
+	for _, b := range c.Nodes {
+		b.WaitHealthy(t)
+	}
+	pushRecords(t, c.Nodes[1], "deleted", 2)
+	waitForCounts(t, lake, "deleted", 2, 0)
+	pushRecords(t, c.Nodes[1], "deleted", 3)
+	requestOK(t, c.Nodes[1], "DELETE", "/api/v1/resources/queues/deleted", "")
+	for id := 1; id <= 3; id++ {
+		c.Stop(id)
+		c.Launch(id).WaitHealthy(t)
+		pushRecords(t, c.Nodes[id], "orders", 10)
+		waitForCounts(t, lake, "orders", int64(10*id), 0)
+	}
+	waitForCounts(t, lake, "deleted", 2, 3)
+}
