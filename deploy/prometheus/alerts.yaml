@@ -127,5 +127,5 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Retention removed records of queue {{ $labels.queue }} before they were mirrored.
+          summary: Records of queue {{ $labels.queue }} were removed before they were mirrored.
           description: The manifests list them as lost. Set retentionSinkHold or a longer retention.

@@ -238,7 +238,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen, queue: orders}
             exp_annotations:
-              summary: Retention removed records of queue orders before they were mirrored.
+              summary: Records of queue orders were removed before they were mirrored.
               description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
       - {alertname: QueenRecordsLost, eval_time: 40m, exp_alerts: []}
       - alertname: QueenRecordsLost
@@ -246,7 +246,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen, queue: orders}
             exp_annotations:
-              summary: Retention removed records of queue orders before they were mirrored.
+              summary: Records of queue orders were removed before they were mirrored.
               description: The manifests list them as lost. Set retentionSinkHold or a longer retention.
 
   - name: failed scrapes do not repeat an old loss
@@ -269,5 +269,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: queen, queue: orders}
             exp_annotations:
-              summary: Retention removed records of queue orders before they were mirrored.
+              summary: Records of queue orders were removed before they were mirrored.
               description: The manifests list them as lost. Set retentionSinkHold or a longer retention.

@@ -400,8 +400,7 @@ func outputSettings() []Setting {
 			Options: []Option{
 				{
 					Value: "latest", Aliases: []string{"now", "end"},
-					Description: "begins where the sink first finds the queue, " +
-						"but mirrors all of one that is created while the sink runs",
+					Description: "begins at the time when the sink was first configured for the queue",
 				},
 				{
 					Value: "earliest", Aliases: []string{"beginning"},

@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
+	"queen/broker/command"
 	"queen/broker/state"
 	"queen/commit"
 	"queen/internal/logline"
@@ -38,6 +39,12 @@ func (n *Node) registerSinks(ctx context.Context) error {
 		if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
 			return fmt.Errorf("register the sinks of the tenants: %w", err)
 		}
+	}
+	pinned := n.opts.Config.UpgradeInterval == 0 && n.broker.State().ClusterVersion() < command.RegistrationVersion
+	if cfg != nil && pinned {
+		log := logline.Named(n.opts.Log, "queen")
+		log.Warn().Msg("retention and deletes ignore a sink until it has reached a queue, " +
+			"because QUEEN_RAFT_CLUSTER_VERSION_MS=0 keeps an old cluster version: unset it after the upgrade")
 	}
 	n.warnAboutUnusedRegistrations()
 	close(n.ready)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
