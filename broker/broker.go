@@ -65,6 +65,8 @@ type Options struct {
 	ForceRecover bool
 	// UpgradeInterval is how often a leader tries to raise the cluster version; 0 means never.
 	UpgradeInterval time.Duration
+	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
+	JumpLimit raftnode.JumpLimit
 }
 
 // Validate reports all problems at once.

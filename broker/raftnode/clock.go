@@ -12,12 +12,31 @@ const (
 	jumpConfirmDelay = 60 * time.Second // how long a jump must persist to be accepted
 )
 
+// confirmationLifetime is how long JumpLimit.Confirmed counts: that day and the next, so that a
+// date which the operator copies shortly before midnight still works.
+const confirmationLifetime = 48 * time.Hour
+
+// JumpLimit says which forward jumps of the wall clock need the operator's confirmation. The log
+// clock never goes back, so following a wrong date cannot be undone: retention removes records
+// early, and all later timestamps are wrong.
+type JumpLimit struct {
+	Max time.Duration // the largest jump that needs no confirmation; 0 means no limit
+	// Confirmed is the start of the day that the operator has confirmed as today, or zero. It
+	// allows a jump to that day or the next, and so no later jump if it stays set.
+	Confirmed time.Time
+}
+
+func (l JumpLimit) confirms(wall record.Micros) bool {
+	t := wall.Time()
+	return !t.Before(l.Confirmed) && t.Before(l.Confirmed.Add(confirmationLifetime))
+}
+
 // Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
 // concurrent use.
 //
 // It remembers one point: the value of the log clock at a monotonic moment. Two lines rise from
 // this point: the floor at half the monotonic rate, and steady at the full rate. A proposal is the
-// wall clock, with two exceptions:
+// wall clock, with three exceptions:
 //
 //   - It is never below the floor: the log clock never runs slower than half the monotonic clock,
 //     however far the wall clock was set back.
@@ -25,16 +44,25 @@ const (
 //     has lasted for 60 s. Until then the log clock follows steady, so that a jump which is
 //     corrected leaves no trace. The first proposal of a process trusts the wall clock immediately,
 //     because there is no monotonic time to compare with.
+//   - Within one term, the log clock gains at most Limit.Max on the monotonic clock: with 30 days,
+//     it follows one jump of 20 days but not a second. Beyond the limit it follows steady, until
+//     the wall clock is corrected or the operator confirms the date.
 //
 // Each proposal becomes the new point. So does an applied entry above the floor (it came from
 // another leader, or its commands were spread over time). An applied entry below the floor does
 // not: the time from proposal to apply must not slow the clock.
 type Clock struct {
+	Limit JumpLimit
+
 	last   record.Micros // reference point: log clock
 	lastAt time.Duration // reference point: monotonic time
+	// baseOffset is the lowest value of log clock minus monotonic clock since the term began or the
+	// date was confirmed. Limit.Max counts from it.
+	baseOffset  record.Micros
+	seenRunning bool // this process has seen a leader advance the log clock, so steady is current
 
-	started     bool          // forward jumps need confirmation from now on
-	jumpPending bool          // a jump awaits confirmation
+	started     bool          // forward jumps wait for jumpConfirmDelay from now on
+	jumpPending bool          // a jump has not lasted for jumpConfirmDelay yet
 	jumpAt      time.Duration // monotonic moment of the jump
 	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another jump
 }
@@ -47,10 +75,40 @@ func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 	}
 }
 
+// MarkRunning records that a leader is advancing the log clock now. A wall clock that is far ahead
+// of it has therefore jumped, and does not mean that the cluster was off.
+func (c *Clock) MarkRunning() { c.seenRunning = true }
+
+// BeginTerm prepares the clock of a new leader, which has applied all earlier entries. It returns
+// false if the node must not lead: its wall clock exceeds the limit, and it has not seen the log
+// clock run. Then only the operator knows whether the date is wrong or the cluster was off.
+func (c *Clock) BeginTerm(wall record.Micros, mono time.Duration) bool {
+	c.baseOffset = c.steady(mono) - micros(mono)
+	if c.seenRunning {
+		return true
+	}
+	emptyLog := c.last == 0
+	if !emptyLog && c.ExceedsLimit(wall, mono) {
+		return false
+	}
+	c.baseOffset = max(c.baseOffset, wall-micros(mono)) // downtime does not count against later jumps
+	return true
+}
+
+// ExceedsLimit reports whether the wall clock is too far ahead for the leader to follow it.
+func (c *Clock) ExceedsLimit(wall record.Micros, mono time.Duration) bool {
+	gain := wall - micros(mono) - c.baseOffset
+	return c.Limit.Max > 0 && gain > micros(c.Limit.Max) && !c.Limit.confirms(wall)
+}
+
 // Propose returns the time that the next entry carries, given the wall clock and the monotonic
 // clock (time since any fixed moment of this process).
 func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 	p := c.choose(wall, mono)
+	offset := p - micros(mono)
+	if offset < c.baseOffset || c.Limit.confirms(p) {
+		c.baseOffset = offset
+	}
 	c.started = true
 	c.last = p
 	c.lastAt = max(mono, c.lastAt)
@@ -58,7 +116,11 @@ func (c *Clock) Propose(wall record.Micros, mono time.Duration) record.Micros {
 }
 
 func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
-	steady := c.last + micros(max(0, mono-c.lastAt))
+	steady := c.steady(mono)
+	if c.ExceedsLimit(wall, mono) {
+		c.jumpPending = false
+		return steady
+	}
 	if !c.started || wall-steady <= micros(jumpThreshold) {
 		c.jumpPending = false
 		return max(wall, c.floor(mono))
@@ -74,6 +136,10 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 	}
 	c.jumpPending = false
 	return wall
+}
+
+func (c *Clock) steady(mono time.Duration) record.Micros {
+	return c.last + micros(max(0, mono-c.lastAt))
 }
 
 func (c *Clock) floor(mono time.Duration) record.Micros {

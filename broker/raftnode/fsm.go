@@ -42,7 +42,7 @@ type applyResult struct {
 // command and wait until it is applied here.
 type fsm struct {
 	state           StateMachine
-	onApply         func() // called after each entry that was applied
+	onApply         func(term uint64) // called after each entry that was applied
 	onConfiguration func(index uint64, config raft.Configuration)
 	fatal           func(error)
 	failed          atomic.Bool
@@ -107,7 +107,7 @@ func (m *fsm) Apply(entry *raft.Log) any {
 		m.fatal(err)
 		return applyResult{err: err}
 	}
-	m.onApply()
+	m.onApply(entry.Term)
 	m.notifyWaiters(entry.Data, results)
 	return applyResult{results: results}
 }

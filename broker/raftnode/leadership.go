@@ -58,6 +58,10 @@ func (n *Node) beginTerm() error {
 		n.wg.Go(func() { n.tryTransferLeadership() })
 		return nil
 	}
+	if err := n.beginClockTerm(); err != nil {
+		n.fail(err)
+		return nil
+	}
 	n.leading.Store(true)
 	if n.opts.Cluster != nil {
 		n.opts.Log.Info().Uint64("term", n.raft.CurrentTerm()).Msg("this node is now the leader")

@@ -50,6 +50,8 @@ type Options struct {
 	// the log.
 	Admit func(kind command.Kind, body []byte) error
 	Now   func() time.Time // wall clock
+	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
+	JumpLimit JumpLimit
 	// Elapsed is a monotonic clock that counts from any fixed moment. Nil: the monotonic reading of
 	// Now.
 	Elapsed   func() time.Duration
@@ -60,7 +62,7 @@ type Options struct {
 	// negative value disables the cache.
 	CacheBytes int64
 	// Fatal is called once, with the error after which the node cannot continue: the state rejected
-	// an entry, or the log's disk failed. It must not wait for Close.
+	// an entry, the log's disk failed, or the date needs confirmation. It must not wait for Close.
 	Fatal func(error)
 }
 
@@ -101,9 +103,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Node is one member of a cluster. In addition to raft's goroutines it runs leadershipLoop, catchUp
-// and the proposer's two loops; in a multi-node cluster also the forwarder, watchLeader and
-// waitUntilCanVote. Close waits for all of them.
+// Node is one member of a cluster. In addition to raft's goroutines it runs leadershipLoop,
+// catchUp, watchClock and the proposer's two loops; in a multi-node cluster also the forwarder,
+// watchLeader and waitUntilCanVote. Close waits for all of them.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -153,6 +155,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	o = o.withDefaults()
 	n := &Node{
 		opts:           o,
+		clock:          Clock{Limit: o.JumpLimit},
 		becameLeader:   make(chan struct{}),
 		failed:         make(chan struct{}),
 		caughtUp:       make(chan struct{}),
@@ -178,7 +181,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	})
 	n.raftLog.SetBase(o.Base)
 	n.fsm = &fsm{state: m, onApply: n.observeAppliedTime, onConfiguration: n.storeMembers, fatal: n.fail}
-	n.observeAppliedTime()
+	n.clock.Applied(m.Now(), o.Elapsed())
 	if err := n.start(m.Applied()); err != nil {
 		return nil, errors.Join(err, store.Close())
 	}
@@ -233,6 +236,7 @@ func (n *Node) start(applied uint64) error {
 	n.wg.Go(func() { n.proposer.packLoop(ctx) })
 	n.wg.Go(n.proposer.respondLoop)
 	n.wg.Go(func() { n.catchUp(ctx, last) })
+	n.wg.Go(func() { n.watchClock(ctx) })
 	if n.opts.Cluster != nil {
 		n.forwarder = newForwarder(n)
 		n.forwarder.start(n.opts.Cluster.Mux.Listener(peer.Forward))
@@ -328,12 +332,17 @@ func (n *Node) nextTime() record.Micros {
 	return n.clock.Propose(wall, mono)
 }
 
-func (n *Node) observeAppliedTime() {
+// observeAppliedTime tells the clock that an entry of the given term was applied. Only an entry of
+// the current term shows that the log clock is running: an earlier one may be months old.
+func (n *Node) observeAppliedTime(term uint64) {
 	now := n.fsm.state.Now()
 	mono := n.opts.Elapsed()
 	n.clockMu.Lock()
 	defer n.clockMu.Unlock()
 	n.clock.Applied(now, mono)
+	if n.running.Load() && term == n.raft.CurrentTerm() {
+		n.clock.MarkRunning()
+	}
 }
 
 // fail stops the node and calls Options.Fatal, once.

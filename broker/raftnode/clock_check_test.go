@@ -1,0 +1,336 @@
+package raftnode
+
+import (
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"queen/broker/command"
+	"queen/broker/peer"
+	"queen/internal/record"
+)
+
+const (
+	day  = 24 * time.Hour
+	year = 365 * day
+)
+
+// machine is the clock, the settings and the output of one node in a synctest bubble.
+type machine struct {
+	ahead     atomic.Int64 // of the wall clock, compared with the bubble's
+	confirmed time.Time
+
+	mu    sync.Mutex
+	log   strings.Builder
+	fatal error
+}
+
+func (m *machine) setAhead(d time.Duration) { m.ahead.Store(int64(d)) }
+
+func (m *machine) now() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) }
+
+func (m *machine) confirmToday() { m.confirmed = m.now().Truncate(day) }
+
+func (m *machine) configure(o *Options) {
+	start := time.Now()
+	o.Now = m.now
+	o.Elapsed = func() time.Duration { return time.Since(start) }
+	o.JumpLimit = JumpLimit{Max: 30 * day, Confirmed: m.confirmed}
+	o.Log = zerolog.New(m)
+	o.Fatal = func(err error) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.fatal = err
+	}
+}
+
+func (m *machine) Write(line []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.log.Write(line)
+}
+
+func (m *machine) countLogged(text string) int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return strings.Count(m.log.String(), text)
+}
+
+func (m *machine) hasFailed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.fatal != nil
+}
+
+// open starts a single node.
+func (m *machine) open(store *memStore, state *fakeState) (*testNode, error) {
+	return tryOpen(state, func(o *Options) {
+		withStore(store)(o)
+		m.configure(o)
+	})
+}
+
+// pushOnce starts a single node, pushes and stops it.
+func (m *machine) pushOnce(t *testing.T, store *memStore, state *fakeState) error {
+	n, err := m.open(store, state)
+	if err != nil {
+		return err
+	}
+	_, err = n.Propose(t.Context(), command.KindPush, []byte("x"))
+	return errors.Join(err, n.Close())
+}
+
+// requireLogClock checks how far the log clock is ahead of the bubble's clock.
+func requireLogClock(t *testing.T, state *fakeState, ahead time.Duration) {
+	t.Helper()
+	want := record.MicrosOf(time.Now().Add(ahead))
+	got := state.Now()
+	if got.Sub(want).Abs() > jumpThreshold {
+		t.Fatalf("the log clock is at %s, want %s", got.ISO(), want.ISO())
+	}
+}
+
+func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		ahead     time.Duration // of 2000-01-01T00:00:00Z, when the log was written
+		confirmed string
+		starts    bool
+	}{
+		{name: "within the limit", ahead: 30*day - time.Minute, starts: true},
+		{name: "beyond the limit", ahead: 30*day + time.Minute},
+		{name: "confirmed today", ahead: 40 * day, confirmed: "2000-02-10", starts: true},
+		{name: "confirmed yesterday", ahead: 41 * day, confirmed: "2000-02-10", starts: true},
+		{name: "an old confirmation", ahead: 42 * day, confirmed: "2000-02-10"},
+		{name: "a date in the future", ahead: 39 * day, confirmed: "2000-02-10"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var m machine
+				store := newMemStore()
+				if err := m.pushOnce(t, store, &fakeState{}); err != nil {
+					t.Fatal(err)
+				}
+				m.setAhead(tt.ahead)
+				m.confirmed, _ = time.Parse(time.DateOnly, tt.confirmed) // zero if empty
+				state := &fakeState{}                                    // nothing was flushed, so only the log knows the time
+				err := m.pushOnce(t, store, state)
+				if tt.starts {
+					if err != nil {
+						t.Fatal(err)
+					}
+					requireLogClock(t, state, tt.ahead)
+					return
+				}
+				for _, want := range []string{
+					m.now().UTC().Format(time.RFC3339), "2000-01-01T00:00:00Z", "30 days",
+					"QUEEN_CONFIRM_CLOCK_DATE=" + m.now().UTC().Format(time.DateOnly),
+				} {
+					if err == nil || !strings.Contains(err.Error(), want) {
+						t.Fatalf("got error %v, want one with %q", err, want)
+					}
+				}
+				m.setAhead(0)
+				if err := m.pushOnce(t, store, state); err != nil {
+					t.Fatalf("start with the corrected clock: %v", err)
+				}
+				requireLogClock(t, state, 0)
+			})
+		})
+	}
+}
+
+func TestJumpsOfOneTermAddUp(t *testing.T) {
+	const start = record.Micros(1 << 50)
+	type step struct{ wall, want time.Duration } // how far each clock is ahead of the true time
+	for _, tt := range []struct {
+		name      string
+		confirmed time.Time
+		steps     []step // the first one is the start of the process
+	}{
+		{name: "two jumps of 20 days", steps: []step{{0, 0}, {20 * day, 20 * day}, {40 * day, 20 * day}}},
+		{name: "downtime does not count", steps: []step{{20 * day, 20 * day}, {40 * day, 40 * day}}},
+		{name: "a refused jump does not count", steps: []step{{0, 0}, {year, 0}, {20 * day, 20 * day}}},
+		{name: "a confirmed jump does not count", confirmed: start.Add(year).Time(),
+			steps: []step{{0, 0}, {year, year}, {year + 20*day, year + 20*day}, {2 * year, year + 20*day}}},
+		{name: "steps below the jump threshold", steps: []step{
+			{0, 0}, {30*day - 9*time.Second, 30*day - 9*time.Second}, {30 * day, 30 * day},
+			{30*day + 9*time.Second, 30 * day}}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := Clock{Limit: JumpLimit{Max: 30 * day, Confirmed: tt.confirmed}}
+			c.Applied(start, 0)
+			if !c.BeginTerm(start.Add(tt.steps[0].wall), 0) {
+				t.Fatal("the node may not lead")
+			}
+			var mono time.Duration
+			for i, s := range tt.steps {
+				c.Propose(start.Add(mono+s.wall), mono)
+				mono += jumpConfirmDelay
+				if got := c.Propose(start.Add(mono+s.wall), mono).Sub(start) - mono; got != s.want {
+					t.Fatalf("step %d: the log clock is %s ahead, want %s", i, got, s.want)
+				}
+			}
+		})
+	}
+}
+
+func TestRunningNodeWarnsAboutItsClock(t *testing.T) {
+	const (
+		jumped   = "the wall clock jumped too far ahead"
+		logAhead = "the log clock is ahead of the wall clock"
+	)
+	synctest.Test(t, func(t *testing.T) {
+		var m machine
+		state := &fakeState{}
+		n, err := m.open(newMemStore(), state)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n.Close()
+		requireWarnings := func(text string, want int) {
+			t.Helper()
+			if got := m.countLogged(text); got != want {
+				t.Fatalf("got %d warnings with %q, want %d", got, text, want)
+			}
+		}
+		time.Sleep(2 * clockCheckInterval)
+		requireWarnings("clock", 0)
+
+		m.setAhead(year)
+		time.Sleep(2 * jumpConfirmDelay)
+		requireWarnings(jumped, 1)
+		requireLogClock(t, state, 0)
+
+		m.setAhead(-time.Hour)
+		time.Sleep(clockWarnInterval)
+		requireWarnings(jumped, 1)
+		requireWarnings(logAhead, 1)
+	})
+}
+
+// newMachines starts a cluster of three nodes, all of which have applied a push.
+func newMachines(t *testing.T) (*testCluster, map[string]*machine) {
+	machines := map[string]*machine{"1": {}, "2": {}, "3": {}}
+	c := newClusterWith(t, 3, func(id string, _ *peer.Options, o *Options) { machines[id].configure(o) })
+	c.waitForLeader(c.ids()...)
+	pushOnAll(t, c)
+	return c, machines
+}
+
+func pushOnAll(t *testing.T, c *testCluster) {
+	t.Helper()
+	for _, id := range c.ids() {
+		if err := c.push(id, "x"); err != nil {
+			t.Fatalf("push on node %s: %v", id, err)
+		}
+	}
+}
+
+// Followers that start with a wrong date neither stop nor move the log clock, whether they forward
+// commands or take over as the leader.
+func TestFollowersWithWrongDateKeepTheLogClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, machines := newMachines(t)
+		defer c.stopAll()
+		first := c.waitForLeader(c.ids()...)
+		for _, id := range c.others(first) {
+			c.stop(id)
+			machines[id].setAhead(year)
+			c.start(id, false)
+			c.waitCaughtUp(id)
+		}
+		pushOnAll(t, c)
+		requireLogClock(t, c.states[first], 0)
+
+		c.stop(first)
+		next := c.waitForLeader(c.ids()...)
+		time.Sleep(2 * jumpConfirmDelay)
+		pushOnAll(t, c)
+		requireLogClock(t, c.states[next], 0)
+	})
+}
+
+// A node with an old or empty log needs no confirmation if its cluster is running.
+func TestNodesThatWereOffRejoinWithoutConfirmation(t *testing.T) {
+	for name, emptyLog := range map[string]bool{"old log": false, "empty log": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c, machines := newMachines(t)
+				defer c.stopAll()
+				c.stop("3")
+				for _, ahead := range []time.Duration{20 * day, 40 * day} { // time passes for the others
+					c.stopAll()
+					for _, m := range machines {
+						m.setAhead(ahead)
+					}
+					c.start("1", false)
+					c.start("2", false)
+					c.waitForLeader("1", "2")
+					pushOnAll(t, c)
+				}
+				if emptyLog {
+					delete(c.stores, "3")
+				}
+				c.start("3", false)
+				leader := c.waitForLeader(c.ids()...)
+				c.waitCaughtUp("3")
+				time.Sleep(time.Second)
+				pushOnAll(t, c)
+				transfer := c.nodes[leader].raft.LeadershipTransferToServer("3", serverAddress(testMember("3")))
+				if err := transfer.Error(); err != nil {
+					t.Fatal(err)
+				}
+				c.waitForLeader("3")
+				pushOnAll(t, c)
+				requireLogClock(t, c.states["3"], 40*day)
+			})
+		})
+	}
+}
+
+// Each node that is elected refuses, also one that has followed another and replayed the log.
+func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, machines := newMachines(t)
+		defer c.stopAll()
+		ids := c.ids()
+		c.stopAll()
+		stopped := time.Now()
+		for _, id := range ids {
+			machines[id].setAhead(40 * day)
+			c.states[id] = &fakeState{}
+			c.start(id, false)
+		}
+		time.Sleep(5 * time.Second)
+		for range 20 {
+			for _, id := range c.ids() {
+				if machines[id].hasFailed() {
+					c.stop(id)
+				}
+			}
+			time.Sleep(time.Second)
+		}
+		if running := c.ids(); len(running) > 1 {
+			t.Fatalf("nodes %v still run", running)
+		}
+		c.stopAll()
+		for _, id := range ids {
+			now := c.states[id].Now()
+			if now.Time().Sub(stopped) > time.Millisecond { // each command adds at least 1 µs
+				t.Fatalf("the log clock of node %s moved to %s", id, now.ISO())
+			}
+			machines[id].confirmToday()
+			c.start(id, false)
+		}
+		leader := c.waitForLeader(ids...)
+		pushOnAll(t, c)
+		requireLogClock(t, c.states[leader], 40*day)
+	})
+}
