@@ -6,6 +6,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"time"
 
 	"queen/internal/secret"
 )
@@ -100,6 +101,16 @@ func parseForceRecover(_ *Setting, c *Config, _ environment, v string) (err erro
 	if c.ForceRecover, err = strconv.Atoi(v); err != nil || c.ForceRecover < 1 {
 		return fmt.Errorf("QUEEN_RAFT_FORCE_RECOVER=%s is not a node ID: set it to the ID of the surviving node "+
 			"(this is node %d), or unset it", oneLine(v), c.NodeID)
+	}
+	return nil
+}
+
+// parseConfirmedDate takes a date and not a boolean, so that a setting which stays in the
+// environment does not confirm the next jump too.
+func parseConfirmedDate(_ *Setting, c *Config, _ environment, v string) (err error) {
+	if c.ConfirmedDate, err = time.Parse(time.DateOnly, v); err != nil {
+		return fmt.Errorf("QUEEN_CONFIRM_CLOCK_DATE=%s is not a date: set it to today's date in UTC, as YYYY-MM-DD, "+
+			"or unset it", oneLine(v))
 	}
 	return nil
 }

@@ -39,6 +39,8 @@ type Config struct {
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
 	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never
+	MaxClockJump    time.Duration // QUEEN_MAX_CLOCK_JUMP_DAYS, 30 days
+	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
 }
 
 // Limits holds the settings that protect a node from overload.

@@ -31,6 +31,7 @@ func defaults() Config {
 	return Config{
 		Port: 6632, Bind: "127.0.0.1", Dir: "./queen-data", NodeID: 1, MaxBody: 32 << 20, LogLevel: zerolog.InfoLevel,
 		UpgradeInterval: time.Second,
+		MaxClockJump:    30 * 24 * time.Hour,
 		Security:        defaultSecurity(),
 		Limits:          Limits{Connections: 10_000, Queues: 20_000, Partitions: 5_000_000},
 		Sink: &Sink{
@@ -85,6 +86,10 @@ func TestEverySetting(t *testing.T) {
 		},
 		"QUEEN_RAFT_FORCE_RECOVER":      {"2": func(c *Config) { c.ForceRecover = 2 }},
 		"QUEEN_RAFT_CLUSTER_VERSION_MS": {"0": func(c *Config) { c.UpgradeInterval = 0 }},
+		"QUEEN_MAX_CLOCK_JUMP_DAYS":     {"2": func(c *Config) { c.MaxClockJump = 48 * time.Hour }},
+		"QUEEN_CONFIRM_CLOCK_DATE": {"2031-02-03": func(c *Config) {
+			c.ConfirmedDate = time.Date(2031, 2, 3, 0, 0, 0, 0, time.UTC)
+		}},
 		"QUEEN_RAFT_LISTEN": {"127.0.0.1:9": func(c *Config) {
 			c.Cluster = &Cluster{Listen: "127.0.0.1:9", Token: "long-raft-secret"}
 		}},
@@ -267,7 +272,7 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
-		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5"))
+		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03"))
 	if err != nil {
 		t.Fatal(err)
 	}

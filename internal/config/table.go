@@ -60,6 +60,7 @@ type Setting struct {
 const (
 	mib = int64(1) << 20
 	ms  = int64(1_000_000)
+	day = 86_400_000 * ms
 
 	// DefaultDir is the default data directory.
 	DefaultDir = "./queen-data"
@@ -152,6 +153,19 @@ func brokerSettings() []Setting {
 			Env: "QUEEN_RAFT_TLS_CA", Scope: Broker,
 			Purpose: "the path of the CA certificate that signs all node certificates",
 			parse:   parseTLS(func(t *TLS) *string { return &t.CA }),
+		},
+		{
+			Env: "QUEEN_MAX_CLOCK_JUMP_DAYS", Scope: Broker, Kind: Number, Default: "30", Min: 1, Max: 36_500,
+			Unit: day,
+			Purpose: "how many days the log clock may jump ahead, also after downtime; " +
+				"a larger jump needs QUEEN_CONFIRM_CLOCK_DATE",
+			field: func(c *Config) any { return &c.MaxClockJump },
+		},
+		{
+			Env: "QUEEN_CONFIRM_CLOCK_DATE", Scope: Broker,
+			Purpose: "today's date in UTC, as YYYY-MM-DD, to confirm a jump of more than QUEEN_MAX_CLOCK_JUMP_DAYS; " +
+				"it counts only on that day and the next, and is safe to leave set (docs/operate.md)",
+			parse: parseConfirmedDate,
 		},
 		{
 			Env: "QUEEN_MAX_BODY_BYTES", Scope: Broker, Kind: Number, Default: "33554432", Min: 1,

@@ -131,6 +131,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 			"QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes"},
 		{"QUEEN_RAFT_JOIN=true",
 			"QUEEN_RAFT_TOKEN is not set: it is the shared secret that authenticates cluster nodes"},
+		{"QUEEN_CONFIRM_CLOCK_DATE=true", "QUEEN_CONFIRM_CLOCK_DATE=true is not a date: *"},
 		{"QUEEN_RAFT_LISTEN=nowhere", `QUEEN_RAFT_LISTEN="nowhere" is not host:port`},
 		{"QUEEN_ENCRYPTION_KEY=00hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},
 		{"QUEEN_ENCRYPTION_KEY=" + encryptionKey + "0hunter2", "QUEEN_ENCRYPTION_KEY is not 64 hex digits. It is *"},

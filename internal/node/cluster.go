@@ -11,6 +11,7 @@ import (
 
 	"queen/broker"
 	"queen/broker/peer"
+	"queen/broker/raftnode"
 	"queen/internal/config"
 	"queen/internal/logline"
 )
@@ -32,6 +33,10 @@ func (n *Node) openBroker(ctx context.Context) error {
 
 		ForceRecover:    n.opts.Config.ForceRecover == n.opts.Config.NodeID,
 		UpgradeInterval: n.opts.Config.UpgradeInterval,
+		JumpLimit: raftnode.JumpLimit{
+			Max:       n.opts.Config.MaxClockJump,
+			Confirmed: n.opts.Config.ConfirmedDate,
+		},
 	}
 	if id := n.opts.Config.ForceRecover; id != 0 && !opts.ForceRecover {
 		opts.Log.Warn().Int("names", id).Int("node", opts.NodeID).
