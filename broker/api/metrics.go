@@ -75,6 +75,9 @@ func (s *server) lastMetrics() collector {
 		newMetric(prometheus.GaugeValue, "queen_raft_safe_lag_seconds",
 			"Wall clock minus the safe time of this node, up to which it has applied the log.",
 			func(raftnode.Status) float64 { return s.safeLag() }),
+		newMetric(prometheus.GaugeValue, "queen_raft_clock_ahead_seconds",
+			"Seconds by which the log clock is ahead of this node's wall clock, or 0.",
+			func(raftnode.Status) float64 { return s.clockAhead() }),
 	}}
 }
 
@@ -86,6 +89,10 @@ func (s *server) safeLag() float64 {
 		return math.NaN()
 	}
 	return record.MicrosOf(s.opts.Now()).Sub(safe).Seconds()
+}
+
+func (s *server) clockAhead() float64 {
+	return max(0, s.opts.Broker.State().Now().Sub(record.MicrosOf(s.opts.Now())).Seconds())
 }
 
 func boolToFloat(b bool) float64 {

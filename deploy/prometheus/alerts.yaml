@@ -49,6 +49,15 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value | humanizeDuration }} behind."
           description: Check its connection to the leader, its disk and its clock.
 
+      - alert: QueenLogClockAhead
+        expr: queen_raft_clock_ahead_seconds > 30
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The log clock is {{ $value | humanizeDuration }} ahead of {{ $labels.instance }}."
+          description: Check the clocks of all nodes. See docs/troubleshoot.md.
+
       - alert: QueenStorageFull
         expr: queen_raft_storage_full == 1
         for: 1m

@@ -97,6 +97,25 @@ tests:
               summary: n1 is 1m 30s behind.
               description: Check its connection to the leader, its disk and its clock.
 
+  - name: only a log clock that stays well ahead alerts
+    interval: 1m
+    input_series:
+      - series: queen_raft_clock_ahead_seconds{job="queen", instance="n1"}
+        values: 3600x6
+      - series: queen_raft_clock_ahead_seconds{job="queen", instance="n2"}
+        values: 60 30 0x4
+      - series: queen_raft_clock_ahead_seconds{job="queen", instance="n3"}
+        values: 2x6
+    alert_rule_test:
+      - {alertname: QueenLogClockAhead, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenLogClockAhead
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: n1}
+            exp_annotations:
+              summary: The log clock is 1h 0m 0s ahead of n1.
+              description: Check the clocks of all nodes. See docs/troubleshoot.md.
+
   - name: a disk fills up
     interval: 1m
     input_series:
