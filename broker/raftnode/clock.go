@@ -8,8 +8,8 @@ import (
 
 // The limits of the log clock (contract R4, design invariant 1).
 const (
-	jumpThreshold    = 10 * time.Second // a wall clock further ahead than this has jumped
-	jumpConfirmDelay = 60 * time.Second // how long a jump must persist to be accepted
+	jumpThreshold   = 10 * time.Second // a wall clock further ahead than this has jumped
+	jumpAcceptDelay = 60 * time.Second // how long a jump must persist to be accepted
 )
 
 // confirmationLifetime is how long JumpLimit.Confirmed counts: that day and the next, so that a
@@ -61,8 +61,8 @@ type Clock struct {
 	baseOffset  record.Micros
 	seenRunning bool // this process has seen a leader advance the log clock, so steady is current
 
-	started     bool          // forward jumps wait for jumpConfirmDelay from now on
-	jumpPending bool          // a jump has not lasted for jumpConfirmDelay yet
+	started     bool          // forward jumps wait for jumpAcceptDelay from now on
+	jumpPending bool          // a jump has not lasted for jumpAcceptDelay yet
 	jumpAt      time.Duration // monotonic moment of the jump
 	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another jump
 }
@@ -131,7 +131,7 @@ func (c *Clock) choose(wall record.Micros, mono time.Duration) record.Micros {
 		c.jumpAt = mono
 		c.jumpOffset = off
 	}
-	if mono-c.jumpAt < jumpConfirmDelay {
+	if mono-c.jumpAt < jumpAcceptDelay {
 		return steady
 	}
 	c.jumpPending = false

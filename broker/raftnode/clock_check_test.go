@@ -119,7 +119,8 @@ func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 				}
 				m.setAhead(tt.ahead)
 				m.confirmed, _ = time.Parse(time.DateOnly, tt.confirmed) // zero if empty
-				state := &fakeState{}                                    // nothing was flushed, so only the log knows the time
+				// Nothing was flushed, so only the log knows the time.
+				state := &fakeState{}
 				err := m.pushOnce(t, store, state)
 				if tt.starts {
 					if err != nil {
@@ -172,7 +173,7 @@ func TestJumpsOfOneTermAddUp(t *testing.T) {
 			var mono time.Duration
 			for i, s := range tt.steps {
 				c.Propose(start.Add(mono+s.wall), mono)
-				mono += jumpConfirmDelay
+				mono += jumpAcceptDelay
 				if got := c.Propose(start.Add(mono+s.wall), mono).Sub(start) - mono; got != s.want {
 					t.Fatalf("step %d: the log clock is %s ahead, want %s", i, got, s.want)
 				}
@@ -204,7 +205,7 @@ func TestRunningNodeWarnsAboutItsClock(t *testing.T) {
 		requireWarnings("clock", 0)
 
 		m.setAhead(year)
-		time.Sleep(2 * jumpConfirmDelay)
+		time.Sleep(2 * jumpAcceptDelay)
 		requireWarnings(jumped, 1)
 		requireLogClock(t, state, 0)
 
@@ -251,7 +252,7 @@ func TestFollowersWithWrongDateKeepTheLogClock(t *testing.T) {
 
 		c.stop(first)
 		next := c.waitForLeader(c.ids()...)
-		time.Sleep(2 * jumpConfirmDelay)
+		time.Sleep(2 * jumpAcceptDelay)
 		pushOnAll(t, c)
 		requireLogClock(t, c.states[next], 0)
 	})

@@ -165,9 +165,9 @@ func TestNewLeaderDelaysClockJump(t *testing.T) {
 			}
 			off := time.Duration(c.states[next].Now()-record.Micros(time.Now().UnixMicro())) * time.Microsecond
 			switch since := time.Since(led); {
-			case since < jumpConfirmDelay-time.Second && off > jumpThreshold:
+			case since < jumpAcceptDelay-time.Second && off > jumpThreshold:
 				t.Fatalf("after %s of leading the log clock is %s ahead", since, off)
-			case since > jumpConfirmDelay+5*time.Second && off < time.Hour-time.Minute:
+			case since > jumpAcceptDelay+5*time.Second && off < time.Hour-time.Minute:
 				t.Fatalf("after %s of leading its wall clock is not accepted: %s", since, off)
 			}
 			time.Sleep(time.Second)

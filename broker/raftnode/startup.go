@@ -164,7 +164,7 @@ func (n *Node) catchUp(ctx context.Context, last uint64) {
 		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 &&
 			n.fsm.state.Applied() >= min(last, n.raft.LastIndex()) {
 			// The log clock comes from another node, so if the local wall clock is far ahead of it,
-			// that is a jump, which must last for jumpConfirmDelay.
+			// that is a jump, which must last for jumpAcceptDelay.
 			if string(leader) != n.opts.NodeID {
 				n.clockMu.Lock()
 				n.clock.started = true
