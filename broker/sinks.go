@@ -14,7 +14,7 @@ import (
 )
 
 // RegisterSink makes a sink cover its queues from now on, in addition to those that it covers
-// already (sinkapi.Registrations.Add). It can be repeated, and then writes nothing.
+// already (sinkapi.Registrations.Add). It can be repeated, and then changes nothing.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
 	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
 		return rs.Add(spec, now)
@@ -41,7 +41,7 @@ func (b *Broker) changeRegistrations(
 	if err != nil {
 		return err
 	}
-	if err := b.CatchUp(ctx); err != nil {
+	if err := b.barrier(ctx); err != nil {
 		return err
 	}
 	for {
@@ -60,6 +60,13 @@ func (b *Broker) changeRegistrations(
 			return err
 		}
 	}
+}
+
+// barrier returns when this node has applied everything that was committed before the call. Unlike
+// CatchUp it goes through the log, so it is exact, and it works with a leader of any earlier build.
+func (b *Broker) barrier(ctx context.Context) error {
+	_, _, err := b.KV(record.DefaultTenant).Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "barrier"}})
+	return err
 }
 
 // flushPrefix and the escaped name of a queue make the KV key of its flushRequest.
@@ -88,7 +95,7 @@ func (b *Broker) PrepareDelete(
 	if wait == 0 {
 		return false, nil
 	}
-	if err := b.CatchUp(ctx); err != nil {
+	if err := b.barrier(ctx); err != nil {
 		return false, err
 	}
 	var id record.QueueID

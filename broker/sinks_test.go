@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -190,6 +191,20 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 	f.delete()
 	if info, found := queues.Find("q"); found {
 		t.Errorf("nothing is left to list, but the sink finds %+v", info)
+	}
+}
+
+// Otherwise the sink would stay failed although the queue that it rejects is gone.
+func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
+	f := newSinkFixture(t, command.RegistrationVersion)
+	f.register("s", "latest")
+	longest := strings.Repeat("n", 249)
+	for _, name := range []string{longest, longest + "n"} {
+		mustPush(t, f.b, name, "p", 0, 1)
+		f.propose(command.KindDelete, command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: name}.Append(nil))
+	}
+	if list := f.b.Queues(record.DefaultTenant, "s").List(); len(list) != 1 || list[0].Name != longest {
+		t.Errorf("the sink finds %+v", list)
 	}
 }
 

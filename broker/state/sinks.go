@@ -18,6 +18,10 @@ const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"
 
+// maxEscapedName is the longest queue name that fits into a segment of an object key. Every sink
+// rejects a longer one with an error (contract B9), and could never list its losses.
+const maxEscapedName = 255 - len("queue=")
+
 // sinkReader reads the registrations and the KV entries of a tenant's sinks, always in their current
 // state.
 type sinkReader struct {
@@ -116,6 +120,7 @@ func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool,
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(name)
 	coverage, covered := registration.Coverage(queue)
+	covered = covered && (started || len(record.EscapeName(queue)) <= maxEscapedName)
 	switch {
 	case !covered:
 		s.Retired = true
