@@ -256,7 +256,7 @@ func TestRenamedSinkListsWhatWasLostBeforeItsResume(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
-	b := harness.StartBroker(t, dir, coverEnv(g.URL))
+	b := harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_START", "earliest"))
 	pushRecords(t, b, "orders", 10)
 	b.WaitWindows(t, "orders", 1, time.Minute)
 	expectCleanExit(t, b)
