@@ -18,8 +18,11 @@ MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
 MAVEN_URL   ?= https://repo.maven.apache.org/maven2
 PROMTOOL    ?= $(or $(shell command -v promtool),bin/promtool)
 
-VERSION      := $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' internal/node/node.go)
-PLATFORMS    := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+VERSION   := $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' internal/node/node.go)
+PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+
+# Only the binaries that we ship use -trimpath. Go caches packages per set of flags, so with it, any
+# other target would compile all dependencies again instead of sharing them with `go test`.
 BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
 MODULES    := . cmd/demo test test/sim
@@ -41,13 +44,13 @@ help:
 ##@ Build and run
 
 build: ## build bin/queen
-	$(GO) build -trimpath -o bin/queen ./cmd/queen
+	$(GO) build -o bin/queen ./cmd/queen
 
 static: ## build bin/queen-static, the binary of the image
 	$(BUILD_STATIC) -o bin/queen-static ./cmd/queen
 
 dev: build ## run a broker, its sink and a local S3 store, with the data in queen-dev/ (PORT=n, S3_PORT=n)
-	$(GO) -C cmd/demo build -trimpath -o ../../bin/queen-demo .
+	$(GO) -C cmd/demo build -o ../../bin/queen-demo .
 	@bin/queen-demo --dev $(if $(PORT),--port $(PORT)) $(if $(S3_PORT),--s3-port $(S3_PORT))
 
 demo: ## push three records, show them in a local S3 bucket, and exit
