@@ -39,6 +39,8 @@ type caller struct {
 	tenantID [16]byte
 	// operator is false if a proxy sent the request on behalf of a tenant, even the default one.
 	operator bool
+	// firstWait is when the request first waited for a memoryBudget, or zero if it has not.
+	firstWait time.Time
 }
 
 type callerKey struct{}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 )
@@ -56,6 +57,8 @@ func (o Options) bodyMemory() int64 {
 //     prompt ones. Eviction closes the connection, which ends the handler's read or write at once.
 //   - Only a request without a share waits, so requests cannot deadlock. The newest is admitted
 //     first, so a burst of slow clients does not delay those that arrive after it.
+//   - A request's age counts from its first wait in any budget. Otherwise slow clients that leave
+//     the queue for bodies would enter the queue for responses as the newest.
 type memoryBudget struct {
 	capacity int64
 
@@ -63,7 +66,7 @@ type memoryBudget struct {
 	used     int64
 	shares   map[*http.Request]*share
 	byTenant map[[16]byte]int64
-	waiters  []*waiter // oldest first
+	waiters  []*waiter // oldest first, by caller.firstWait
 	polling  bool      // a call of poll is scheduled
 }
 
@@ -93,12 +96,18 @@ func (b *memoryBudget) tryGrow(r *http.Request, size int64) bool {
 	return b.admit(b.shareOf(r), size, nil)
 }
 
-// grow is tryGrow, but evicts lagging requests if necessary.
+// grow is tryGrow, but evicts lagging requests if necessary. Newer requests that wait get the
+// evicted memory first.
 func (b *memoryBudget) grow(r *http.Request, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	s := b.shareOf(r)
-	return b.admit(s, size, nil) || b.admit(s, size, b.lagging())
+	if b.admit(s, size, nil) {
+		return true
+	}
+	evictable := b.lagging()
+	b.admitWaitersFrom(b.placeOf(s.caller), evictable)
+	return b.admit(s, size, evictable)
 }
 
 // acquire is grow, but gives up the current share and waits for up to maxBudgetWait if necessary.
@@ -109,7 +118,10 @@ func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
 	b.mu.Lock()
 	w := &waiter{share: b.shareOf(r), bytes: size, admitted: make(chan struct{})}
 	b.resize(w.share, 0)
-	b.waiters = append(b.waiters, w)
+	if w.share.caller.firstWait.IsZero() {
+		w.share.caller.firstWait = time.Now()
+	}
+	b.waiters = slices.Insert(b.waiters, b.placeOf(w.share.caller), w)
 	b.admitWaiters(nil)
 	b.mu.Unlock()
 
@@ -172,9 +184,23 @@ func (b *memoryBudget) shareOf(r *http.Request) *share {
 	return &share{request: r, caller: callerOf(r.Context()), conn: ConnOf(r.Context())}
 }
 
+// placeOf returns the index in waiters from which all are newer than the request of c. A request
+// that has never waited is the newest. The caller holds mu.
+func (b *memoryBudget) placeOf(c *caller) int {
+	if c.firstWait.IsZero() {
+		return len(b.waiters)
+	}
+	return sort.Search(len(b.waiters), func(i int) bool {
+		return b.waiters[i].share.caller.firstWait.After(c.firstWait)
+	})
+}
+
 // admitWaiters admits the waiters that fit, and schedules a poll for the rest. The caller holds mu.
-func (b *memoryBudget) admitWaiters(evictable []*share) {
-	for _, w := range slices.Backward(b.waiters) {
+func (b *memoryBudget) admitWaiters(evictable []*share) { b.admitWaitersFrom(0, evictable) }
+
+// admitWaitersFrom is admitWaiters, but leaves the waiters before index first waiting.
+func (b *memoryBudget) admitWaitersFrom(first int, evictable []*share) {
+	for _, w := range slices.Backward(b.waiters[first:]) {
 		if b.admit(w.share, w.bytes, evictable) {
 			close(w.admitted)
 		}

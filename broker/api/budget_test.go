@@ -231,3 +231,45 @@ func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 		}
 	})
 }
+
+// A request with a large body and a large response waits for two budgets in turn. The older request
+// reaches the second budget last here, and must not pass for the newer one.
+func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
+	for name, olderArrives := range map[string]time.Duration{
+		"before the holder lags":            maxLag / 2,
+		"between the lag and the next poll": maxLag + evictionInterval/2,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				request := func(conn Conn) *http.Request {
+					ctx := context.WithValue(t.Context(), callerKey{}, &caller{})
+					return new(http.Request).WithContext(WithConn(ctx, conn))
+				}
+				bodies := newMemoryBudget(100)
+				responses := newMemoryBudget(100)
+				holder := request(&stalledClient{closed: make(chan struct{}), waitingSince: time.Now()})
+				otherHolder := request(untrackedConn{})
+				bodies.grow(otherHolder, 50)
+				responses.grow(holder, 50)
+
+				var requests sync.WaitGroup
+				requests.Go(func() {
+					older := request(untrackedConn{})
+					if bodies.acquire(older, 50) && responses.acquire(older, 50) {
+						t.Error("the older request got the memory")
+					}
+				})
+				time.Sleep(evictionInterval)
+				requests.Go(func() {
+					if !responses.acquire(request(untrackedConn{}), 50) {
+						t.Error("the newer request got no memory")
+					}
+				})
+				time.Sleep(olderArrives - evictionInterval)
+				bodies.release(otherHolder)
+				requests.Wait()
+				time.Sleep(evictionInterval)
+			})
+		})
+	}
+}
