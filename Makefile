@@ -8,6 +8,10 @@ FUZZ  ?= 20s
 SIM   ?= 3m
 CHAOS ?= 5m
 
+# How often `make stress` runs each test, without load and again with it, and in which packages.
+STRESS   ?= 10
+PACKAGES ?= ./...
+
 GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
@@ -36,7 +40,7 @@ MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|Te
 
 .PHONY: help build dev demo generate bench tune bench-docs deps vulncheck lint test race-core e2e-core console-core \
 	demo-test sim-fixed static release deploy-test ci-full test-long race e2e console minio corruption compat \
-	openapi clients mutation chaos sim fuzz
+	openapi clients mutation chaos sim fuzz stress
 
 help:
 	@awk -F':.*## ' '/^##@/{print "\n" substr($$0, 5)} /^[a-z0-9-]+:.*## /{printf "  %-11s %s\n", $$1, $$2}' Makefile
@@ -108,7 +112,8 @@ sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
 
 ci-full: ## run all of the following and print the time of each (needs root on Linux)
 	@test/steps.sh "make e2e" "make console" "make minio" "make chaos" "make compat" "make openapi" "make clients" "make mutation" \
-		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make deploy-test" "make release"
+		"make corruption" "make sim" "make fuzz" "make test-long" "make race" "make stress" \
+		"make deploy-test" "make release"
 
 release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums, in dist/
 	$(if $(VERSION),,$(error internal/node/node.go does not declare const Version))
@@ -129,6 +134,9 @@ test-long: ## run the tests of `make test` with more rounds and larger inputs
 
 race: ## run all packages under the race detector
 	$(GO) test -race -short -timeout 40m ./...
+
+stress: ## look for flaky tests: STRESS=10 shuffled runs, without and with CPU load (PACKAGES=./...)
+	GO="$(GO)" test/stress.sh $(STRESS) -skip '^($(SEQUENTIAL))' $(PACKAGES)
 
 e2e: .venv/ready ## run all end-to-end tests: real processes against a real S3 server
 	cd test && $(GO) test -count=1 -timeout 60m -v ./e2e
