@@ -55,7 +55,8 @@ func (b *Broker) changeRegistrations(
 		if err != nil || len(ops) == 0 {
 			return err
 		}
-		result, err := b.Propose(ctx, command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: ops}.Append(nil))
+		batch := command.KV{Tenant: state.RegistrationTenant, Ops: ops}
+		result, err := b.Propose(ctx, command.KindKV, batch.Append(nil))
 		if outcome, ok := result.(*kv.Outcome); !ok || outcome.Conflict == nil {
 			return err
 		}

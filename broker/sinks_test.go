@@ -178,7 +178,8 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 	f.put("s3:s:q:start", `{"start":"earliest"}`)
 	f.put("s3:s:q:intent", `{"k":1,"tStart":0,"tEnd":%d}`, f.b.state.Now())
 	log := f.b.Log(record.DefaultTenant)
-	if list, err := log.Listing(t.Context(), placeholder.ID, "s", 1); err != nil || fmt.Sprint(list.Lost) != "[{p 0 2}]" {
+	list, err := log.Listing(t.Context(), placeholder.ID, "s", 1)
+	if err != nil || fmt.Sprint(list.Lost) != "[{p 0 2}]" {
 		t.Errorf("the listing has lost %v: %v", list.Lost, err)
 	}
 
@@ -201,7 +202,8 @@ func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 	longest := strings.Repeat("n", 249)
 	for _, name := range []string{longest, longest + "n"} {
 		mustPush(t, f.b, name, "p", 0, 1)
-		f.propose(command.KindDelete, command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: name}.Append(nil))
+		body := command.Delete{Tenant: uuid.MustParse(record.DefaultTenant), Queue: name}.Append(nil)
+		f.propose(command.KindDelete, body)
 	}
 	if list := f.b.Queues(record.DefaultTenant, "s").List(); len(list) != 1 || list[0].Name != longest {
 		t.Errorf("the sink finds %+v", list)

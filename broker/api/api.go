@@ -150,13 +150,14 @@ func New(opts Options) (http.Handler, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
+	waits := new(atomic.Uint64)
 	s := &server{
 		opts:         opts,
 		routes:       compileRoutes(routesFor(opts)),
 		ids:          &idGenerator{now: opts.Now, rand: opts.Rand},
-		bodies:       newMemoryBudget(opts.bodyMemory()),
-		responses:    newMemoryBudget(opts.bodyMemory()),
-		writeBuffers: newMemoryBudget(opts.bodyMemory() / 2),
+		bodies:       newMemoryBudget(opts.bodyMemory(), waits),
+		responses:    newMemoryBudget(opts.bodyMemory(), waits),
+		writeBuffers: newMemoryBudget(opts.bodyMemory()/2, waits),
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),

@@ -39,8 +39,9 @@ type caller struct {
 	tenantID [16]byte
 	// operator is false if a proxy sent the request on behalf of a tenant, even the default one.
 	operator bool
-	// firstWait is when the request first waited for a memoryBudget, or zero if it has not.
-	firstWait time.Time
+	// firstWait numbers the requests in the order in which they first waited for a memoryBudget. It
+	// is 0 if the request has not waited.
+	firstWait uint64
 }
 
 type callerKey struct{}

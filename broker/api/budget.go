@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -61,6 +62,7 @@ func (o Options) bodyMemory() int64 {
 //     the queue for bodies would enter the queue for responses as the newest.
 type memoryBudget struct {
 	capacity int64
+	waits    *atomic.Uint64 // the last caller.firstWait; shared by all budgets of a server
 
 	mu       sync.Mutex
 	used     int64
@@ -85,8 +87,13 @@ type waiter struct {
 	admitted chan struct{}
 }
 
-func newMemoryBudget(capacity int64) *memoryBudget {
-	return &memoryBudget{capacity: capacity, shares: map[*http.Request]*share{}, byTenant: map[[16]byte]int64{}}
+func newMemoryBudget(capacity int64, waits *atomic.Uint64) *memoryBudget {
+	return &memoryBudget{
+		capacity: capacity,
+		waits:    waits,
+		shares:   map[*http.Request]*share{},
+		byTenant: map[[16]byte]int64{},
+	}
 }
 
 // tryGrow raises the share of a request to size if that much is free, and reports whether it is.
@@ -118,8 +125,8 @@ func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
 	b.mu.Lock()
 	w := &waiter{share: b.shareOf(r), bytes: size, admitted: make(chan struct{})}
 	b.resize(w.share, 0)
-	if w.share.caller.firstWait.IsZero() {
-		w.share.caller.firstWait = time.Now()
+	if w.share.caller.firstWait == 0 {
+		w.share.caller.firstWait = b.waits.Add(1)
 	}
 	b.waiters = slices.Insert(b.waiters, b.placeOf(w.share.caller), w)
 	b.admitWaiters(nil)
@@ -187,11 +194,11 @@ func (b *memoryBudget) shareOf(r *http.Request) *share {
 // placeOf returns the index in waiters from which all are newer than the request of c. A request
 // that has never waited is the newest. The caller holds mu.
 func (b *memoryBudget) placeOf(c *caller) int {
-	if c.firstWait.IsZero() {
+	if c.firstWait == 0 {
 		return len(b.waiters)
 	}
 	return sort.Search(len(b.waiters), func(i int) bool {
-		return b.waiters[i].share.caller.firstWait.After(c.firstWait)
+		return b.waiters[i].share.caller.firstWait > c.firstWait
 	})
 }
 

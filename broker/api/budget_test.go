@@ -10,6 +10,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -218,7 +219,7 @@ func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 
 func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		budget := newMemoryBudget(100)
+		budget := newMemoryBudget(100, new(atomic.Uint64))
 		request := func(tenant byte, conn Conn) *http.Request {
 			ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
 			return new(http.Request).WithContext(WithConn(ctx, conn))
@@ -245,8 +246,8 @@ func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
 					ctx := context.WithValue(t.Context(), callerKey{}, &caller{})
 					return new(http.Request).WithContext(WithConn(ctx, conn))
 				}
-				bodies := newMemoryBudget(100)
-				responses := newMemoryBudget(100)
+				bodies := newMemoryBudget(100, new(atomic.Uint64))
+				responses := newMemoryBudget(100, bodies.waits)
 				holder := request(&stalledClient{closed: make(chan struct{}), waitingSince: time.Now()})
 				otherHolder := request(untrackedConn{})
 				bodies.grow(otherHolder, 50)

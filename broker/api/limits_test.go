@@ -191,7 +191,7 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 }
 
 func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
-	budget := newMemoryBudget(100)
+	budget := newMemoryBudget(100, new(atomic.Uint64))
 	var held []*http.Request
 	acquireAll := func(tenant byte) (n int) {
 		ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})

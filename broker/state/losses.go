@@ -89,7 +89,8 @@ func (s *State) loadLost(key, value []byte) error {
 	}
 	l, err := decodeLost(prefix, key, value)
 	if err == nil {
-		s.losses.add(sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}, queue, l.records(), l.first)
+		sink := sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}
+		s.losses.add(sink, queue, l.records(), l.first)
 	}
 	return err
 }

@@ -44,7 +44,8 @@ func (tx *transaction) findRenames(batch command.KV) (renames []rename, err erro
 		}
 		for _, old := range before.sinks {
 			_, kept := after.Find(old.Name)
-			i := slices.IndexFunc(after, func(r sinkapi.Registration) bool { return r.WritesTo(old.Endpoint, old.Lake) })
+			sameLake := func(r sinkapi.Registration) bool { return r.WritesTo(old.Endpoint, old.Lake) }
+			i := slices.IndexFunc(after, sameLake)
 			if !kept && i >= 0 {
 				renames = append(renames, rename{sink: sinkID{tenant: tenant, name: after[i].Name}, oldName: old.Name})
 			}

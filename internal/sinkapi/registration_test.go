@@ -45,7 +45,8 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 		for _, r := range sinks {
 			var selections []string
 			for _, s := range r.Selections {
-				selections = append(selections, fmt.Sprint(strings.Join(s.Names(), ","), " ", s.Start, " ", int64(s.Since)))
+				names := strings.Join(s.Names(), ",")
+				selections = append(selections, fmt.Sprint(names, " ", s.Start, " ", int64(s.Since)))
 			}
 			lines = append(lines, r.Name+": "+strings.Join(selections, ", "))
 		}

@@ -74,7 +74,8 @@ func waitForCounts(t *testing.T, lake, queue string, mirrored, lost int64) {
 	harness.Eventually(t, 90*time.Second, func() (bool, string) {
 		gotMirrored, gotLost := countInLake(t, lake, queue)
 		return gotMirrored == mirrored && gotLost == lost,
-			fmt.Sprintf("%s: %d records are mirrored and %d lost, want %d and %d", queue, gotMirrored, gotLost, mirrored, lost)
+			fmt.Sprintf("%s: %d records are mirrored and %d lost, want %d and %d",
+				queue, gotMirrored, gotLost, mirrored, lost)
 	})
 }
 
@@ -110,7 +111,8 @@ func TestWrongSecretSkipsNothing(t *testing.T) {
 func TestRollingRestartAfterWrongSecretSkipsNothing(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
-	c := harness.StartCluster(t, coverEnv(g.URL).With("QUEEN_S3_QUEUES", "orders", "QUEEN_S3_SECRET_KEY", "mistyped-secret"))
+	env := coverEnv(g.URL).With("QUEEN_S3_QUEUES", "orders", "QUEEN_S3_SECRET_KEY", "mistyped-secret")
+	c := harness.StartCluster(t, env)
 	pushRecords(t, c.Nodes[1], "orders", 100)
 	for id := 1; id <= 3; id++ {
 		c.Stop(id)
@@ -166,7 +168,8 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), defaults)
 	deleteQueue := func(queue, want string, flags ...string) {
 		t.Helper()
-		code, out := harness.RunCommand(t, append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)...)
+		args := append([]string{"queue", "delete", queue, "--yes", "--broker", b.URL}, flags...)
+		code, out := harness.RunCommand(t, args...)
 		if code != 0 || out != "deleted queue "+queue+"\n"+want {
 			t.Fatalf("exit code %d:\n%s", code, out)
 		}
