@@ -142,6 +142,9 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		_ = json.Indent(&indented, text, "", "  ") // it has been parsed
 		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
 		out.ManifestTruncated = indented.Len() > 0
+		if manifest.Records == 0 { // it lists only losses, and its queue may be gone
+			return out, nil
+		}
 		// A tenant controls its bucket, so the broker never parses Parquet from it.
 		read := l.recordsFromBucket
 		if out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant; out.FromLog {
@@ -203,7 +206,7 @@ func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (reco
 		}
 		return nil
 	})
-	if err == nil && len(records) == 0 && m.Records > 0 {
+	if err == nil && len(records) == 0 {
 		err = errors.New("the broker no longer has them")
 	}
 	return records, err

@@ -64,6 +64,7 @@ func (a *audit) cat(ctx context.Context, key string, out *bufio.Writer) error {
 		return fmt.Errorf("%s: %w", key, err)
 	}
 	a.summary.Windows++
+	a.summary.Lost += m.lostRecords()
 	for _, o := range m.Objects {
 		s, err := a.catObject(ctx, o.Key, &m, out)
 		if err == nil && s.sum != o.SHA256 {

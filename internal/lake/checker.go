@@ -128,15 +128,18 @@ func (r *objectChecker) checkOrder(n int64, row Row) {
 // checkOffset checks that each record is in the lake once, and none is left out. A partition that
 // was deleted and created again begins at 0.
 func (r *objectChecker) checkOffset(n int64, row Row) {
+	// follows reports whether the row has this offset, or all offsets from it up to the row are lost.
+	follows := func(offset int64) bool {
+		return row.Offset == offset || r.history.skipLost(row.Partition, offset, row.Offset) == row.Offset
+	}
 	at := r.history.partitions[row.Partition]
 	if at == nil {
 		at = &partitionProgress{next: row.Offset, first: row.Offset, ts: record.Beginning}
 		r.history.partitions[row.Partition] = at
 	}
 	switch {
-	case row.Offset == at.next && row.TS >= at.ts:
-	case row.Offset > at.next && r.isLost(row.Partition, at.next, row.Offset-1):
-	case row.Offset < at.next && row.TS > at.ts && (row.Offset == 0 || r.isLost(row.Partition, 0, row.Offset-1)):
+	case row.TS >= at.ts && follows(at.next):
+	case row.TS > at.ts && follows(0):
 		at.first = row.Offset
 	case row.Offset < at.next:
 		r.reportf(n, "has offset %d of partition %q again (duplicate): expected offset %d",
@@ -149,46 +152,8 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 		r.reportf(n, "has offset %d of partition %q with an earlier timestamp than the previous offset",
 			row.Offset, row.Partition)
 	}
-	if len(r.history.lost[row.Partition]) > 0 {
-		r.dropLostBefore(row, row.Offset < at.next)
-	}
 	at.next = row.Offset + 1
 	at.ts = row.TS
-}
-
-// dropLostBefore drops the lost ranges before a record. When offsets begin again, it also drops
-// what an earlier partition of that name lost.
-func (r *objectChecker) dropLostBefore(row Row, again bool) {
-	from := r.history.lost[row.Partition]
-	if again {
-		from = r.manifest.Lost
-	}
-	var left []LostRange
-	for _, l := range from {
-		if l.Partition == row.Partition && l.To > row.Offset {
-			left = append(left, l)
-		}
-	}
-	if r.history.lost[row.Partition] = left; left == nil {
-		delete(r.history.lost, row.Partition)
-	}
-}
-
-// isLost reports whether, according to manifests, all of from..to of a partition is lost.
-func (r *objectChecker) isLost(partition string, from, to int64) bool {
-	for from <= to {
-		moved := false
-		for _, l := range r.history.lost[partition] {
-			if l.From <= from && l.To >= from {
-				from = l.To + 1
-				moved = true
-			}
-		}
-		if !moved {
-			return false
-		}
-	}
-	return true
 }
 
 // finish compares what was read with what the manifest says of the object.

@@ -137,6 +137,9 @@ func (l *tableLake) Put(_ context.Context, key, _ string, data []byte) error {
 
 func (l *tableLake) Window(_ context.Context, k uint64) (*iceberg.Window, error) {
 	m := l.windows[k-1]
+	if m.Records == 0 {
+		return &iceberg.Window{Start: m.Start, End: m.End, Format: m.Format}, nil
+	}
 	o := m.Objects[0]
 	objects := []iceberg.Object{{Key: o.Key, Bytes: o.Bytes, Records: o.Records}}
 	if o.Partition != nil {

@@ -20,6 +20,7 @@ type Entry struct {
 	End        string `json:"end,omitempty"`
 	Records    int64  `json:"records"`
 	Bytes      int64  `json:"bytes"`
+	Lost       int64  `json:"lost,omitempty"` // of a window without objects
 	Key        string `json:"key,omitempty"`
 	Problem    string `json:"problem,omitempty"`
 }
@@ -39,6 +40,9 @@ func (e Entry) String() string {
 		return text + e.Key + " " + e.Problem
 	}
 	text += fmt.Sprintf("%s  %s  %9d records  %12d bytes", e.Start, e.End, e.Records, e.Bytes)
+	if e.Lost > 0 {
+		text += fmt.Sprintf("  no object, %d lost", e.Lost)
+	}
 	if e.Key != "" {
 		text += "  " + e.Key
 	}
@@ -101,11 +105,10 @@ func (a *audit) listWindow(ctx context.Context, q *queueKeys, k uint64, emit fun
 	a.summary.Windows++
 	a.summary.Records += m.Records
 	a.summary.Bytes += m.Bytes
-	for _, l := range m.Lost {
-		a.summary.Lost += l.To - l.From + 1
-	}
-	window := Entry{Kind: "window", Window: m.K, Start: iso(m.Start), End: iso(m.End)}
+	a.summary.Lost += m.lostRecords()
+	window := Entry{Kind: "window", Window: m.K, Start: iso(max(m.Start, 0)), End: iso(m.End)}
 	if len(m.Objects) == 0 {
+		window.Lost = m.lostRecords()
 		emit(window)
 	}
 	for _, o := range m.Objects {

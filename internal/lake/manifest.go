@@ -44,11 +44,19 @@ type DataObject struct {
 	Last      *int64  `json:"lastOffset"`
 }
 
-// LostRange names records that retention removed before the sink read them; both ends are included.
+// LostRange names records that were removed before the sink read them; both ends are included.
 type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
 	To        int64  `json:"to"`
+}
+
+// lostRecords returns how many records the window lists as lost.
+func (m *Manifest) lostRecords() (n int64) {
+	for _, l := range m.Lost {
+		n += l.To - l.From + 1
+	}
+	return n
 }
 
 // parseManifest reads a manifest strictly: it must be, byte for byte, what the sink writes for its
@@ -153,8 +161,9 @@ func (m *Manifest) check(at parsedKey) []string {
 	want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
 	_, err := parseISO(m.CommittedAt)
 	want(err == nil, "committedAt %v", err)
-	want(len(m.Objects) == 1 || m.Layout != "merged", "lists %s; a merged window has one",
-		count(len(m.Objects), "object"))
+	onlyLosses := len(m.Objects) == 0 && len(m.Lost) > 0
+	want(len(m.Objects) == 1 || onlyLosses || m.Layout != "merged",
+		"lists %s; a merged window has one, unless it has only losses", count(len(m.Objects), "object"))
 	want(len(m.Objects) == m.Partitions || m.Layout != "per-partition", "lists %s for %s",
 		count(len(m.Objects), "object"), count(m.Partitions, "partition"))
 	var records, bytes int64

@@ -109,7 +109,10 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) erro
 // checkAllExpired reports a queue that has no complete window up to k, which ended at end. That is
 // normal for a quiet queue. It is an error if the broker's current lake has lost so young a window.
 func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end record.Micros, current bool) error {
-	if k == 0 || len(q.manifests) > 0 && len(q.data) > 0 { // a window may list only losses
+	// The windows that are left may list only losses. That is suspect only if an earlier manifest
+	// names objects that are gone, which is when end is known.
+	verified := len(q.manifests) > 0 && (len(q.data) > 0 || end == 0)
+	if k == 0 || verified {
 		return nil
 	}
 	if current {

@@ -132,9 +132,7 @@ func (s *queueStats) add(m *Manifest, prefix string) {
 	s.records += m.Records
 	s.bytes += m.Bytes
 	s.last = max(s.last, m.End)
-	for _, l := range m.Lost {
-		s.lost += l.To - l.From + 1
-	}
+	s.lost += m.lostRecords()
 	for _, o := range m.Objects {
 		p := parseKey(prefix+"/", o.Key)
 		at := shape{format: m.Format, hour: p.hour}

@@ -229,24 +229,6 @@ func (q *queueKeys) missingObjects(m *Manifest) (n int) {
 	return n
 }
 
-// partitionProgress is how far a partition has been read.
-type partitionProgress struct {
-	next int64 // offset that comes next
-	ts   record.Micros
-	// first is the first offset that the lake has of it, for the comparison with the log.
-	first int64
-}
-
-// history is what the windows of a queue say together, as far as they were read.
-type history struct {
-	end, begin record.Micros // end of the last window; start of the first
-	partitions map[string]*partitionProgress
-	// lost has the ranges, by partition, after which no record has come yet. A range is in the
-	// manifest of the window of its first record, which may have no other records.
-	lost    map[string][]LostRange
-	compare *comparison // nil without a log
-}
-
 func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
 	h := &history{end: record.Beginning, partitions: map[string]*partitionProgress{}, lost: map[string][]LostRange{}}
@@ -320,16 +302,15 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 		h.begin = m.Start
 	}
 	h.end = max(h.end, m.End)
-	for _, l := range m.Lost {
-		a.summary.Lost += l.To - l.From + 1
-		h.lost[l.Partition] = append(h.lost[l.Partition], l)
-	}
+	a.summary.Lost += m.lostRecords()
+	h.addLost(m.Lost)
 	if err := h.compare.checkCaughtUp(ctx, &m); err != nil {
 		return err
 	}
 	if err := a.checkObjects(ctx, q, key, &m, h); err != nil {
 		return err
 	}
+	h.dropPassedLosses(&m)
 	if point, ok := q.checkpoints[k]; ok {
 		return a.checkCheckpoint(ctx, point.Key, k, m.End)
 	}

@@ -85,9 +85,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		if m.Start >= to {
 			return out, nil
 		}
-		for _, l := range m.Lost {
-			out.Lost += l.To - l.From + 1
-		}
+		out.Lost += m.lostRecords()
 		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
 			w := Window{K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, manifest: key}
 			out.Windows = append(out.Windows, w)

@@ -10,6 +10,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
+	"queen/upload"
 )
 
 func TestConsoleHasAStrictPolicy(t *testing.T) {
@@ -92,6 +93,19 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	await("window?queue=orders", "private/")
 	// Parquet that a tenant controls is not read at all, so the records are still those of the log.
 	await("window?queue=orders", map[string]string{"jsonl": "outside of its", "parquet": "classified-payload"}[format])
+
+	// A window that lists only losses can be shown without its queue.
+	losses := upload.Manifest{
+		Tenant: tenant, Queue: "orders", K: 1, End: 1, Format: format, Layout: "merged",
+		Lost: []upload.LostRange{{Partition: "p", From: 0, To: 4}, {Partition: "p", From: 0, To: 1}},
+	}
+	f.withKey(key, "DELETE", "/api/v1/resources/queues/orders", "").expect("200")
+	store.Put(manifestKey, losses.Append(nil))
+	await("windows?queue=orders&k=1", `"lost":7`)
+	body := f.withKey(key, "GET", api.ConsolePath+"window?queue=orders&k=1", "").body
+	if !strings.Contains(body, `"lost":7`) || strings.Contains(body, "has been deleted") {
+		t.Errorf("a window without objects: %s", body)
+	}
 	store.Delete(manifestKey)
 	await("windows?queue=orders", "has expired")
 }

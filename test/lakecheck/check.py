@@ -19,6 +19,7 @@ import os
 import re
 import subprocess
 import sys
+import urllib.error
 import urllib.request
 import zlib
 
@@ -312,7 +313,7 @@ class Queue:
         if m["writer"] != WRITERS[m["format"], m["compression"]]:
             raise Violation("writer is %r" % m["writer"])
         micros(m["committedAt"])
-        if m["layout"] == "merged" and len(m["objects"]) != 1:
+        if m["layout"] == "merged" and len(m["objects"]) > 1:
             raise Violation("a merged window has %d objects" % len(m["objects"]))
         self.keys(m, k)
 
@@ -373,18 +374,21 @@ class Queue:
         if self.unit and timestamp // self.unit != m["tStart"] // self.unit:
             raise Violation("%s/%d is written outside the hour or day of its path" % (partition, offset))
         want, last = self.next.get(partition, (offset, None))  # a queue mirrored from a later moment on begins anywhere
-        again = offset == 0 and last is not None and timestamp > last  # the partition was deleted and created again
-        if offset != want and not again and not self.was_lost(m, partition, want, offset - 1):
+        recreated = last is not None and timestamp > last  # the partition may have been deleted and created again
+        if not self.follows(m, partition, want, offset) and not (recreated and self.follows(m, partition, 0, offset)):
             raise Violation("%s: offset %d after %d: a record is missing or doubled" % (partition, offset, want - 1))
         self.next[partition] = (offset + 1, timestamp)
         self.records.append(rec)
 
-    def was_lost(self, m, partition, first, last):
-        gone = set()
-        for r in m["lost"] + self.lost:
-            if r["partition"] == partition:
-                gone.update(range(max(first, r["from"]), min(last, r["to"]) + 1))
-        return last >= first and len(gone) == last - first + 1
+    def follows(self, m, partition, want, offset):
+        """Whether lost ranges lead from want to offset, each beginning where the last one ends. Others may be of another incarnation."""
+        if want == offset:
+            return True
+        reached = {want}
+        for first, last in sorted((r["from"], r["to"]) for r in m["lost"] + self.lost if r["partition"] == partition):
+            if first in reached:
+                reached.add(last + 1)
+        return offset in reached
 
     def sums(self, m, records, size, partitions, timestamps):
         if records != m["records"] or size != m["bytes"] or len(partitions) != m["partitions"]:
@@ -454,6 +458,17 @@ def post(url, body):
         return response.read().decode("utf-8")
 
 
+def created_at(broker, queue):
+    """When the queue was created, or None if there is none. Earlier records are of a deleted queue of that name."""
+    try:
+        with urllib.request.urlopen(broker + "/api/v1/resources/queues/" + esc(queue), timeout=60) as response:
+            return micros(json.load(response)["createdAt"])
+    except urllib.error.HTTPError as e:
+        if e.code != 404:
+            raise
+        return None
+
+
 def partition_names(broker, queue):
     after = None
     while True:
@@ -489,12 +504,13 @@ def log_records(broker, queue, partition, starts):
 
 def against_log(q, broker, name):
     """Every record of the log below the last window's end is in the lake once, with the same bytes, and nothing else is."""
-    lake, starts, latest = {}, {}, {}
+    lake, starts = {}, {}
+    created = created_at(broker, name)
+    if created is None:
+        return 0  # the queue was deleted
     for rec in q.records:
-        if rec[3] < q.log_from:
+        if rec[3] < max(q.log_from, created):
             continue
-        if rec[1] == 0:
-            latest[rec[0]] = rec[3]  # the partition's last incarnation begins here: what is written before is of a queue that was deleted
         lake.setdefault((rec[0], rec[1], rec[3]), []).append(rec)
     compared = 0
     for partition in sorted(set(partition_names(broker, name))):
@@ -512,7 +528,7 @@ def against_log(q, broker, name):
             if not holds(there[0][4], rec[4]):
                 q.violation(where, "payload differs from the log")
     for key in sorted(lake):
-        if key[1] < starts.get(key[0], 0) or key[2] < latest.get(key[0], key[2]):
+        if key[1] < starts.get(key[0], 0):
             continue
         q.violation("%s/%s/%d" % (name, key[0], key[1]), "is in the lake but not in the log")
     return compared

@@ -22,17 +22,18 @@ def line(partition, offset, timestamp, payload):
         check.quote(partition), offset, offset, payload)).encode(), timestamp)
 
 
-def make(root, layout):
+def make(root, layout, windows=None):
     queue = "a b/ключ"
     long = "ж" * 30
-    windows = [(1, BASE, BASE + 100, [line("p", 0, BASE + 5, '{"total":42.00}'), line("p", 1, BASE + 7, '"\\ud800"'), line("q\n", 0, BASE + 5, "1e400")]),
-               (2, BASE + HOUR, BASE + HOUR + 9, [line("p", 2, BASE + HOUR, "null"), line("q\n", 1, BASE + HOUR + 8, "[1,2]"), line(long, 0, BASE + HOUR, "0")])]
-    for k, start, end, lines in windows:
+    windows = windows or [
+        (BASE, BASE + 100, [line("p", 0, BASE + 5, '{"total":42.00}'), line("p", 1, BASE + 7, '"\\ud800"'), line("q\n", 0, BASE + 5, "1e400")], []),
+        (BASE + HOUR, BASE + HOUR + 9, [line("p", 2, BASE + HOUR, "null"), line("q\n", 1, BASE + HOUR + 8, "[1,2]"), line(long, 0, BASE + HOUR, "0")], [])]
+    for k, (start, end, lines, lost) in enumerate(windows, 1):
         day, hour = check.day_hour(start)
         name = check.esc(queue)
         stem = "queen/tenant=%s/queue=%s/dt=%s/hour=%s/w-%010d-%016d-%016d" % (TENANT, name, day, hour, k, start, end)
         recs = [check.parse_line(text) for text in lines]
-        groups = [("", lines, {})]
+        groups = [("", lines, {})] if lines else []
         if layout == "per-partition":
             groups = []
             for p in sorted({r[0] for r in recs}, key=str.encode):
@@ -48,10 +49,36 @@ def make(root, layout):
         m = {"sink": "default", "tenant": TENANT, "queue": queue, "k": k, "tStart": start, "tEnd": end, "format": "jsonl",
              "compression": "zstd", "layout": layout, "objects": objects,
              "records": len(lines), "bytes": sum(o["bytes"] for o in objects), "partitions": len({r[0] for r in recs}),
-             "minTs": min(r[3] for r in recs), "maxTs": max(r[3] for r in recs), "lost": [],
+             **({"minTs": min(r[3] for r in recs), "maxTs": max(r[3] for r in recs)} if recs else {}),
+             "lost": [{"partition": "p", "from": first, "to": last} for first, last in lost],
              "writer": "queen-s3/2.0.0 jsonl+zstd", "committedAt": "2026-06-21T01:00:00.000000Z"}
         corrupt.write(os.path.join(root, "queen", "_queen", "tenant=" + TENANT, "queue=" + name, "windows", "%010d.json" % k),
                      check.compact(m).encode())
+
+
+# Lakes with losses in partition p: whether they are good, and the offsets and the lost ranges of each window.
+LOSSES = {
+    "only losses": (True, [([], [(0, 4)])]),
+    "several incarnations": (True, [([0, 1, 2], []), ([], [(3, 9), (0, 4), (0, 0)]), ([1, 2], [])]),
+    "old tail, new records": (True, [([0, 1, 2], []), ([0, 1], [(3, 9)])]),
+    "gap within an old loss": (False, [([0, 1, 2], []), ([0, 1, 2, 3, 6], [(3, 9)])]),
+    "new start not lost": (False, [([0, 1, 2], []), ([], [(3, 9)]), ([1], [])]),
+    "nothing at all": (False, [([], [])]),
+}
+
+
+def check_losses(layout):
+    """Returns for how many of LOSSES check.py is wrong."""
+    bad = 0
+    for name, (good, windows) in LOSSES.items():
+        with tempfile.TemporaryDirectory() as root:
+            make(root, layout, [(BASE + i, BASE + i + 1, [line("p", offset, BASE + i, "1") for offset in offsets], lost)
+                                for i, (offsets, lost) in enumerate(windows)])
+            code, out = run(root)
+        wrong = good == bool(code)
+        print("%-4s %-13s %-22s %s" % ("FAIL" if wrong else "ok", layout, name, out.split("\n")[0][-140:]))
+        bad += wrong
+    return bad
 
 
 def run(root):
@@ -65,6 +92,8 @@ def run(root):
 def main():
     bad = n = 0
     for layout, kinds in (("merged", corrupt.KINDS), ("per-partition", corrupt.SPREAD)):
+        n += len(LOSSES)
+        bad += check_losses(layout)
         with tempfile.TemporaryDirectory() as top:
             good = os.path.join(top, "good")
             make(good, layout)

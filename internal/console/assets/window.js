@@ -46,7 +46,7 @@ export function WindowPage({ params: { queue = "", k } }) {
       html`<${Table} columns=${columns} rows=${data.records} rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
       ${data.recordsError &&
       html`<${Empty}>The records cannot be shown: ${data.recordsError}. Try <code>queen lake cat</code>.<//>`}
-      ${w.records === 0 && html`<${Empty}>This window has no records.<//>`}
+      ${w.records === 0 && html`<${Empty}>This window has no records. Its manifest lists what was lost.<//>`}
     <//>
     <${Card} id="manifest" title="Manifest">
       <div class="body">

@@ -1,0 +1,71 @@
+package lake
+
+import (
+	"cmp"
+	"slices"
+
+	"queen/internal/record"
+)
+
+// partitionProgress is how far a partition has been read.
+type partitionProgress struct {
+	next int64 // offset that comes next
+	ts   record.Micros
+	// first is the first offset that the lake has of it, for the comparison with the log.
+	first int64
+}
+
+// history is what the windows of a queue say together, as far as they were read.
+type history struct {
+	end, begin record.Micros // end of the last window; start of the first
+	partitions map[string]*partitionProgress
+	// lost has the ranges, by partition, after which no record has come yet. A range is in the
+	// manifest of the window of its first record, which may have no other records.
+	lost    map[string][]LostRange
+	compare *comparison // nil without a log
+}
+
+func (h *history) addLost(ranges []LostRange) {
+	for _, l := range ranges {
+		h.lost[l.Partition] = append(h.lost[l.Partition], l)
+	}
+}
+
+// skipLost returns the offset at which a partition continues after the lost ranges that begin at
+// from. It goes no further than limit.
+//
+// A queue that is deleted and created again repeats its offsets, and a range does not say which
+// incarnation it belongs to. So a range counts only if it begins exactly where the previous one
+// ends: the loss of 5 to 99 in an old incarnation does not explain a gap from 10 to 19 in a new one.
+func (h *history) skipLost(partition string, from, limit int64) int64 {
+	ranges := h.lost[partition]
+	slices.SortFunc(ranges, func(a, b LostRange) int { return cmp.Compare(a.From, b.From) })
+	reached := map[int64]bool{from: true}
+	furthest := from
+	for _, l := range ranges {
+		if reached[l.From] && l.To < limit {
+			reached[l.To+1] = true
+			furthest = max(furthest, l.To+1)
+		}
+	}
+	return furthest
+}
+
+// dropPassedLosses forgets the lost ranges that come before a record of the window that was just
+// read. Those are all ranges of earlier windows, and this window's own with lower offsets.
+func (h *history) dropPassedLosses(m *Manifest) {
+	hasRecords := func(partition string) bool {
+		at := h.partitions[partition]
+		return at != nil && at.ts >= m.Start
+	}
+	for partition := range h.lost {
+		if hasRecords(partition) {
+			delete(h.lost, partition)
+		}
+	}
+	for _, l := range m.Lost {
+		if hasRecords(l.Partition) && l.From >= h.partitions[l.Partition].next {
+			h.lost[l.Partition] = append(h.lost[l.Partition], l)
+		}
+	}
+}
