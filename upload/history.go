@@ -38,6 +38,13 @@ func (h History) manifestKey(k uint64) string {
 	return ManifestKey(h.Prefix, h.Identity.Tenant, h.Identity.Queue, k)
 }
 
+// OwnsObject reports whether a key is under the queue's directory of data objects. Whoever can
+// write a manifest must not get other objects read with the sink's keys.
+func (h History) OwnsObject(key string) bool {
+	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
+	return strings.HasPrefix(key, root) && !strings.Contains(key, "/../")
+}
+
 // Conflict returns the key of the manifest of window k if there is one that must not be
 // overwritten, and otherwise "". own is the open intent of that window. If it is nil, every
 // manifest conflicts; otherwise only one that does not describe that window.

@@ -18,9 +18,10 @@ const resumeHelp = `Continue mirroring after the last window of the lake.
 After a restore or a loss of data, the bucket may hold windows that the broker does not know.
 The queue then stops, so that it overwrites nothing. This command moves its commit pointer to
 the lake's last window. Records in the broker that are older than the end of that window are
-skipped, and never mirrored. The command compares them with the lake's manifests, and resumes
-a queue only if those account for all of them. Otherwise it lists the records that the lake
-lacks or may lack: save them, then repeat the command with --accept-loss.
+skipped, and never mirrored. The command compares them with the lake's manifests and, where
+those do not decide, with its objects. It resumes a queue only if the lake has all of them.
+Otherwise it lists the records that the lake lacks or may lack: save them, then repeat the
+command with --accept-loss.
 
 Make sure that no other broker writes to the same prefix. Queues that are not behind their
 lake are left alone, and the command can be repeated. See docs/recovery.md.

@@ -4416,7 +4416,7 @@ components:
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
     sinkapi.Presence:
-      description: Presence says whether the lake has some records, according to its manifests.
+      description: Presence says whether the lake has some records.
       type: string
       enum: ["yes", "no", unknown]
     sinkapi.Registration:

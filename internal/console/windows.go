@@ -255,9 +255,8 @@ func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Ma
 func (l queueLake) preview(
 	ctx context.Context, m *upload.Manifest, object upload.Object, n int,
 ) ([]lake.PreviewRecord, error) {
-	// Whoever can write a manifest must not get other objects read with the sink's keys.
-	root := fmt.Sprintf("%s/tenant=%s/queue=%s/", l.cfg.Prefix, l.cfg.Tenant, record.EscapeName(l.queue))
-	if !strings.HasPrefix(object.Key, root) || strings.Contains(object.Key, "/../") {
+	history := upload.History{Prefix: l.cfg.Prefix, Identity: upload.Identity{Tenant: l.cfg.Tenant, Queue: l.queue}}
+	if !history.OwnsObject(object.Key) {
 		return nil, errors.New("the manifest names an object outside of its queue")
 	}
 	if m.Format == "parquet" {

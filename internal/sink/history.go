@@ -96,12 +96,14 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 	}
 	slices.Sort(names)
 	results := make([]sinkapi.ResumedQueue, len(names))
+	limits, cancel := newReadbackLimits(ctx)
+	defer cancel()
 	var group errgroup.Group
 	group.SetLimit(maxConcurrentResumes)
 	for i, name := range names {
 		results[i] = sinkapi.ResumedQueue{Queue: name, Skipped: []sinkapi.SkippedRange{}}
 		group.Go(func() error {
-			if err := s.resumeQueue(ctx, &results[i], req); err != nil {
+			if err := s.resumeQueue(ctx, &results[i], req, limits); err != nil {
 				results[i].Error = err.Error()
 			}
 			return nil
@@ -113,7 +115,9 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 }
 
 // resumeQueue fills in result, unless the queue's position explains its lake.
-func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest) error {
+func (s *Sink) resumeQueue(
+	ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest, limits readbackLimits,
+) error {
 	name := result.Queue
 	position, err := commit.Inspect(ctx, s.kv, kvKeys(s.cfg, name))
 	if err != nil {
@@ -152,13 +156,10 @@ func (s *Sink) resumeQueue(ctx context.Context, result *sinkapi.ResumedQueue, re
 	}
 	result.LakeK = pointer.K
 	result.TEnd = pointer.End.ISO()
-	if err := s.listSkipped(ctx, result, history, position.Position, last); err != nil {
+	err = s.listSkipped(ctx, result, history, limits, position.Position, last)
+	accepted := req.AcceptLoss && errors.Is(err, errNotInLake)
+	if err != nil && !accepted {
 		return err
-	}
-	if result.AbsentRecords+result.UnknownRecords > 0 && !req.AcceptLoss {
-		return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be: "+
-			"save those that the lake lacks (docs/recovery.md), then resume with --accept-loss",
-			result.AbsentRecords, result.UnknownRecords)
 	}
 	if req.DryRun {
 		return nil

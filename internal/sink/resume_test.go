@@ -1,10 +1,13 @@
 package sink
 
 import (
+	"context"
+	"io"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"queen/internal/config"
@@ -115,7 +118,8 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
 		}},
 		"between the records of a window": {2, 3, []sinkapi.SkippedRange{
-			{Partition: "p", From: 5, To: 9, InLake: sinkapi.Unknown},
+			{Partition: "p", From: 7, To: 9, InLake: sinkapi.Absent},
+			{Partition: "p", From: 5, To: 6, InLake: sinkapi.Present},
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -154,6 +158,159 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 			})
 		})
 	}
+}
+
+// restoreMidWindow restores a backup that was taken while window 2 was filling. The backup has
+// offsets 5 to 7 of p, and 0 to 1 of q, in several pushes. It returns the key of an object of that
+// window.
+func (w *fixture) restoreMidWindow(change func(*config.Sink)) (key string) {
+	w.broker.push("orders", "p", 5)
+	w.waitAndDrain(w.start(change))
+	w.broker.push("orders", "p", 1)
+	w.broker.push("orders", "q", 2)
+	w.broker.push("orders", "p", 2)
+	restore := w.backupLog()
+	w.broker.push("orders", "p", 4)
+	w.broker.push("orders", "a", 1)
+	w.waitAndDrain(w.start(change))
+	restore()
+	keys := w.s3.Keys()
+	return keys[slices.IndexFunc(keys, func(key string) bool { return strings.Contains(key, "/w-0000000002-") })]
+}
+
+func TestResumeReadsTheWindowThatWasOpenDuringTheBackup(t *testing.T) {
+	for _, shape := range [][3]string{
+		{"jsonl", "zstd", "merged"}, {"jsonl", "gzip", "per-partition"}, {"jsonl", "none", "merged"},
+		{"parquet", "zstd", "merged"}, {"parquet", "snappy", "per-partition"},
+	} {
+		withFixture(t, func(w *fixture) {
+			change := func(c *config.Sink) {
+				c.Format, c.Layout = shape[0], shape[2]
+				if c.Format == "parquet" {
+					c.ParquetCodec = shape[1]
+				} else {
+					c.Compression = shape[1]
+				}
+			}
+			w.broker.pad = lineBuffer // each line is longer than the buffer
+			w.restoreMidWindow(change)
+			l := w.start(change)
+			defer l.stop()
+			want := []sinkapi.SkippedRange{
+				{Partition: "p", From: 5, To: 7, InLake: sinkapi.Present},
+				{Partition: "q", From: 0, To: 1, InLake: sinkapi.Present},
+			}
+			if got := l.resume(false); len(got) != 1 || got[0].Error != "" || !slices.Equal(got[0].Skipped, want) {
+				t.Errorf("%v: %+v", shape, got)
+			}
+		})
+	}
+}
+
+func TestResumeDecidesAWindowWithMorePushesThanPieces(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		large := func(c *config.Sink) { c.TargetBytes = 64 << 20 }
+		w.crashAt("after_commit")
+		for range maxPieces + 10 {
+			w.broker.push("orders", "p", 1)
+		}
+		restore := w.backupLog()
+		w.broker.push("orders", "p", 1)
+		w.waitAndDrain(w.start(large))
+		restore()
+		l := w.start(large)
+		defer l.stop()
+		if got := l.resume(true); len(got) != 1 || got[0].Error != "" || got[0].SkippedRecords != maxPieces+10 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+func TestResumeStaysUndecidedIfTheWindowCannotBeReadSafely(t *testing.T) {
+	const otherTenant = "00000000-0000-0000-0000-0000000000aa"
+	plain := func(c *config.Sink) { c.Compression = "none" }
+	replace := func(w *fixture, key, from, to string) {
+		data, _ := w.s3.Object(key)
+		w.s3.Put(key, []byte(strings.Replace(string(data), from, to, 1)))
+	}
+	for reason, c := range map[string]struct {
+		settings func(*config.Sink)
+		damage   func(w *fixture, key string)
+	}{
+		"SHA-256":      {plain, func(w *fixture, key string) { replace(w, key, `"n":5`, `"n":6`) }},
+		"not a record": {plain, func(w *fixture, key string) { replace(w, key, `"payload"`, `"PAYLOAD"`) }},
+		"NoSuchKey":    {plain, func(w *fixture, key string) { w.s3.Delete(key) }},
+		"outside of its queue": {plain, func(w *fixture, _ string) {
+			replace(w, upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), `"key":"queen/`, `"key":"other/`)
+		}},
+		"window size exceeded": {nil, func(w *fixture, key string) {
+			w.s3.Put(key, []byte("\x28\xb5\x2f\xfd\x00\x98\x01\x00\x00")) // asks for a window of 512 MiB
+		}},
+		"does not parse Parquet": {
+			func(c *config.Sink) { c.Tenant, c.Format, c.ParquetCodec = otherTenant, "parquet", "zstd" },
+			func(*fixture, string) {},
+		},
+	} {
+		withFixture(t, func(w *fixture) {
+			c.damage(w, w.restoreMidWindow(c.settings))
+			l := w.start(c.settings)
+			defer l.stop()
+			got := l.resume(false)
+			if len(got) != 1 || got[0].UnknownRecords != 5 || !strings.Contains(got[0].Error, reason) {
+				t.Errorf("want %q: %+v", reason, got)
+			}
+		})
+	}
+}
+
+func TestScanOfAnEndlessObjectEndsWithTheTimeLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limits, cancel := newReadbackLimits(t.Context())
+		defer cancel()
+		line := `{"partition":"p","offset":0,"transactionId":"t","ts":"2026-10-03T06:00:00.000000Z","payload":"`
+		err := limits.run(func(ctx context.Context) error {
+			object := io.MultiReader(strings.NewReader(line), slowZeros{})
+			return scanJSONL(ctx, object, "none", func(int64, record.Micros) {})
+		})
+		if err != errReadbackTimeout {
+			t.Error(err)
+		}
+	})
+}
+
+// slowZeros is an endless stream that takes a second for each read.
+type slowZeros struct{}
+
+func (slowZeros) Read(p []byte) (int, error) {
+	time.Sleep(time.Second)
+	clear(p)
+	return len(p), nil
+}
+
+// The original broker lost the records of window 2, and the restored one still has them.
+func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		w.crashAt("after_commit")
+		w.broker.push("orders", "p", 2)
+		elapse(time.Second)
+		m := upload.Manifest{
+			Sink: "default", Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: w.broker.SafeTime(),
+			Format: "jsonl", Layout: "merged", Lost: []upload.LostRange{{Partition: "p", From: 5, To: 6}},
+		}
+		w.s3.Put(upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), m.Append(nil))
+		l := w.start(nil)
+		defer l.stop()
+		want := []sinkapi.SkippedRange{{Partition: "p", From: 5, To: 6, InLake: sinkapi.Absent}}
+		if got := l.resume(false); len(got) != 1 || got[0].Error == "" || !slices.Equal(got[0].Skipped, want) {
+			t.Errorf("%+v", got)
+		}
+		resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{AcceptLoss: true})
+		if err != nil || resp.Queues[0].Error != "" {
+			t.Fatalf("accepted: %+v, %v", resp, err)
+		}
+		w.broker.push("orders", "p", 1)
+		w.waitFor(5*time.Minute, "window 3", func() bool { return l.k("orders") == 3 })
+	})
 }
 
 func TestResumeNamesTheOpenWindowOfADeletedQueue(t *testing.T) {

@@ -1,7 +1,13 @@
 package sink
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"sort"
 
 	"queen/commit"
 	"queen/internal/record"
@@ -13,6 +19,18 @@ import (
 // the lake's end proves nothing: the lake may have been continued from another backup, which did
 // not have them. Offsets prove nothing either, because they repeat after a restore. So the records
 // are compared with the count and the timestamps in each manifest.
+//
+// That decides every window but the one during which the backup was taken, of which the broker has
+// only a part. Its objects are read, and their offsets and timestamps compared with the log's.
+
+const (
+	// maxPieces limits the memory of that comparison to about 4 MiB. A window with more pushes has
+	// several in each piece.
+	maxPieces = 1 << 16
+	// maxSpansPerWindow limits the work of listing ranges. Two logs that have diverged give two
+	// spans.
+	maxSpansPerWindow = 16
+)
 
 // skippedSpan is the part of a queue with first <= timestamp <= last. Both bounds are timestamps
 // of records.
@@ -20,18 +38,23 @@ type skippedSpan struct {
 	first, last record.Micros
 	records     int64
 	inLake      sinkapi.Presence
+	undecided   error // why the window's objects have left it Unknown, or nil
 }
 
-// listSkipped adds the records between p and the end of the lake's last window to result.
+// errNotInLake means that a resume would skip records that the lake lacks or may lack.
+var errNotInLake = errors.New("save those that the lake lacks (docs/recovery.md), then resume with --accept-loss")
+
+// listSkipped adds the records between p and the end of the lake's last window to result. If the
+// lake may lack any, the error wraps errNotInLake, and result is complete.
 func (s *Sink) listSkipped(
 	ctx context.Context, result *sinkapi.ResumedQueue,
-	history upload.History, p commit.Position, last *upload.Manifest,
+	history upload.History, limits readbackLimits, p commit.Position, last *upload.Manifest,
 ) error {
 	info, ok := s.catalog.Find(result.Queue)
 	if !ok {
 		return nil
 	}
-	spans, err := s.compareWithLake(ctx, info.ID, history, p.At, last)
+	spans, err := s.compareWithLake(ctx, info.ID, history, limits, p.At, last)
 	if err != nil {
 		return err
 	}
@@ -56,13 +79,22 @@ func (s *Sink) listSkipped(
 			}
 		}
 	}
-	return nil
+	if result.AbsentRecords+result.UnknownRecords == 0 {
+		return nil
+	}
+	var reason string
+	if i := slices.IndexFunc(spans, func(span skippedSpan) bool { return span.undecided != nil }); i >= 0 {
+		reason = fmt.Sprintf(" (%v)", spans[i].undecided)
+	}
+	return fmt.Errorf("%d skipped record(s) are not in the lake, and %d more may not be%s: %w",
+		result.AbsentRecords, result.UnknownRecords, reason, errNotInLake)
 }
 
 // compareWithLake divides the records between from and the end of the lake's last window into
-// spans. It reads only the manifests that it needs for them.
+// spans. It reads only the manifests and objects that it needs for them.
 func (s *Sink) compareWithLake(
-	ctx context.Context, queue record.QueueID, history upload.History, from record.Micros, last *upload.Manifest,
+	ctx context.Context, queue record.QueueID,
+	history upload.History, limits readbackLimits, from record.Micros, last *upload.Manifest,
 ) (spans []skippedSpan, err error) {
 	for k := uint64(0); ; {
 		next, err := s.firstTimestamp(ctx, queue, from, last.End)
@@ -85,11 +117,99 @@ func (s *Sink) compareWithLake(
 				return nil, err
 			}
 			span.inLake = span.presenceIn(m)
-			spans = appendSpan(spans, span)
+			parts := []skippedSpan{span}
+			if span.records > 0 && span.inLake == sinkapi.Unknown {
+				parts = s.decideSpan(queue, history, limits, m.K, span)
+			}
+			for _, part := range parts {
+				spans = appendSpan(spans, part)
+			}
 		}
 		k = m.K
 		from = m.End
 	}
+}
+
+// decideSpan divides a span by what the objects of window k have of it. If they cannot be read, it
+// returns the span with the reason.
+func (s *Sink) decideSpan(
+	queue record.QueueID, history upload.History, limits readbackLimits, k uint64, span skippedSpan,
+) (parts []skippedSpan) {
+	err := limits.run(func(ctx context.Context) (err error) {
+		parts, err = s.compareWithObjects(ctx, queue, history, k, span)
+		return err
+	})
+	if err != nil {
+		span.undecided = fmt.Errorf("window %d could not be compared: %w", k, err)
+		return []skippedSpan{span}
+	}
+	return parts
+}
+
+// piece is the records of one or more consecutive pushes, in the log and in the lake.
+type piece struct {
+	first, last record.Micros
+	log, lake   fingerprint
+}
+
+// fingerprint identifies a set of records. It does not depend on their order, which differs between
+// the log and an object.
+type fingerprint struct {
+	records int64
+	sum     uint64
+}
+
+func (f *fingerprint) add(seed maphash.Seed, offset int64, ts record.Micros) {
+	f.records++
+	f.sum += maphash.Comparable(seed, [2]int64{offset, int64(ts)})
+}
+
+func (p piece) span() skippedSpan {
+	span := skippedSpan{first: p.first, last: p.last, records: p.log.records, inLake: sinkapi.Unknown}
+	switch {
+	case p.lake == p.log:
+		span.inLake = sinkapi.Present
+	case p.lake.records == 0:
+		span.inLake = sinkapi.Absent
+	}
+	return span
+}
+
+func (s *Sink) compareWithObjects(
+	ctx context.Context, queue record.QueueID, history upload.History, k uint64, span skippedSpan,
+) (spans []skippedSpan, err error) {
+	seed := maphash.MakeSeed()
+	var pieces []piece
+	for h, err := range s.log.Headers(ctx, queue, span.first, span.last+1) {
+		if err != nil {
+			return nil, err
+		}
+		n := len(pieces)
+		if n == 0 || (h.TS != pieces[n-1].last && pieces[n-1].log.records > span.records/maxPieces) {
+			pieces = append(pieces, piece{first: h.TS})
+		}
+		p := &pieces[len(pieces)-1]
+		p.last = h.TS
+		for i := range int64(h.Count) {
+			p.log.add(seed, h.Base+i, h.TS)
+		}
+	}
+	err = readWindow(ctx, history, k, func(offset int64, ts record.Micros) {
+		i := sort.Search(len(pieces), func(i int) bool { return pieces[i].last >= ts })
+		if i < len(pieces) && pieces[i].first <= ts {
+			pieces[i].lake.add(seed, offset, ts)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range pieces {
+		spans = appendSpan(spans, p.span())
+		if len(spans) > maxSpansPerWindow {
+			return nil, errors.New("it has some of the records and lacks others, in too many places to list")
+		}
+	}
+	return spans, nil
 }
 
 // firstTimestamp returns the first timestamp of a record in [from, before), or else before.
@@ -139,6 +259,7 @@ func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
 	}
 	previous := &spans[len(spans)-1]
 	previous.last = span.last
+	previous.undecided = cmp.Or(previous.undecided, span.undecided)
 	previous.records += span.records
 	return spans
 }

@@ -48,15 +48,16 @@ type SkippedRange struct {
 	InLake    Presence `json:"inLake"`
 }
 
-// Presence says whether the lake has some records, according to its manifests.
+// Presence says whether the lake has some records.
 type Presence string
 
 // The values of Presence.
 const (
-	// Present records have the count and the first and last timestamp that a manifest states.
+	// Present records have the count and the first and last timestamp that a manifest states, or
+	// their offsets and timestamps are in the objects of a window.
 	Present Presence = "yes"
-	// Absent records have timestamps that no manifest covers.
+	// Absent records have timestamps that no manifest covers, or that the window's objects lack.
 	Absent Presence = "no"
-	// Unknown records lie within the timestamps of a manifest, which describes more or other ones.
+	// Unknown records lie within the timestamps of a window whose objects could not be compared.
 	Unknown Presence = "unknown"
 )

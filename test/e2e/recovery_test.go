@@ -106,7 +106,7 @@ func TestRunbookRestoreBackup(t *testing.T) {
 	mustRunCommand(t, "restore", backup, "--dir", c.Dir(1))
 	requireRefusal(t, c.Launch(1), "list only this node in QUEEN_RAFT_PEERS")
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1)).WaitHealthy(t)
-	lake.resume(c.Nodes[1], before, "would skip", "--accept-loss") // the broker may have part of a window
+	lake.resume(c.Nodes[1], before, "would skip")
 	growToThree(t, c)
 	pushIDs(t, c.Nodes[3], "b", "c") // b is a duplicate
 	for _, b := range c.Nodes {
@@ -181,7 +181,7 @@ func TestRunbookLostQuorum(t *testing.T) {
 	c.Launch(1, force...).WaitHealthy(t)
 	requireVoters(t, c.Nodes[1], 1)
 	pushIDs(t, c.Nodes[1], "c")
-	lake.resume(c.Nodes[1], before, "would skip", "--accept-loss") // the broker may have part of a window
+	lake.resume(c.Nodes[1], before, "would skip")
 
 	// An old member comes back with its data.
 	c.Launch(3, force...)
