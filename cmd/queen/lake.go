@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/client"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/node"
@@ -24,6 +26,12 @@ const targetHelp = `TARGET is s3://BUCKET[/PREFIX], or a local directory with th
 A bucket is accessed with QUEEN_S3_ENDPOINT, QUEEN_S3_REGION, QUEEN_S3_ACCESS_KEY,
 QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
 
+const verifyHelp = `Audit a lake, and exit with code 1 if it has errors.
+
+With --broker or QUEEN_BROKER, it also compares each record with the broker's log, and reports how
+many records are not mirrored yet and the age of the oldest. That is no error, unless --wait is
+given: it then waits for the records that the broker has now, and fails if they do not arrive.`
+
 func newLakeCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "lake",
@@ -33,7 +41,7 @@ func newLakeCommand(environ []string) *cobra.Command {
 	}
 	var flags lakeFlags
 	add := func(cmd *cobra.Command, do func(context.Context, *cobra.Command, *openLake) error) *cobra.Command {
-		cmd.Long = cmd.Short + ".\n\n" + targetHelp
+		cmd.Long = cmp.Or(cmd.Long, cmd.Short+".") + "\n\n" + targetHelp
 		cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 			l, err := flags.open(cmd, environ, args[0])
 			if err != nil {
@@ -77,7 +85,8 @@ func newLakeCommand(environ []string) *cobra.Command {
 	verify := add(withJSON(&cobra.Command{
 		Use:     "verify TARGET",
 		Short:   "Audit a lake, and exit with code 1 if it has errors",
-		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632",
+		Long:    verifyHelp,
+		Example: "  queen lake verify s3://lake\n  queen lake verify s3://lake --broker 127.0.0.1:6632 --wait 10m",
 	}), func(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		if err := l.compareWith(ctx, environ, broker); err != nil {
 			return fmt.Errorf("read the broker's log: %w", err)
@@ -85,7 +94,8 @@ func newLakeCommand(environ []string) *cobra.Command {
 		return verifyLake(ctx, cmd, l)
 	})
 	broker.register(verify)
-	verify.Flag("broker").Usage = "compare the caller's records with the broker or proxy at this `address`"
+	verify.Flag("broker").Usage = "compare with the broker or proxy at this `address` (default: QUEEN_BROKER)"
+	verify.Flags().Duration("wait", 0, "wait this `long` for the broker's records to be mirrored, and fail otherwise")
 	verify.Flags().String("align", "", "set to none if the lake was written with QUEEN_S3_ALIGN=none")
 	completeFlag(verify, "align", []string{"hour", "day", "none"})
 	parent.AddCommand(newReplayCommand(environ), newResumeCommand(environ))
@@ -164,6 +174,14 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	default:
 		return usagef("--align must be hour, day or none")
 	}
+	l.options.Wait, _ = cmd.Flags().GetDuration("wait")
+	switch {
+	case !cmd.Flags().Changed("wait"):
+	case l.options.Wait <= 0:
+		return usagef("--wait must be positive, such as 10m")
+	case l.options.Log == nil:
+		return usagef("--wait needs --broker or QUEEN_BROKER")
+	}
 	problems, warnings := []lake.Problem{}, []lake.Problem{}
 	bar := l.showProgress(cmd)
 	l.options.Warn = func(p lake.Problem) {
@@ -180,6 +198,12 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	})
 	if bar.Close(); err != nil {
 		return err
+	}
+	// With --wait, the queues that are behind have been printed as problems.
+	if summary.Broker != nil && l.options.Wait == 0 && !wantsJSON(cmd) {
+		for _, backlog := range summary.Broker.NotMirrored {
+			fmt.Fprintf(cmd.ErrOrStderr(), "queue %q: %s\n", backlog.Queue, backlog)
+		}
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{"problems": problems, "warnings": warnings}, cmd.OutOrStdout())
 }
@@ -260,9 +284,9 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 	return l, nil
 }
 
-// compareWith sets the log to compare with and its tenant, if --broker was given.
+// compareWith sets the log to compare with and its tenant, if a broker is named.
 func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
-	if broker.address == "" {
+	if broker.address == "" && config.ClientBroker(environ) == "" {
 		return nil
 	}
 	broker.tenant = l.options.Tenant
@@ -270,9 +294,13 @@ func (l *openLake) compareWith(ctx context.Context, environ []string, broker cli
 	if err != nil {
 		return err
 	}
-	l.options.Log = lake.HTTPLog{URL: c.URL().String(), Client: &http.Client{Transport: c, Timeout: time.Minute}}
+	l.options.Log = brokerLog(c)
 	l.options.Tenant, err = c.ResolveTenant(ctx)
 	return err
+}
+
+func brokerLog(c *client.Client) lake.Log {
+	return lake.HTTPLog{URL: c.URL().String(), Client: &http.Client{Transport: c, Timeout: time.Minute}}
 }
 
 // showProgress starts a bar that counts the bytes that are read from the lake.
@@ -304,7 +332,7 @@ func (s teeStore) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 func (l *openLake) finish(
 	ctx context.Context, cmd *cobra.Command, summary lake.Summary, document map[string]any, out io.Writer,
 ) error {
-	text := "ok: " + summary.String()
+	text := summary.String()
 	var failure error
 	switch {
 	case summary.Queues == 0 && summary.Tables == 0:
@@ -312,7 +340,11 @@ func (l *openLake) finish(
 			return err
 		}
 		text = fmt.Sprintf("the lake is empty: no window has been written under %s/ in %s", l.options.Prefix, l.target)
-		if l.options.Log != nil {
+		if summary.OtherQueues {
+			text = fmt.Sprintf("queue %q has no window yet", l.options.Queue)
+		}
+		if summary.Broker != nil {
+			text += "; " + summary.Broker.String()
 			failure = errors.New("nothing was compared with the broker")
 		}
 	case summary.Problems > 0:
@@ -321,6 +353,8 @@ func (l *openLake) finish(
 		if cmd.Name() == "verify" {
 			failure = exitWith(exitFailed)
 		}
+	case cmd.Name() == "verify": // the other commands have not checked that
+		text = "ok: " + text
 	}
 	document["ok"] = failure == nil
 	document["empty"] = summary.Queues == 0
@@ -334,7 +368,11 @@ func (l *openLake) finish(
 // checkEmpty returns an error if no queue was found for a reason other than an empty lake.
 func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
+	// A queue whose first window is still to come is no mistake in the arguments.
+	awaited := summary.Broker != nil && len(summary.Broker.NotMirrored) > 0
 	switch other, found := lake.FindPrefix(ctx, l.store); {
+	case awaited && (!found || other == l.options.Prefix):
+		return nil
 	case summary.OtherTenants > 0:
 		return fmt.Errorf("found only tenants other than %s %s: check --tenant and the token", l.options.Tenant, where)
 	case l.options.Queue != "" && summary.OtherQueues:

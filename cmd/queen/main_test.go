@@ -93,6 +93,8 @@ func TestArguments(t *testing.T) {
 		{"lake stats --for duckdb a", exitUsage, "", "unknown flag: --for"},
 		{"lake ddl --for duckdb /nonexistent", exitFailed, "", "no such file"},
 		{"lake stats /nonexistent", exitFailed, "", "no such file"},
+		{"lake verify --wait 1s a", exitUsage, "", "--wait needs --broker or QUEEN_BROKER"},
+		{"lake verify --wait 0 a", exitUsage, "", "--wait must be positive"},
 		{"lake verify --align week a", exitUsage, "", "--align must be hour, day or none"},
 		{"lake verify a --align week", exitUsage, "", "--align must be hour, day or none"},
 		{"lake verify --align hour /nonexistent", exitFailed, "", "no such file"},

@@ -49,11 +49,13 @@ func TestStoreErrorIsNotALakeProblem(t *testing.T) {
 		"manifest denied": {Op: "get", Key: "0000000002.json", Status: 403, Code: "AccessDenied"},
 		"object denied":   {Op: "get", Key: "*.jsonl.gz", Status: 403, Code: "AccessDenied"},
 	} {
-		_, err := Verify(t.Context(), bucket(t, validLake(t), rule), Options{Prefix: "queen"}, func(f Problem) {
-			t.Log(f)
+		var problems []Problem
+		_, err := Verify(t.Context(), bucket(t, validLake(t), rule), Options{Prefix: "queen"}, func(p Problem) {
+			problems = append(problems, p)
 		})
-		if err == nil {
-			t.Errorf("%s: no error", name)
+		unreadable := len(problems) == 1 && strings.HasPrefix(problems[0].What, "could not be verified")
+		if (rule.Op == "list") != (err != nil) || (rule.Op == "get") != unreadable {
+			t.Errorf("%s: %v, problems %q", name, err, problems)
 		}
 	}
 }

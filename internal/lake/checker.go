@@ -128,19 +128,22 @@ func (r *objectChecker) checkOrder(n int64, row Row) {
 // checkOffset checks that each record is in the lake once, and none is left out. A partition that
 // was deleted and created again begins at 0.
 func (r *objectChecker) checkOffset(n int64, row Row) {
-	// follows reports whether the row has this offset, or all offsets from it up to the row are lost.
+	// follows reports whether the row has this offset, or all offsets from it up to the row are
+	// lost.
 	follows := func(offset int64) bool {
 		return row.Offset == offset || r.history.skipLost(row.Partition, offset, row.Offset) == row.Offset
 	}
 	at := r.history.partitions[row.Partition]
 	if at == nil {
-		at = &partitionProgress{next: row.Offset, first: row.Offset, ts: record.Beginning}
+		at = &partitionProgress{next: row.Offset, ts: record.Beginning}
 		r.history.partitions[row.Partition] = at
+		if !follows(0) {
+			r.history.lateStarts[row.Partition] = Row{Offset: row.Offset, TS: row.TS}
+		}
 	}
 	switch {
 	case row.TS >= at.ts && follows(at.next):
 	case row.TS > at.ts && follows(0):
-		at.first = row.Offset
 	case row.Offset < at.next:
 		r.reportf(n, "has offset %d of partition %q again (duplicate): expected offset %d",
 			row.Offset, row.Partition, at.next)

@@ -3,10 +3,7 @@ package lake
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"slices"
 
 	"queen/internal/record"
 )
@@ -41,7 +38,7 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 	if c == nil || m.End <= c.safeTime {
 		return nil
 	}
-	if c.safeTime, err = c.log.SafeTime(ctx, c.queue); err != nil {
+	if c.safeTime, err = c.log.SafeTime(ctx); err != nil {
 		return err
 	}
 	if m.End > c.safeTime {
@@ -92,22 +89,38 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 		}
 	}
 	c.last = row.Offset
-	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
-		r.reportf(n, "has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
+	difference := c.difference(r, row)
+	if difference == "" {
 		return nil
+	}
+	if r.limit > 0 { // the queue may have been deleted during the audit
+		var err error
+		if c.createdAt, err = c.log.CreatedAt(ctx, c.queue); err != nil || row.TS < c.createdAt {
+			r.audit.summary.FromDeleted++
+			return err
+		}
+	}
+	r.reportf(n, "%s", difference)
+	return nil
+}
+
+// difference takes the next record from the page, and returns how a row differs from it, or "".
+func (c *comparison) difference(r *objectChecker, row Row) string {
+	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
+		return fmt.Sprintf("has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
 	}
 	want := c.page[0]
 	c.page = c.page[1:]
 	r.audit.summary.Compared++
 	switch {
 	case want.TxID != row.TxID:
-		r.reportf(n, "has transactionId %q, the log has %q", row.TxID, want.TxID)
+		return fmt.Sprintf("has transactionId %q, the log has %q", row.TxID, want.TxID)
 	case want.TS != row.TS:
-		r.reportf(n, "has ts %s, the log has %s", iso(row.TS), iso(want.TS))
+		return fmt.Sprintf("has ts %s, the log has %s", iso(row.TS), iso(want.TS))
 	case !r.manifest.payloadMatches(want.Payload, row.Payload):
-		r.reportf(n, "has payload %.60q, the log has %.60q", row.Payload, want.Payload)
+		return fmt.Sprintf("has payload %.60q, the log has %.60q", row.Payload, want.Payload)
 	}
-	return nil
+	return ""
 }
 
 // payloadMatches reports whether an object of this format has a payload of the log in the right
@@ -132,81 +145,4 @@ func singleLine(payload []byte) []byte {
 		}
 		return r
 	}, payload)
-}
-
-// checkRemainingLog looks for records of the log that should be in the lake and are not:
-// timestamped between the start of the first window and the end of the last one, before the first
-// offset or after the last one that the lake has of their partition.
-func (a *audit) checkRemainingLog(ctx context.Context, q *queueKeys, h *history) error {
-	c := h.compare
-	if c == nil || h.end == record.Beginning {
-		return nil
-	}
-	names, known, err := c.log.Partitions(ctx, c.queue)
-	if errors.Is(err, ErrNoPartitions) {
-		names = slices.Sorted(maps.Keys(h.partitions))
-		known = true
-		err = nil
-		names = slices.DeleteFunc(names, func(name string) bool { return h.partitions[name].ts < c.createdAt })
-	}
-	if err != nil {
-		return err
-	}
-	if !known {
-		a.reportf(q.String(),
-			"the broker has no such queue: it was deleted, or the lake belongs to another broker")
-		return nil
-	}
-	for _, name := range names {
-		at := h.partitions[name]
-		if at == nil || at.ts < c.createdAt {
-			if err := a.reportMissing(ctx, q, h, name, 0, -1); err != nil {
-				return err
-			}
-			continue
-		}
-		if err := a.reportMissing(ctx, q, h, name, 0, at.first); err != nil {
-			return err
-		}
-		if err := a.reportMissing(ctx, q, h, name, at.next, -1); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// reportMissing reads offsets from..to-1 of a partition (to = -1: all there are) and reports the
-// first and the number of those that the lake should hold.
-func (a *audit) reportMissing(ctx context.Context, q *queueKeys, h *history, partition string, from, to int64) error {
-	var first Row
-	n := 0
-	for size := int64(firstPage); to < 0 || from < to; size = min(size*pageGrowth, largestPage) {
-		rows, low, high, err := h.compare.log.Fetch(ctx, h.compare.queue, partition, from, size)
-		if err != nil {
-			return err
-		}
-		if len(rows) == 0 && from < low && low < high {
-			from = low
-			continue
-		}
-		if len(rows) == 0 {
-			break
-		}
-		for _, row := range rows {
-			if (to < 0 || row.Offset < to) && row.TS >= h.begin && row.TS < h.end {
-				if n++; n == 1 {
-					first = row
-				}
-			}
-		}
-		from = rows[len(rows)-1].Offset + 1
-		if rows[len(rows)-1].TS >= h.end {
-			break
-		}
-	}
-	if n > 0 {
-		a.reportf(q.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
-			count(n, "record"), partition, first.Offset, iso(first.TS))
-	}
-	return nil
 }

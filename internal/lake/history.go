@@ -11,8 +11,6 @@ import (
 type partitionProgress struct {
 	next int64 // offset that comes next
 	ts   record.Micros
-	// first is the first offset that the lake has of it, for the comparison with the log.
-	first int64
 }
 
 // history is what the windows of a queue say together, as far as they were read.
@@ -21,8 +19,22 @@ type history struct {
 	partitions map[string]*partitionProgress
 	// lost has the ranges, by partition, after which no record has come yet. A range is in the
 	// manifest of the window of its first record, which may have no other records.
-	lost    map[string][]LostRange
-	compare *comparison // nil without a log
+	lost map[string][]LostRange
+	// lateStarts has the first record of each partition whose earlier offsets are not listed as
+	// lost.
+	lateStarts map[string]Row
+	compare    *comparison // nil without a log
+}
+
+// newHistory returns the history of a log whose first window comes after end.
+func newHistory(end record.Micros) *history {
+	return &history{
+		end:        end,
+		begin:      end,
+		partitions: map[string]*partitionProgress{},
+		lost:       map[string][]LostRange{},
+		lateStarts: map[string]Row{},
+	}
 }
 
 func (h *history) addLost(ranges []LostRange) {
@@ -36,7 +48,8 @@ func (h *history) addLost(ranges []LostRange) {
 //
 // A queue that is deleted and created again repeats its offsets, and a range does not say which
 // incarnation it belongs to. So a range counts only if it begins exactly where the previous one
-// ends: the loss of 5 to 99 in an old incarnation does not explain a gap from 10 to 19 in a new one.
+// ends: the loss of 5 to 99 in an old incarnation does not explain a gap from 10 to 19 in a new
+// one.
 func (h *history) skipLost(partition string, from, limit int64) int64 {
 	ranges := h.lost[partition]
 	slices.SortFunc(ranges, func(a, b LostRange) int { return cmp.Compare(a.From, b.From) })

@@ -53,13 +53,56 @@ type Summary struct {
 	Bytes   int64 `json:"bytes"` // stored, after compression
 	Lost    int64 `json:"lost"`
 	// Compared counts the records that were compared with the log. The others are of a queue that
-	// was deleted and created again since, or were written before the last resume.
+	// was deleted since, or were written before the last resume.
 	Compared     int64 `json:"compared"`
 	FromDeleted  int64 `json:"fromDeletedQueue"`
 	BeforeResume int64 `json:"beforeResume"`
 	OtherTenants int   `json:"otherTenants"` // skipped because of Options.Tenant
 	OtherQueues  bool  `json:"-"`            // some were skipped because of Options.Queue
 	Problems     int   `json:"problems"`
+	// Broker is nil unless the lake was compared with a log.
+	Broker *BrokerSummary `json:"broker,omitempty"`
+}
+
+// BrokerSummary counts what a broker has, and the lake has not.
+type BrokerSummary struct {
+	NotMirrored []Backlog `json:"notMirrored"`
+	// EarlierPartitions counts the partitions whose first offsets are not in the lake because they
+	// were written before the sink covered their queue.
+	EarlierPartitions int `json:"partitionsOlderThanSink"`
+	UncoveredQueues   int `json:"queuesWithoutSink"` // that no sink mirrors into this lake
+}
+
+// Backlog is the records of a queue that are neither in the lake nor listed as lost yet.
+type Backlog struct {
+	Queue         string  `json:"queue"`
+	Records       int64   `json:"records"`
+	OldestSeconds float64 `json:"oldestSeconds"` // age, on the broker's clock
+}
+
+func (b Backlog) String() string {
+	text := count64(b.Records, "record") + " not mirrored yet"
+	if b.Records > 0 {
+		age := time.Duration(b.OldestSeconds * float64(time.Second))
+		text += fmt.Sprintf(" (the oldest is %v old)", age.Round(100*time.Millisecond))
+	}
+	return text
+}
+
+func (s BrokerSummary) String() string {
+	var total Backlog
+	for _, b := range s.NotMirrored {
+		total.Records += b.Records
+		total.OldestSeconds = max(total.OldestSeconds, b.OldestSeconds)
+	}
+	text := total.String()
+	if s.EarlierPartitions > 0 {
+		text += ", " + count(s.EarlierPartitions, "partition") + " without the offsets from before the sink started"
+	}
+	if s.UncoveredQueues > 0 {
+		text += ", " + count(s.UncoveredQueues, "other queue") + " without a sink"
+	}
+	return text
 }
 
 func (s Summary) String() string {
@@ -88,6 +131,9 @@ func (s Summary) String() string {
 	}
 	if s.OtherTenants > 0 {
 		text += ", " + count(s.OtherTenants, "other tenant") + " skipped"
+	}
+	if s.Broker != nil {
+		text += "; " + s.Broker.String()
 	}
 	return text
 }

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"queen/internal/record"
+	"queen/internal/sinkapi"
 )
 
 // Log is the broker's log as an audit reads it.
@@ -21,18 +22,25 @@ type Log interface {
 	Queues(ctx context.Context) ([]string, error)
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
-	// Partitions returns the names of all partitions of a queue; known is false when the broker has
-	// no such queue. The error wraps ErrNoPartitions where the broker cannot list them.
-	Partitions(ctx context.Context, queue string) (names []string, known bool, err error)
+	// Sinks returns the registered sinks. An older broker has none.
+	Sinks(ctx context.Context) ([]sinkapi.Registration, error)
+	// Start returns from when a sink mirrors a queue; found is false until the sink has decided it.
+	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)
+	// Partitions returns all partitions of a queue, or none if there is no such queue.
+	Partitions(ctx context.Context, queue string) ([]Partition, error)
+	// FirstWrites returns the timestamp of offset 0 in each partition of a queue, even if retention
+	// has removed that record.
+	FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error)
 	// SafeTime returns up to when the broker has applied its log: records timestamped at or before
-	// it can be read. If the broker does not report it, it is the largest timestamp.
-	SafeTime(ctx context.Context, queue string) (record.Micros, error)
+	// it can be read.
+	SafeTime(ctx context.Context) (record.Micros, error)
 	// CreatedAt returns when the queue was created, on the clock of the timestamps: earlier
-	// timestamps belong to a deleted queue of that name. It is record.Beginning when there is no
-	// such queue, or the broker does not report it.
+	// timestamps belong to a deleted queue of that name. If there is no such queue, all do, and
+	// the result is the largest timestamp.
 	CreatedAt(ctx context.Context, queue string) (record.Micros, error)
 	// Fetch returns records from offset on, about maxBytes bytes of them and at least one, and the
-	// bounds of what the log has: low <= offset < high can be read.
+	// bounds of what the log has: low <= offset < high can be read. A partition that does not exist
+	// is empty.
 	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 
@@ -44,9 +52,15 @@ type Pointer struct {
 	Manifest string // object key
 }
 
-// ErrNoPartitions says that a broker has no route that lists the partitions of a queue. Partitions
-// that the lake has are compared anyway; one that never reached the lake goes unnoticed.
-var ErrNoPartitions = errors.New("the broker does not list partitions")
+// Partition is a partition of the log. It has the offsets Low <= offset < High.
+type Partition struct {
+	Name      string
+	Low, High int64
+	LastWrite record.Micros
+}
+
+// never is later than every timestamp.
+const never = record.Micros(math.MaxInt64)
 
 // errLog wraps every failure to read the log, so that it is not taken for a problem of the lake.
 var errLog = errors.New("read the broker's log")
@@ -66,6 +80,8 @@ const (
 	changedPath     = "/api/v1/partitions/changed"
 	queuesPath      = "/api/v1/resources/queues"
 	sinkEntriesPath = "/api/v1/kv/queen-s3/"
+
+	unknownCode = "UNKNOWN_TOPIC_OR_PARTITION"
 )
 
 // Queues implements Log.
@@ -80,8 +96,7 @@ func (l HTTPLog) Queues(ctx context.Context) (names []string, err error) {
 
 // Pointer implements Log.
 func (l HTTPLog) Pointer(ctx context.Context, sink, queue string) (p *Pointer, err error) {
-	key := "s3:" + sink + ":" + record.EscapeName(queue) + ":committed"
-	err = l.get(ctx, sinkEntriesPath+url.PathEscape(key), func(d *json.Decoder) error {
+	err = l.get(ctx, sinkEntryPath(sink, queue, "committed"), func(d *json.Decoder) error {
 		var response struct {
 			Found bool
 			Value struct {
@@ -99,15 +114,58 @@ func (l HTTPLog) Pointer(ctx context.Context, sink, queue string) (p *Pointer, e
 	return p, err
 }
 
+func sinkEntryPath(sink, queue, entry string) string {
+	return sinkEntriesPath + url.PathEscape("s3:"+sink+":"+record.EscapeName(queue)+":"+entry)
+}
+
+// Sinks implements Log.
+func (l HTTPLog) Sinks(ctx context.Context) ([]sinkapi.Registration, error) {
+	var response sinkapi.SinksResponse
+	err := l.get(ctx, sinkapi.SinksPath, func(d *json.Decoder) error { return d.Decode(&response) })
+	if errors.Is(err, errNotFound) {
+		return nil, nil
+	}
+	return response.Sinks, err
+}
+
+// Start implements Log.
+func (l HTTPLog) Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error) {
+	var response struct {
+		Found bool
+		Value json.RawMessage
+	}
+	err = l.get(ctx, sinkEntryPath(sink, queue, "start"), func(d *json.Decoder) (err error) {
+		if err := d.Decode(&response); err != nil || !response.Found {
+			return err
+		}
+		at, err = sinkapi.ParseStart(response.Value)
+		return err
+	})
+	return at, response.Found, err
+}
+
+// isoTime is a timestamp in a response.
+type isoTime record.Micros
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (t *isoTime) UnmarshalText(text []byte) error {
+	at, err := parseISO(string(text))
+	*t = isoTime(at)
+	return err
+}
+
 // Partitions implements Log.
-func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, error) {
-	var names []string
+func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]Partition, error) {
+	var partitions []Partition
 	for after := ""; ; {
 		var response struct {
 			Entries []struct {
-				Error      string
-				Partitions []struct{ Name string }
-				Next       *string
+				Error, Next string
+				Partitions  []struct {
+					Name                 string
+					LogStart, LastOffset int64
+					LastWriteAt          isoTime
+				}
 			}
 		}
 		entry := map[string]any{"queue": queue, "limit": 1000}
@@ -117,45 +175,59 @@ func (l HTTPLog) Partitions(ctx context.Context, queue string) ([]string, bool, 
 		if err := l.post(ctx, changedPath, entry, func(d *json.Decoder) error {
 			return d.Decode(&response)
 		}); err != nil {
-			return nil, false, err
+			return nil, err
 		}
 		if len(response.Entries) != 1 {
-			return nil, false, fmt.Errorf("%w: the response has %d entries, expected 1", errLog, len(response.Entries))
+			return nil, fmt.Errorf("%w: the response has %d entries, expected 1", errLog, len(response.Entries))
 		}
 		e := response.Entries[0]
-		if e.Error == "UNKNOWN_TOPIC_OR_PARTITION" {
-			return nil, false, nil
+		if e.Error == unknownCode {
+			return nil, nil
 		}
 		if e.Error != "" {
-			return nil, false, fmt.Errorf("%w: %s", errLog, e.Error)
+			return nil, fmt.Errorf("%w: %s", errLog, e.Error)
 		}
 		for _, p := range e.Partitions {
-			names = append(names, p.Name)
+			partitions = append(partitions, Partition{
+				Name:      p.Name,
+				Low:       p.LogStart,
+				High:      p.LastOffset + 1,
+				LastWrite: record.Micros(p.LastWriteAt),
+			})
 		}
-		if e.Next == nil || *e.Next == "" {
-			return names, true, nil
+		if e.Next == "" {
+			return partitions, nil
 		}
-		after = *e.Next
+		after = e.Next
 	}
 }
 
-// SafeTime implements Log.
-func (l HTTPLog) SafeTime(ctx context.Context, queue string) (record.Micros, error) {
-	var response struct{ SafeTime string }
-	err := l.post(ctx, changedPath, map[string]any{"queue": queue, "limit": 1}, func(d *json.Decoder) error {
+// FirstWrites implements Log. A partition is created by its first record.
+func (l HTTPLog) FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error) {
+	var response struct {
+		Partitions []struct {
+			Name      string
+			CreatedAt isoTime
+		}
+	}
+	err := l.get(ctx, queuesPath+"/"+url.PathEscape(queue), func(d *json.Decoder) error { return d.Decode(&response) })
+	if err != nil && !errors.Is(err, errNotFound) {
+		return nil, err
+	}
+	times := map[string]record.Micros{}
+	for _, p := range response.Partitions {
+		times[p.Name] = record.Micros(p.CreatedAt)
+	}
+	return times, nil
+}
+
+// SafeTime implements Log. The route needs the name of a queue, which does not have to exist.
+func (l HTTPLog) SafeTime(ctx context.Context) (record.Micros, error) {
+	var response struct{ SafeTime isoTime }
+	err := l.post(ctx, changedPath, map[string]any{"queue": "any", "limit": 1}, func(d *json.Decoder) error {
 		return d.Decode(&response)
 	})
-	if errors.Is(err, ErrNoPartitions) || err == nil && response.SafeTime == "" {
-		return math.MaxInt64, nil
-	}
-	if err != nil {
-		return 0, err
-	}
-	at, err := parseISO(response.SafeTime)
-	if err != nil {
-		return 0, fmt.Errorf("%w: %s: %w", errLog, changedPath, err)
-	}
-	return at, nil
+	return record.Micros(response.SafeTime), err
 }
 
 // CreatedAt implements Log.
@@ -165,7 +237,7 @@ func (l HTTPLog) CreatedAt(ctx context.Context, queue string) (at record.Micros,
 		return err
 	})
 	if errors.Is(err, errNotFound) {
-		return record.Beginning, nil
+		return never, nil
 	}
 	return at, err
 }
@@ -223,7 +295,7 @@ func (l HTTPLog) Fetch(
 	if e.entries != 1 {
 		return nil, 0, 0, fmt.Errorf("%w: the response has %d entries, expected 1", errLog, e.entries)
 	}
-	if e.errorCode != "" && e.errorCode != "OFFSET_OUT_OF_RANGE" {
+	if e.errorCode != "" && e.errorCode != "OFFSET_OUT_OF_RANGE" && e.errorCode != unknownCode {
 		return nil, 0, 0, fmt.Errorf("%w: %s of %s: %s", errLog, partition, queue, e.errorCode)
 	}
 	for i := range e.rows {
@@ -353,9 +425,6 @@ func (l HTTPLog) post(ctx context.Context, path string, entry any, read func(*js
 		return fmt.Errorf("%w: %w", errLog, err)
 	}
 	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusNotFound && path == changedPath {
-		return ErrNoPartitions
-	}
 	if resp.StatusCode != http.StatusOK {
 		return statusError(path, resp)
 	}

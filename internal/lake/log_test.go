@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"queen/internal/sinkapi"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
@@ -19,6 +21,9 @@ func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case strings.HasPrefix(r.URL.Path, sinkEntriesPath):
 		fmt.Fprint(w, `{"index":0,"op":"get","found":false}`)
+		return
+	case r.URL.Path == sinkapi.SinksPath:
+		http.NotFound(w, r)
 		return
 	case r.URL.Path == queuesPath:
 		fmt.Fprint(w, `{"queues":[{"name":"orders"}],"stats":"lanes"}`)
@@ -41,10 +46,13 @@ func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e := ask.Entries[0]
 	if r.URL.Path == "/api/v1/partitions/changed" {
 		var names []string
-		for name := range b {
-			names = append(names, fmt.Sprintf(`{"name":%q}`, name))
+		for name, lines := range b {
+			last, _ := parseLine([]byte(strings.ReplaceAll(lines[len(lines)-1], "\n", " ")))
+			names = append(names,
+				fmt.Sprintf(`{"name":%q,"lastOffset":%d,"lastWriteAt":%q}`, name, len(lines)-1, iso(last.TS)))
 		}
-		fmt.Fprintf(w, `{"entries":[{"queue":%q,"partitions":[%s],"next":null}]}`, e.Queue, strings.Join(names, ","))
+		fmt.Fprintf(w, `{"safeTime":"2026-10-03T08:00:00.000000Z","entries":[{"partitions":[%s],"next":null}]}`,
+			strings.Join(names, ","))
 		return
 	}
 	all := b[e.Partition]
@@ -95,8 +103,9 @@ func TestDifferencesFromLogAreReported(t *testing.T) {
 		"not in the log": {func(b broker) { b["cust-1"] = b["cust-1"][:1] }, 2, "which the log does not have"},
 		"not in the lake, end": {func(b broker) { b["cust-1"] = append(b["cust-1"], late, young) }, 3,
 			`lacks 1 record of partition "cust-1" that the log has, from offset 2`},
-		"not in the lake, whole": {func(b broker) { b["cust-9"] = []string{late, late} }, 3,
-			`lacks 2 records of partition "cust-9"`},
+		"not in the lake, whole": {func(b broker) {
+			b["cust-9"] = []string{strings.Replace(late, `:2,`, `:0,`, 1), strings.Replace(late, `:2,`, `:1,`, 1)}
+		}, 3, `lacks 2 records of partition "cust-9"`},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -114,9 +123,8 @@ func TestDifferencesFromLogAreReported(t *testing.T) {
 	}
 }
 
-// If the node is behind, good records would look foreign. The audit reports that it is behind, and
-// stops.
-func TestLaggingBrokerStopsAudit(t *testing.T) {
+// If the node is behind, good records would look foreign. The audit reports that it is behind.
+func TestLaggingBrokerIsNotCompared(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)
 	safe := "2026-10-03T06:37:38.000000Z"
@@ -130,11 +138,10 @@ func TestLaggingBrokerStopsAudit(t *testing.T) {
 	}))
 	defer server.Close()
 	o := Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}
-	_, err := Verify(t.Context(), m, o, func(f Problem) { t.Errorf("problem %v", f) })
-	if err == nil ||
-		!strings.Contains(err.Error(),
+	if _, problems := verify(t, m, o); len(problems) != 1 ||
+		!strings.Contains(problems[0],
 			"the node has applied the log only up to "+safe+", and window 1 of queue \"orders\" ends at") {
-		t.Errorf("behind: %v", err)
+		t.Errorf("behind: %q", problems)
 	}
 	safe = "2026-10-03T06:40:00.000000Z"
 	if s, err := Verify(t.Context(), m, o, func(f Problem) { t.Errorf("problem %v", f) }); err != nil ||
@@ -156,26 +163,6 @@ func TestDeepPayload(t *testing.T) {
 	s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
 	if s.Compared != 3 || len(problems) > 0 {
 		t.Errorf("%d compared, %.300q", s.Compared, problems)
-	}
-}
-
-// If the broker cannot list partitions, only those that the lake knows are compared.
-func TestLogWithoutPartitions(t *testing.T) {
-	m, b := logOf()
-	m.put(t, 1, lines1)
-	b["cust-1"] = append(b["cust-1"], strings.Replace(b["cust-1"][1], `"offset":1`, `"offset":2`, 1))
-	b["cust-9"] = []string{b["cust-1"][0]}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == changedPath {
-			http.NotFound(w, r)
-			return
-		}
-		b.ServeHTTP(w, r)
-	}))
-	defer server.Close()
-	s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
-	if s.Compared != 3 || len(problems) != 1 || !strings.Contains(problems[0], `lacks 1 record of partition "cust-1"`) {
-		t.Errorf("%d compared, %q", s.Compared, problems)
 	}
 }
 

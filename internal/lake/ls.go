@@ -20,7 +20,7 @@ type Entry struct {
 	End        string `json:"end,omitempty"`
 	Records    int64  `json:"records"`
 	Bytes      int64  `json:"bytes"`
-	Lost       int64  `json:"lost,omitempty"` // of a window without objects
+	Lost       int64  `json:"lost,omitempty"` // of the window; only in its first entry
 	Key        string `json:"key,omitempty"`
 	Problem    string `json:"problem,omitempty"`
 }
@@ -40,11 +40,11 @@ func (e Entry) String() string {
 		return text + e.Key + " " + e.Problem
 	}
 	text += fmt.Sprintf("%s  %s  %9d records  %12d bytes", e.Start, e.End, e.Records, e.Bytes)
-	if e.Lost > 0 {
-		text += fmt.Sprintf("  no object, %d lost", e.Lost)
-	}
 	if e.Key != "" {
 		text += "  " + e.Key
+	}
+	if e.Lost > 0 {
+		text += fmt.Sprintf("  %d lost", e.Lost)
 	}
 	if e.Problem != "" {
 		text += " (" + e.Problem + ")"
@@ -106,14 +106,14 @@ func (a *audit) listWindow(ctx context.Context, q *queueKeys, k uint64, emit fun
 	a.summary.Records += m.Records
 	a.summary.Bytes += m.Bytes
 	a.summary.Lost += m.lostRecords()
-	window := Entry{Kind: "window", Window: m.K, Start: iso(max(m.Start, 0)), End: iso(m.End)}
+	window := Entry{Kind: "window", Window: m.K, Start: iso(max(m.Start, 0)), End: iso(m.End), Lost: m.lostRecords()}
 	if len(m.Objects) == 0 {
-		window.Lost = m.lostRecords()
 		emit(window)
 	}
 	for _, o := range m.Objects {
 		a.summary.Objects++
 		e := window
+		window.Lost = 0
 		e.Kind = "object"
 		e.Records = o.Records
 		e.Bytes = o.Bytes

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"queen/internal/record"
@@ -16,64 +15,22 @@ import (
 // minExpiryAge is the shortest lifetime that a lifecycle rule can give an object.
 const minExpiryAge = 24 * time.Hour
 
-// checkEnd compares the last window of a queue with the commit pointer.
-func (a *audit) checkEnd(ctx context.Context, q *queueKeys) error {
-	if q.sink == "" { // no manifest is valid, which has been reported
+// checkEnd compares the last window of a queue with the commit pointer p, which may be nil.
+func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
+	if a.isUnderPrefix(q, p) {
+		return a.checkPointer(ctx, q, p)
+	}
+	switch {
+	case q.sink == "": // it has no manifest, or none that is valid, which has been reported
 		return nil
+	case p != nil:
+		a.warnf(q.String(),
+			"continues under another prefix (%s), so missing last windows cannot be detected", p.Manifest)
+	case a.options.Log != nil:
+		a.warnf(q.String(),
+			"the broker has no commit pointer of sink %q, so missing last windows cannot be detected", q.sink)
 	}
-	var p *Pointer
-	if log := a.options.Log; log != nil {
-		var err error
-		if p, err = log.Pointer(ctx, q.sink, unescapeName(q.queue)); err != nil {
-			return err
-		}
-		if p == nil {
-			a.warnf(q.String(),
-				"the broker has no commit pointer of sink %q, so missing last windows cannot be detected", q.sink)
-		} else if !a.isUnderPrefix(q, p) {
-			a.warnf(q.String(),
-				"continues under another prefix (%s), so missing last windows cannot be detected", p.Manifest)
-		}
-	}
-	if !a.isUnderPrefix(q, p) {
-		return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, false)
-	}
-	return a.checkPointer(ctx, q, p)
-}
-
-// checkUnlistedQueues checks the commit pointers of the broker's queues that have no manifest at
-// all. It asks for those of the sinks that wrote the other queues.
-func (a *audit) checkUnlistedQueues(ctx context.Context, listed []*queueKeys) error {
-	if a.options.Log == nil || a.options.Queue != "" {
-		return nil
-	}
-	sinks, checked := map[string]bool{}, map[string]bool{}
-	for _, q := range listed {
-		if q.sink != "" {
-			sinks[q.sink] = true
-			checked[q.queue] = true
-		}
-	}
-	names, err := a.options.Log.Queues(ctx)
-	if err != nil {
-		return err
-	}
-	for _, name := range names {
-		q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(name)}
-		if checked[q.queue] {
-			continue
-		}
-		for _, sink := range slices.Sorted(maps.Keys(sinks)) {
-			p, err := a.options.Log.Pointer(ctx, sink, name)
-			if err == nil && a.isUnderPrefix(q, p) {
-				err = a.checkPointer(ctx, q, p)
-			}
-			if err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, false)
 }
 
 // checkPointer checks that the lake reaches up to a pointer that was read after the listing.
@@ -116,7 +73,7 @@ func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end
 		return nil
 	}
 	if current {
-		now, err := a.options.Log.SafeTime(ctx, unescapeName(q.queue))
+		now, err := a.options.Log.SafeTime(ctx)
 		if err != nil {
 			return err
 		}

@@ -55,8 +55,6 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 			2, 3, `lacks 1 record of partition "cust-1" that the log has, from offset 2`},
 		"not made again": {[]string{second0, second1}, broker{"cust-1": {second0, second1}},
 			"2026-10-03T06:00:00.000000Z", 4, 0, "line 1 has transactionId"},
-		"a broker that does not report it": {[]string{second0, second1}, broker{"cust-1": {second0, second1}}, "", 4, 0,
-			"line 1 has transactionId"},
 		"only earlier incarnations in a lake": {nil, broker{"cust-1": {second0}}, secondCreatedAt, 0, 3, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -69,7 +67,7 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 				switch {
 				case !strings.HasPrefix(r.URL.Path, queuesPath+"/"):
 					c.log.ServeHTTP(w, r)
-				case c.born == "" || r.URL.EscapedPath() != "/api/v1/resources/queues/orders":
+				case r.URL.EscapedPath() != "/api/v1/resources/queues/orders":
 					http.NotFound(w, r)
 				default:
 					fmt.Fprintf(w, `{"name":"orders","createdAt":%q}`, c.born)

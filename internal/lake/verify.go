@@ -1,6 +1,7 @@
 package lake
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -30,6 +32,9 @@ type Options struct {
 	Queue  string // only this queue; empty = all
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
+	// Wait, if positive, is how long Verify waits for the sink to mirror the records that Log has
+	// at the start. Those that are not in the lake by then are a problem.
+	Wait time.Duration
 	// Warn, which may be nil, receives what an audit could not verify but is no error.
 	Warn func(Problem)
 }
@@ -38,8 +43,9 @@ type Options struct {
 // allocation.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and passes every problem to report, each once. The error is about reading
-// the store itself; problems are not errors.
+// Verify audits a lake and passes every problem to report, each once. It returns an error only if
+// the lake or the broker's queues cannot be listed. A failure to read one queue or table is a
+// problem of that queue or table, and the audit goes on with the next.
 //
 // In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows
 // have no gap and tile, from the first that has not expired; each manifest parses strictly, fits
@@ -47,31 +53,34 @@ const maxManifest = 512 << 20
 // hashes that it names; every line has the one envelope; lines are in order, inside the window and
 // the path; offsets continue where the window before ended, except over `lost` and after a resume;
 // there is no object that no manifest names; checkpoints can be read and belong to their windows.
-// With a log, the windows reach up to the commit pointer, every record equals the log's, and what
-// the log has below the last end is in the lake. Records of a queue that was deleted and created
-// again since, or from before a resume, may be only in the lake, and are counted. Then each
-// Iceberg table is compared with the manifests (tableAudit).
+// With a log, the windows reach up to the commit pointer, every record equals the log's, and every
+// offset of the log is accounted for (logAudit), also in queues that have no window yet. Records of
+// a queue that was deleted since, or from before a resume, may be only in the lake, and are
+// counted. Then each Iceberg table is compared with the manifests (tableAudit).
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	if o.Log != nil && o.Tenant == "" {
 		o.Tenant = record.DefaultTenant
 	}
-	a := &audit{store: store, options: o, report: report}
-	queues, err := a.list(ctx)
+	a := &audit{store: store, options: o, report: report, deadline: record.Beginning}
+	if o.Log != nil {
+		if err := a.openLog(ctx); err != nil {
+			return a.summary, err
+		}
+	}
+	queues, err := a.listKeys(ctx)
 	if err != nil {
 		return a.summary, err
 	}
 	for _, q := range queues {
-		if err := a.checkQueue(ctx, q); err != nil {
-			return a.summary, err
-		}
+		a.isolate(ctx, q.String(), func() error { return a.checkQueue(ctx, q) })
 	}
 	for _, t := range a.tables.sorted() {
-		if err := a.checkTable(ctx, t); err != nil {
-			return a.summary, err
-		}
+		a.isolate(ctx, t.root, func() error { return a.checkTable(ctx, t) })
 	}
-	err = a.checkUnlistedQueues(ctx, queues)
-	return a.summary, err
+	if o.Log != nil {
+		err = a.checkUnlistedQueues(ctx, queues)
+	}
+	return a.summary, cmp.Or(ctx.Err(), err)
 }
 
 type audit struct {
@@ -79,7 +88,11 @@ type audit struct {
 	options Options
 	report  func(Problem)
 	summary Summary
-	tables  tableSet // set by list
+	tables  tableSet // set by listKeys
+
+	sinks     []sinkapi.Registration // those that write under the prefix
+	sinkNames []string               // of these, and of the sinks that manifests have named so far
+	deadline  record.Micros          // records up to this time must be mirrored; see Options.Wait
 }
 
 // queueKeys is what was listed of one queue.
@@ -102,13 +115,38 @@ func (a *audit) reportf(where, format string, args ...any) {
 	a.report(Problem{Where: where, What: fmt.Sprintf(format, args...)})
 }
 
+// isolate runs the audit of one queue or table, and reports its error as a problem.
+func (a *audit) isolate(ctx context.Context, where string, check func() error) {
+	if ctx.Err() != nil {
+		return
+	}
+	if err := check(); err != nil && ctx.Err() == nil {
+		a.reportf(where, "could not be verified: %v", err)
+	}
+}
+
 func (a *audit) warnf(where, format string, args ...any) {
 	if a.options.Warn != nil {
 		a.options.Warn(Problem{Where: where, What: fmt.Sprintf(format, args...)})
 	}
 }
 
+// list returns the keys of each queue, without those of expired windows.
 func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
+	queues, err := a.listKeys(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, q := range queues {
+		if err := a.dropExpired(ctx, q); err != nil {
+			return nil, err
+		}
+	}
+	return queues, nil
+}
+
+// listKeys returns the keys of each queue. It reads no object.
+func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	prefix := a.options.Prefix + "/"
 	found := map[string]*queueKeys{}
 	otherTenants := map[string]bool{}
@@ -175,9 +213,6 @@ func (a *audit) list(ctx context.Context) ([]*queueKeys, error) {
 			t.manifests = maps.Clone(q.manifests)
 			t.data = maps.Clone(q.data)
 		}
-		if err := a.dropExpired(ctx, q); err != nil {
-			return nil, err
-		}
 	}
 	return out, nil
 }
@@ -231,7 +266,10 @@ func (q *queueKeys) missingObjects(m *Manifest) (n int) {
 
 func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 	a.summary.Queues++
-	h := &history{end: record.Beginning, partitions: map[string]*partitionProgress{}, lost: map[string][]LostRange{}}
+	if err := a.dropExpired(ctx, q); err != nil {
+		return err
+	}
+	h := newHistory(record.Beginning)
 	lastResume := slices.Max(append([]uint64{0}, q.resumes...))
 	named := map[string]bool{}
 	next := q.expired + 1
@@ -250,12 +288,14 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 		}
 		if slices.Contains(q.resumes, k) { // later windows come from another log, with its own offsets
 			a.summary.Resumes++
-			h.begin = h.end
-			clear(h.partitions)
-			clear(h.lost)
+			h = newHistory(h.end)
 		}
 	}
-	if err := a.checkEnd(ctx, q); err != nil {
+	c, err := a.findCoverage(ctx, q)
+	if err != nil {
+		return err
+	}
+	if err := a.checkEnd(ctx, q, c.pointer); err != nil {
 		return err
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.data)) {
@@ -270,7 +310,10 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			a.reportf(q.checkpoints[k].Key, "is a checkpoint of a window that has no manifest")
 		}
 	}
-	return a.checkRemainingLog(ctx, q, h)
+	if a.options.Log == nil {
+		return nil
+	}
+	return a.checkLog(ctx, q, h, c)
 }
 
 // checkWindow reads one manifest and its objects.

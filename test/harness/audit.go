@@ -57,6 +57,7 @@ func (v AuditResult) uploadInProgress() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 	for _, finding := range lines[:len(lines)-1] { // the last line is the count
 		if !strings.Contains(finding, "is not listed in any manifest") &&
+			!strings.Contains(finding, "not mirrored yet") &&
 			!strings.Contains(finding, "no manifest names this object") {
 			return false
 		}

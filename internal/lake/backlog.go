@@ -1,0 +1,246 @@
+package lake
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"queen/internal/record"
+)
+
+// logAudit accounts for the offsets of a queue that the lake neither has nor lists as lost. The
+// comparison of records cannot find them, since it starts from the lake. They come before the first
+// record of a partition in the lake, or after its last one, and each is one of these:
+//
+//   - older than the sink's coverage, or than the lake's first window after an expiry or a resume;
+//   - not mirrored yet, because it is newer than the lake's last window;
+//   - missing, which is a problem.
+//
+// A record that the log still has is judged by its timestamp. Of one that retention has removed,
+// only the times of the first and the last write to its partition are known.
+type logAudit struct {
+	audit   *audit
+	log     Log
+	keys    *queueKeys
+	queue   string
+	history *history
+
+	createdAt  record.Micros // earlier records are of a deleted queue
+	begin, end record.Micros // the lake must have the records with begin <= ts < end
+	since      record.Micros // see coverage; not before begin
+	whole      bool          // the lake has all windows of this log, from the first
+
+	firstWrites map[string]record.Micros // by partition; read on first use
+	backlog     int64                    // records that are not mirrored yet
+	oldest      record.Micros            // timestamp of the first of them
+}
+
+// checkLog audits the offsets of a queue that its windows, which h describes, do not account for.
+func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c coverage) (err error) {
+	l := &logAudit{audit: a, log: a.options.Log, keys: q, queue: unescapeName(q.queue), history: h, oldest: never}
+	l.setBounds(c)
+	if l.createdAt, err = l.log.CreatedAt(ctx, l.queue); err != nil {
+		return err
+	}
+	if l.createdAt == never && c.pointer == nil && q.sink != "" {
+		a.reportf(q.String(), "the broker has neither such a queue nor a commit pointer for it: "+
+			"the lake belongs to another broker, or this one has lost its data")
+		return nil
+	}
+	partitions, err := l.log.Partitions(ctx, l.queue)
+	if err != nil {
+		return err
+	}
+	for _, p := range partitions {
+		if err := l.checkStart(ctx, p); err != nil {
+			return err
+		}
+		if err := l.checkTail(ctx, p); err != nil {
+			return err
+		}
+	}
+	l.warnOfLateStarts()
+	return l.addBacklog(ctx)
+}
+
+func (l *logAudit) setBounds(c coverage) {
+	h := l.history
+	l.begin = h.begin
+	l.end = h.end
+	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0
+	if h.end == record.Beginning && c.pointer != nil { // its windows have expired, or are elsewhere
+		l.begin = c.pointer.End
+		l.end = c.pointer.End
+		l.whole = false
+	}
+	switch {
+	case c.start == never:
+	case l.whole:
+		l.begin = c.start
+	default:
+		l.begin = max(l.begin, c.start)
+	}
+	l.end = max(l.end, l.begin)
+	l.since = max(c.since, l.begin)
+}
+
+// isCovered reports whether the lake must account for a partition from offset 0 on.
+func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err error) {
+	if l.createdAt >= l.since || l.since == never {
+		return l.since != never, nil
+	}
+	if l.firstWrites == nil {
+		l.firstWrites, err = l.log.FirstWrites(ctx, l.queue)
+	}
+	return l.firstWrites[partition] >= l.since, err
+}
+
+// checkStart audits the offsets before the first record that the lake has of a partition. If that
+// settles them, it removes the partition from the history's late starts.
+func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
+	first, late := l.history.lateStarts[p.Name]
+	if !late || first.TS < l.createdAt {
+		return nil
+	}
+	missing, _, err := l.reportMissing(ctx, p.Name, p.Low, first.Offset)
+	if err != nil {
+		return err
+	}
+	covered, err := l.isCovered(ctx, p.Name)
+	switch {
+	case err != nil:
+		return err
+	case missing > 0:
+	case covered:
+		l.audit.reportf(l.keys.String(), "partition %q begins at offset %d, and nothing explains that: "+
+			"the earlier records were written while the sink covered the queue, and not all are listed as lost",
+			p.Name, first.Offset)
+	case l.since == never && p.Low > 0:
+		return nil
+	case l.whole:
+		l.audit.summary.Broker.EarlierPartitions++
+	}
+	delete(l.history.lateStarts, p.Name)
+	return nil
+}
+
+// warnOfLateStarts warns of the first offsets that checkStart could not judge. An expiry or a
+// resume explains them, and so does a partition that is older than the sink's coverage.
+func (l *logAudit) warnOfLateStarts() {
+	if !l.whole {
+		return
+	}
+	starts := l.history.lateStarts
+	n := len(starts)
+	maps.DeleteFunc(starts, func(_ string, first Row) bool { return l.since != never && first.TS < l.since })
+	l.audit.summary.Broker.EarlierPartitions += n - len(starts)
+	if len(starts) == 0 {
+		return
+	}
+	name := slices.Min(slices.Collect(maps.Keys(starts)))
+	l.audit.warnf(l.keys.String(), "lacks the first offsets of %s, such as %q, which begins at offset %d: "+
+		"the broker cannot tell whether they were written before the sink covered the queue",
+		count(len(starts), "partition"), name, starts[name].Offset)
+}
+
+// checkTail audits the offsets after the last record that the lake has of a partition, or all its
+// offsets if the lake has none.
+func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
+	next, err := l.nextOffset(ctx, p)
+	if err != nil || next >= p.High {
+		return err
+	}
+	if p.LastWrite < l.begin {
+		if l.whole {
+			l.audit.summary.Broker.EarlierPartitions++
+		}
+		return nil
+	}
+	switch removed := p.Low - next; {
+	case removed <= 0:
+	case p.LastWrite < l.end:
+		l.audit.reportf(l.keys.String(), "lacks offsets %d to %d of partition %q, which the broker has removed "+
+			"and no manifest lists as lost", next, p.Low-1, p.Name)
+	default: // the next window has to list them; they are at least as old as the last write
+		l.backlog += removed
+		l.oldest = min(l.oldest, p.LastWrite)
+	}
+	_, newer, err := l.reportMissing(ctx, p.Name, max(next, p.Low), p.High)
+	if newer != nil {
+		l.backlog += p.High - newer.Offset
+		l.oldest = min(l.oldest, newer.TS)
+	}
+	return err
+}
+
+// nextOffset returns the first offset of a partition that the lake has yet to account for.
+func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
+	h := l.history
+	if at := h.partitions[p.Name]; at != nil && at.ts >= l.createdAt {
+		return h.skipLost(p.Name, at.next, p.Low), nil
+	}
+	if p.Low == 0 {
+		return 0, nil
+	}
+	covered, err := l.isCovered(ctx, p.Name)
+	if !covered { // what was removed may be older than the sink
+		return p.Low, err
+	}
+	return h.skipLost(p.Name, 0, p.Low), err
+}
+
+// reportMissing reads the offsets from..to-1 of a partition, and reports and counts those that the
+// lake should have. It stops at the first record that is newer than the lake, and returns it.
+func (l *logAudit) reportMissing(
+	ctx context.Context, partition string, from, to int64,
+) (missing int64, newer *Row, _ error) {
+	var first Row
+	for size := int64(firstPage); from < to && newer == nil; size = min(size*pageGrowth, largestPage) {
+		rows, low, _, err := l.log.Fetch(ctx, l.queue, partition, from, size)
+		if err != nil {
+			return 0, nil, err
+		}
+		if len(rows) == 0 && from >= low {
+			break
+		}
+		from = max(from, low) // retention may have gone on
+		for _, row := range rows {
+			from = row.Offset + 1
+			switch {
+			case row.Offset >= to || row.TS < l.begin || newer != nil:
+			case row.TS >= l.end:
+				newer = &row
+			case missing == 0:
+				first = row
+				missing = 1
+			default:
+				missing++
+			}
+		}
+	}
+	if missing > 0 {
+		l.audit.reportf(l.keys.String(), "lacks %s of partition %q that the log has, from offset %d, %s",
+			count64(missing, "record"), partition, first.Offset, iso(first.TS))
+	}
+	return missing, newer, nil
+}
+
+// addBacklog adds the records that are not mirrored yet to the summary.
+func (l *logAudit) addBacklog(ctx context.Context) error {
+	if l.backlog == 0 {
+		return nil
+	}
+	now, err := l.log.SafeTime(ctx)
+	if err != nil {
+		return err
+	}
+	a := l.audit
+	age := max(0, now.Time().Sub(l.oldest.Time())).Round(time.Millisecond)
+	backlog := Backlog{Queue: l.queue, Records: l.backlog, OldestSeconds: age.Seconds()}
+	a.summary.Broker.NotMirrored = append(a.summary.Broker.NotMirrored, backlog)
+	if l.oldest <= a.deadline {
+		a.reportf(l.keys.String(), "has %s after a wait of %v: queen status says why", backlog, a.options.Wait)
+	}
+	return nil
+}

@@ -1,0 +1,295 @@
+package lake
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// memQueue is a queue with the one partition p.
+type memQueue struct {
+	created int   // second
+	times   []int // the second of each offset
+	low     int64 // retention has removed the offsets below it
+	err     error // of Fetch
+}
+
+// memLog is a broker at second 100, with the sink "default".
+type memLog struct {
+	queues    map[string]*memQueue
+	windows   map[string]int // the commit pointers, for the windows of addWindows
+	selection sinkapi.Selection
+	starts    map[string]record.Micros
+	onRead    func() // is called before a commit pointer or records are read
+}
+
+// newMemLog returns a broker whose sink has covered all queues since second 5.
+func newMemLog(start string, orders *memQueue, windows int) *memLog {
+	return &memLog{
+		queues:    map[string]*memQueue{"orders": orders},
+		windows:   map[string]int{"orders": windows},
+		selection: sinkapi.Selection{All: true, Start: start, Since: second(5)},
+		onRead:    func() {},
+	}
+}
+
+func (l *memLog) Queues(context.Context) ([]string, error) {
+	return slices.Sorted(maps.Keys(l.queues)), nil
+}
+
+func (l *memLog) SafeTime(context.Context) (record.Micros, error) { return second(100), nil }
+
+func (l *memLog) Sinks(context.Context) ([]sinkapi.Registration, error) {
+	if l.selection.Start == "" {
+		return nil, nil
+	}
+	r := sinkapi.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
+	r.Selections = []sinkapi.Selection{l.selection}
+	return []sinkapi.Registration{r}, nil
+}
+
+func (l *memLog) Start(_ context.Context, _, queue string) (record.Micros, bool, error) {
+	at, found := l.starts[queue]
+	return at, found, nil
+}
+
+func (l *memLog) Pointer(_ context.Context, _, queue string) (*Pointer, error) {
+	l.onRead()
+	k := l.windows[queue]
+	if k == 0 {
+		return nil, nil
+	}
+	key := fmt.Sprintf("queen/_queen/%s/windows/%010d.json", queuePath(tenant, queue), k)
+	return &Pointer{K: uint64(k), End: second(10 * (k + 1)), Manifest: key}, nil
+}
+
+func (l *memLog) CreatedAt(_ context.Context, queue string) (record.Micros, error) {
+	if q := l.queues[queue]; q != nil {
+		return second(q.created), nil
+	}
+	return never, nil
+}
+
+func (l *memLog) Partitions(_ context.Context, queue string) ([]Partition, error) {
+	q := l.queues[queue]
+	if q == nil {
+		return nil, nil
+	}
+	return []Partition{{Name: "p", Low: q.low, High: int64(len(q.times)), LastWrite: second(slices.Max(q.times))}}, nil
+}
+
+func (l *memLog) FirstWrites(_ context.Context, queue string) (map[string]record.Micros, error) {
+	return map[string]record.Micros{"p": second(l.queues[queue].times[0])}, nil
+}
+
+func (l *memLog) Fetch(_ context.Context, queue, _ string, offset, _ int64) (rows []Row, low, high int64, _ error) {
+	l.onRead()
+	q := l.queues[queue]
+	if q == nil {
+		return nil, 0, 0, nil
+	}
+	high = int64(len(q.times))
+	for i := offset; i >= q.low && i < min(high, offset+2); i++ {
+		rows = append(rows, testRow(i, second(q.times[i])))
+	}
+	return rows, q.low, high, q.err
+}
+
+// verifyWith returns the summary's part about the broker, and the problems and warnings.
+func verifyWith(t *testing.T, m memStore, o Options) (broker, findings string) {
+	t.Helper()
+	var warnings []string
+	o.Warn = func(p Problem) { warnings = append(warnings, "warning: "+p.What) }
+	s, problems := verify(t, m, o)
+	return s.Broker.String(), strings.Join(append(problems, warnings...), "\n")
+}
+
+func TestEveryOffsetOfTheLogIsAccountedFor(t *testing.T) {
+	const (
+		nothing = "0 records not mirrored yet"
+		earlier = nothing + ", 1 partition without the offsets from before the sink started"
+	)
+	offsets := func(offsets ...int64) []testWindow { return []testWindow{{offsets: offsets}} }
+	for name, c := range map[string]struct {
+		start           string // "" is a broker that registers no sinks
+		queue           memQueue
+		windows         []testWindow
+		broker, finding string
+	}{
+		"all mirrored": {"latest", memQueue{times: []int{10, 10}}, offsets(0, 1), nothing, ""},
+		"newer records": {"latest", memQueue{times: []int{10, 40, 50, 60}}, offsets(0),
+			"3 records not mirrored yet (the oldest is 1m0s old)", ""},
+		"no window yet": {"earliest", memQueue{times: []int{1, 2, 3, 90}}, nil,
+			"4 records not mirrored yet (the oldest is 1m39s old)", ""},
+		"no window yet, latest": {"latest", memQueue{times: []int{1, 2, 3, 90}}, nil,
+			"1 record not mirrored yet (the oldest is 10s old)", ""},
+		"removed, and still to be listed": {"latest", memQueue{times: []int{10, 30, 40, 50}, low: 3}, offsets(0),
+			"3 records not mirrored yet (the oldest is 50s old)", ""},
+		"removed before the first window": {"latest", memQueue{times: []int{6, 7}, low: 2}, nil,
+			"2 records not mirrored yet (the oldest is 1m33s old)", ""},
+		"removed and listed": {"latest", memQueue{times: []int{10, 20, 20}, low: 3},
+			append(offsets(0), testWindow{lost: [][2]int64{{1, 2}}}), nothing, ""},
+		"removed and not listed": {"latest", memQueue{times: []int{10, 11, 12}, low: 3}, offsets(0),
+			nothing, `lacks offsets 1 to 2 of partition "p", which the broker has removed`},
+		"first offsets lost": {"latest", memQueue{times: []int{6, 7, 10}, low: 2},
+			[]testWindow{{offsets: []int64{2}, lost: [][2]int64{{0, 1}}}}, nothing, ""},
+		"first offsets removed silently": {"latest", memQueue{times: []int{6, 7, 10}, low: 2}, offsets(2),
+			nothing, `partition "p" begins at offset 2, and nothing explains that`},
+		"first offsets skipped": {"latest", memQueue{times: []int{1, 7, 10}}, offsets(2),
+			nothing, `lacks 1 record of partition "p" that the log has, from offset 1`},
+		"first offsets before latest":  {"latest", memQueue{times: []int{1, 2, 10}}, offsets(2), earlier, ""},
+		"first offsets removed before": {"earliest", memQueue{times: []int{1, 2, 10}, low: 2}, offsets(2), earlier, ""},
+		"all offsets before latest":    {"latest", memQueue{times: []int{1, 2}}, nil, earlier, ""},
+		"first offsets, older broker": {"", memQueue{times: []int{6, 7, 10}, low: 2}, offsets(2),
+			nothing, "warning: lacks the first offsets of 1 partition"},
+		"first offsets of a deleted queue": {"latest", memQueue{created: 50, times: []int{50}}, offsets(2),
+			"1 record not mirrored yet (the oldest is 50s old)", "warning: lacks the first offsets of 1 partition"},
+		"losses of an earlier incarnation": {"latest", memQueue{created: 15, times: []int{30, 30}},
+			[]testWindow{{lost: [][2]int64{{0, 1}}}}, "2 records not mirrored yet (the oldest is 1m10s old)", ""},
+	} {
+		m := memStore{}.addWindows(t, "orders", "jsonl", "merged", c.windows...)
+		broker, findings := verifyWith(t, m, Options{Log: newMemLog(c.start, &c.queue, len(c.windows))})
+		if broker != c.broker || !strings.Contains(findings, c.finding) || (findings == "") != (c.finding == "") ||
+			strings.Contains(findings, "\n") {
+			t.Errorf("%s: %s\n%s", name, broker, findings)
+		}
+	}
+}
+
+func TestExpiryAndResumeExplainAFirstOffset(t *testing.T) {
+	for name, change := range map[string]func(memStore){
+		"expired": func(m memStore) { delete(m, manifestDir+"0000000001.json") },
+		"resumed": func(m memStore) { m[strings.Replace(manifestDir, "windows", "resume", 1)+"0000000001.json"] = nil },
+	} {
+		m := memStore{}.addWindows(t, "orders", "jsonl", "merged",
+			testWindow{offsets: []int64{0}}, testWindow{offsets: []int64{2}})
+		change(m)
+		log := newMemLog("earliest", &memQueue{created: 6, times: []int{10, 11, 20}}, 2)
+		if broker, findings := verifyWith(t, m, Options{Log: log}); findings != "" {
+			t.Errorf("%s: %s\n%s", name, broker, findings)
+		}
+	}
+}
+
+func TestOnlyQueuesWithASinkAreExpectedInTheLake(t *testing.T) {
+	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
+	for name, selection := range map[string]sinkapi.Selection{
+		"registered":   {Queues: []string{"orders", "new"}, Start: "earliest"},
+		"older broker": {},
+	} {
+		log := newMemLog("", &memQueue{times: []int{10}}, 1)
+		log.selection = selection
+		log.starts = map[string]record.Micros{"new": second(35)} // overrides earliest
+		log.queues["new"] = &memQueue{times: []int{30, 40}}
+		log.queues["private"] = &memQueue{times: []int{30}}
+		const want = "1 record not mirrored yet (the oldest is 1m0s old), 1 other queue without a sink"
+		if broker, findings := verifyWith(t, m, Options{Log: log}); broker != want || findings != "" {
+			t.Errorf("%s: %s\n%s", name, broker, findings)
+		}
+	}
+}
+
+func TestNoQueueHidesTheProblemOfAnother(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*memLog, memStore)
+		want   string // the finding about the first queue
+	}{
+		"deleted": {func(l *memLog, _ memStore) { delete(l.queues, "a") }, ""},
+		"deleted during the audit": {func(l *memLog, _ memStore) {
+			l.onRead = func() { delete(l.queues, "a") }
+		}, ""},
+		"of another broker": {func(l *memLog, _ memStore) {
+			delete(l.queues, "a")
+			delete(l.windows, "a")
+		}, "the lake belongs to another broker"},
+		"unreadable log": {func(l *memLog, _ memStore) {
+			l.queues["a"].err = fmt.Errorf("%w: %w", errLog, errors.ErrUnsupported)
+		}, "queue=a: could not be verified"},
+	} {
+		m := memStore{}
+		for _, queue := range []string{"a", "orders"} {
+			m.addWindows(t, queue, "jsonl", "merged", testWindow{offsets: []int64{0}})
+		}
+		for key := range m {
+			if strings.HasPrefix(key, orders) {
+				m[key][len(m[key])-1]++
+			}
+		}
+		log := newMemLog("earliest", &memQueue{times: []int{10}}, 1)
+		log.queues["a"] = &memQueue{times: []int{10}}
+		log.windows["a"] = 1
+		c.change(log, m)
+		_, findings := verifyWith(t, m, Options{Log: log})
+		if !strings.Contains(findings, ".jsonl.zst: cannot be read") || !strings.Contains(findings, c.want) ||
+			strings.Contains(findings, "queue=a") != (c.want != "") {
+			t.Errorf("%s: %s", name, findings)
+		}
+	}
+}
+
+func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
+	for wait, want := range map[time.Duration]string{
+		time.Minute:     "has 1 record not mirrored yet (the oldest is 1m20s old) after a wait of 1m0s",
+		2 * time.Minute: "",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			windows := []testWindow{{offsets: []int64{0}}, {offsets: []int64{1}}}
+			m := memStore{}.addWindows(t, "orders", "jsonl", "merged", windows[0])
+			log := newMemLog("latest", &memQueue{times: []int{10, 20}}, 1)
+			began := time.Now()
+			log.onRead = func() {
+				if time.Since(began) >= 90*time.Second && log.windows["orders"] == 1 {
+					m.addWindows(t, "orders", "jsonl", "merged", windows...)
+					log.windows["orders"] = 2
+					log.queues["orders"].times = []int{10, 20, 101} // it comes after the start of the wait
+				}
+			}
+			_, findings := verifyWith(t, m, Options{Log: log, Wait: wait})
+			if !strings.Contains(findings, want) || (findings == "") != (want == "") ||
+				time.Since(began) != min(wait, 90*time.Second) {
+				t.Errorf("after %v of %v: %s", time.Since(began), wait, findings)
+			}
+		})
+	}
+}
+
+func TestLakeKnowsTheSinkThatWritesToIt(t *testing.T) {
+	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{offsets: []int64{0}})
+	queues, _, err := Windows(t.Context(), m, Options{Prefix: "queen"}, record.Beginning, never)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all := sinkapi.Selection{All: true, Start: "latest"}
+	same := Location{Endpoint: "https://s3", Bucket: "lake"}
+	alias := Location{Endpoint: "https://alias", Bucket: "lake"}
+	for name, c := range map[string]struct {
+		selection sinkapi.Selection
+		at        Location
+		pointer   int
+		want      string
+	}{
+		"same bucket":               {all, same, 0, "default"},
+		"another bucket":            {all, Location{Endpoint: "https://s3", Bucket: "old"}, 1, ""},
+		"another queue":             {sinkapi.Selection{Queues: []string{"x"}, Start: "latest"}, same, 1, ""},
+		"another address":           {all, alias, 1, "default"},
+		"another store":             {all, alias, 0, ""},
+		"its directory":             {all, Location{Dir: "/lake"}, 1, "default"},
+		"directory of another lake": {all, Location{Dir: "/lake"}, 2, ""},
+		"older broker":              {sinkapi.Selection{}, same, 1, "default"},
+		"no sink":                   {sinkapi.Selection{}, same, 0, ""},
+	} {
+		log := &memLog{selection: c.selection, windows: map[string]int{"orders": c.pointer}, onRead: func() {}}
+		if got, err := queues[0].MirroredBy(t.Context(), log, c.at); got != c.want || err != nil {
+			t.Errorf("%s: %q, %v", name, got, err)
+		}
+	}
+}

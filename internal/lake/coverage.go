@@ -1,0 +1,267 @@
+package lake
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sinkapi"
+)
+
+// This file finds out which queues a broker mirrors into a lake, and since when. The lake cannot
+// tell: a queue whose first window was never written has left no trace in it.
+
+// pollInterval is how often a commit pointer is read while an audit waits for it.
+const pollInterval = 200 * time.Millisecond
+
+// coverage is what a broker knows about the sink of one queue.
+type coverage struct {
+	sink    string   // "" if no sink mirrors the queue into the lake
+	pointer *Pointer // nil before the first window
+	// start is from when the records belong in the lake, or never if the broker does not say.
+	start record.Micros
+	// since is from when each record is in the lake or listed as lost, even if it was removed
+	// before the sink's first window. It is never if the broker does not say.
+	since record.Micros
+}
+
+// splitLake returns the bucket and the prefix that a sink writes to.
+func splitLake(r sinkapi.Registration) (bucket, prefix string) {
+	bucket, prefix, _ = strings.Cut(strings.TrimPrefix(r.Lake, "s3://"), "/")
+	return bucket, prefix
+}
+
+// openLog reads which sinks write to the lake, and waits for them if the options say so. It ignores
+// their buckets, because the lake may be a copy.
+func (a *audit) openLog(ctx context.Context) error {
+	a.summary.Broker = &BrokerSummary{NotMirrored: []Backlog{}}
+	registered, err := a.options.Log.Sinks(ctx)
+	if err != nil {
+		return err
+	}
+	for _, r := range registered {
+		if _, prefix := splitLake(r); prefix == a.options.Prefix {
+			a.sinks = append(a.sinks, r)
+			a.addSinkName(r.Name)
+		}
+	}
+	if a.options.Wait <= 0 {
+		return nil
+	}
+	if a.deadline, err = a.options.Log.SafeTime(ctx); err != nil {
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, a.options.Wait)
+	defer cancel()
+	if err := a.waitForSinks(waiting); waiting.Err() == nil {
+		return err
+	}
+	return ctx.Err() // the audit reports what is missing
+}
+
+func (a *audit) addSinkName(name string) {
+	if name != "" && !slices.Contains(a.sinkNames, name) {
+		a.sinkNames = append(a.sinkNames, name)
+	}
+}
+
+// findCoverage asks the broker about the sink that wrote a queue, or else about the lake's other
+// sinks. A broker that registers no sinks knows a queue only from its sink's first claim on.
+func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error) {
+	none := coverage{start: never, since: never}
+	if a.options.Log == nil {
+		return none, nil
+	}
+	names := a.sinkNames
+	if q.sink != "" {
+		names = []string{q.sink}
+		a.addSinkName(q.sink)
+	}
+	for _, name := range names {
+		c, registered, err := a.readCoverage(ctx, name, unescapeName(q.queue))
+		claimed := len(a.sinks) == 0 && c.start != never
+		if err != nil || q.sink != "" || registered || claimed || a.isUnderPrefix(q, c.pointer) {
+			return c, err
+		}
+	}
+	return none, nil
+}
+
+// readCoverage returns what the broker knows about one sink and queue.
+func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverage, registered bool, err error) {
+	c = coverage{sink: sink, start: never, since: never}
+	for _, r := range a.sinks {
+		// A sink that was renamed is registered under its new name, and its manifests have the old
+		// one.
+		if covered, ok := r.Coverage(queue); ok && (r.Name == sink || !registered) {
+			c.start = covered.Start
+			c.since = covered.Since
+			registered = true
+		}
+	}
+	start, found, err := a.options.Log.Start(ctx, sink, queue)
+	if err != nil {
+		return c, false, err
+	}
+	if found {
+		c.start = start
+	}
+	if found && !registered && start != record.Beginning {
+		c.since = start
+	}
+	c.pointer, err = a.options.Log.Pointer(ctx, sink, queue)
+	return c, registered, err
+}
+
+// brokerQueues returns the broker's queues that the options select, by their names in keys. They
+// have no keys themselves.
+func (a *audit) brokerQueues(ctx context.Context) (map[string]*queueKeys, error) {
+	names, err := a.options.Log.Queues(ctx)
+	queues := map[string]*queueKeys{}
+	for _, name := range names {
+		if a.options.Queue == "" || name == a.options.Queue {
+			q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(name)}
+			queues[q.queue] = q
+		}
+	}
+	return queues, err
+}
+
+// checkUnlistedQueues audits the broker's queues of which the lake has no object at all.
+func (a *audit) checkUnlistedQueues(ctx context.Context, listed []*queueKeys) error {
+	queues, err := a.brokerQueues(ctx)
+	if err != nil {
+		return err
+	}
+	for _, q := range listed {
+		delete(queues, q.queue)
+	}
+	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		q := queues[name]
+		a.isolate(ctx, q.String(), func() error { return a.checkUnlistedQueue(ctx, q) })
+	}
+	return nil
+}
+
+func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
+	c, err := a.findCoverage(ctx, q)
+	if err != nil {
+		return err
+	}
+	if c.sink == "" {
+		a.summary.Broker.UncoveredQueues++
+		return nil
+	}
+	if err := a.checkEnd(ctx, q, c.pointer); err != nil {
+		return err
+	}
+	return a.checkLog(ctx, q, newHistory(record.Beginning), c)
+}
+
+// waitForSinks returns when the commit pointer of each queue has passed the queue's records up to
+// the deadline. It ignores the errors of single queues, which the audit meets again and reports.
+func (a *audit) waitForSinks(ctx context.Context) error {
+	if len(a.sinks) == 0 { // only the manifests name the sinks
+		preview := &audit{store: a.store, options: a.options, report: func(Problem) {}}
+		listed, err := preview.listKeys(ctx)
+		if err != nil {
+			return err
+		}
+		for _, q := range listed {
+			_ = preview.dropExpired(ctx, q) // it sets q.sink
+			a.addSinkName(q.sink)
+		}
+	}
+	queues, err := a.brokerQueues(ctx)
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(queues)) {
+		_ = a.waitForQueue(ctx, queues[name])
+	}
+	return nil
+}
+
+func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
+	log := a.options.Log
+	queue := unescapeName(q.queue)
+	c, err := a.findCoverage(ctx, q)
+	if err != nil || c.sink == "" {
+		return err
+	}
+	partitions, err := log.Partitions(ctx, queue)
+	if err != nil || len(partitions) == 0 {
+		return err
+	}
+	last := record.Beginning
+	for _, p := range partitions {
+		last = max(last, min(p.LastWrite, a.deadline))
+	}
+	for last >= c.start && (c.pointer == nil || c.pointer.End <= last) {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pollInterval):
+		}
+		if c.pointer, err = log.Pointer(ctx, c.sink, queue); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// MirroredBy returns the name of a sink that mirrors the broker's queue of q's name into q's lake,
+// which is at a location, or "" if there is none. The broker need not have that queue now. log must
+// be that of q's tenant.
+//
+// A store may have several addresses, and a directory does not say which bucket it is. So a lake is
+// also recognized by the sink's commit pointer, which names one of its windows.
+func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, error) {
+	registered, err := log.Sinks(ctx)
+	if err != nil {
+		return "", err
+	}
+	var candidates []string
+	if len(registered) == 0 && q.keys.sink != "" { // an older broker
+		candidates = append(candidates, q.keys.sink)
+	}
+	for _, r := range registered {
+		_, covered := r.Coverage(q.Name)
+		bucket, prefix := splitLake(r)
+		switch {
+		case !covered || prefix != q.audit.options.Prefix || bucket != cmp.Or(at.Bucket, bucket):
+		case at.Bucket != "" && at.Endpoint == r.Endpoint:
+			return r.Name, nil
+		default:
+			candidates = append(candidates, r.Name)
+		}
+	}
+	for _, sink := range candidates {
+		if wrote, err := q.hasLastWindowOf(ctx, log, sink); wrote || err != nil {
+			return sink, err
+		}
+	}
+	return "", nil
+}
+
+// hasLastWindowOf reports whether the lake has the window that a sink has committed last.
+func (q Queue) hasLastWindowOf(ctx context.Context, log Log, sink string) (bool, error) {
+	p, err := log.Pointer(ctx, sink, q.Name)
+	if err != nil || !q.audit.isUnderPrefix(q.keys, p) {
+		return false, err
+	}
+	windows, err := q.audit.listManifests(ctx, q.keys) // it may be newer than the first listing
+	if err != nil || !windows[p.K] {
+		return false, err
+	}
+	m, err := q.audit.readManifest(ctx, p.Manifest)
+	if err != nil {
+		return false, fmt.Errorf("compare the commit pointer of sink %q with the lake: %w", sink, err)
+	}
+	return m.End == p.End, nil
+}
