@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,8 +37,11 @@ windows, so it may be copied or moved. An age such as --from 6h is a later time 
 that leaves a gap, the command prints the time to continue from.
 
 A lake has plain text and no queue options. To encrypt a queue, or to set other options, run
-"queen queue create" first. If the broker mirrors the target queue, give it another bucket or
-prefix: otherwise the lake gets the records again.
+"queen queue create" first.
+
+A replay is refused if the broker mirrors the target queue into the same lake, which would then
+have every record twice. That includes a queue that was deleted. Replay it under another name with
+--into, or give the sink another prefix first.
 
 ` + timeHelp + "\n\n" + targetHelp
 
@@ -91,12 +95,39 @@ func newReplayCommand(environ []string) *cobra.Command {
 		if dryRun {
 			return reportRange(cmd, queues)
 		}
+		if err := c.Retry(ctx, func() error { return checkNotMirrored(ctx, c, l, queues, r.Into) }); err != nil {
+			return err
+		}
 		r.Store = l.store
 		r.Lake = l.options
 		r.Broker = c
 		return runReplay(ctx, cmd, &r, queues)
 	}
 	return withBroker(environ, cmd, do)
+}
+
+// checkNotMirrored fails if the broker would mirror replayed records into the queue of the lake
+// that they come from. Under another name or tenant, they get another path.
+func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues []lake.Queue, into string) error {
+	tenant, err := c.ResolveTenant(ctx)
+	if err != nil {
+		return err
+	}
+	for _, q := range queues {
+		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
+			continue
+		}
+		sink, err := q.MirroredBy(ctx, brokerLog(c), l.location)
+		if err != nil {
+			return err
+		}
+		if sink != "" {
+			return fmt.Errorf("the broker's sink %q mirrors queue %q into this lake, which would get every record "+
+				"again: replay it under another name, with --queue %q --into %q, "+
+				"or give the sink another prefix (QUEEN_S3_PREFIX) first", sink, q.Name, q.Name, q.Name+"-restored")
+		}
+	}
+	return nil
 }
 
 // warnIncomplete warns about the records of the range that cannot be replayed.

@@ -145,7 +145,9 @@ func TestReplayAddsNoDuplicates(t *testing.T) {
 	other.wait(1)
 	target.with(other.bucket...).expect(exitFailed, line, "not from a replay of the lake's windows")
 	target.with(other.bucket...).expect(exitOK, line+" --append", "q concurrent 1 0")
-	source.expect(exitFailed, "lake replay s3://lake", "already has records that are not from a replay")
+	source.expect(exitFailed, "lake replay s3://lake", `mirrors queue "q" into this lake`)
+	source.run(exitOK, "1", "push used")
+	source.expect(exitFailed, "lake replay s3://lake --queue q --into used", "already has records that are not from")
 }
 
 func TestReplayOnlyContinuesItsTarget(t *testing.T) {
