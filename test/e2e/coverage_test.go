@@ -200,7 +200,7 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	deleteQueue("orders", "3"+lost)
 	proxy.SetFault(nil)
 	waitForCounts(t, lake, "orders", 101, 3)
-	harness.MustBeClean(t, lake, "")
+	harness.MustBeClean(t, lake, b.URL)
 }
 
 // In a cluster, the node that gets the delete may not be the owner of the queue.
