@@ -35,7 +35,8 @@ func (l previewLog) Preview(
 // aheadFault returns a fault that holds an upload of aheadQueue until the next window is encoded,
 // and then calls strike. strike may end the hold before it returns.
 func aheadFault(name string, strike func(sim *simulation, owner *process, release func())) fault {
-	return fault{name: name, inject: func(sim *simulation, _ context.Context, _ *machine) {
+	return fault{name: name, inject: func(in injection) {
+		sim := in.sim
 		defer sim.resetBucket()
 		hold := func() (release func()) {
 			ctx, release := context.WithCancel(context.Background())
@@ -56,6 +57,7 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 		for range 20 {
 			time.Sleep(time.Second)
 			if owner := sim.lastPreview.Load(); owner != nil {
+				in.notef("node %d has encoded a window ahead", owner.machine.id)
 				strike(sim, owner, release)
 				sim.count(name)
 				break

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"net/http"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -66,21 +66,19 @@ func (sim *simulation) check() {
 	records := int64(0)
 	lost := int64(0)
 	for _, queue := range sim.history.mirroredQueues() {
-		o := lake.Options{
-			Prefix: "queen",
-			Queue:  queue,
-			Log: lake.HTTPLog{
-				URL:    "http://node",
-				Client: &http.Client{Transport: sim.machines[sim.randInt(nodes)].running()},
-			},
+		balances, err := sim.balancesOf(queue)
+		if err != nil {
+			sim.fail("read the lake of queue %s: %v", queue, err)
 		}
+		sim.balances = append(sim.balances, balances...)
+		o := lake.Options{Prefix: "queen", Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Problem) { sim.fail("%s", f) })
 		if err != nil {
 			sim.fail("audit: %v", err)
 		}
-		if all := int(sum.Records + sum.Lost); all != sim.history.total[queue] ||
+		if all := int(sum.Records + sum.Lost); all != sim.history.queues[queue].total ||
 			!mayLose(queue) && (sum.Lost != 0 || sum.Compared != sum.Records) {
-			sim.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, sim.history.total[queue])
+			sim.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, sim.history.queues[queue].total)
 		}
 		if sim.hasTables() && heads[queue].Records != sum.Records {
 			sim.fail("the table of %s is %+v, but the lake has %s", queue, heads[queue], sum)
@@ -168,7 +166,7 @@ func (sim *simulation) converged(last uint64) bool {
 	for _, queue := range sim.history.mirroredQueues() {
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, lake.Options{Prefix: "queen", Queue: queue},
 			func(lake.Problem) {})
-		if err != nil || int(sum.Records+sum.Lost) < sim.history.total[queue] {
+		if err != nil || int(sum.Records+sum.Lost) < sim.history.queues[queue].total {
 			return false
 		}
 	}
@@ -204,7 +202,12 @@ func (sim *simulation) checkHistory() {
 			for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
 				got = append(got, string(rec.Payload))
 			}
-			want := sim.history.acked[at]
+			var want []string
+			if p := sim.history.queues[queue].partitions[fmt.Sprintf("c%d", c)]; p != nil {
+				for _, r := range p.acked {
+					want = append(want, r.payload)
+				}
+			}
 			if mayLose(queue) && len(got) < len(want) {
 				want = want[len(want)-len(got):] // retention has removed the others
 			}

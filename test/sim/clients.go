@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"queen/internal/testutil/consumetest"
@@ -26,31 +25,9 @@ func queueNames() []string {
 	return names
 }
 
-// mirroredQueues adds the queues of the consumers, if there were any.
-func (h *history) mirroredQueues() []string {
-	if h.total[consumetest.JobsQueue] == 0 {
-		return queueNames()
-	}
-	return append(queueNames(), consumetest.JobsQueue, consumetest.TrimmedQueue, consumetest.ResultsQueue)
-}
-
 // mayLose reports whether records of a queue may be removed before they are mirrored.
 func mayLose(queue string) bool {
 	return queue == shortRetentionQueue || queue == aheadQueue || queue == consumetest.TrimmedQueue
-}
-
-// history is what was acknowledged to clients.
-type history struct {
-	sim   *simulation
-	mu    sync.Mutex
-	acked map[string][]string // queue/partition -> payloads, in the order of their pushes
-	total map[string]int      // by queue
-
-	aheadPushes int // see pushAheadWindow
-}
-
-func newHistory(sim *simulation) *history {
-	return &history{sim: sim, acked: map[string][]string{}, total: map[string]int{}}
 }
 
 // pushedRecord is one message of a push.
@@ -64,16 +41,18 @@ type pushedRecord struct {
 // runClient pushes batches one after the other until ctx ends: each goes to any node, and is
 // repeated with the same transaction IDs until it succeeds.
 func (h *history) runClient(ctx context.Context, id int) {
+	g := h.sim.newGenerator(clientStream, id)
+	retries := g.split()
 	for n := 0; ctx.Err() == nil; n++ {
-		batch := h.newBatch(id, n)
+		batch := newBatch(g, id, n)
 		for !h.push(batch) {
 			if ctx.Err() != nil {
 				h.pushUntilAcked(batch)
 				return
 			}
-			time.Sleep(h.sim.randDuration(50*time.Millisecond, 500*time.Millisecond))
+			time.Sleep(retries.duration(50*time.Millisecond, 500*time.Millisecond))
 		}
-		time.Sleep(h.sim.randDuration(50*time.Millisecond, 900*time.Millisecond))
+		time.Sleep(g.duration(50*time.Millisecond, 900*time.Millisecond))
 	}
 }
 
@@ -93,13 +72,14 @@ func (h *history) configureQueues() {
 func (h *history) configure(queue string, retentionSeconds int) {
 	const options = `{"dedupWindowSeconds":1000000,"retentionEnabled":%t,"retentionSeconds":%d}`
 	body := fmt.Appendf(nil, `{"queue":"%s","options":`+options+`}`, queue, retentionSeconds > 0, retentionSeconds)
+	h.update(queue, func(*queueHistory) {}) // the checks also cover a queue without records
 	h.sim.requestUntilAccepted("POST", "/api/v1/configure", body)
 }
 
 func (sim *simulation) requestUntilAccepted(method, path string, body []byte) {
 	for range 6000 {
 		time.Sleep(100 * time.Millisecond)
-		if proc := sim.machines[sim.randInt(nodes)].running(); proc != nil && proc.ready.Load() {
+		if proc := sim.anyNode(); proc != nil {
 			if status, _ := proc.request(context.Background(), method, path, body); status/100 == 2 {
 				return
 			}
@@ -116,7 +96,7 @@ func (h *history) pushFinalBatches() {
 	h.pushAheadWindow()
 	for id := range clients {
 		const n = 1_000_000*queues + queues - 1
-		h.pushUntilAcked(h.newBatch(id, n))
+		h.pushUntilAcked(newBatch(h.sim.newGenerator(clientStream, id), id, n))
 	}
 }
 
@@ -131,11 +111,11 @@ func (h *history) pushUntilAcked(batch []pushedRecord) {
 	h.sim.fail("batch %s was not acknowledged within ten minutes of the last fault", batch[0].TransactionID)
 }
 
-func (h *history) newBatch(id, n int) []pushedRecord {
-	size := 1 + h.sim.randInt(6)
+func newBatch(g generator, id, n int) []pushedRecord {
+	size := 1 + g.IntN(6)
 	var out []pushedRecord
 	for i := range size {
-		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,"pad":"%0*d"}`, id, n, i, 20+h.sim.randInt(200), n)
+		text := fmt.Sprintf(`{"client":%d,"n":%d,"i":%d,"pad":"%0*d"}`, id, n, i, 20+g.IntN(200), n)
 		out = append(out, pushedRecord{
 			Queue:         fmt.Sprint("q", n%queues),
 			Partition:     fmt.Sprintf("c%d", id),
@@ -149,8 +129,8 @@ func (h *history) newBatch(id, n int) []pushedRecord {
 // push sends a batch to a random node and reports whether it was acknowledged. If not, the outcome
 // is unknown.
 func (h *history) push(batch []pushedRecord) bool {
-	proc := h.sim.machines[h.sim.randInt(nodes)].running()
-	if proc == nil || !proc.ready.Load() {
+	proc := h.sim.anyNode()
+	if proc == nil {
 		return false
 	}
 	body, err := json.Marshal(map[string]any{"items": batch})
@@ -171,12 +151,15 @@ func (h *history) push(batch []pushedRecord) bool {
 		h.sim.fail("unexpected push response: %d %s", status, text)
 		return false
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, r := range batch {
-		at := r.Queue + "/" + r.Partition
-		h.acked[at] = append(h.acked[at], string(r.Payload))
-		h.total[r.Queue]++
+	var results []struct{ Offset int64 }
+	if err := json.Unmarshal(text, &results); err != nil || len(results) != len(batch) {
+		h.sim.fail("unexpected push response: %d %s", status, text)
+		return false
+	}
+	for i, r := range batch {
+		h.update(r.Queue, func(q *queueHistory) {
+			q.acknowledge(r.Partition, storedRecord{offset: results[i].Offset, payload: string(r.Payload)})
+		})
 	}
 	return true
 }

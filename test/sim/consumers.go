@@ -3,7 +3,6 @@ package sim
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -27,7 +26,16 @@ func (sim *simulation) finishConsumers(w *consumetest.Workload) {
 		sim.fail("%s", text)
 	}
 	for queue, n := range report.Records {
-		sim.history.total[queue] = n
+		sim.history.update(queue, func(q *queueHistory) {
+			q.ofConsumers = true
+			q.total = n
+			for _, partition := range report.Partitions[queue] {
+				p := q.partition(partition)
+				for offset := range sim.nextOffset(queue, partition) {
+					p.acked = append(p.acked, storedRecord{offset: offset})
+				}
+			}
+		})
 	}
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
@@ -40,8 +48,8 @@ var errNoResponse = errors.New("rejected, or the outcome is unknown")
 
 // requestAnyNode sends a request to a random node.
 func (sim *simulation) requestAnyNode(method, path string, body []byte) (status int, response []byte, err error) {
-	proc := sim.machines[rand.IntN(nodes)].running()
-	if proc == nil || !proc.ready.Load() {
+	proc := sim.anyNode()
+	if proc == nil {
 		return 0, nil, errNoResponse
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)

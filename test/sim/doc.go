@@ -14,8 +14,13 @@
 // their queues, and the comparison of states covers groups, cursors, dead letters and timers.
 //
 // The Go scheduler is not part of the seed, so a seed that fails may pass the next time. The seed
-// fixes only the schedule of faults.
+// fixes the schedule of faults: their order, targets and durations, and the pauses between them. A
+// fault may still begin at another time, because a node needs more or less time to stop. Which KV
+// batches fail and which node gets a request is not fixed.
+//
+// A run that fails prints its faults, what was acknowledged and what is missing in each partition,
+// and the logs of the nodes (report.go).
 //
 // See simulation.go for the setup, machine.go and process.go for a node, faults.go, clients.go and
-// consumers.go for the workload, and check.go, kv.go and states.go for the checks.
+// consumers.go for the workload, and check.go, balance.go, kv.go and states.go for the checks.
 package sim

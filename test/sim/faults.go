@@ -14,77 +14,84 @@ import (
 // fault is a kind of injectable fault.
 type fault struct {
 	name   string
-	inject func(sim *simulation, ctx context.Context, m *machine)
+	inject func(in injection)
 }
+
+// injection is one occurrence of a fault. All its choices come from its own generator, so they do
+// not depend on how many numbers an earlier fault has used.
+type injection struct {
+	sim     *simulation
+	machine *machine // the target, if the fault has one
+	rand    generator
+}
+
+// notef adds a detail of the fault to the fault log.
+func (in injection) notef(format string, args ...any) { in.sim.faultLog.printf("  "+format, args...) }
 
 // faults lists every kind of fault.
 var faults = append(aheadFaults(), []fault{
-	{name: "crash", inject: func(sim *simulation, _ context.Context, m *machine) {
-		m.withLifecycleLock(func() {
-			m.crash([]int{0, 100, 50, 0}[sim.randInt(4)])
-			time.Sleep(sim.randDuration(0, 8*time.Second))
-			m.start()
+	{name: "crash", inject: func(in injection) {
+		percent := pick(in.rand, 0, 100, 50, 0)
+		downtime := in.rand.duration(0, 8*time.Second)
+		in.notef("node %d, for %s, %d %% of unsynced data kept", in.machine.id, downtime, percent)
+		in.machine.withLifecycleLock(func() {
+			in.machine.crash(in.rand.split(), percent)
+			time.Sleep(downtime)
+			in.machine.start()
 		})
 	}},
-	{name: "stop", inject: func(sim *simulation, _ context.Context, m *machine) {
-		m.restart(sim.randInt(2) == 0, 0, 20*time.Second)
+	{name: "stop", inject: func(in injection) {
+		in.restart(in.rand.oneIn(2), in.rand.duration(0, 20*time.Second))
 	}},
 	// long enough for the log to be truncated
-	{name: "away", inject: func(sim *simulation, _ context.Context, m *machine) {
-		m.restart(true, 20*time.Second, 60*time.Second)
-		sim.count("long downtime")
+	{name: "away", inject: func(in injection) {
+		in.restart(true, in.rand.duration(20*time.Second, 60*time.Second))
+		in.sim.count("long downtime")
 	}},
-	{name: "partition", inject: func(sim *simulation, _ context.Context, m *machine) {
-		sim.partition(m.id, sim.randInt(2) == 0, sim.randDuration(500*time.Millisecond, 12*time.Second))
+	{name: "partition", inject: func(in injection) {
+		oneWay := in.rand.oneIn(2)
+		in.notef("node %d, one way: %t", in.machine.id, oneWay)
+		in.sim.partition(in.machine.id, oneWay, in.rand.duration(500*time.Millisecond, 12*time.Second))
 	}},
-	{name: "clock", inject: func(sim *simulation, _ context.Context, m *machine) {
-		m.setClockOffset([]time.Duration{time.Hour, -time.Hour, 9 * time.Second, -9 * time.Second, 0}[sim.randInt(5)])
+	{name: "clock", inject: func(in injection) {
+		offset := pick(in.rand, time.Hour, -time.Hour, 9*time.Second, -9*time.Second, 0)
+		in.notef("node %d, offset %s", in.machine.id, offset)
+		in.machine.setClockOffset(offset)
 	}},
 	// A stall may outlast the lease TTL, so that other nodes take over the queues.
-	{name: "stall", inject: func(sim *simulation, _ context.Context, m *machine) {
-		if proc := m.running(); proc != nil {
-			proc.stall(sim.randDuration(2*time.Second, 9*time.Second))
-		}
+	{name: "stall", inject: func(in injection) {
+		in.stall(in.rand.duration(2*time.Second, 9*time.Second))
 	}},
-	{name: "bucket", inject: func(sim *simulation, _ context.Context, _ *machine) {
-		sim.injectBucketFault(sim.randDuration(500*time.Millisecond, 15*time.Second))
+	{name: "bucket", inject: injection.failSomeRequests},
+	{name: "deaf", inject: func(in injection) {
+		in.sim.s3.SetBlackhole(true)
+		time.Sleep(in.rand.duration(500*time.Millisecond, 10*time.Second))
+		in.sim.s3.SetBlackhole(false)
+		in.sim.count("bucket unresponsive")
 	}},
-	{name: "deaf", inject: func(sim *simulation, _ context.Context, _ *machine) {
-		sim.s3.SetBlackhole(true)
-		time.Sleep(sim.randDuration(500*time.Millisecond, 10*time.Second))
-		sim.s3.SetBlackhole(false)
-		sim.count("bucket unresponsive")
-	}},
-	{name: "blackout", inject: func(sim *simulation, _ context.Context, _ *machine) {
-		sim.blackout()
-		sim.count("power loss everywhere")
-	}},
-	{name: "outage", inject: func(sim *simulation, _ context.Context, _ *machine) {
-		sim.outage(fakes3.Rule{Status: 503, Code: "SlowDown"})
+	{name: "blackout", inject: injection.blackout},
+	{name: "outage", inject: func(in injection) {
+		in.outage(fakes3.Rule{Status: 503, Code: "SlowDown"})
 	}},
 	// Data objects are stored, but manifest uploads fail.
-	{name: "manifests", inject: func(sim *simulation, _ context.Context, _ *machine) {
-		sim.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
+	{name: "manifests", inject: func(in injection) {
+		in.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
 	// One kind of a table's files is stored without a response, or late, while a sink stalls.
-	{name: "tables", inject: func(sim *simulation, _ context.Context, m *machine) {
-		rule := fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeResponse}
-		if sim.randInt(2) == 0 {
-			rule = fakes3.Rule{Op: "put", Delay: 8 * time.Second, SkipEvery: 2}
-		}
-		rule.Key = []string{"m-*.avro", "snap-*.avro", "v*.metadata.json", "version-hint.text"}[sim.randInt(4)]
-		sim.s3.Script(rule)
-		time.Sleep(sim.randDuration(time.Second, 5*time.Second))
-		if proc := m.running(); proc != nil {
-			proc.stall(sim.randDuration(4*time.Second, 9*time.Second))
-		}
-		sim.resetBucket()
+	{name: "tables", inject: func(in injection) {
+		rule := pick(in.rand,
+			fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeResponse},
+			fakes3.Rule{Op: "put", Delay: 8 * time.Second, SkipEvery: 2})
+		rule.Key = pick(in.rand, "m-*.avro", "snap-*.avro", "v*.metadata.json", "version-hint.text")
+		in.script(rule)
+		time.Sleep(in.rand.duration(time.Second, 5*time.Second))
+		in.stall(in.rand.duration(4*time.Second, 9*time.Second))
+		in.sim.resetBucket()
 	}},
-	{name: "voters", inject: func(sim *simulation, ctx context.Context, m *machine) {
-		rest := slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == m.id })
-		sim.changeVoters(ctx, rest)
-		time.Sleep(sim.randDuration(time.Second, 15*time.Second))
-		sim.changeVoters(ctx, []int{1, 2, 3})
+	{name: "voters", inject: func(in injection) {
+		in.changeVoters(slices.DeleteFunc([]int{1, 2, 3}, func(id int) bool { return id == in.machine.id }))
+		time.Sleep(in.rand.duration(time.Second, 15*time.Second))
+		in.changeVoters([]int{1, 2, 3})
 	}},
 }...)
 
@@ -109,10 +116,13 @@ func parseFaultMix(list string) (chosen []fault, err error) {
 
 // injectFaults injects one fault at a time until ctx ends, then resets the bucket and the clocks.
 func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
-	for ctx.Err() == nil {
-		time.Sleep(sim.randDuration(100*time.Millisecond, 4*time.Second))
-		m := sim.machines[sim.randInt(nodes)]
-		chosen[sim.randInt(len(chosen))].inject(sim, ctx, m)
+	for n := 0; ctx.Err() == nil; n++ {
+		g := sim.newGenerator(faultStream, n)
+		time.Sleep(g.duration(100*time.Millisecond, 4*time.Second))
+		f := pick(g, chosen...)
+		sim.faultLog.printf("%s", f.name)
+		f.inject(injection{sim: sim, machine: pick(g, sim.machines[:]...), rand: g})
+		sim.faultLog.printf("  ended")
 	}
 	sim.resetBucket()
 	for _, m := range sim.machines {
@@ -120,41 +130,69 @@ func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
 	}
 }
 
+// restart stops the node, and starts it after a while.
+func (in injection) restart(drain bool, downtime time.Duration) {
+	in.notef("node %d, for %s, drain: %t", in.machine.id, downtime, drain)
+	in.machine.withLifecycleLock(func() {
+		in.machine.stop(drain)
+		time.Sleep(downtime)
+		in.machine.start()
+	})
+}
+
+// stall stalls the node's sink, if the node is running.
+func (in injection) stall(duration time.Duration) {
+	in.notef("the sink of node %d stalls for %s", in.machine.id, duration)
+	if proc := in.machine.running(); proc != nil {
+		proc.stall(duration)
+	}
+}
+
+// script adds a rule to the bucket.
+func (in injection) script(r fakes3.Rule) {
+	in.notef("op=%q key=%q status=%d apply=%t disconnect=%v delay=%s skipEvery=%d",
+		r.Op, r.Key, r.Status, r.Apply, r.Disconnect, r.Delay, r.SkipEvery)
+	in.sim.s3.Script(r)
+}
+
 // outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on
 // top of the retention time.
-func (sim *simulation) outage(rule fakes3.Rule) {
-	sim.s3.Script(rule)
-	time.Sleep(sim.randDuration(60*time.Second, 110*time.Second))
-	sim.resetBucket()
-	sim.count("long bucket outage")
+func (in injection) outage(rule fakes3.Rule) {
+	in.script(rule)
+	time.Sleep(in.rand.duration(60*time.Second, 110*time.Second))
+	in.sim.resetBucket()
+	in.sim.count("long bucket outage")
 }
 
 // blackout cuts the power of all nodes in quick succession, then restarts them.
-func (sim *simulation) blackout() {
-	for _, m := range sim.machines {
+func (in injection) blackout() {
+	for _, m := range in.sim.machines {
 		m.lockLifecycle()
-		m.crash(0)
+		m.crash(in.rand.split(), 0)
 	}
-	for _, m := range sim.machines {
+	for _, m := range in.sim.machines {
 		m.start()
 		m.lifecycle.Release(1)
 	}
+	in.sim.count("power loss everywhere")
 }
 
 // changeVoters asks a random node to make ids the voters and the others learners. The change may be
 // rejected or have an unknown outcome.
-func (sim *simulation) changeVoters(ctx context.Context, ids []int) {
-	proc := sim.machines[sim.randInt(nodes)].running()
+func (in injection) changeVoters(ids []int) {
+	m := pick(in.rand, in.sim.machines[:]...)
+	in.notef("%v, requested from node %d", ids, m.id)
+	proc := m.running()
 	if proc == nil || !proc.ready.Load() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	change := raftnode.Change{Op: raftnode.OpVoters, IDs: ids, Force: true}
 	if _, err := proc.broker.Node().ChangeMembership(ctx, change); err == nil {
-		sim.count(fmt.Sprintf("voters are %d of the nodes", len(ids)))
+		in.sim.count(fmt.Sprintf("voters are %d of the nodes", len(ids)))
 	} else {
-		sim.count("voter change rejected or outcome unknown")
+		in.sim.count("voter change rejected or outcome unknown")
 	}
 }
 
@@ -181,8 +219,8 @@ func (sim *simulation) partition(id int, oneWay bool, duration time.Duration) {
 	}
 }
 
-// injectBucketFault makes some requests fail for a while.
-func (sim *simulation) injectBucketFault(duration time.Duration) {
+// failSomeRequests makes some requests to the bucket fail for a while.
+func (in injection) failSomeRequests() {
 	rules := []fakes3.Rule{
 		{Op: "put", Disconnect: fakes3.MidBody},
 		{Op: "put", Disconnect: fakes3.BeforeResponse},
@@ -191,10 +229,10 @@ func (sim *simulation) injectBucketFault(duration time.Duration) {
 		{Op: "put", Delay: 4 * time.Second},
 		{Op: "put", Disconnect: fakes3.BeforeResponse, SkipEvery: 2},
 	}
-	sim.s3.Script(rules[sim.randInt(len(rules))])
-	time.Sleep(duration)
-	sim.resetBucket()
-	sim.count("bucket fault")
+	in.script(pick(in.rand, rules...))
+	time.Sleep(in.rand.duration(500*time.Millisecond, 15*time.Second))
+	in.sim.resetBucket()
+	in.sim.count("bucket fault")
 }
 
 // resetBucket ends the faults of the bucket. With an even seed, the sinks never see what it holds:

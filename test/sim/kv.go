@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -23,14 +24,14 @@ type faultyKV struct {
 
 func (r faultyKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result, *sinkapi.Conflict, error) {
 	sim := r.proc.machine.sim
-	roll := sim.randInt(120)
+	roll := rand.IntN(120) // not from the seed: the scheduler decides the order of batches
 	if roll < 3 {
 		sim.count("KV batch lost")
 		return nil, nil, fmt.Errorf("the batch was lost: %w", sinkapi.ErrOutcomeUnknown)
 	}
 	if roll < 5 {
 		sim.count("KV batch delayed")
-		if err := wait(ctx, time.After(sim.randDuration(0, 9*time.Second))); err != nil {
+		if err := wait(ctx, time.After(rand.N(9*time.Second))); err != nil {
 			return nil, nil, err
 		}
 	}

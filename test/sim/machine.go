@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rs/zerolog"
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker"
@@ -24,6 +23,7 @@ type machine struct {
 	disk *crashdisk.FS
 	wal  *crashwal.FS
 	hook *diskHook // of wal
+	log  *journal  // of all its processes
 
 	// lifecycle serializes starts and stops. It is not a mutex, because simulated time does not
 	// advance while a goroutine waits for one.
@@ -70,6 +70,7 @@ func (m *machine) running() *process {
 func (m *machine) start() {
 	proc := &process{machine: m, wal: m.wal, crashed: make(chan struct{}), conns: map[net.Conn]bool{}}
 	m.hook.Store(proc)
+	m.log.printf("process starts")
 	b, err := broker.New(proc.options())
 	if err == nil {
 		err = b.Open(m.sim.t.Context())
@@ -85,7 +86,7 @@ func (m *machine) start() {
 		MaxBody: 1 << 20,
 		Now:     m.now,
 		Rand:    randomReader{},
-		Log:     zerolog.Nop(),
+		Log:     proc.logger(),
 		Ready:   b.Ready(),
 	})
 	if err != nil {
@@ -100,13 +101,14 @@ func (m *machine) start() {
 }
 
 // crash cuts the power at a random disk operation. The given percentage of unsynced data survives.
-func (m *machine) crash(percent int) {
+func (m *machine) crash(g generator, percent int) {
 	proc := m.running()
 	if proc == nil {
 		return
 	}
 	proc.unsyncedPercent = percent
-	proc.eventsUntilCrash.Store(int64(1 + m.sim.randInt(60)))
+	proc.crashRand = g.split()
+	proc.eventsUntilCrash.Store(int64(1 + g.IntN(60)))
 	select {
 	case <-proc.crashed:
 	case <-time.After(2 * time.Second): // the disks are idle
@@ -135,6 +137,7 @@ func (m *machine) stop(drain bool) {
 	if proc == nil {
 		return
 	}
+	m.log.printf("process stops")
 	m.detach(proc)
 	proc.shutdown(drain)
 	m.sim.count("stop")
@@ -153,15 +156,6 @@ func (m *machine) restartForSnapshot(proc *process) {
 	}
 	proc.shutdown(false)
 	m.start()
-}
-
-// restart stops a node, and starts it after a while.
-func (m *machine) restart(drain bool, minDowntime, maxDowntime time.Duration) {
-	m.withLifecycleLock(func() {
-		m.stop(drain)
-		time.Sleep(m.sim.randDuration(minDowntime, maxDowntime))
-		m.start()
-	})
 }
 
 // setClockOffset sets how far a node's wall clock is from the true time.

@@ -18,7 +18,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
-	"github.com/rs/zerolog"
 
 	"queen/broker"
 	"queen/broker/peer"
@@ -46,6 +45,7 @@ type process struct {
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
 	unsyncedPercent  int          // share of unsynced data that survives the crash
+	crashRand        generator    // chooses that data
 	once             sync.Once
 	crashed          chan struct{} // closed after power loss
 	poweredOff       atomic.Bool   // once set, nothing the process does is observable
@@ -70,7 +70,7 @@ func (proc *process) options() broker.Options {
 		first = append(first, memberOf(i+1))
 	}
 	return broker.Options{
-		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: zerolog.Nop(),
+		Dir: "/data", NodeID: m.id, Now: m.now, Elapsed: newMonotonicClock(), Log: proc.logger(),
 		FS:        errorfs.Wrap(m.disk, proc),
 		SealBytes: 32 << 10, SnapshotBytes: 128 << 10, UpgradeInterval: time.Second,
 		Cluster: &broker.Cluster{
@@ -81,7 +81,7 @@ func (proc *process) options() broker.Options {
 			Dial:          proc.dialPeer,
 		},
 		OpenStore: func(string) (raftlog.Store, error) {
-			return raftlog.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, zerolog.Nop())
+			return raftlog.OpenWAL(crashwal.Dir, proc.wal, proc.wal.Meta(), walFileBytes, proc.logger())
 		},
 		Fatal: func(err error) {
 			if !proc.poweredOff.Load() {
@@ -125,15 +125,19 @@ func (proc *process) cutPower() {
 	proc.once.Do(func() {
 		m := proc.machine
 		proc.poweredOff.Store(true)
+		m.log.printf("power is lost")
 		m.sim.net.Kill(memberOf(m.id).Raft)
 		proc.mu.Lock()
 		for c := range proc.conns {
 			_ = c.Close() // the machine is off
 		}
 		proc.mu.Unlock()
-		disk := m.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: proc.unsyncedPercent, RNG: m.sim.newRand()})
+		disk := m.disk.CrashClone(vfs.CrashCloneCfg{
+			UnsyncedDataPercent: proc.unsyncedPercent,
+			RNG:                 proc.crashRand.split().Rand,
+		})
 		hook := &diskHook{}
-		wal := m.wal.CrashClone(proc.unsyncedPercent, m.sim.newRand(), hook.event)
+		wal := m.wal.CrashClone(proc.unsyncedPercent, proc.crashRand.split().Rand, hook.event)
 		m.disk = disk
 		m.wal = wal
 		m.hook = hook
@@ -155,7 +159,7 @@ func (proc *process) runSink(ctx context.Context) {
 		Applied: proc.broker.LocalKV(record.DefaultTenant),
 		Queues:  proc.broker.Queues(record.DefaultTenant, "default"),
 		Now:     stages.Now(time.Now),
-		Logger:  zerolog.Nop(),
+		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
 	})
 	if err != nil {
@@ -317,11 +321,15 @@ func (proc *process) sinkStatus() string {
 	return strings.ReplaceAll(string(text), `{"bufferedBytes"`, "\n"+`{"bufferedBytes"`)
 }
 
+// log reads the node's records through its API.
+func (proc *process) log() lake.HTTPLog {
+	return lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
+}
+
 func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
-	log := lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
 	var out []lake.Row
 	for offset := int64(0); ; {
-		records, low, high, err := log.Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
+		records, low, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)
 		if err != nil {
 			sim.fail("node %d: read %s/%s: %v", proc.machine.id, queue, partition, err)
 			return out

@@ -21,7 +21,7 @@ var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. SEED selects a single
 // seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
 // inject (see faults.go); a kind that is listed twice is twice as likely. SIM_CONSUMERS=false leaves
-// out the consumers.
+// out the consumers. SIM_REPORT=true prints the report of a failure also for a seed that passes.
 func TestSim(t *testing.T) {
 	withConsumers := os.Getenv("SIM_CONSUMERS") != "false"
 	chosen, err := parseFaultMix(cmp.Or(os.Getenv("SIM_FAULTS"), defaultFaultMix))
@@ -88,6 +88,11 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed)
 			defer sim.s3.Close()
+			defer func() {
+				if t.Failed() || os.Getenv("SIM_REPORT") == "true" {
+					sim.report()
+				}
+			}()
 			for _, m := range sim.machines {
 				m.start()
 			}

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"golang.org/x/sync/semaphore"
 
@@ -33,15 +32,15 @@ type simulation struct {
 	owners ownershipChecker
 	states stateChecker
 
-	rngMu sync.Mutex
-	rng   *rand.Rand // every choice of a fault
+	faultLog *journal
+	balances []balance // set by check
 
 	countMu sync.Mutex
 	counts  map[string]int
 }
 
 func newSimulation(t *testing.T, seed uint64) *simulation {
-	sim := &simulation{t: t, seed: seed, rng: rand.New(rand.NewPCG(seed, 7)), counts: map[string]int{},
+	sim := &simulation{t: t, seed: seed, faultLog: newJournal(), counts: map[string]int{},
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
 	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
@@ -55,6 +54,7 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 			disk:      crashdisk.New(),
 			wal:       crashwal.New(hook.event),
 			hook:      hook,
+			log:       newJournal(),
 			lifecycle: semaphore.NewWeighted(1),
 		}
 	}
@@ -65,21 +65,14 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 // that can be read, which only odd seeds have.
 func (sim *simulation) hasTables() bool { return sim.seed%2 == 1 }
 
-// newRand returns the random source of one fault.
-func (sim *simulation) newRand() *rand.Rand {
-	return rand.New(rand.NewPCG(sim.seed, uint64(sim.randInt(1<<30))))
-}
-
-// randInt returns a number from 0 to n-1.
-func (sim *simulation) randInt(n int) int {
-	sim.rngMu.Lock()
-	defer sim.rngMu.Unlock()
-	return sim.rng.IntN(n)
-}
-
-// randDuration returns a duration from a to b.
-func (sim *simulation) randDuration(a, b time.Duration) time.Duration {
-	return a + time.Duration(sim.randInt(int((b-a)/time.Millisecond)+1))*time.Millisecond
+// anyNode returns the process of a random node, or nil if that node is not serving. The seed does
+// not fix the choice.
+func (sim *simulation) anyNode() *process {
+	proc := sim.machines[rand.IntN(nodes)].running()
+	if proc == nil || !proc.ready.Load() {
+		return nil
+	}
+	return proc
 }
 
 func (sim *simulation) count(kind string) {

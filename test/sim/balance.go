@@ -1,0 +1,175 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"queen/internal/lake"
+	"queen/internal/record"
+)
+
+// balance compares what was acknowledged in one partition with what the lake has of it.
+//
+// Offsets begin again at 0 when a queue is deleted and created again, and a manifest does not say
+// to which of those queues a lost offset belongs. So a record in the lake is recognized by its
+// offset and payload, and lost offsets are counted: if two records were acknowledged at offset 5
+// and neither is in the lake, then offset 5 must be listed as lost twice.
+type balance struct {
+	queue, partition    string
+	acked, inLake, lost int
+	next                int64 // the offset of the log's next record; 0 if the queue does not exist
+
+	missing       []int64 // acknowledged, but neither in the lake nor listed as lost
+	surplusInLake []int64 // in the lake twice, or not acknowledged at this offset
+	surplusLost   []int64 // listed as lost, but also in the lake, listed twice, or never written
+}
+
+// storedRecord identifies a record of a partition.
+type storedRecord struct {
+	offset  int64
+	payload string // empty in the queues of the consumers
+}
+
+// lakePartition is what the manifests and their objects have of one partition.
+type lakePartition struct {
+	records []storedRecord
+	lost    []int64
+}
+
+// balancesOf returns the balance of each partition of a queue. The clients must have stopped.
+func (sim *simulation) balancesOf(queue string) ([]balance, error) {
+	mirrored, err := sim.readLake(queue)
+	q := sim.history.queues[queue]
+	names := slices.Concat(slices.Collect(maps.Keys(mirrored)), slices.Collect(maps.Keys(q.partitions)))
+	slices.Sort(names)
+	var balances []balance
+	for _, name := range slices.Compact(names) {
+		b := newBalance(q.partition(name), mirrored[name])
+		b.queue = queue
+		b.partition = name
+		b.next = sim.nextOffset(queue, name)
+		balances = append(balances, b)
+	}
+	return balances, err
+}
+
+func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
+	b := balance{acked: len(pushed.acked), inLake: len(mirrored.records), lost: len(mirrored.lost)}
+	notInLake := map[storedRecord]bool{}
+	for _, r := range pushed.acked {
+		notInLake[r] = true
+	}
+	for _, r := range mirrored.records {
+		if !notInLake[r] {
+			b.surplusInLake = append(b.surplusInLake, r.offset)
+		}
+		delete(notInLake, r)
+	}
+	unlisted := map[int64]int{} // by offset: how many records must still be listed as lost
+	for r := range notInLake {
+		unlisted[r.offset]++
+	}
+	for _, offset := range mirrored.lost {
+		if unlisted[offset] == 0 {
+			b.surplusLost = append(b.surplusLost, offset)
+			continue
+		}
+		unlisted[offset]--
+	}
+	for offset, n := range unlisted {
+		b.missing = append(b.missing, slices.Repeat([]int64{offset}, n)...)
+	}
+	return b
+}
+
+// readLake reads the records and the lost offsets of a queue, by partition. After an error it
+// returns what it could read.
+func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) {
+	partitions := map[string]lakePartition{}
+	store := bucketLake{sim: sim}
+	manifests := fmt.Sprintf("queen/_queen/tenant=%s/queue=%s/windows/", record.DefaultTenant, queue)
+	for object := range store.List(sim.t.Context(), manifests) {
+		var m lake.Manifest
+		text, _ := sim.s3.Object(object.Key)
+		if err := json.Unmarshal(text, &m); err != nil {
+			return partitions, fmt.Errorf("%s: %w", object.Key, err)
+		}
+		for _, lost := range m.Lost {
+			p := partitions[lost.Partition]
+			for offset := lost.From; offset <= lost.To; offset++ {
+				p.lost = append(p.lost, offset)
+			}
+			partitions[lost.Partition] = p
+		}
+	}
+	var lines bytes.Buffer
+	_, catErr := lake.Cat(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, &lines)
+	for line := range bytes.Lines(lines.Bytes()) {
+		var row struct {
+			Partition string
+			Offset    int64
+			Payload   json.RawMessage
+		}
+		if err := json.Unmarshal(line, &row); err != nil {
+			return partitions, cmp.Or(catErr, err)
+		}
+		if sim.history.queues[queue].ofConsumers {
+			row.Payload = nil
+		}
+		p := partitions[row.Partition]
+		p.records = append(p.records, storedRecord{offset: row.Offset, payload: string(row.Payload)})
+		partitions[row.Partition] = p
+	}
+	return partitions, catErr
+}
+
+// nextOffset returns the highest next offset that any node has for a partition.
+func (sim *simulation) nextOffset(queue, partition string) (next int64) {
+	for _, m := range sim.machines {
+		proc := m.running()
+		if proc == nil {
+			continue
+		}
+		if _, _, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, 0, 1); err == nil {
+			next = max(next, high)
+		}
+	}
+	return next
+}
+
+func formatBalances(balances []balance) string {
+	var out strings.Builder
+	table := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "partition\tacknowledged\tin the lake\tlost\tnext offset\tmissing offsets")
+	for _, b := range balances {
+		fmt.Fprintf(table, "%s/%s\t%d\t%d\t%d\t%d\t%s\n",
+			b.queue, b.partition, b.acked, b.inLake, b.lost, b.next, formatOffsets(b.missing))
+	}
+	table.Flush()
+	return out.String()
+}
+
+// formatOffsets writes offsets as ranges, such as "0-4, 7".
+func formatOffsets(offsets []int64) string {
+	offsets = slices.Sorted(slices.Values(offsets))
+	var ranges []string
+	for len(offsets) > 0 {
+		n := 1
+		for n < len(offsets) && offsets[n] <= offsets[n-1]+1 {
+			n++
+		}
+		text := fmt.Sprint(offsets[0])
+		if last := offsets[n-1]; last != offsets[0] {
+			text += fmt.Sprint("-", last)
+		}
+		ranges = append(ranges, text)
+		offsets = offsets[n:]
+	}
+	return cmp.Or(strings.Join(ranges, ", "), "none")
+}

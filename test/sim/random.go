@@ -1,0 +1,40 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// generator is a source of random choices for one goroutine. If goroutines shared one, the Go
+// scheduler would decide who gets which number, and a seed would fix nothing.
+type generator struct{ *rand.Rand }
+
+// stream is a part of the simulation that has its own generators.
+type stream uint64
+
+const (
+	faultStream stream = iota + 1
+	clientStream
+)
+
+// newGenerator returns the generator of the nth fault or client. Its numbers depend only on the
+// seed, the stream and n.
+func (sim *simulation) newGenerator(s stream, n int) generator {
+	return generator{Rand: rand.New(rand.NewPCG(sim.seed, uint64(s)<<32|uint64(n)))}
+}
+
+// split returns a new generator, which another goroutine may use.
+func (g generator) split() generator {
+	return generator{Rand: rand.New(rand.NewPCG(g.Uint64(), g.Uint64()))}
+}
+
+// duration returns a duration from a to b, in whole milliseconds.
+func (g generator) duration(a, b time.Duration) time.Duration {
+	return a + time.Duration(g.IntN(int((b-a)/time.Millisecond)+1))*time.Millisecond
+}
+
+// oneIn returns true once in n calls, on average.
+func (g generator) oneIn(n int) bool { return g.IntN(n) == 0 }
+
+// pick returns one of the choices.
+func pick[T any](g generator, choices ...T) T { return choices[g.IntN(len(choices))] }
