@@ -35,8 +35,9 @@ func (l previewLog) Preview(
 // aheadFault returns a fault that holds an upload of aheadQueue until the next window is encoded,
 // and then calls strike. strike may end the hold before it returns.
 func aheadFault(name string, strike func(sim *simulation, owner *process, release func())) fault {
-	return fault{name: name, inject: func(in injection) {
+	return fault{name: name, usesBucket: true, inject: func(in injection) {
 		sim := in.sim
+		sim.history.configure(aheadQueue, noRetention)
 		defer sim.resetBucket()
 		hold := func() (release func()) {
 			ctx, release := context.WithCancel(context.Background())
@@ -63,19 +64,17 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 				break
 			}
 		}
-		sim.history.configure(aheadQueue, 0)
-		sim.history.pushAheadWindow() // its manifest reports what was lost
 	}}
 }
 
 func aheadFaults() []fault {
 	return []fault{
 		aheadFault("ahead-retention", func(sim *simulation, _ *process, _ func()) {
-			sim.history.configure(aheadQueue, 1)
+			sim.history.configure(aheadQueue, retentionByAge(1))
 			time.Sleep(90 * time.Second) // longer than retention waits for a sink
 		}),
 		aheadFault("ahead-delete", func(sim *simulation, _ *process, _ func()) {
-			sim.requestUntilAccepted("DELETE", "/api/v1/resources/queues/"+aheadQueue, nil)
+			sim.history.deleteQueue(aheadQueue, false)
 		}),
 		aheadFault("ahead-lease", func(_ *simulation, owner *process, release func()) {
 			release()

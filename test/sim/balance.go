@@ -20,9 +20,14 @@ import (
 // to which of those queues a lost offset belongs. So a record in the lake is recognized by its
 // offset and payload, and lost offsets are counted: if two records were acknowledged at offset 5
 // and neither is in the lake, then offset 5 must be listed as lost twice.
+//
+// A record of a push with an unknown outcome may be in the lake once. If it is not, it excuses one
+// lost offset that no acknowledged record explains.
 type balance struct {
 	queue, partition    string
 	acked, inLake, lost int
+	unknown             int   // records of pushes with an unknown outcome
+	skipped             int   // acknowledged records that are older than the start of the sink
 	next                int64 // the offset of the log's next record; 0 if the queue does not exist
 
 	missing       []int64 // acknowledged, but neither in the lake nor listed as lost
@@ -60,16 +65,24 @@ func (sim *simulation) balancesOf(queue string) ([]balance, error) {
 }
 
 func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
-	b := balance{acked: len(pushed.acked), inLake: len(mirrored.records), lost: len(mirrored.lost)}
+	b := balance{
+		acked:   len(pushed.acked),
+		inLake:  len(mirrored.records),
+		lost:    len(mirrored.lost),
+		unknown: len(pushed.unknown),
+		skipped: pushed.skipped,
+	}
 	notInLake := map[storedRecord]bool{}
-	for _, r := range pushed.acked {
+	for _, r := range pushed.acked[pushed.skipped:] {
 		notInLake[r] = true
 	}
+	unknown := maps.Clone(pushed.unknown)
 	for _, r := range mirrored.records {
-		if !notInLake[r] {
+		if !notInLake[r] && !unknown[r.payload] {
 			b.surplusInLake = append(b.surplusInLake, r.offset)
 		}
 		delete(notInLake, r)
+		delete(unknown, r.payload)
 	}
 	unlisted := map[int64]int{} // by offset: how many records must still be listed as lost
 	for r := range notInLake {
@@ -82,10 +95,39 @@ func newBalance(pushed *partitionHistory, mirrored lakePartition) balance {
 		}
 		unlisted[offset]--
 	}
+	if len(b.surplusLost) <= len(unknown) {
+		b.surplusLost = nil
+	}
 	for offset, n := range unlisted {
 		b.missing = append(b.missing, slices.Repeat([]int64{offset}, n)...)
 	}
 	return b
+}
+
+// checkBalances checks that each acknowledged record of a queue is either in the lake or listed as
+// lost, once, and that the lake has nothing else.
+func (sim *simulation) checkBalances(queue string) {
+	balances, err := sim.balancesOf(queue)
+	if err != nil {
+		sim.fail("cannot read the lake of queue %s: %v", queue, err)
+	}
+	sim.balances = append(sim.balances, balances...)
+	for _, b := range balances {
+		failIfAny := func(offsets []int64, what string) {
+			if len(offsets) > 0 {
+				sim.fail("the lake of %s: partition %s: %s: offsets %s", queue, b.partition, what, formatOffsets(offsets))
+			}
+		}
+		failIfAny(b.missing, "acknowledged, but neither in the lake nor listed as lost")
+		failIfAny(b.surplusInLake, "in the lake twice, or not expected there")
+		failIfAny(b.surplusLost, "listed as lost too often, or without being lost")
+	}
+}
+
+// isMirrored reports whether each acknowledged record of a queue is in the lake or listed as lost.
+func (sim *simulation) isMirrored(queue string) bool {
+	balances, err := sim.balancesOf(queue)
+	return err == nil && !slices.ContainsFunc(balances, func(b balance) bool { return len(b.missing) > 0 })
 }
 
 // readLake reads the records and the lost offsets of a queue, by partition. After an error it
@@ -146,10 +188,10 @@ func (sim *simulation) nextOffset(queue, partition string) (next int64) {
 func formatBalances(balances []balance) string {
 	var out strings.Builder
 	table := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "partition\tacknowledged\tin the lake\tlost\tnext offset\tmissing offsets")
+	fmt.Fprintln(table, "partition\tacknowledged\tskipped\tunknown\tin the lake\tlost\tnext offset\tmissing offsets")
 	for _, b := range balances {
-		fmt.Fprintf(table, "%s/%s\t%d\t%d\t%d\t%d\t%s\n",
-			b.queue, b.partition, b.acked, b.inLake, b.lost, b.next, formatOffsets(b.missing))
+		fmt.Fprintf(table, "%s/%s\t%d\t%d\t%d\t%d\t%d\t%d\t%s\n",
+			b.queue, b.partition, b.acked, b.skipped, b.unknown, b.inLake, b.lost, b.next, formatOffsets(b.missing))
 	}
 	table.Flush()
 	return out.String()

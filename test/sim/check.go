@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,9 +41,14 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
+// settleTime is how long the sinks keep running once everything acknowledged is in the lake. It lets
+// them mirror the pushes with an unknown outcome, and write any window that they should not.
+const settleTime = 15 * time.Second
+
 // check waits until the nodes agree and everything is in the lake, and reports what is wrong.
 func (sim *simulation) check() {
 	sim.waitForConvergence()
+	time.Sleep(settleTime)
 	logs := sim.readLogs()
 	for range 30 { // retention continues, and one node may be an entry ahead of another
 		if logs[0] == logs[1] && logs[1] == logs[2] {
@@ -64,34 +70,36 @@ func (sim *simulation) check() {
 	sim.owners.check(sim)
 	windows := 0
 	records := int64(0)
-	lost := int64(0)
+	lost := map[string]int{}
 	for _, queue := range sim.history.mirroredQueues() {
-		balances, err := sim.balancesOf(queue)
-		if err != nil {
-			sim.fail("read the lake of queue %s: %v", queue, err)
-		}
-		sim.balances = append(sim.balances, balances...)
+		sim.checkBalances(queue)
 		o := lake.Options{Prefix: "queen", Queue: queue, Log: sim.machines[rand.IntN(nodes)].running().log()}
 		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, o, func(f lake.Problem) { sim.fail("%s", f) })
 		if err != nil {
 			sim.fail("audit: %v", err)
 		}
-		if all := int(sum.Records + sum.Lost); all != sim.history.queues[queue].total ||
-			!mayLose(queue) && (sum.Lost != 0 || sum.Compared != sum.Records) {
-			sim.fail("the lake of %s: %s; %d records were acknowledged", queue, sum, sim.history.queues[queue].total)
+		q := sim.history.queues[queue]
+		all := int(sum.Records + sum.Lost)
+		if all < q.total || all > q.total+q.unknown ||
+			(!q.mayLose && sum.Lost != 0) || (!q.mayRemove && sum.Compared != sum.Records) {
+			sim.fail("the lake of %s: %s; %d records were acknowledged, and %d have an unknown outcome",
+				queue, sum, q.total, q.unknown)
 		}
 		if sim.hasTables() && heads[queue].Records != sum.Records {
 			sim.fail("the table of %s is %+v, but the lake has %s", queue, heads[queue], sum)
 		}
 		windows += sum.Windows
 		records += sum.Records
-		lost += sum.Lost
+		lost[queue] = int(sum.Lost)
 	}
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
 	sim.counts["windows"] = windows
 	sim.counts["records"] = int(records)
-	sim.counts["lost"] = int(lost)
+	for queue, n := range lost {
+		sim.counts["lost"] += n
+		sim.counts["lost in "+queue] = n
+	}
 }
 
 // checkTables waits until the Iceberg tables have caught up, and checks that every snapshot that
@@ -131,7 +139,7 @@ func (m *machine) tablesLag() bool {
 }
 
 // waitForConvergence waits until every node has applied the log, and every acknowledged record is
-// in the lake or lost to retention.
+// in the lake or listed as lost.
 func (sim *simulation) waitForConvergence() {
 	var last uint64 // highest applied index after the clients have stopped
 	for _, m := range sim.machines {
@@ -139,11 +147,13 @@ func (sim *simulation) waitForConvergence() {
 			last = max(last, proc.broker.State().Applied())
 		}
 	}
-	for range 600 {
-		if sim.converged(last) {
+	pending := sim.history.mirroredQueues()
+	for range 120 {
+		time.Sleep(5 * time.Second)
+		pending = slices.DeleteFunc(pending, sim.isMirrored)
+		if len(pending) == 0 && sim.allApplied(last) {
 			return
 		}
-		time.Sleep(time.Second)
 	}
 	for _, m := range sim.machines {
 		proc := m.running()
@@ -156,17 +166,10 @@ func (sim *simulation) waitForConvergence() {
 	}
 }
 
-func (sim *simulation) converged(last uint64) bool {
+func (sim *simulation) allApplied(last uint64) bool {
 	for _, m := range sim.machines {
 		proc := m.running()
 		if proc == nil || !proc.ready.Load() || proc.broker.State().Applied() < last {
-			return false
-		}
-	}
-	for _, queue := range sim.history.mirroredQueues() {
-		sum, err := lake.Verify(sim.t.Context(), bucketLake{sim: sim}, lake.Options{Prefix: "queen", Queue: queue},
-			func(lake.Problem) {})
-		if err != nil || int(sum.Records+sum.Lost) < sim.history.queues[queue].total {
 			return false
 		}
 	}
@@ -179,7 +182,7 @@ func (sim *simulation) readLogs() [nodes]string {
 	for i, m := range sim.machines {
 		var b strings.Builder
 		proc := m.running()
-		for _, queue := range queueNames() {
+		for _, queue := range sim.history.pushedQueues() {
 			for c := range clients {
 				for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
 					fmt.Fprintf(&b, "%s/c%d %d %d %s %s\n", queue, c, rec.Offset, rec.TS, rec.TxID, rec.Payload)
@@ -195,21 +198,22 @@ func (sim *simulation) readLogs() [nodes]string {
 // order.
 func (sim *simulation) checkHistory() {
 	proc := sim.machines[0].running()
-	for _, queue := range queueNames() {
+	for _, queue := range sim.history.pushedQueues() {
 		for c := range clients {
 			at := fmt.Sprintf("%s/c%d", queue, c)
-			var got []string
+			q := sim.history.queues[queue]
+			pushed := cmp.Or(q.partitions[fmt.Sprintf("c%d", c)], &partitionHistory{})
+			var got, want []string
 			for _, rec := range proc.readPartition(sim, queue, fmt.Sprintf("c%d", c)) {
-				got = append(got, string(rec.Payload))
-			}
-			var want []string
-			if p := sim.history.queues[queue].partitions[fmt.Sprintf("c%d", c)]; p != nil {
-				for _, r := range p.acked {
-					want = append(want, r.payload)
+				if !pushed.unknown[string(rec.Payload)] {
+					got = append(got, string(rec.Payload))
 				}
 			}
-			if mayLose(queue) && len(got) < len(want) {
-				want = want[len(want)-len(got):] // retention has removed the others
+			for _, r := range pushed.acked {
+				want = append(want, r.payload)
+			}
+			if q.mayRemove && len(got) < len(want) {
+				want = want[len(want)-len(got):] // retention or a delete has removed the others
 			}
 			if !slices.Equal(got, want) {
 				sim.fail("%s: the log has %d records, %d were acknowledged:\n%s",
@@ -224,7 +228,7 @@ func (sim *simulation) checkHistory() {
 func (sim *simulation) checkTimestamps() {
 	proc := sim.machines[0].running()
 	pushes := map[record.Micros]string{}
-	for _, queue := range queueNames() {
+	for _, queue := range sim.history.pushedQueues() {
 		for c := range clients {
 			last := record.Beginning
 			lastPush := ""

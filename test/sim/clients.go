@@ -1,13 +1,13 @@
 package sim
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
 	"time"
-
-	"queen/internal/testutil/consumetest"
 )
 
 const (
@@ -16,19 +16,6 @@ const (
 	shortRetentionQueue = "q3"
 	targetBytes         = 16 << 10 // of a window
 )
-
-func queueNames() []string {
-	names := []string{aheadQueue}
-	for q := range queues {
-		names = append(names, fmt.Sprint("q", q))
-	}
-	return names
-}
-
-// mayLose reports whether records of a queue may be removed before they are mirrored.
-func mayLose(queue string) bool {
-	return queue == shortRetentionQueue || queue == aheadQueue || queue == consumetest.TrimmedQueue
-}
 
 // pushedRecord is one message of a push.
 type pushedRecord struct {
@@ -45,7 +32,7 @@ func (h *history) runClient(ctx context.Context, id int) {
 	retries := g.split()
 	for n := 0; ctx.Err() == nil; n++ {
 		batch := newBatch(g, id, n)
-		for !h.push(batch) {
+		for h.push(batch) != acknowledged {
 			if ctx.Err() != nil {
 				h.pushUntilAcked(batch)
 				return
@@ -56,31 +43,58 @@ func (h *history) runClient(ctx context.Context, id int) {
 	}
 }
 
-// configureQueues gives the queues a dedup window that is longer than any step of a clock: it runs
-// on the log's clock, which follows a leader that is an hour ahead.
+// configureQueues creates the queues of the clients.
 func (h *history) configureQueues() {
-	for _, queue := range queueNames() {
-		retentionSeconds := 0
+	for n := range queues {
+		queue := fmt.Sprint("q", n)
 		if queue == shortRetentionQueue {
-			retentionSeconds = 10
+			h.configure(queue, retentionByAge(10))
+		} else {
+			h.configure(queue, noRetention)
 		}
-		h.configure(queue, retentionSeconds)
 	}
 }
 
-// configure sets the retention of a queue; 0 turns it off.
-func (h *history) configure(queue string, retentionSeconds int) {
-	const options = `{"dedupWindowSeconds":1000000,"retentionEnabled":%t,"retentionSeconds":%d}`
-	body := fmt.Appendf(nil, `{"queue":"%s","options":`+options+`}`, queue, retentionSeconds > 0, retentionSeconds)
-	h.update(queue, func(*queueHistory) {}) // the checks also cover a queue without records
+// configure creates a queue or sets its retention. Its dedup window is longer than any step of a
+// clock: the window runs on the log's clock, which follows a leader that is an hour ahead.
+func (h *history) configure(queue string, r retention) {
+	h.update(queue, func(q *queueHistory) {
+		q.mayRemove = q.mayRemove || r.options != nil
+		q.mayLose = q.mayLose || !r.lossless
+	})
+	options := map[string]any{"dedupWindowSeconds": 1_000_000}
+	maps.Copy(options, r.options)
+	body, err := json.Marshal(map[string]any{"queue": queue, "mode": "replace", "options": options})
+	if err != nil {
+		panic(err)
+	}
 	h.sim.requestUntilAccepted("POST", "/api/v1/configure", body)
+}
+
+// deleteQueue repeats a delete until it is acknowledged. With wait, the broker first waits a while
+// for the sink.
+func (h *history) deleteQueue(queue string, wait bool) {
+	h.update(queue, func(q *queueHistory) {
+		q.mayRemove = true
+		q.mayLose = true
+		q.deleted = true
+	})
+	path := "/api/v1/resources/queues/" + queue
+	if !wait {
+		path += "?wait=false"
+	}
+	h.sim.faultLog.printf("  (a client sends DELETE %s)", path)
+	h.sim.requestUntilAccepted("DELETE", path, nil)
+	h.sim.faultLog.printf("  (%s is deleted)", queue)
+	h.sim.count(fmt.Sprintf("queue deleted, wait=%t", wait))
 }
 
 func (sim *simulation) requestUntilAccepted(method, path string, body []byte) {
 	for range 6000 {
 		time.Sleep(100 * time.Millisecond)
 		if proc := sim.anyNode(); proc != nil {
-			if status, _ := proc.request(context.Background(), method, path, body); status/100 == 2 {
+			status, _ := proc.request(proc.ctx, method, path, body)
+			if status/100 == 2 && !proc.poweredOff.Load() {
 				return
 			}
 		}
@@ -88,22 +102,10 @@ func (sim *simulation) requestUntilAccepted(method, path string, body []byte) {
 	sim.fail("%s %s was not accepted within ten minutes", method, path)
 }
 
-// pushFinalBatches pushes a last batch of each client to the queue with a short retention. What
-// retention removed before the sink had read it is in the manifest of the next window, and without
-// new records there is none.
-func (h *history) pushFinalBatches() {
-	time.Sleep(2 * time.Minute) // until retention waits for no sink any more
-	h.pushAheadWindow()
-	for id := range clients {
-		const n = 1_000_000*queues + queues - 1
-		h.pushUntilAcked(newBatch(h.sim.newGenerator(clientStream, id), id, n))
-	}
-}
-
 // pushUntilAcked retries a batch until it is acknowledged, so that its outcome is known.
 func (h *history) pushUntilAcked(batch []pushedRecord) {
 	for range 600 {
-		if h.push(batch) {
+		if h.push(batch) == acknowledged {
 			return
 		}
 		time.Sleep(time.Second)
@@ -126,12 +128,20 @@ func newBatch(g generator, id, n int) []pushedRecord {
 	return out
 }
 
-// push sends a batch to a random node and reports whether it was acknowledged. If not, the outcome
-// is unknown.
-func (h *history) push(batch []pushedRecord) bool {
+// outcome is what a client knows about its push.
+type outcome int
+
+const (
+	acknowledged outcome = iota
+	rejected             // nothing was stored
+	outcomeUnknown
+)
+
+// push sends a batch to a random node, and adds it to the history if it is acknowledged.
+func (h *history) push(batch []pushedRecord) outcome {
 	proc := h.sim.anyNode()
 	if proc == nil {
-		return false
+		return rejected
 	}
 	body, err := json.Marshal(map[string]any{"items": batch})
 	if err != nil {
@@ -142,24 +152,27 @@ func (h *history) push(batch []pushedRecord) bool {
 	status, text := proc.request(ctx, "POST", "/api/v1/push", body)
 	switch {
 	case proc.poweredOff.Load():
-		return false // power was lost before the response
+		return outcomeUnknown // power was lost before the response
 	case status == http.StatusCreated:
+	case status == http.StatusServiceUnavailable && bytes.Contains(text, []byte("outcome_unknown")):
+		h.sim.count("push outcome unknown")
+		return outcomeUnknown
 	case status == http.StatusServiceUnavailable:
-		h.sim.count("push rejected or outcome unknown")
-		return false
+		h.sim.count("push rejected")
+		return rejected
 	default:
 		h.sim.fail("unexpected push response: %d %s", status, text)
-		return false
+		return outcomeUnknown
 	}
 	var results []struct{ Offset int64 }
 	if err := json.Unmarshal(text, &results); err != nil || len(results) != len(batch) {
 		h.sim.fail("unexpected push response: %d %s", status, text)
-		return false
+		return outcomeUnknown
 	}
 	for i, r := range batch {
 		h.update(r.Queue, func(q *queueHistory) {
 			q.acknowledge(r.Partition, storedRecord{offset: results[i].Offset, payload: string(r.Payload)})
 		})
 	}
-	return true
+	return acknowledged
 }

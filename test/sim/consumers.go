@@ -29,6 +29,8 @@ func (sim *simulation) finishConsumers(w *consumetest.Workload) {
 		sim.history.update(queue, func(q *queueHistory) {
 			q.ofConsumers = true
 			q.total = n
+			q.mayRemove = queue == consumetest.TrimmedQueue
+			q.mayLose = q.mayRemove
 			for _, partition := range report.Partitions[queue] {
 				p := q.partition(partition)
 				for offset := range sim.nextOffset(queue, partition) {

@@ -4,7 +4,12 @@
 // errors, sinks that stall beyond their lease TTL, and downtime long enough to require a snapshot.
 // Only the environment is simulated: hashicorp/raft, raft-wal, pebble and the AWS SDK are real.
 //
-// Each run audits the lake against the log. It also checks that every acknowledged record is on
+// A run starts with a bucket that fails, in half of the runs for longer than retention waits for a
+// sink. The seed also chooses the start mode, and whether the queues are older than the sink. During
+// the run, clients create queues with every kind of retention, delete some and create some again.
+//
+// Each run audits the lake against the log, and checks that every acknowledged record is either in
+// the lake or listed as lost, once. It also checks that every record that was not removed is on
 // every node exactly once and in order, that no object key had two different bodies, that no two
 // pushes share a timestamp, that only a queue's lease holder wrote its KV entries, and that nodes
 // have the same state at the same raft index. test/mutation verifies that these checks can fail.
@@ -21,6 +26,7 @@
 // A run that fails prints its faults, what was acknowledged and what is missing in each partition,
 // and the logs of the nodes (report.go).
 //
-// See simulation.go for the setup, machine.go and process.go for a node, faults.go, clients.go and
-// consumers.go for the workload, and check.go, balance.go, kv.go and states.go for the checks.
+// See simulation.go and setup.go for the setup, machine.go and process.go for a node, faults.go,
+// clients.go, queues.go and consumers.go for the workload, and check.go, balance.go, kv.go and
+// states.go for the checks.
 package sim

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"queen/broker/raftnode"
@@ -13,8 +14,9 @@ import (
 
 // fault is a kind of injectable fault.
 type fault struct {
-	name   string
-	inject func(in injection)
+	name       string
+	usesBucket bool // it changes how the bucket responds
+	inject     func(in injection)
 }
 
 // injection is one occurrence of a fault. All its choices come from its own generator, so they do
@@ -62,23 +64,23 @@ var faults = append(aheadFaults(), []fault{
 	{name: "stall", inject: func(in injection) {
 		in.stall(in.rand.duration(2*time.Second, 9*time.Second))
 	}},
-	{name: "bucket", inject: injection.failSomeRequests},
-	{name: "deaf", inject: func(in injection) {
+	{name: "bucket", usesBucket: true, inject: injection.failSomeRequests},
+	{name: "deaf", usesBucket: true, inject: func(in injection) {
 		in.sim.s3.SetBlackhole(true)
 		time.Sleep(in.rand.duration(500*time.Millisecond, 10*time.Second))
 		in.sim.s3.SetBlackhole(false)
 		in.sim.count("bucket unresponsive")
 	}},
 	{name: "blackout", inject: injection.blackout},
-	{name: "outage", inject: func(in injection) {
+	{name: "outage", usesBucket: true, inject: func(in injection) {
 		in.outage(fakes3.Rule{Status: 503, Code: "SlowDown"})
 	}},
 	// Data objects are stored, but manifest uploads fail.
-	{name: "manifests", inject: func(in injection) {
+	{name: "manifests", usesBucket: true, inject: func(in injection) {
 		in.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
 	// One kind of a table's files is stored without a response, or late, while a sink stalls.
-	{name: "tables", inject: func(in injection) {
+	{name: "tables", usesBucket: true, inject: func(in injection) {
 		rule := pick(in.rand,
 			fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeResponse},
 			fakes3.Rule{Op: "put", Delay: 8 * time.Second, SkipEvery: 2})
@@ -114,17 +116,32 @@ func parseFaultMix(list string) (chosen []fault, err error) {
 	return chosen, nil
 }
 
-// injectFaults injects one fault at a time until ctx ends, then resets the bucket and the clocks.
-func (sim *simulation) injectFaults(ctx context.Context, chosen []fault) {
-	for n := 0; ctx.Err() == nil; n++ {
-		g := sim.newGenerator(faultStream, n)
+// injectFaults injects one fault at a time until ctx ends.
+func (sim *simulation) injectFaults(ctx context.Context, s stream, chosen []fault) {
+	for n := 0; ctx.Err() == nil && len(chosen) > 0; n++ {
+		g := sim.newGenerator(s, n)
 		time.Sleep(g.duration(100*time.Millisecond, 4*time.Second))
 		f := pick(g, chosen...)
 		sim.faultLog.printf("%s", f.name)
 		f.inject(injection{sim: sim, machine: pick(g, sim.machines[:]...), rand: g})
 		sim.faultLog.printf("  ended")
 	}
+}
+
+// runFaults lets the first outage of the bucket last for its time, with the faults that leave the
+// bucket alone. Then it injects all the chosen faults until ctx ends, and resets the clocks.
+func (sim *simulation) runFaults(ctx context.Context, chosen []fault) {
+	outage, cancel := context.WithTimeout(ctx, sim.setup.firstOutage)
+	defer cancel()
+	others := slices.DeleteFunc(slices.Clone(chosen), func(f fault) bool { return f.usesBucket })
+	var early sync.WaitGroup
+	early.Go(func() { sim.injectFaults(outage, earlyFaultStream, others) })
+	<-outage.Done()
 	sim.resetBucket()
+	sim.faultLog.printf("the bucket works for the first time")
+	early.Wait()
+
+	sim.injectFaults(ctx, faultStream, chosen)
 	for _, m := range sim.machines {
 		m.setClockOffset(0)
 	}

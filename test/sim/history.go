@@ -19,12 +19,18 @@ type history struct {
 // queueHistory is the history of all queues that have had one name.
 type queueHistory struct {
 	partitions  map[string]*partitionHistory
-	total       int  // acknowledged records
+	total       int  // acknowledged records that the lake must have or list as lost
+	unknown     int  // records that may have been stored without an acknowledgement
+	mayRemove   bool // records may be gone from the log
+	mayLose     bool // even before they were mirrored
+	deleted     bool // a delete was sent, so the queue may not exist
 	ofConsumers bool // consumetest checks the log of this queue, and only offsets are known here
 }
 
 type partitionHistory struct {
-	acked []storedRecord // in the order of their pushes
+	acked   []storedRecord  // in the order of their pushes
+	skipped int             // so many of the first ones are older than the start of the sink
+	unknown map[string]bool // payloads of pushes that have an unknown outcome and were not repeated
 }
 
 func newHistory(sim *simulation) *history {
@@ -44,10 +50,25 @@ func (h *history) update(queue string, change func(q *queueHistory)) {
 // mirroredQueues returns the names of all queues, in order.
 func (h *history) mirroredQueues() []string { return slices.Sorted(maps.Keys(h.queues)) }
 
+// pushedQueues returns the names of the queues that do not belong to the consumers, in order.
+func (h *history) pushedQueues() []string {
+	return slices.DeleteFunc(h.mirroredQueues(), func(queue string) bool { return h.queues[queue].ofConsumers })
+}
+
+// skipAcknowledged notes that the sink must leave out everything that was acknowledged so far.
+func (h *history) skipAcknowledged() {
+	for _, q := range h.queues {
+		q.total = 0
+		for _, p := range q.partitions {
+			p.skipped = len(p.acked)
+		}
+	}
+}
+
 // partition returns the history of a partition, and adds it if it is new.
 func (q *queueHistory) partition(name string) *partitionHistory {
 	if q.partitions[name] == nil {
-		q.partitions[name] = &partitionHistory{}
+		q.partitions[name] = &partitionHistory{unknown: map[string]bool{}}
 	}
 	return q.partitions[name]
 }
@@ -56,4 +77,9 @@ func (q *queueHistory) acknowledge(partition string, r storedRecord) {
 	p := q.partition(partition)
 	p.acked = append(p.acked, r)
 	q.total++
+}
+
+func (q *queueHistory) addUnknown(partition, payload string) {
+	q.partition(partition).unknown[payload] = true
+	q.unknown++
 }

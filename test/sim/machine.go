@@ -93,6 +93,7 @@ func (m *machine) start() {
 		m.sim.fail("node %d: %v", m.id, err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
+	proc.ctx = ctx
 	proc.cancel = cancel
 	m.mu.Lock()
 	m.proc = proc

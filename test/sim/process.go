@@ -31,6 +31,7 @@ import (
 )
 
 const (
+	sinkName     = "default"
 	secret       = "never-to-be-seen"
 	walFileBytes = 64 << 10
 )
@@ -41,7 +42,7 @@ type process struct {
 	wal     *crashwal.FS
 	broker  *broker.Broker
 	handler http.Handler
-	ready   atomic.Bool // the node is serving and its sink is running
+	ready   atomic.Bool // the node is serving, and its sink is running if it has one
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
 	unsyncedPercent  int          // share of unsynced data that survives the crash
@@ -55,6 +56,7 @@ type process struct {
 	sink   *sink.Sink
 	resume chan struct{} // see stall
 
+	ctx    context.Context // ends when the process does
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }
@@ -152,12 +154,17 @@ func (proc *process) runSink(ctx context.Context) {
 	case <-ctx.Done():
 		return
 	}
+	if !proc.machine.sim.hasSink.Load() {
+		proc.ready.Store(true)
+		return
+	}
+	cfg := proc.machine.sim.sinkConfig(proc.machine.id)
 	s, err := sink.New(sink.Options{
-		Config:  sinkConfig(proc.machine.id, proc.machine.sim.hasTables()),
+		Config:  cfg,
 		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
 		KV:      faultyKV{KV: proc.broker.KV(record.DefaultTenant), proc: proc},
 		Applied: proc.broker.LocalKV(record.DefaultTenant),
-		Queues:  proc.broker.Queues(record.DefaultTenant, "default"),
+		Queues:  proc.broker.Queues(record.DefaultTenant, sinkName),
 		Now:     stages.Now(time.Now),
 		Logger:  proc.logger(),
 		Dial:    proc.dialBucket,
@@ -176,14 +183,15 @@ func (proc *process) runSink(ctx context.Context) {
 	}
 }
 
-func sinkConfig(id int, tables bool) *config.Sink {
+func (sim *simulation) sinkConfig(id int) *config.Sink {
+	tables := sim.hasTables()
 	format := "jsonl"
 	if tables {
 		format = "parquet"
 	}
 	return &config.Sink{
 		Tenant:             record.DefaultTenant,
-		Name:               "default",
+		Name:               sinkName,
 		All:                true,
 		Endpoint:           "http://fakes3.test",
 		Region:             "us-east-1",
@@ -198,7 +206,7 @@ func sinkConfig(id int, tables bool) *config.Sink {
 		Iceberg:            tables,
 		Layout:             "merged",
 		Align:              "hour",
-		Start:              "earliest",
+		Start:              sim.setup.start,
 		TargetBytes:        targetBytes,
 		MaxWindow:          5 * time.Second,
 		MemoryBytes:        64 << 20,
@@ -327,6 +335,10 @@ func (proc *process) log() lake.HTTPLog {
 }
 
 func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
+	_, exists := proc.broker.Queues(record.DefaultTenant, sinkName).Find(queue)
+	if !exists && sim.history.queues[queue].deleted {
+		return nil
+	}
 	var out []lake.Row
 	for offset := int64(0); ; {
 		records, low, high, err := proc.log().Fetch(sim.t.Context(), queue, partition, offset, math.MaxInt64)

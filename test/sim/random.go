@@ -15,6 +15,9 @@ type stream uint64
 const (
 	faultStream stream = iota + 1
 	clientStream
+	queueStream
+	setupStream
+	earlyFaultStream // while the bucket fails at the start
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

@@ -18,6 +18,9 @@ import (
 // the order of goroutines, so also turn each failure into a deterministic test.
 var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
 
+// faultTime is how long a run goes on after the first outage of the bucket.
+const faultTime = 150 * time.Second
+
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. SEED selects a single
 // seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
 // inject (see faults.go); a kind that is listed twice is twice as likely. SIM_CONSUMERS=false leaves
@@ -65,7 +68,7 @@ func TestFaultsBetweenEncodingAheadAndTheIntent(t *testing.T) {
 	for _, f := range aheadFaults() {
 		t.Run(f.name, func(t *testing.T) {
 			counts := run(t, 2, []fault{f}, false) // these faults do not affect consumers
-			if counts[f.name] == 0 || f.name != "ahead-lease" && counts["lost"] == 0 {
+			if counts[f.name] == 0 || (f.name != "ahead-lease" && counts["lost in "+aheadQueue] == 0) {
 				t.Errorf("the fault had no effect: %v", counts)
 			}
 		})
@@ -93,27 +96,25 @@ func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts 
 					sim.report()
 				}
 			}()
-			for _, m := range sim.machines {
-				m.start()
-			}
-			sim.history.configureQueues()
+			sim.startCluster()
 			var consumers *consumetest.Workload
 			if withConsumers {
 				consumers = sim.startConsumers()
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			runTime := sim.setup.firstOutage + faultTime
+			ctx, cancel := context.WithTimeout(t.Context(), runTime)
 			defer cancel()
 			var work sync.WaitGroup
 			for id := range clients {
 				work.Go(func() { sim.history.runClient(ctx, id) })
 			}
+			work.Go(func() { sim.history.runQueueClients(ctx, runTime) })
 			watchCtx, stopWatching := context.WithCancel(t.Context())
 			defer stopWatching()
 			work.Go(func() { sim.states.watch(watchCtx, sim) })
-			sim.injectFaults(ctx, chosen)
+			sim.runFaults(ctx, chosen)
 			stopWatching()
 			work.Wait()
-			sim.history.pushFinalBatches()
 			if withConsumers {
 				sim.finishConsumers(consumers)
 			}

@@ -22,12 +22,15 @@ const nodes = 3
 type simulation struct {
 	t        *testing.T
 	seed     uint64
+	setup    setup
 	net      pipenet.Net
 	s3       *fakes3.Server
 	machines [nodes]*machine
 	history  *history
 
 	lastPreview atomic.Pointer[process] // the node that last encoded a window of aheadQueue ahead
+
+	hasSink atomic.Bool // nodes that start now run a sink
 
 	owners ownershipChecker
 	states stateChecker
@@ -44,7 +47,8 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 		owners: ownershipChecker{writes: map[string][]leaseWrite{}},
 		states: stateChecker{digests: map[uint64]stateDigest{}}}
 	sim.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: secret})
-	sim.resetBucket()
+	sim.setup = sim.chooseSetup()
+	sim.s3.Script(sim.setup.firstError)
 	sim.history = newHistory(sim)
 	for i := range sim.machines {
 		hook := &diskHook{}

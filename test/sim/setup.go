@@ -1,0 +1,88 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"queen/broker/command"
+	"queen/internal/testutil/fakes3"
+)
+
+// setup is how a run begins. It depends only on the seed.
+type setup struct {
+	start   string // QUEEN_S3_START
+	backlog bool   // the queues have records before the sink is configured
+
+	// The bucket fails from the beginning, so the sinks cannot even probe it.
+	firstError  fakes3.Rule
+	firstOutage time.Duration // counted from the start of the clients
+}
+
+func (sim *simulation) chooseSetup() setup {
+	g := sim.newGenerator(setupStream, 0)
+	return setup{
+		// The lowest bit of the seed chooses the format, so four seeds in a row have all combinations.
+		start:   []string{"earliest", "latest"}[sim.seed/2%2],
+		backlog: g.oneIn(2),
+		firstError: pick(g,
+			fakes3.Rule{Status: 403, Code: "SignatureDoesNotMatch"},
+			fakes3.Rule{Status: 404, Code: "NoSuchBucket"},
+			fakes3.Rule{Status: 503, Code: "SlowDown"},
+			fakes3.Rule{Disconnect: fakes3.BeforeResponse}),
+		// Retention waits about 70 s for a sink: a minute and two windows.
+		firstOutage: pick(g, g.duration(time.Second, 30*time.Second), g.duration(85*time.Second, 110*time.Second)),
+	}
+}
+
+// startCluster starts the nodes and creates the queues of the clients. When it returns, the sink
+// covers every record that is pushed.
+func (sim *simulation) startCluster() {
+	s := sim.setup
+	sim.faultLog.printf("start=%s backlog=%t tables=%t; the bucket fails for %s with status %d",
+		s.start, s.backlog, sim.hasTables(), s.firstOutage, s.firstError.Status)
+	sim.hasSink.Store(!s.backlog)
+	for _, m := range sim.machines {
+		m.start()
+	}
+	sim.waitUntilReady()
+	sim.history.configureQueues()
+	if s.backlog {
+		sim.addSinkAfterBacklog()
+	}
+}
+
+// addSinkAfterBacklog pushes to each queue, and then restarts the nodes one by one with a sink.
+func (sim *simulation) addSinkAfterBacklog() {
+	g := sim.newGenerator(setupStream, 1)
+	for n := range queues {
+		const firstBatch = 1_000_000 * queues // no client gets this far
+		sim.history.pushUntilAcked(newBatch(g, 0, firstBatch+n))
+	}
+	if sim.setup.start == "latest" {
+		sim.history.skipAcknowledged()
+	}
+	sim.hasSink.Store(true)
+	for _, m := range sim.machines {
+		m.withLifecycleLock(func() {
+			m.stop(true)
+			m.start()
+		})
+		sim.waitUntilReady()
+	}
+}
+
+// waitUntilReady waits until all nodes serve requests, at the cluster version from which the
+// registration of a sink counts.
+func (sim *simulation) waitUntilReady() {
+	notReady := func(m *machine) bool {
+		proc := m.running()
+		return proc == nil || !proc.ready.Load() || proc.broker.State().ClusterVersion() < command.MaxClusterVersion
+	}
+	for range 600 {
+		if !slices.ContainsFunc(sim.machines[:], notReady) {
+			return
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+	sim.fail("the nodes were not ready within a minute")
+}
