@@ -168,7 +168,7 @@ chaos: .venv/ready ## inject faults into three real nodes for CHAOS=5m (needs ro
 	$(GO) test -tags chaosclock -count=1 -run 'Clock' ./cmd/queen
 	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
 
-sim: ## run the simulation with new seeds for SIM=3m (SEED=n repeats one)
+sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
 	cd test/sim && SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v .
 
 fuzz: ## run each fuzz target for FUZZ=20s

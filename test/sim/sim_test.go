@@ -21,10 +21,15 @@ var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
 // faultTime is how long a run goes on after the first outage of the bucket.
 const faultTime = 150 * time.Second
 
-// TestSim simulates one cluster per seed. By default it runs fixedSeeds. SEED selects a single
-// seed, and SIM, a duration, tries new seeds for that long. SIM_FAULTS lists the kinds of faults to
-// inject (see faults.go); a kind that is listed twice is twice as likely. SIM_CONSUMERS=false leaves
-// out the consumers. SIM_REPORT=true prints the report of a failure also for a seed that passes.
+// TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
+//
+//   - SEED=7 runs a single seed.
+//   - SIM=3m tries new seeds for that long, or until one fails. SIM=200 runs 200 new seeds, and goes
+//     on after a failure.
+//   - SIM_FAULTS lists the kinds of faults to inject (see faults.go). A kind that is listed twice is
+//     twice as likely.
+//   - SIM_CONSUMERS=false leaves out the consumers.
+//   - SIM_REPORT=true prints the report of a failure also for a seed that passes.
 func TestSim(t *testing.T) {
 	withConsumers := os.Getenv("SIM_CONSUMERS") != "false"
 	chosen, err := parseFaultMix(cmp.Or(os.Getenv("SIM_FAULTS"), defaultFaultMix))
@@ -45,19 +50,24 @@ func TestSim(t *testing.T) {
 		}
 		return
 	}
-	duration, err := time.ParseDuration(os.Getenv("SIM"))
+	// SIM is a number of seeds, or else a duration.
+	count, err := strconv.Atoi(os.Getenv("SIM"))
+	var duration time.Duration
 	if err != nil {
-		t.Fatalf("SIM: %v", err)
+		count = 3
+		if duration, err = time.ParseDuration(os.Getenv("SIM")); err != nil {
+			t.Fatalf("SIM is neither a number nor a duration: %v", err)
+		}
 	}
 	first := uint64(time.Now().UnixNano())
 	start, seeds := time.Now(), 0
 	total := map[string]int{}
-	for time.Since(start) < duration || seeds < 3 {
+	for time.Since(start) < duration || seeds < count {
 		for kind, n := range run(t, first+uint64(seeds), chosen, withConsumers) {
 			total[kind] += n
 		}
 		seeds++
-		if t.Failed() {
+		if t.Failed() && duration > 0 {
 			break
 		}
 	}
