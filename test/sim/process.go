@@ -159,6 +159,9 @@ func (proc *process) runSink(ctx context.Context) {
 		return
 	}
 	cfg := proc.machine.sim.sinkConfig(proc.machine.id)
+	if !proc.registerSink(ctx, cfg) {
+		return
+	}
 	s, err := sink.New(sink.Options{
 		Config:  cfg,
 		Log:     previewLog{Log: proc.broker.Log(record.DefaultTenant), proc: proc},
@@ -181,6 +184,22 @@ func (proc *process) runSink(ctx context.Context) {
 	if err := s.Run(ctx); err != nil && ctx.Err() == nil && !proc.poweredOff.Load() && proc.ready.Load() {
 		proc.machine.sim.fail("node %d: the sink ended: %v", proc.machine.id, err)
 	}
+}
+
+// registerSink registers the sink in the log, as a node does before it serves requests. It retries
+// after errors, and returns false if ctx ends first.
+func (proc *process) registerSink(ctx context.Context, cfg *config.Sink) bool {
+	for ctx.Err() == nil {
+		attemptCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		err := proc.broker.RegisterSink(attemptCtx, cfg.Tenant, cfg.Spec())
+		cancel()
+		if err == nil {
+			return true
+		}
+		proc.machine.log.printf("cannot register the sink, retrying: %v", err)
+		sleep(ctx, 200*time.Millisecond)
+	}
+	return false
 }
 
 func (sim *simulation) sinkConfig(id int) *config.Sink {
