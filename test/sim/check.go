@@ -80,10 +80,12 @@ func (sim *simulation) check() {
 		}
 		q := sim.history.queues[queue]
 		all := int(sum.Records + sum.Lost)
-		if all < q.total || all > q.total+q.unknown ||
-			(!q.mayLose && sum.Lost != 0) || (!q.mayRemove && sum.Compared != sum.Records) {
+		if all < q.total || all > q.total+q.unknown || (!q.mayRemove && sum.Compared != sum.Records) {
 			sim.fail("the lake of %s: %s; %d records were acknowledged, and %d have an unknown outcome",
 				queue, sum, q.total, q.unknown)
+		}
+		if int(sum.Lost) < q.lostByDeletes || (!q.mayLose && int(sum.Lost) > q.lostByDeletes) {
+			sim.fail("the lake of %s: %s; deletes have reported %d records as lost", queue, sum, q.lostByDeletes)
 		}
 		if sim.hasTables() && heads[queue].Records != sum.Records {
 			sim.fail("the table of %s is %+v, but the lake has %s", queue, heads[queue], sum)

@@ -8,6 +8,8 @@ import (
 	"maps"
 	"net/http"
 	"time"
+
+	"queen/broker/api"
 )
 
 const (
@@ -76,7 +78,6 @@ func (h *history) configure(queue string, r retention) {
 func (h *history) deleteQueue(queue string, wait bool) {
 	h.update(queue, func(q *queueHistory) {
 		q.mayRemove = true
-		q.mayLose = true
 		q.deleted = true
 	})
 	path := "/api/v1/resources/queues/" + queue
@@ -84,22 +85,38 @@ func (h *history) deleteQueue(queue string, wait bool) {
 		path += "?wait=false"
 	}
 	h.sim.faultLog.printf("  (a client sends DELETE %s)", path)
-	h.sim.requestUntilAccepted("DELETE", path, nil)
-	h.sim.faultLog.printf("  (%s is deleted)", queue)
+	text, repeated := h.sim.requestUntilAccepted("DELETE", path, nil)
+	h.sim.faultLog.printf("  (the response is %s)", bytes.TrimSpace(text))
+	var response api.DeleteQueueResponse
+	if err := json.Unmarshal(text, &response); err != nil {
+		h.sim.fail("unexpected response to DELETE %s: %s", path, text)
+	}
+	h.update(queue, func(q *queueHistory) {
+		q.mayLose = q.mayLose || repeated // an earlier attempt may have deleted the queue
+		for _, lost := range response.Lost {
+			q.lostByDeletes += int(lost.Records)
+		}
+	})
 	h.sim.count(fmt.Sprintf("queue deleted, wait=%t", wait))
 }
 
-func (sim *simulation) requestUntilAccepted(method, path string, body []byte) {
+// requestUntilAccepted returns the first successful response, and whether the request had been sent
+// before.
+func (sim *simulation) requestUntilAccepted(method, path string, body []byte) (response []byte, repeated bool) {
 	for range 6000 {
 		time.Sleep(100 * time.Millisecond)
-		if proc := sim.anyNode(); proc != nil {
-			status, _ := proc.request(proc.ctx, method, path, body)
-			if status/100 == 2 && !proc.poweredOff.Load() {
-				return
-			}
+		proc := sim.anyNode()
+		if proc == nil {
+			continue
 		}
+		status, text := proc.request(proc.ctx, method, path, body)
+		if status/100 == 2 && !proc.poweredOff.Load() {
+			return text, repeated
+		}
+		repeated = true
 	}
 	sim.fail("%s %s was not accepted within ten minutes", method, path)
+	return nil, repeated
 }
 
 // pushUntilAcked retries a batch until it is acknowledged, so that its outcome is known.

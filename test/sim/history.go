@@ -18,13 +18,14 @@ type history struct {
 
 // queueHistory is the history of all queues that have had one name.
 type queueHistory struct {
-	partitions  map[string]*partitionHistory
-	total       int  // acknowledged records that the lake must have or list as lost
-	unknown     int  // records that may have been stored without an acknowledgement
-	mayRemove   bool // records may be gone from the log
-	mayLose     bool // even before they were mirrored
-	deleted     bool // a delete was sent, so the queue may not exist
-	ofConsumers bool // consumetest checks the log of this queue, and only offsets are known here
+	partitions    map[string]*partitionHistory
+	total         int  // acknowledged records that the lake must have or list as lost
+	unknown       int  // records that may have been stored without an acknowledgement
+	mayRemove     bool // records may be gone from the log
+	mayLose       bool // even before they were mirrored, and without a response that says so
+	lostByDeletes int  // records that the responses to deletes have reported as lost
+	deleted       bool // a delete was sent, so the queue may not exist
+	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here
 }
 
 type partitionHistory struct {
