@@ -107,8 +107,14 @@ func (sim *simulation) check() {
 // checkTables waits until the Iceberg tables have caught up, and checks that every snapshot that
 // was ever written holds exactly the windows up to some k.
 func (sim *simulation) checkTables() map[string]tabletest.Head {
-	for range 600 {
-		if !slices.ContainsFunc(sim.machines[:], (*machine).tablesLag) {
+	for waited := 0; ; waited++ {
+		lagging := slices.IndexFunc(sim.machines[:], (*machine).tablesLag)
+		if lagging < 0 {
+			break
+		}
+		if waited == 600 {
+			m := sim.machines[lagging]
+			sim.fail("the tables of node %d have not caught up in ten minutes:\n%s", m.id, m.running().sinkStatus())
 			break
 		}
 		time.Sleep(time.Second)
@@ -136,6 +142,9 @@ func (m *machine) tablesLag() bool {
 	s := proc.sink
 	proc.mu.Unlock()
 	return s == nil || slices.ContainsFunc(s.Status().Sinks[0].Queues, func(q status.QueueReport) bool {
+		if q.State == status.Missing { // a deleted queue stays in the status for a while
+			return q.Iceberg != nil && q.Iceberg.LagWindows > 0
+		}
 		return q.State != status.Held && (q.State != status.Filling || q.Redo || q.Iceberg.LagWindows > 0)
 	})
 }
