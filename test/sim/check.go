@@ -9,6 +9,7 @@ import (
 	"io"
 	"iter"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -41,8 +42,8 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// settleTime is how long the sinks keep running once everything acknowledged is in the lake. It lets
-// them mirror the pushes with an unknown outcome, and write any window that they should not.
+// settleTime is how long the sinks keep running once everything acknowledged is in the lake. It
+// lets them mirror the pushes with an unknown outcome, and write any window that they should not.
 const settleTime = 15 * time.Second
 
 // check waits until the nodes agree and everything is in the lake, and reports what is wrong.
@@ -63,6 +64,10 @@ func (sim *simulation) check() {
 		}
 	}
 	heads := sim.checkTables()
+	if sim.hasTables() && sim.recreateQueuesOfLaggingTables(heads) {
+		time.Sleep(settleTime)
+		heads = sim.checkTables()
+	}
 	sim.checkFinalStates()
 	sim.checkHistory()
 	sim.checkTimestamps()
@@ -125,10 +130,40 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	}
 	sim.countMu.Lock()
 	defer sim.countMu.Unlock()
+	sim.counts["table versions"] = 0
 	for _, head := range heads {
 		sim.counts["table versions"] += int(head.Version)
 	}
 	return heads
+}
+
+// recreateQueuesOfLaggingTables creates each deleted queue again whose table lacks records of its
+// lake, and reports whether there was any. If the last owner of a deleted queue stops before it has
+// published its windows, they wait until the queue exists again (docs/DESIGN.md, "Iceberg tables").
+func (sim *simulation) recreateQueuesOfLaggingTables(heads map[string]tabletest.Head) (found bool) {
+	for _, queue := range sim.history.pushedQueues() {
+		if !sim.isDeleted(sim.machines[0].running(), queue) {
+			continue
+		}
+		partitions, _ := sim.readLake(queue) // checkBalances reports the error
+		records := 0
+		for _, p := range partitions {
+			records += len(p.records)
+		}
+		if int(heads[queue].Records) < records {
+			sim.faultLog.printf("the table of %s lags, so the queue is created again", queue)
+			sim.history.configure(queue, noRetention)
+			sim.count("table of a deleted queue left behind")
+			found = true
+		}
+	}
+	return found
+}
+
+// isDeleted reports whether a client has deleted a queue, and the node has none of that name now.
+func (sim *simulation) isDeleted(proc *process, queue string) bool {
+	code, _ := proc.request(sim.t.Context(), "GET", "/api/v1/resources/queues/"+queue, nil)
+	return code == http.StatusNotFound && sim.history.queues[queue].deleted
 }
 
 // tablesLag reports whether the node has a queue without an owner, or with windows to commit or to

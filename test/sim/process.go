@@ -354,8 +354,7 @@ func (proc *process) log() lake.HTTPLog {
 }
 
 func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {
-	_, exists := proc.broker.Queues(record.DefaultTenant, sinkName).Find(queue)
-	if !exists && sim.history.queues[queue].deleted {
+	if sim.isDeleted(proc, queue) {
 		return nil
 	}
 	var out []lake.Row
