@@ -115,7 +115,8 @@ func (sim *simulation) checkBalances(queue string) {
 	for _, b := range balances {
 		failIfAny := func(offsets []int64, what string) {
 			if len(offsets) > 0 {
-				sim.fail("the lake of %s: partition %s: %s: offsets %s", queue, b.partition, what, formatOffsets(offsets))
+				sim.fail("the lake of %s: partition %s: %s: offsets %s",
+					queue, b.partition, what, formatOffsets(offsets))
 			}
 		}
 		failIfAny(b.missing, "acknowledged, but neither in the lake nor listed as lost")

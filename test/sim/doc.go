@@ -5,8 +5,8 @@
 // Only the environment is simulated: hashicorp/raft, raft-wal, pebble and the AWS SDK are real.
 //
 // A run starts with a bucket that fails, in half of the runs for longer than retention waits for a
-// sink. The seed also chooses the start mode, and whether the queues are older than the sink. During
-// the run, clients create queues with every kind of retention, delete some and create some again.
+// sink. The seed also chooses the start mode, and whether the queues are older than the sink.
+// Later, clients create queues with every kind of retention, delete some and create some again.
 //
 // Each run audits the lake against the log, and checks that every acknowledged record is either in
 // the lake or listed as lost, once. It also checks that every record that was not removed is on

@@ -41,9 +41,9 @@ const deletedQueues = 4
 
 // queueClient creates a queue while the sinks are running, pushes to it, and may delete it.
 //
-// It never repeats a push. A delete removes the transaction IDs of a queue, so a repeated push could
-// be stored twice, and a delete with an unknown outcome may take effect at any time. Instead, the
-// history notes that the records of such a push may exist.
+// It never repeats a push. A delete removes the transaction IDs of a queue, so a repeated push
+// could be stored twice, and a delete with an unknown outcome may take effect at any time. Instead,
+// the history notes that the records of such a push may exist.
 type queueClient struct {
 	history *history
 	queue   string

@@ -21,7 +21,7 @@ type setup struct {
 func (sim *simulation) chooseSetup() setup {
 	g := sim.newGenerator(setupStream, 0)
 	return setup{
-		// The lowest bit of the seed chooses the format, so four seeds in a row have all combinations.
+		// Odd seeds have tables, so four seeds in a row have all combinations.
 		start:   []string{"earliest", "latest"}[sim.seed/2%2],
 		backlog: g.oneIn(2),
 		firstError: pick(g,

@@ -24,10 +24,10 @@ const faultTime = 150 * time.Second
 // TestSim simulates one cluster per seed. By default it runs fixedSeeds. It reads these variables:
 //
 //   - SEED=7 runs a single seed.
-//   - SIM=3m tries new seeds for that long, or until one fails. SIM=200 runs 200 new seeds, and goes
-//     on after a failure.
-//   - SIM_FAULTS lists the kinds of faults to inject (see faults.go). A kind that is listed twice is
-//     twice as likely.
+//   - SIM=3m tries new seeds for that long, or until one fails. SIM=200 runs 200 new seeds, and
+//     goes on after a failure.
+//   - SIM_FAULTS lists the kinds of faults to inject (see faults.go). A kind that is listed twice
+//     is twice as likely.
 //   - SIM_CONSUMERS=false leaves out the consumers.
 //   - SIM_REPORT=true prints the report of a failure also for a seed that passes.
 func TestSim(t *testing.T) {
