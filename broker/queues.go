@@ -77,15 +77,19 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 		for _, meta := range queues {
 			list = append(list, toQueueInfo(r, meta))
 		}
-		deleted := r.DeletedWithLosses(q.tenant, q.sink)
+		var deleted []string
+		for _, l := range r.DeletedWithLosses(q.tenant, q.sink) {
+			deleted = append(deleted, l.Queue)
+		}
 		hidden, err := r.HiddenQueues(q.tenant, q.sink)
 		for _, meta := range hidden {
-			if _, recreated := r.Queue(q.tenant, meta.Name); !recreated {
-				deleted = append(deleted, meta.Name)
-			}
+			deleted = append(deleted, meta.Name)
 		}
 		slices.Sort(deleted)
 		for _, name := range slices.Compact(deleted) {
+			if _, recreated := r.Queue(q.tenant, name); recreated {
+				continue
+			}
 			info, ok, err := findForSink(r, q.tenant, q.sink, name)
 			if err != nil {
 				return err
@@ -105,8 +109,8 @@ func (q *tenantQueues) List() []sinkapi.QueueInfo {
 // Urgent implements sinkapi.Queues. It returns nil if the state has failed.
 func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 	_ = q.state.Read(func(r *state.Reader) error {
-		for _, name := range r.DeletedWithLosses(q.tenant, q.sink) {
-			urgent = append(urgent, sinkapi.UrgentQueue{Name: name})
+		for _, l := range r.DeletedWithLosses(q.tenant, q.sink) {
+			urgent = append(urgent, sinkapi.UrgentQueue{Name: l.Queue})
 		}
 		return nil
 	})

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -24,11 +26,22 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 	err := s.readCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
 		resp.Sinks = append(resp.Sinks, registered...)
+		for _, sink := range registered {
+			for _, l := range rd.DeletedWithLosses(tenant, sink.Name) {
+				deleted := sinkapi.DeletedQueue{Sink: sink.Name, Queue: l.Queue, Records: l.Records, Oldest: l.First}
+				if _, covered := sink.Coverage(l.Queue); covered {
+					resp.Deleted = append(resp.Deleted, deleted)
+				}
+			}
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
+	slices.SortFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
+		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
+	})
 	return writeJSON(w, http.StatusOK, resp)
 }
 

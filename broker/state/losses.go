@@ -113,13 +113,13 @@ func (r *Reader) PlaceholderName(tenant [16]byte, sink string, id record.QueueID
 	return l.Queue, true
 }
 
-// DeletedWithLosses returns, in any order, the names for which a sink has Losses but the tenant has
-// no queue.
-func (r *Reader) DeletedWithLosses(tenant [16]byte, sink string) (names []string) {
-	for name := range r.s.losses.bySink[sinkID{tenant: tenant, name: sink}] {
-		if r.s.findQueue(tenant, name) == nil {
-			names = append(names, name)
+// DeletedWithLosses returns, in any order, the Losses of a sink that include records of a deleted
+// queue. Another queue may have its name by now.
+func (r *Reader) DeletedWithLosses(tenant [16]byte, sink string) (deleted []Losses) {
+	for name, l := range r.s.losses.bySink[sinkID{tenant: tenant, name: sink}] {
+		if q := r.s.findQueue(tenant, name); q == nil || l.First < q.config.Created {
+			deleted = append(deleted, *l)
 		}
 	}
-	return names
+	return deleted
 }

@@ -4388,6 +4388,18 @@ components:
         term: {type: integer, minimum: 0}
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
+    sinkapi.DeletedQueue:
+      description: DeletedQueue describes the losses that a sink has yet to list for a queue that was deleted. If the queue was created again, Records includes what the new one has lost.
+      type: object
+      required: [sink, queue, records, oldest]
+      properties:
+        oldest:
+          description: timestamp of the first of them, in microseconds
+          type: integer
+          format: int64
+        queue: {type: string}
+        records: {type: integer, format: int64}
+        sink: {type: string}
     sinkapi.DropRequest:
       description: DropRequest removes old days from Iceberg tables. It deletes no object, and can be repeated.
       type: object
@@ -4501,7 +4513,12 @@ components:
       description: SinksResponse lists the registered sinks of a tenant, sorted by name.
       type: object
       required: [sinks]
-      properties: {sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}}
+      properties:
+        deleted:
+          description: Deleted has the deleted queues whose losses no manifest lists yet, sorted by sink and queue.
+          type: array
+          items: {$ref: '#/components/schemas/sinkapi.DeletedQueue'}
+        sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}
     sinkapi.SkippedRange:
       description: SkippedRange is a range of offsets, both ends included.
       type: object

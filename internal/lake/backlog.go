@@ -61,7 +61,7 @@ func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c covera
 		}
 	}
 	l.warnOfLateStarts()
-	return l.addBacklog(ctx)
+	return a.addBacklog(ctx, q, l.backlog, l.oldest)
 }
 
 func (l *logAudit) setBounds(c coverage) {
@@ -226,21 +226,21 @@ func (l *logAudit) reportMissing(
 	return missing, newer, nil
 }
 
-// addBacklog adds the records that are not mirrored yet to the summary.
-func (l *logAudit) addBacklog(ctx context.Context) error {
-	if l.backlog == 0 {
+// addBacklog adds records that are not mirrored yet to the summary. oldest is the timestamp of the
+// first of them.
+func (a *audit) addBacklog(ctx context.Context, q *queueKeys, records int64, oldest record.Micros) error {
+	if records == 0 {
 		return nil
 	}
-	now, err := l.log.SafeTime(ctx)
+	now, err := a.options.Log.SafeTime(ctx)
 	if err != nil {
 		return err
 	}
-	a := l.audit
-	age := max(0, now.Time().Sub(l.oldest.Time())).Round(time.Millisecond)
-	backlog := Backlog{Queue: l.queue, Records: l.backlog, OldestSeconds: age.Seconds()}
+	age := max(0, now.Time().Sub(oldest.Time())).Round(time.Millisecond)
+	backlog := Backlog{Queue: unescapeName(q.queue), Records: records, OldestSeconds: age.Seconds()}
 	a.summary.Broker.NotMirrored = append(a.summary.Broker.NotMirrored, backlog)
-	if l.oldest <= a.deadline {
-		a.reportf(l.keys.String(), "has %s after a wait of %v: queen status says why", backlog, a.options.Wait)
+	if oldest <= a.deadline {
+		a.reportf(q.String(), "has %s after a wait of %v: queen status says why", backlog, a.options.Wait)
 	}
 	return nil
 }

@@ -48,13 +48,13 @@ func (l *memLog) Queues(context.Context) ([]string, error) {
 
 func (l *memLog) SafeTime(context.Context) (record.Micros, error) { return second(100), nil }
 
-func (l *memLog) Sinks(context.Context) ([]sinkapi.Registration, error) {
+func (l *memLog) Sinks(context.Context) (sinkapi.SinksResponse, error) {
 	if l.selection.Start == "" {
-		return nil, nil
+		return sinkapi.SinksResponse{}, nil
 	}
 	r := sinkapi.Registration{Name: "default", Endpoint: "https://s3", Lake: "s3://lake/queen"}
 	r.Selections = []sinkapi.Selection{l.selection}
-	return []sinkapi.Registration{r}, nil
+	return sinkapi.SinksResponse{Sinks: []sinkapi.Registration{r}}, nil
 }
 
 func (l *memLog) Start(_ context.Context, _, queue string) (record.Micros, bool, error) {

@@ -44,7 +44,7 @@ func (a *audit) openLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, r := range registered {
+	for _, r := range registered.Sinks {
 		if _, prefix := splitLake(r); prefix == a.options.Prefix {
 			a.sinks = append(a.sinks, r)
 			a.addSinkName(r.Name)
@@ -184,7 +184,39 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 	for _, name := range slices.Sorted(maps.Keys(queues)) {
 		_ = a.waitForQueue(ctx, queues[name])
 	}
-	return nil
+	for {
+		deleted, err := a.deletedQueues(ctx)
+		isAwaited := func(q sinkapi.DeletedQueue) bool { return q.Oldest <= a.deadline }
+		if !slices.ContainsFunc(deleted, isAwaited) {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// deletedQueues returns the deleted queues that the options select, and whose losses the lake's
+// sinks have yet to list.
+func (a *audit) deletedQueues(ctx context.Context) ([]sinkapi.DeletedQueue, error) {
+	registered, err := a.options.Log.Sinks(ctx)
+	return slices.DeleteFunc(registered.Deleted, func(q sinkapi.DeletedQueue) bool {
+		_, writesHere := sinkapi.Registrations(a.sinks).Find(q.Sink)
+		return !writesHere || q.Queue != cmp.Or(a.options.Queue, q.Queue)
+	}), err
+}
+
+// checkDeletedQueues counts the losses of deleted queues as not mirrored yet. The log has no trace
+// of those records any more.
+func (a *audit) checkDeletedQueues(ctx context.Context) error {
+	deleted, err := a.deletedQueues(ctx)
+	for _, d := range deleted {
+		q := &queueKeys{tenant: record.EscapeName(a.options.Tenant), queue: record.EscapeName(d.Queue)}
+		err = cmp.Or(err, a.addBacklog(ctx, q, d.Records, d.Oldest))
+	}
+	return err
 }
 
 func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
@@ -227,10 +259,10 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 		return "", err
 	}
 	var candidates []string
-	if len(registered) == 0 && q.keys.sink != "" { // an older broker
+	if len(registered.Sinks) == 0 && q.keys.sink != "" { // an older broker
 		candidates = append(candidates, q.keys.sink)
 	}
-	for _, r := range registered {
+	for _, r := range registered.Sinks {
 		_, covered := r.Coverage(q.Name)
 		bucket, prefix := splitLake(r)
 		switch {

@@ -23,7 +23,7 @@ type Log interface {
 	// Pointer returns the commit pointer that a sink has for a queue, or nil.
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
-	Sinks(ctx context.Context) ([]sinkapi.Registration, error)
+	Sinks(ctx context.Context) (sinkapi.SinksResponse, error)
 	// Start returns from when a sink mirrors a queue; found is false until the sink has decided it.
 	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)
 	// Partitions returns all partitions of a queue, or none if there is no such queue.
@@ -119,13 +119,13 @@ func sinkEntryPath(sink, queue, entry string) string {
 }
 
 // Sinks implements Log.
-func (l HTTPLog) Sinks(ctx context.Context) ([]sinkapi.Registration, error) {
+func (l HTTPLog) Sinks(ctx context.Context) (sinkapi.SinksResponse, error) {
 	var response sinkapi.SinksResponse
 	err := l.get(ctx, sinkapi.SinksPath, func(d *json.Decoder) error { return d.Decode(&response) })
 	if errors.Is(err, errNotFound) {
-		return nil, nil
+		return sinkapi.SinksResponse{}, nil
 	}
-	return response.Sinks, err
+	return response, err
 }
 
 // Start implements Log.

@@ -78,7 +78,7 @@ func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (
 		a.isolate(ctx, t.root, func() error { return a.checkTable(ctx, t) })
 	}
 	if o.Log != nil {
-		err = a.checkUnlistedQueues(ctx, queues)
+		err = cmp.Or(a.checkUnlistedQueues(ctx, queues), a.checkDeletedQueues(ctx))
 	}
 	return a.summary, cmp.Or(ctx.Err(), err)
 }

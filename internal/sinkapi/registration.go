@@ -237,6 +237,17 @@ const SinksPath = "/api/v1/sinks"
 // SinksResponse lists the registered sinks of a tenant, sorted by name.
 type SinksResponse struct {
 	Sinks []Registration `json:"sinks"`
+	// Deleted has the deleted queues whose losses no manifest lists yet, sorted by sink and queue.
+	Deleted []DeletedQueue `json:"deleted,omitempty"`
+}
+
+// DeletedQueue describes the losses that a sink has yet to list for a queue that was deleted. If the
+// queue was created again, Records includes what the new one has lost.
+type DeletedQueue struct {
+	Sink    string        `json:"sink"`
+	Queue   string        `json:"queue"`
+	Records int64         `json:"records"`
+	Oldest  record.Micros `json:"oldest"` // timestamp of the first of them, in microseconds
 }
 
 // UnregisterPath is the route that takes an UnregisterRequest by POST. It returns a SinksResponse

@@ -198,7 +198,12 @@ func TestDeleteWaitsForTheLakeOrListsTheLoss(t *testing.T) {
 	proxy.SetFault(harness.Down)
 	pushRecords(t, b, "orders", 3)
 	deleteQueue("orders", "3"+lost)
+	code, out := harness.RunCommand(t, "lake", "verify", lake, "--broker", b.URL, "--wait", "1s")
+	if code != 1 || !strings.Contains(out, "has 3 records not mirrored yet") {
+		t.Errorf("before the loss is listed, verify exits with code %d:\n%s", code, out)
+	}
 	proxy.SetFault(nil)
+	mustRunCommand(t, "lake", "verify", lake, "--broker", b.URL, "--wait", "2m")
 	waitForCounts(t, lake, "orders", 101, 3)
 	harness.MustBeClean(t, lake, b.URL)
 }
