@@ -229,9 +229,50 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.push(3)
 		f.register("new", "latest")
 		f.retainAfter(2 * testWait)
+		f.expect("new", 0, "[{p 2 4}]") // not the first two, which are in the lake
 		f.put("s3:new:q:committed", `{"k":1,"tEnd":%d}`, end)
 		f.expect("new", 0, "[{p 2 4}]")
 	})
+	t.Run("from a build without registrations", func(t *testing.T) {
+		f := newSinkFixture(t, command.RegistrationVersion)
+		f.push(2)
+		end := f.commit("old", 1)
+		f.push(3)
+		f.register("new", "latest")
+		f.retainAfter(2 * testWait)
+		f.put("s3:new:q:committed", `{"k":1,"tEnd":%d}`, end)
+		f.expect("new", 0, "[{p 2 4}]")
+	})
+	for _, order := range []string{"delete, rename", "rename, delete"} {
+		for uploaded, want := range map[bool]string{false: "[{p 2 5} {p 6 6}]", true: "[{p 6 6}]"} {
+			t.Run(fmt.Sprintf("open window; %s; uploaded: %v", order, uploaded), func(t *testing.T) {
+				f := newSinkFixture(t, command.RegistrationVersion)
+				f.register("old", "latest")
+				f.push(2)
+				k := 1
+				end := f.commit("old", k)
+				f.push(3)
+				f.push(1)
+				openEnd := f.b.state.Now() + 1
+				f.put("s3:old:q:intent", `{"k":2,"tStart":0,"tEnd":%d}`, openEnd)
+				f.push(1)
+				if order == "rename, delete" {
+					f.register("new", "latest")
+				}
+				f.delete()
+				f.register("new", "latest")
+				if lost := f.b.Queues(record.DefaultTenant, "new").UnreportedLosses("q"); lost.Records != 5 {
+					t.Errorf("before the resume: %+v", lost)
+				}
+				if uploaded {
+					k = 2
+					end = openEnd
+				}
+				f.put("s3:new:q:committed", `{"k":%d,"tEnd":%d}`, k, end)
+				f.expect("new", 0, want)
+			})
+		}
+	}
 }
 
 func TestPrepareDeleteReportsThatAnotherRequestWasFaster(t *testing.T) {

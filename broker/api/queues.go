@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"sync"
 	"time"
 
 	"queen/broker/command"
@@ -220,7 +221,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
-	gone, err := s.opts.Broker.PrepareDelete(ctx, tenant, name, wait)
+	gone, err := s.prepareDelete(ctx, tenant, name, wait)
 	if err != nil {
 		return err
 	}
@@ -238,11 +239,39 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	} else {
 		resp.Message = "Queue not found"
 	}
+	kept, err := s.keptRecords(tenant, name)
+	if err != nil {
+		return err
+	}
+	for _, k := range kept {
+		resp.Pending = append(resp.Pending, SinkRecords{Sink: k.Sink, Records: k.Records})
+	}
+	if out.Existed && len(kept) > 0 {
+		resp.Message = "Some records are not in the lake yet: they are kept until their window is committed"
+	}
 	for _, removal := range out.RetainResult {
 		for _, l := range removal.Lost {
-			resp.Lost = append(resp.Lost, LostRecords{Sink: l.Sink, Records: l.Records})
+			resp.Lost = append(resp.Lost, SinkRecords{Sink: l.Sink, Records: l.Records})
 			resp.Message = "Some records were not mirrored: the lake will list them as lost"
 		}
 	}
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// prepareDelete is Broker.PrepareDelete, but gives up when the node stops, as its sink does too.
+func (s *server) prepareDelete(
+	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
+) (gone bool, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel()
+	watcher.Go(func() {
+		select {
+		case <-s.opts.Stop:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return s.opts.Broker.PrepareDelete(ctx, tenant, name, wait)
 }

@@ -225,12 +225,14 @@ type DeleteQueueResponse struct {
 	Existed bool   `json:"existed"`
 	Queue   Text   `json:"queue"`
 	Message string `json:"message,omitempty"`
-	// Lost has an element for each sink that had not mirrored all records of the queue.
-	Lost []LostRecords `json:"lost,omitempty"`
+	// Lost counts the records that were not mirrored, and that the lake will list as lost.
+	Lost []SinkRecords `json:"lost,omitempty"`
+	// Pending counts the records of a window that is still being written. They are kept until then.
+	Pending []SinkRecords `json:"pending,omitempty"`
 }
 
-// LostRecords is the number of records that a sink will list as lost instead of mirroring them.
-type LostRecords struct {
+// SinkRecords is a number of records that concerns one sink.
+type SinkRecords struct {
 	Sink    string `json:"sink"`
 	Records int64  `json:"records"`
 }

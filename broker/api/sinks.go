@@ -8,6 +8,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/retention"
+	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
@@ -39,10 +41,65 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 	if err != nil {
 		return err
 	}
-	slices.SortFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
+	kept, err := s.keptRecords(tenant, "")
+	if err != nil {
+		return err
+	}
+	resp.Deleted = append(resp.Deleted, kept...)
+	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
 	return writeJSON(w, http.StatusOK, resp)
+}
+
+// keptRecords counts the records that deleted queues keep for the open windows of registered sinks.
+// If name is not empty, only queues of that name count.
+func (s *server) keptRecords(tenant [16]byte, name string) (kept []sinkapi.DeletedQueue, _ error) {
+	type window struct {
+		sinkapi.DeletedQueue
+		view  segment.View
+		spans []retention.Span
+	}
+	var windows []window
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		registered, err := rd.Registrations(tenant)
+		for _, sink := range registered {
+			queues, err := rd.HiddenQueues(tenant, sink.Name)
+			if err != nil {
+				return err
+			}
+			for _, q := range queues {
+				if name != "" && q.Name != name {
+					continue
+				}
+				open, err := rd.OpenWindow(tenant, sink.Name, q.Name)
+				if err != nil {
+					return err
+				}
+				windows = append(windows, window{
+					DeletedQueue: sinkapi.DeletedQueue{Sink: sink.Name, Queue: q.Name, Kept: true},
+					view:         rd.Segments(q.ID),
+					spans:        rd.Removed(q.ID).Live(open.From, open.To),
+				})
+			}
+		}
+		return err
+	})
+	for _, w := range windows { // outside the lock, because a window may have a million appends
+		for _, span := range w.spans {
+			for h, err := range w.view.Headers(span.From, span.To) {
+				if err != nil {
+					return nil, err
+				}
+				w.Records += int64(h.Count)
+				w.Oldest = cmp.Or(w.Oldest, h.TS)
+			}
+		}
+		if w.Records > 0 {
+			kept = append(kept, w.DeletedQueue)
+		}
+	}
+	return kept, err
 }
 
 // handleUnregisterSink serves POST /api/v1/system/s3/unregister.

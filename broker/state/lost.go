@@ -128,24 +128,6 @@ func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.
 	return err
 }
 
-// replaceLostRanges gives a renamed sink the lost ranges of its old name that start at or after
-// from, in place of its own. It must have no open window.
-func (tx *transaction) replaceLostRanges(sink sinkID, oldName, queue string, from record.Micros) error {
-	var inherited []lostRange
-	err := scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: oldName}, queue), func(l lostRange) {
-		if l.first >= from {
-			inherited = append(inherited, l)
-		}
-	})
-	err = cmp.Or(err, tx.deleteLostRanges(sink, queue, retention.Forever))
-	prefix := lostPrefix(sink, queue)
-	for _, l := range inherited {
-		err = cmp.Or(err, tx.documents().Set(l.key(prefix), l.append()))
-		tx.s.losses.add(sink, queue, l.records(), l.first)
-	}
-	return err
-}
-
 // lossRecorder collects the lost ranges of one sink that a command adds or extends.
 type lossRecorder struct {
 	tx          *transaction

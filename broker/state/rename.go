@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"encoding/json"
 	"maps"
 	"slices"
@@ -9,6 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/broker/retention"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
 )
@@ -16,6 +18,28 @@ import (
 // Lost ranges are stored under the name of a sink. A sink that is renamed continues the same lake,
 // so it has to list what was lost under its old name. It inherits those ranges twice: when it is
 // registered, and, for a queue that has windows already, when an operator resumes it.
+
+// formerPosition returns how far a sink got under its former names, if that is beyond its window k,
+// or else record.Beginning. The sink is then stopped until a resume moves its pointer there, so the
+// records before that are in the lake, and not lost.
+func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros, error) {
+	position := record.Beginning
+	if !r.usesRegistrations() {
+		return position, nil
+	}
+	registered, err := r.readRegistrations()
+	registration, _ := registered.sinks.Find(sink)
+	for _, name := range registration.Formerly {
+		value, err := r.get(sinkKeyPrefix(name, queue) + "committed")
+		if err != nil {
+			return 0, err
+		}
+		if pointer, err := sinkapi.ParsePointer(value); err == nil && pointer.K > k {
+			position = max(position, pointer.End)
+		}
+	}
+	return position, err
+}
 
 // rename is a registration that replaces another one of the same lake.
 type rename struct {
@@ -58,7 +82,14 @@ func (tx *transaction) findRenames(batch command.KV) (renames []rename, err erro
 // recorded under that name all along.
 func (tx *transaction) inheritAtRename(r rename) error {
 	lossy := tx.s.losses.bySink[sinkID{tenant: r.sink.tenant, name: r.oldName}]
-	for _, queue := range slices.Sorted(maps.Keys(lossy)) {
+	queues := slices.Collect(maps.Keys(lossy))
+	if t := tx.s.tenants[r.sink.tenant]; t != nil {
+		for _, q := range t.hidden {
+			queues = append(queues, q.config.Name)
+		}
+	}
+	slices.Sort(queues)
+	for _, queue := range slices.Compact(queues) {
 		start, err := tx.sinkReader(r.sink.tenant).get(sinkKeyPrefix(r.sink.name, queue) + "start")
 		if start == nil && err == nil {
 			err = tx.replaceLostRanges(r.sink, r.oldName, queue, record.Beginning)
@@ -73,15 +104,70 @@ func (tx *transaction) inheritAtRename(r rename) error {
 // inheritAtResume runs when a resume has moved a sink's pointer to end. If another name wrote the
 // window that ends there, it has the exact record of what was removed since.
 func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Micros) error {
-	sinks, err := tx.sinkReader(sink.tenant).sinksOf(queue)
+	reader := tx.sinkReader(sink.tenant)
+	sinks, err := reader.sinksOf(queue)
 	for _, old := range sinks {
+		pointer, known, err := reader.readPointer(sinkKeyPrefix(old.Name, queue))
 		switch {
+		case err != nil:
+			return err
 		case old.Name == sink.name:
-		case old.Position == end:
+		case known && pointer == end:
 			return tx.replaceLostRanges(sink, old.Name, queue, record.Beginning)
 		case old.Open.To == end: // it was uploaded but not committed, and its manifest lists the earlier ranges
 			return tx.replaceLostRanges(sink, old.Name, queue, end)
 		}
 	}
 	return err
+}
+
+// replaceLostRanges gives a renamed sink the losses of its old name from a timestamp on, in place of
+// its own. It must have no open window.
+func (tx *transaction) replaceLostRanges(sink sinkID, oldName, queue string, from record.Micros) error {
+	var inherited []lostRange
+	err := scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: oldName}, queue), func(l lostRange) {
+		if l.first >= from {
+			inherited = append(inherited, l)
+		}
+	})
+	abandoned, abandonedErr := tx.abandonedRanges(sinkID{tenant: sink.tenant, name: oldName}, queue, from)
+	err = cmp.Or(err, abandonedErr, tx.deleteLostRanges(sink, queue, retention.Forever))
+	prefix := lostPrefix(sink, queue)
+	for _, l := range append(inherited, abandoned...) {
+		err = cmp.Or(err, tx.documents().Set(l.key(prefix), l.append()))
+		tx.s.losses.add(sink, queue, l.records(), l.first)
+	}
+	return err
+}
+
+// abandonedRanges returns the records from a timestamp on that deleted queues keep for the open
+// window of a sink. Only that name can finish the window, so under another one they are lost.
+func (tx *transaction) abandonedRanges(sink sinkID, queue string, from record.Micros) (ranges []lostRange, _ error) {
+	t := tx.s.tenants[sink.tenant]
+	progress, _, err := tx.sinkReader(sink.tenant).readSink(sink.name, queue)
+	if t == nil || err != nil {
+		return nil, err
+	}
+	for _, q := range t.hidden {
+		if q.config.Name != queue || !slices.Contains(q.holds, windowHold{sink: sink.name, window: progress.Open}) {
+			continue
+		}
+		last := map[record.PartitionID]int{} // index in ranges
+		for _, span := range q.removed.Live(max(from, progress.Open.From), progress.Open.To) {
+			for h, err := range tx.s.segments.View(q.config.ID).Headers(span.From, span.To) {
+				if err != nil {
+					return nil, err
+				}
+				i, ok := last[h.Partition]
+				if !ok || ranges[i].to+1 != h.Base {
+					i = len(ranges)
+					last[h.Partition] = i
+					name, _ := (&Reader{s: tx.s}).PartitionName(q.config.ID, h.Partition)
+					ranges = append(ranges, lostRange{id: h.Partition, first: h.TS, name: name, from: h.Base})
+				}
+				ranges[i].to = h.Base + int64(h.Count) - 1
+			}
+		}
+	}
+	return ranges, nil
 }

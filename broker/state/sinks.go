@@ -158,13 +158,22 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	}
 	if in, err := sinkapi.ParseIntent(value); value != nil && err == nil && (in.K == k+1 || !known) {
 		s.Open = retention.Span{From: s.Position, To: in.End}
+		return s, true, nil
 	}
-	return s, true, nil
+	mirrored, err := r.formerPosition(name, queue, k)
+	s.Position = max(s.Position, mirrored)
+	return s, true, err
 }
 
 // Sinks returns the progress of the sinks that cover the named queue, or have ever mirrored it.
 func (r *Reader) Sinks(tenant [16]byte, queue string) ([]retention.Sink, error) {
 	return r.sinkReader(tenant).sinksOf(queue)
+}
+
+// OpenWindow returns the span of a sink's open window, which is empty if it has none.
+func (r *Reader) OpenWindow(tenant [16]byte, sink, queue string) (retention.Span, error) {
+	s, _, err := r.sinkReader(tenant).readSink(sink, queue)
+	return s.Open, err
 }
 
 // readPointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's entries.

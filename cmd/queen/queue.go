@@ -233,6 +233,10 @@ func deleteQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args
 	}
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintln(w, "deleted queue", terminal.Escape(args[0]))
+		for _, p := range resp.Pending {
+			fmt.Fprintf(w, "%d record(s) are not in the lake yet: sink %q is still writing their window\n",
+				p.Records, p.Sink)
+		}
 		for _, l := range resp.Lost {
 			fmt.Fprintf(w, "%d record(s) were not mirrored by sink %q: the lake will list them as lost\n",
 				l.Records, l.Sink)

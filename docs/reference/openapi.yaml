@@ -3184,10 +3184,14 @@ components:
         deleted: {type: boolean}
         existed: {type: boolean}
         lost:
-          description: Lost has an element for each sink that had not mirrored all records of the queue.
+          description: Lost counts the records that were not mirrored, and that the lake will list as lost.
           type: array
-          items: {$ref: '#/components/schemas/api.LostRecords'}
+          items: {$ref: '#/components/schemas/api.SinkRecords'}
         message: {type: string}
+        pending:
+          description: Pending counts the records of a window that is still being written. They are kept until then.
+          type: array
+          items: {$ref: '#/components/schemas/api.SinkRecords'}
         queue: {type: string}
     api.DepthResponse:
       description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not completed; they include those that are processing (leased) or ready (to be claimed now).
@@ -3425,11 +3429,6 @@ components:
         renewed: {type: boolean}
         slot: {type: integer, format: int64}
         token: {type: integer, minimum: 0}
-    api.LostRecords:
-      description: LostRecords is the number of records that a sink will list as lost instead of mirroring them.
-      type: object
-      required: [sink, records]
-      properties: {records: {type: integer, format: int64}, sink: {type: string}}
     api.MembershipErrorResponse:
       description: MembershipErrorResponse is the body of a rejected membership request.
       type: object
@@ -3755,6 +3754,11 @@ components:
       properties:
         messages: {type: integer, format: int64}
         segments: {type: integer, format: int64}
+    api.SinkRecords:
+      description: SinkRecords is a number of records that concerns one sink.
+      type: object
+      required: [sink, records]
+      properties: {records: {type: integer, format: int64}, sink: {type: string}}
     api.StatusResponse:
       description: StatusResponse is the body of GET /status.
       type: object
@@ -4389,10 +4393,11 @@ components:
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
     sinkapi.DeletedQueue:
-      description: DeletedQueue describes the losses that a sink has yet to list for a queue that was deleted. If the queue was created again, Records includes what the new one has lost.
+      description: DeletedQueue counts records of a deleted queue that no committed window has or lists. They are either lost, including any losses of a new queue of that name, or kept for an open window.
       type: object
       required: [sink, queue, records, oldest]
       properties:
+        kept: {description: 'they are in an open window, and will be mirrored', type: boolean}
         oldest:
           description: timestamp of the first of them, in microseconds
           type: integer
@@ -4437,6 +4442,10 @@ components:
       required: [name, endpoint, lake, wait, selections]
       properties:
         endpoint: {type: string}
+        formerly:
+          description: Formerly has up to eight names under which the sink wrote to this lake before, oldest first.
+          type: array
+          items: {type: string}
         lake: {description: 's3://bucket/prefix', type: string}
         name: {type: string}
         selections:
@@ -4515,7 +4524,7 @@ components:
       required: [sinks]
       properties:
         deleted:
-          description: Deleted has the deleted queues whose losses no manifest lists yet, sorted by sink and queue.
+          description: Deleted has the deleted queues that the lake does not account for yet, by sink and queue.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.DeletedQueue'}
         sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}

@@ -107,7 +107,8 @@ var causes = []causeSpec{
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", ""},
 	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
-		"The manifests list them under `lost`. Raise the queue's retention above the longest outage of the bucket.",
+		"The manifests list them under `lost`. If retention removed them, and not a delete of the queue, " +
+			"raise it above the longest outage of the bucket.",
 		"#records-missing-from-the-lake"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
 		"It is mirrored once something is pushed to it. If it should exist, check its spelling in the settings.",

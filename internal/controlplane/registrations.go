@@ -7,28 +7,60 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/command"
+	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/secret"
 	"queen/internal/sinkapi"
 )
 
 // A sink is registered with the broker by the batch that writes its row, whether it is enabled or
-// not, and unregistered by the batch that deletes the row.
+// not, and unregistered by the batch that deletes the row. New settings only add coverage at first,
+// because the old sink keeps running if they turn out to be unusable (contract B10).
 
-// register adds the registration of a sink's settings to the transaction. Queues that it did not
-// cover before are covered from since on.
-func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since record.Micros) error {
-	ops, err := tx.reader.RegistrationOps(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
-		return rs.Replace(spec, since)
-	})
+func (tx *transaction) changeRegistrations(
+	tenant uuid.UUID, change func(sinkapi.Registrations) sinkapi.Registrations,
+) error {
+	ops, err := tx.reader.RegistrationOps(tenant, change)
 	tx.writes = append(tx.writes, ops...)
 	return err
 }
 
+// register covers the queues of a sink's settings. Those that are new are covered from since on.
+func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since record.Micros) error {
+	return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
+		return rs.Add(spec, since)
+	})
+}
+
 func (tx *transaction) unregister(tenant uuid.UUID) error {
-	ops, err := tx.reader.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
-	tx.writes = append(tx.writes, ops...)
-	return err
+	return tx.changeRegistrations(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
+}
+
+// sinkOf returns the sink of a broker tenant, or nil.
+func (tx *transaction) sinkOf(tenant uuid.UUID) (*sinkRow, error) {
+	c, err := clusters.lookup(tx, byBrokerTenant+tenant.String())
+	if c == nil {
+		return nil, err
+	}
+	return sinks.get(tx, c.ID)
+}
+
+// SinkStarted ends the coverage of a tenant's earlier settings, now that a sink runs with cfg. It
+// does nothing if the settings have changed again since updatedAt.
+func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int64) error {
+	tenant, err := uuid.Parse(cfg.Tenant)
+	if err != nil {
+		return err
+	}
+	return s.update(ctx, func(tx *transaction) error {
+		row, err := tx.sinkOf(tenant)
+		if row == nil || int64(row.UpdatedAt) != updatedAt {
+			return err
+		}
+		return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
+			return rs.Replace(cfg.Spec(), row.UpdatedAt)
+		})
+	})
 }
 
 // RepairRegistrations makes the registrations match the sinks that an older build has written or
@@ -62,11 +94,7 @@ func (s *Store) RepairRegistrations(ctx context.Context) error {
 }
 
 func (s *Store) repairRegistration(tx *transaction, tenant uuid.UUID) error {
-	c, err := clusters.lookup(tx, byBrokerTenant+tenant.String())
-	var row *sinkRow
-	if c != nil {
-		row, err = sinks.get(tx, c.ID)
-	}
+	row, err := tx.sinkOf(tenant)
 	if err != nil {
 		return err
 	}

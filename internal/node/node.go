@@ -211,12 +211,13 @@ func (n *Node) connectionLimit() int {
 	return shares.ClientConns
 }
 
-// startSink starts the sink once this node is ready.
+// startSink starts the sink once this node is ready, and returns when the node stops.
 func (n *Node) startSink() {
 	select {
 	case <-n.ready:
 		n.sink.start()
 		n.checkAllSinkHolds()
+		n.keepSinkRegistered()
 	case <-n.stopping:
 	}
 }

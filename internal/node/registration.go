@@ -82,6 +82,34 @@ func (n *Node) registerSinksInCluster() {
 	}
 }
 
+// keepSinkRegistered registers this node's sink again if an operator has unregistered it through
+// another node, which cannot know these settings. It returns when the node stops.
+func (n *Node) keepSinkRegistered() {
+	cfg := n.opts.Config.Sink
+	if cfg == nil || !cfg.HasQueues() || n.opts.Config.Cluster == nil {
+		return
+	}
+	ctx, cancel := n.untilStopping()
+	defer cancel()
+	log := logline.Named(n.opts.Log, "queen")
+	for retry.Sleep(ctx, time.Second) == nil {
+		if !n.registrations().Covers(cfg.Spec()) && n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec()) == nil {
+			log.Warn().Str("sink", cfg.Name).
+				Msg("registered the sink again, because this node still runs it: change its settings first")
+		}
+	}
+}
+
+// registrations returns the sinks of the default tenant.
+func (n *Node) registrations() (registered sinkapi.Registrations) {
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
+		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
+		return err
+	})
+	return registered
+}
+
 // untilStopping returns a context that ends when the node begins to stop.
 func (n *Node) untilStopping() (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
@@ -108,14 +136,8 @@ func (n *Node) selects(sink, queue string) bool {
 // warnAboutUnusedRegistrations logs what is registered for the default tenant, but missing from the
 // settings. In a cluster, other nodes may run other sinks, so only this node's sink is checked.
 func (n *Node) warnAboutUnusedRegistrations() {
-	var registered sinkapi.Registrations
-	// Read fails only if the state is closed or has failed, which is reported elsewhere.
-	_ = n.broker.State().Read(func(r *state.Reader) (err error) {
-		registered, err = r.Registrations(uuid.MustParse(record.DefaultTenant))
-		return err
-	})
 	log := logline.Named(n.opts.Log, "queen")
-	for _, r := range registered {
+	for _, r := range n.registrations() {
 		var unused []string
 		for _, s := range r.Selections {
 			unused = append(unused, s.Names()...)

@@ -99,8 +99,17 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 			t.uncovered = false
 			t.mu.Unlock()
 			drain = next.start(ctx, fail)
+			t.announce(latest, next.opts.Config, settings.UpdatedAt)
 		}
 		<-latest.Done()
+	}
+}
+
+// announce calls ManagerOptions.Started until it succeeds or ctx ends.
+func (t *tenantSink) announce(ctx context.Context, cfg *config.Sink, updatedAt int64) {
+	if t.opts.Started != nil {
+		backoff := retry.Backoff{First: firstTrialDelay, Max: maxTrialDelay}
+		_ = backoff.Do(ctx, func() error { return t.opts.Started(ctx, cfg, updatedAt) }) // only ctx ends it
 	}
 }
 

@@ -21,7 +21,11 @@ type Registration struct {
 	// Wait is how long retention waits for the sink past a record's deadline, in microseconds.
 	Wait       record.Micros `json:"wait"`
 	Selections []Selection   `json:"selections"` // oldest first
+	// Formerly has up to eight names under which the sink wrote to this lake before, oldest first.
+	Formerly []string `json:"formerly,omitempty"`
 }
+
+const maxFormerNames = 8
 
 // Selection is a set of queues that a sink has covered since the same time.
 type Selection struct {
@@ -97,22 +101,22 @@ func (rs Registrations) Find(sink string) (Registration, bool) {
 	return rs[i], true
 }
 
-// Add registers a sink at the time now, and ends no coverage. That suits the settings of a node:
-// during a rolling restart, other nodes may still mirror other queues.
+// Add registers a sink at the time now, and ends no coverage: other nodes may still run with earlier
+// settings.
 //
 // A queue that is covered already keeps its time, and its start can only move to earliest. A sink
 // that writes to the lake of another is that sink under a new name, and replaces it.
 func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
 	others, covered := rs.split(spec)
 	maps.Copy(covered, covered.selectedBy(spec, now))
-	return others.with(covered.registration(spec))
+	return others.with(rs.newRegistration(spec, covered))
 }
 
-// Replace is like Add, but ends all coverage that spec does not select. That suits a tenant's sink,
-// whose settings are the same on every node.
+// Replace is like Add, but ends all coverage that spec does not select. It is for settings that have
+// replaced all earlier ones.
 func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
 	_, covered := rs.split(spec)
-	return Registrations{covered.selectedBy(spec, now).registration(spec)}
+	return Registrations{rs.newRegistration(spec, covered.selectedBy(spec, now))}
 }
 
 // Remove ends the registration of a sink, or, if queue is not empty, only its selection of that
@@ -151,6 +155,39 @@ func (rs Registrations) split(spec SinkSpec) (others Registrations, covered cove
 		}
 	}
 	return others, covered
+}
+
+func (rs Registrations) newRegistration(spec SinkSpec, covered coverageByQueue) Registration {
+	var formerly []string
+	for _, r := range rs {
+		if !r.WritesTo(spec.Endpoint, spec.Lake) {
+			continue
+		}
+		for _, name := range append(slices.Clip(r.Formerly), r.Name) {
+			if name != spec.Name {
+				formerly = append(formerly, name)
+			}
+		}
+	}
+	return Registration{
+		Name:       spec.Name,
+		Endpoint:   spec.Endpoint,
+		Lake:       spec.Lake,
+		Wait:       spec.Wait,
+		Selections: covered.selections(),
+		Formerly:   formerly[max(0, len(formerly)-maxFormerNames):],
+	}
+}
+
+// Covers reports whether the queues of spec are covered, under its name or one that replaced it.
+func (rs Registrations) Covers(spec SinkSpec) bool {
+	_, covered := rs.split(spec)
+	_, all := covered[allQueues]
+	isMissing := func(key string) bool {
+		_, ok := covered[key]
+		return !ok
+	}
+	return all || !slices.ContainsFunc(selectedKeys(spec.All, spec.Queues), isMissing)
 }
 
 func (rs Registrations) with(r Registration) Registrations {
@@ -202,16 +239,6 @@ func (m coverageByQueue) selectedBy(spec SinkSpec, now record.Micros) coverageBy
 	return selected
 }
 
-func (m coverageByQueue) registration(spec SinkSpec) Registration {
-	return Registration{
-		Name:       spec.Name,
-		Endpoint:   spec.Endpoint,
-		Lake:       spec.Lake,
-		Wait:       spec.Wait,
-		Selections: m.selections(),
-	}
-}
-
 // selections groups the queues by their coverage.
 func (m coverageByQueue) selections() (list []Selection) {
 	keys := slices.SortedFunc(maps.Keys(m), func(a, b string) int {
@@ -237,17 +264,18 @@ const SinksPath = "/api/v1/sinks"
 // SinksResponse lists the registered sinks of a tenant, sorted by name.
 type SinksResponse struct {
 	Sinks []Registration `json:"sinks"`
-	// Deleted has the deleted queues whose losses no manifest lists yet, sorted by sink and queue.
+	// Deleted has the deleted queues that the lake does not account for yet, by sink and queue.
 	Deleted []DeletedQueue `json:"deleted,omitempty"`
 }
 
-// DeletedQueue describes the losses that a sink has yet to list for a queue that was deleted. If the
-// queue was created again, Records includes what the new one has lost.
+// DeletedQueue counts records of a deleted queue that no committed window has or lists. They are
+// either lost, including any losses of a new queue of that name, or kept for an open window.
 type DeletedQueue struct {
 	Sink    string        `json:"sink"`
 	Queue   string        `json:"queue"`
 	Records int64         `json:"records"`
-	Oldest  record.Micros `json:"oldest"` // timestamp of the first of them, in microseconds
+	Oldest  record.Micros `json:"oldest"`         // timestamp of the first of them, in microseconds
+	Kept    bool          `json:"kept,omitempty"` // they are in an open window, and will be mirrored
 }
 
 // UnregisterPath is the route that takes an UnregisterRequest by POST. It returns a SinksResponse

@@ -254,6 +254,19 @@ func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
 	acme.putSink("hidden-acme")
 	waitForCounts(t, acme.store.Lake("acme"), "new", 0, 20) // without a later record
 
+	// Settings that cannot reach their bucket leave the running sink's coverage alone.
+	narrower := `{"endpoint":%q,"region":"us-east-1","pathStyle":true,"bucket":%q,"accessKey":"acme","queues":"new"}`
+	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(narrower, acme.store.URL, "no-such-bucket"))
+	waitForText(t, b, "/status", "the previous ones stay in use")
+	call("POST", "/api/v1/push", string(harness.PushBody(numberedItems("brief", 6))))
+	call("DELETE", "/api/v1/resources/queues/brief", "")
+	waitForCounts(t, acme.store.Lake("acme"), "brief", 6, 0)
+	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(narrower, acme.store.URL, "acme"))
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		out := call("GET", "/api/v1/sinks", "")
+		return !strings.Contains(out, `"all":true`), out
+	})
+
 	c.control("DELETE", "clusters/acme/s3", "")
 	if out := call("GET", "/api/v1/sinks", ""); strings.TrimSpace(out) != `{"sinks":[]}` {
 		t.Errorf("after the DELETE: %s", out)
@@ -314,6 +327,45 @@ func TestOperatorUnregistersASinkThatIsGone(t *testing.T) {
 	if out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders", ""); strings.Contains(out, "lost") {
 		t.Errorf("the delete reports a loss: %s", out)
 	}
+}
+
+func TestSinkThatStillRunsOnAnotherNodeStaysRegistered(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	c := harness.StartCluster(t, coverEnv(g.URL))
+	c.Stop(1)
+	c.Launch(1, "QUEEN_S3_QUEUES", "orders").WaitHealthy(t)
+	mustRunCommand(t, "sink", "unregister", "default", "--queue", "*", "--broker", c.Nodes[1].URL)
+	waitForText(t, c.Nodes[1], "/api/v1/sinks", `"all":true`)
+}
+
+// Only the old name could finish the window, so the new one has to list its records.
+func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	lake := g.Lake("lake")
+	proxy := harness.StartProxy(t, g.URL)
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, coverEnv(proxy.URL))
+	pushRecords(t, b, "orders", 10)
+	b.WaitWindows(t, "orders", 1, time.Minute)
+	proxy.SetFault(harness.OnlyUploads(harness.Reject(http.StatusServiceUnavailable, "SlowDown", "", nil)))
+	pushRecords(t, b, "orders", 20)
+	waitForText(t, b, "/api/v1/kv/queen-s3/s3:default:orders:intent", `"k":2`)
+	out := requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+	if !strings.Contains(out, `"pending":[{"sink":"default","records":20}]`) {
+		t.Errorf("the delete does not report the open window: %s", out)
+	}
+	code, out := harness.RunCommand(t, "lake", "verify", lake, "--broker", b.URL, "--wait", "1s")
+	if code != 1 || !strings.Contains(out, "has 20 records not mirrored yet") {
+		t.Errorf("verify exits with code %d:\n%s", code, out)
+	}
+	b.Kill()
+
+	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SINK", "renamed"))
+	waitForText(t, b, "/status", "queen lake resume")
+	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
+	waitForCounts(t, lake, "orders", 10, 20)
 }
 
 // lastRevisionWithoutRegistrations has cluster version 3.
