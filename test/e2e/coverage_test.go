@@ -362,7 +362,8 @@ func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	}
 	b.Kill()
 
-	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SINK", "renamed"))
+	proxy.SetFault(nil)
+	b = harness.StartBroker(t, dir, coverEnv(proxy.URL).With("QUEEN_S3_SINK", "renamed"))
 	waitForText(t, b, "/status", "queen lake resume")
 	mustRunCommand(t, "lake", "resume", "--broker", b.URL)
 	waitForCounts(t, lake, "orders", 10, 20)

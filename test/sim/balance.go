@@ -137,7 +137,10 @@ func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) 
 	partitions := map[string]lakePartition{}
 	store := bucketLake{sim: sim}
 	manifests := fmt.Sprintf("queen/_queen/tenant=%s/queue=%s/windows/", record.DefaultTenant, queue)
-	for object := range store.List(sim.t.Context(), manifests) {
+	for object, err := range store.List(sim.t.Context(), manifests) {
+		if err != nil {
+			sim.fail("list %s: %v", manifests, err)
+		}
 		var m lake.Manifest
 		text, _ := sim.s3.Object(object.Key)
 		if err := json.Unmarshal(text, &m); err != nil {
