@@ -3,6 +3,7 @@ package broker
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"queen/broker/kv"
@@ -130,7 +131,12 @@ func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	start = record.Beginning
 	err = q.state.Read(func(r *state.Reader) error {
 		registered, err := r.Registrations(q.tenant)
-		registration, _ := registered.Find(q.sink)
+		registration, found := registered.Find(q.sink)
+		for _, other := range registered {
+			if !found && slices.Contains(other.Formerly, q.sink) {
+				return fmt.Errorf("%w to %q", sinkapi.ErrRenamed, other.Name)
+			}
+		}
 		coverage, covered := registration.Coverage(name)
 		queue, exists := r.Queue(q.tenant, name)
 		if covered && exists && queue.Created < coverage.Start {

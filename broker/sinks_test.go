@@ -72,7 +72,7 @@ func (f *sinkFixture) commit(sink string, k int) record.Micros {
 	end := f.b.state.Now() + 1
 	f.put("s3:"+sink+":q:start", `{"start":"earliest","wait":%d}`, testWait.Microseconds())
 	f.put("s3:"+sink+":q:intent", `{"k":%d,"tStart":0,"tEnd":%d}`, k, end)
-	f.put("s3:"+sink+":q:committed", `{"k":%d,"tEnd":%d}`, k, end)
+	f.put("s3:"+sink+":q:committed", `{"k":%d,"tEnd":%d,"manifest":"queen/_queen/m"}`, k, end)
 	return end
 }
 
@@ -232,6 +232,15 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.expect("new", 0, "[{p 2 4}]") // not the first two, which are in the lake
 		f.put("s3:new:q:committed", `{"k":1,"tEnd":%d}`, end)
 		f.expect("new", 0, "[{p 2 4}]")
+	})
+	t.Run("after the old name wrote to another prefix", func(t *testing.T) {
+		f := newSinkFixture(t, command.RegistrationVersion)
+		f.register("old", "latest")
+		f.register("new", "latest")
+		f.push(2)
+		f.put("s3:old:q:committed", `{"k":1,"tEnd":%d,"manifest":"other/_queen/m"}`, f.b.state.Now()+1)
+		f.retainAfter(2 * testWait)
+		f.expect("new", 0, "[{p 0 1}]")
 	})
 	t.Run("from a build without registrations", func(t *testing.T) {
 		f := newSinkFixture(t, command.RegistrationVersion)

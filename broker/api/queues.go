@@ -239,10 +239,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	} else {
 		resp.Message = "Queue not found"
 	}
-	kept, err := s.keptRecords(tenant, name)
-	if err != nil {
-		return err
-	}
+	kept, _ := s.keptRecords(tenant, name) // the delete has succeeded, and the sink reports a window it cannot read
 	for _, k := range kept {
 		resp.Pending = append(resp.Pending, SinkRecords{Sink: k.Sink, Records: k.Records})
 	}

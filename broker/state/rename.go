@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/google/uuid"
 
@@ -29,12 +30,15 @@ func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros,
 	}
 	registered, err := r.readRegistrations()
 	registration, _ := registered.sinks.Find(sink)
+	_, prefix := registration.Location()
 	for _, name := range registration.Formerly {
 		value, err := r.get(sinkKeyPrefix(name, queue) + "committed")
 		if err != nil {
 			return 0, err
 		}
-		if pointer, err := sinkapi.ParsePointer(value); err == nil && pointer.K > k {
+		pointer, err := sinkapi.ParsePointer(value)
+		sameLake := strings.HasPrefix(pointer.Manifest, prefix+"/_queen/") // the name may have had others
+		if err == nil && pointer.K > k && sameLake {
 			position = max(position, pointer.End)
 		}
 	}

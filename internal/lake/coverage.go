@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"queen/internal/record"
@@ -30,12 +29,6 @@ type coverage struct {
 	since record.Micros
 }
 
-// splitLake returns the bucket and the prefix that a sink writes to.
-func splitLake(r sinkapi.Registration) (bucket, prefix string) {
-	bucket, prefix, _ = strings.Cut(strings.TrimPrefix(r.Lake, "s3://"), "/")
-	return bucket, prefix
-}
-
 // openLog reads which sinks write to the lake, and waits for them if the options say so. It ignores
 // their buckets, because the lake may be a copy.
 func (a *audit) openLog(ctx context.Context) error {
@@ -45,7 +38,7 @@ func (a *audit) openLog(ctx context.Context) error {
 		return err
 	}
 	for _, r := range registered.Sinks {
-		if _, prefix := splitLake(r); prefix == a.options.Prefix {
+		if _, prefix := r.Location(); prefix == a.options.Prefix {
 			a.sinks = append(a.sinks, r)
 			a.addSinkName(r.Name)
 		}
@@ -264,7 +257,7 @@ func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, er
 	}
 	for _, r := range registered.Sinks {
 		_, covered := r.Coverage(q.Name)
-		bucket, prefix := splitLake(r)
+		bucket, prefix := r.Location()
 		switch {
 		case !covered || prefix != q.audit.options.Prefix || bucket != cmp.Or(at.Bucket, bucket):
 		case at.Bucket != "" && at.Endpoint == r.Endpoint:

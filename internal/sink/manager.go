@@ -32,8 +32,8 @@ type ManagerOptions struct {
 	Connect func(*config.Sink) Options
 	// Tenants returns the other sinks that should run now, at most one per tenant.
 	Tenants func(context.Context) ([]TenantSettings, error)
-	// Started, if set, is called when a tenant's sink has replaced its predecessor, and again until
-	// it succeeds. updatedAt identifies the TenantSettings that cfg was made from.
+	// Started, if set, is called when a tenant's sink has reached its bucket, and again until it
+	// succeeds. updatedAt identifies the TenantSettings that cfg was made from.
 	Started func(ctx context.Context, cfg *config.Sink, updatedAt int64) error
 	// MaxTenants limits how many of those run, and TenantConns the connections of each. Running out
 	// of file descriptors would end the broker.

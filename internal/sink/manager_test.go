@@ -32,6 +32,7 @@ type managedNode struct {
 	mu       sync.Mutex
 	settings map[string]TenantSettings
 	readErr  error
+	started  []int64 // the arguments of ManagerOptions.Started
 }
 
 const maxTestTenants = 11
@@ -58,6 +59,10 @@ func withManager(t *testing.T, tenants int, test func(n *managedNode)) {
 			Connect: func(cfg *config.Sink) Options {
 				tenant := n.tenants[cfg.Tenant]
 				return tenant.options(&process{w: tenant}, cfg)
+			},
+			Started: func(_ context.Context, _ *config.Sink, updatedAt int64) error {
+				n.change(func() { n.started = append(n.started, updatedAt) })
+				return nil
 			},
 			Tenants: func(context.Context) ([]TenantSettings, error) {
 				n.mu.Lock()
@@ -274,6 +279,24 @@ func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
 		if got := n.after(5*time.Second, waiting[0].Tenant); !got.Running || got.Error != "" {
 			n.t.Errorf("%+v", got)
 		}
+	})
+}
+
+// Starting ends the coverage of the earlier settings, which other nodes may still need.
+func TestSinkCountsAsStartedOnlyWhenItHasReachedItsBucket(t *testing.T) {
+	withManager(t, 1, func(n *managedNode) {
+		n.change(func() { delete(n.settings, "t0") })
+		elapse(5 * time.Second)
+		n.change(func() { n.started = nil })
+		n.put("t0", "wrong", "")
+		elapse(time.Minute)
+		n.put("t0", testSecret, "")
+		elapse(time.Minute)
+		n.change(func() {
+			if want := []int64{n.settings["t0"].UpdatedAt}; !slices.Equal(n.started, want) {
+				n.t.Errorf("started with the settings of %v, want %v", n.started, want)
+			}
+		})
 	})
 }
 

@@ -279,9 +279,27 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	return nil
 }
 
+// start returns where mirroring of the queue starts. It fails if the sink has been renamed on another
+// node. The two names have separate leases, so both could write the first window; later windows are
+// safe, because they stop the new name until it is resumed.
+func (o *queueOutput) start() (record.Micros, error) {
+	at, err := o.catalog.Start(o.name)
+	if errors.Is(err, sinkapi.ErrRenamed) {
+		err = fmt.Errorf("queue %q: %w, so its old name starts no new queue: use the same name on every node",
+			o.name, err)
+		return 0, &commit.Error{Kind: commit.Fatal, Err: err}
+	}
+	return at, err
+}
+
 // beforeWindow checks the bucket. Only a window that holds no memory waits for it to respond.
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
+	if w.K == 1 && w.Reason != stages.Redo {
+		if _, err := o.start(); err != nil {
+			return err
+		}
+	}
 	if !holdsMemory {
 		if err := o.bucket.waitUntilResponsive(ctx); err != nil || w.Reason == stages.Redo {
 			return err

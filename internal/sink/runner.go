@@ -234,7 +234,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	} else {
 		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
 	}
-	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return q.catalog.Start(q.name) })
+	position, err := ledger.Recover(ctx, q.out.start)
 	if err != nil {
 		return nil, fmt.Errorf("recover queue %q: %w", q.name, err)
 	}

@@ -99,17 +99,20 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 			t.uncovered = false
 			t.mu.Unlock()
 			drain = next.start(ctx, fail)
-			t.announce(latest, next.opts.Config, settings.UpdatedAt)
+			t.announce(latest, next, settings.UpdatedAt)
 		}
 		<-latest.Done()
 	}
 }
 
-// announce calls ManagerOptions.Started until it succeeds or ctx ends.
-func (t *tenantSink) announce(ctx context.Context, cfg *config.Sink, updatedAt int64) {
-	if t.opts.Started != nil {
-		backoff := retry.Backoff{First: firstTrialDelay, Max: maxTrialDelay}
-		_ = backoff.Do(ctx, func() error { return t.opts.Started(ctx, cfg, updatedAt) }) // only ctx ends it
+// announce calls ManagerOptions.Started once the sink has reached its bucket, and retries until it
+// succeeds or ctx ends. A node that has just restarted runs the latest settings without a trial,
+// while the other nodes may still have to use the previous ones.
+func (t *tenantSink) announce(ctx context.Context, sink *Supervisor, updatedAt int64) {
+	for t.opts.Started != nil && retry.Sleep(ctx, reconcileInterval) == nil {
+		if sink.current().reachedBucket.Load() && t.opts.Started(ctx, sink.opts.Config, updatedAt) == nil {
+			return
+		}
 	}
 }
 

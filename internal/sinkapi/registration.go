@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"queen/internal/record"
 )
@@ -73,6 +74,12 @@ func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 		c = c.union(s.coverage())
 	}
 	return c, ok
+}
+
+// Location returns the bucket and the prefix of the lake.
+func (r Registration) Location() (bucket, prefix string) {
+	bucket, prefix, _ = strings.Cut(strings.TrimPrefix(r.Lake, "s3://"), "/")
+	return bucket, prefix
 }
 
 // WritesTo reports whether the sink has this endpoint and lake.

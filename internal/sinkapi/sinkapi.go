@@ -111,7 +111,8 @@ type Queues interface {
 	// cheap enough to be polled.
 	Urgent() []UrgentQueue
 	// Start returns where the sink's registration says that mirroring of a queue starts. It is
-	// record.Beginning if nothing is to be skipped.
+	// record.Beginning if nothing is to be skipped. It fails with ErrRenamed if another name has
+	// taken over the sink's lake.
 	Start(name string) (record.Micros, error)
 	// UnreportedLosses returns the records of a queue that were removed before the sink read them,
 	// and that no committed window lists yet.
@@ -215,6 +216,8 @@ type LocalKV interface {
 var (
 	// ErrOutcomeUnknown means that a write may or may not have been applied: read the entries back.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
+	// ErrRenamed means that a sink's registration was replaced by one with another name.
+	ErrRenamed = errors.New("the sink was renamed")
 	// ErrNoIntent means that an intent is not applied on this node yet, or is already committed.
 	ErrNoIntent = errors.New("intent not open on this node")
 )

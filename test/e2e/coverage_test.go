@@ -339,6 +339,27 @@ func TestSinkThatStillRunsOnAnotherNodeStaysRegistered(t *testing.T) {
 	waitForText(t, c.Nodes[1], "/api/v1/sinks", `"all":true`)
 }
 
+// While both names run, only the new one may begin a queue: it alone has its earlier losses, and two
+// first windows would put its records into the lake twice.
+func TestRollingRenameLeavesNewQueuesToTheNewName(t *testing.T) {
+	t.Parallel()
+	g := harness.StartGateway(t, t.TempDir(), "lake")
+	c := harness.StartCluster(t, coverEnv(g.URL))
+	c.Stop(1)
+	b := c.Launch(1, "QUEEN_S3_SINK", "renamed", "QUEEN_S3_SECRET_KEY", "mistyped-secret")
+	b.WaitHealthy(t)
+	pushRecords(t, b, "orders", 6)
+	requestOK(t, b, "DELETE", "/api/v1/resources/queues/orders?wait=false", "")
+	pushRecords(t, b, "orders", 2)
+	harness.Eventually(t, time.Minute, func() (bool, string) {
+		const refusal = "its old name starts no new queue"
+		return c.Nodes[2].Count(refusal)+c.Nodes[3].Count(refusal) > 0, "the old name has not refused the queue"
+	})
+	c.Stop(1)
+	c.Launch(1, "QUEEN_S3_SINK", "renamed")
+	waitForCounts(t, g.Lake("lake"), "orders", 2, 6)
+}
+
 // Only the old name could finish the window, so the new one has to list its records.
 func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	t.Parallel()
