@@ -55,7 +55,7 @@ names = ("seed-%d-%d" % (os.getpid(), n) for n in itertools.count())
 def seed_queue(previous):
     """Creates a queue with a group, a dead letter, a leased and a pending message, a timer and a document."""
     if previous:
-        call("DELETE", "/api/v1/resources/queues/" + previous["queue"])
+        call("DELETE", "/api/v1/resources/queues/" + previous["queue"] + "?wait=false")  # or it takes the guard, 5 s
     queue = next(names)
     items = [{"queue": queue, "partition": "p", "transactionId": id, "payload": {"id": id}} for id in ("dead", "leased", "pending")]
     call("POST", "/api/v1/transaction", {
