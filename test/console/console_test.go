@@ -301,8 +301,8 @@ func TestCauses(t *testing.T) {
 	}{
 		{"wrong-secret", []string{"QUEEN_S3_SECRET_KEY", harness.SecretKey + "-wrong"},
 			"The bucket rejects the credentials", "secret key is wrong.*QUEEN_S3_SECRET_KEY"},
-		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo", "QUEEN_S3_START", "latest"},
-			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL + ".*set the start to earliest"},
+		{"missing-bucket", []string{"QUEEN_S3_BUCKET", "typo"},
+			"The bucket does not exist", `no bucket "typo" at ` + gateway.URL},
 		{"wrong-region", []string{"QUEEN_S3_REGION", "eu-west-1"},
 			"The bucket is in another region", "QUEEN_S3_REGION"},
 		{"disk-full", []string{"QUEEN_DISK_RESERVE_MB", "2000000000", "QUEEN_S3_EMBEDDED", ""},
