@@ -112,8 +112,10 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 // lake.
 func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
-	if slices.ContainsFunc(ops, stores) && callerOf(r.Context()).PushBlocked {
-		return newError(codePushBlocked, "")
+	if slices.ContainsFunc(ops, stores) {
+		if err := s.checkStorage(r.Context()); err != nil {
+			return err
+		}
 	}
 	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
 	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {

@@ -197,8 +197,10 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 
 // runTransaction applies a transaction, under the same rules as its parts on their own routes.
 func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.TransactionResult, err error) {
-	if len(t.push.items)+len(t.scheduled.items) > 0 && callerOf(r.Context()).PushBlocked {
-		return nil, newError(codePushBlocked, "")
+	if len(t.push.items)+len(t.scheduled.items) > 0 {
+		if err := s.checkStorage(r.Context()); err != nil {
+			return nil, err
+		}
 	}
 	if err := s.admitKV(r, t.kv); err != nil {
 		return nil, err

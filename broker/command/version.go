@@ -15,11 +15,14 @@ const (
 	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 4
+	MaxClusterVersion = 5
 
 	// RegistrationVersion added no command. From this version on, retention and deletes respect the
 	// registrations of sinks, and a window may exist only to list lost records.
 	RegistrationVersion = 4
+	// BoundedWorkVersion limits the work that one command may cause, and what a tenant may store
+	// (docs/reference/costs.md).
+	BoundedWorkVersion = 5
 )
 
 // ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not
