@@ -116,6 +116,8 @@ type Broker struct {
 	wakeFlush chan struct{}         // signals that wakeFlushBytes more were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
 	space     diskSpace             // result of the last check
+	watchdog  watchdog              // reports an entry that is not applied in time
+	applyTime atomic.Int64          // nanoseconds spent in Apply since the last flush began
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
@@ -131,6 +133,9 @@ func New(opts Options) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{opts: opts, disk: opts.FS, wakeFlush: make(chan struct{}, 1), ready: make(chan struct{})}
+	b.watchdog.timeout = stallTimeout
+	b.watchdog.log = opts.Log
+	b.watchdog.current = func() state.Activity { return b.state.Applying() }
 	if b.disk == nil {
 		b.disk = vfs.Default
 		abs, err := filepath.Abs(opts.Dir) // a later change of the working directory must not move the files
@@ -295,18 +300,6 @@ func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// admitForwarded checks a command forwarded by another node. In addition to admit, it rejects
-// commands that this node cannot decode.
-func (b *Broker) admitForwarded(kind command.Kind, body []byte) error {
-	if err := b.admit(kind, body); err != nil {
-		return err
-	}
-	if err := state.Check(kind, body); err != nil {
-		return fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)
-	}
-	return nil
-}
-
 // admit rejects commands that this node may not propose now.
 func (b *Broker) admit(kind command.Kind, body []byte) error {
 	switch {
@@ -327,6 +320,7 @@ func (b *Broker) Node() *raftnode.Node { return b.node }
 // Status describes this node's replication.
 func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
+	s.Stalled = b.watchdog.stalled.Load()
 	s.DiskFull = s.DiskFull || b.space.full.Load()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false

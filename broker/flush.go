@@ -11,6 +11,7 @@ import (
 const (
 	flushInterval      = 5 * time.Second // keeps the replay after a restart short
 	smallFlushBytes    = 16 << 20        // with fewer unflushed bytes, wait for maxFlushDelayTicks
+	smallFlushTime     = time.Second     // unless applying them took this long, as their replay would
 	maxFlushDelayTicks = 6               // in units of flushInterval
 	flushBytes         = 256 << 20       // keeps pebble's memory small
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
@@ -26,7 +27,12 @@ type stateMachine struct {
 // Apply applies one entry.
 func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	before := m.Unflushed()
+	start := m.broker.opts.Now()
+	m.broker.watchdog.begin(index)
 	results, err := m.State.Apply(index, entry)
+	took := m.broker.opts.Now().Sub(start)
+	m.broker.watchdog.end(took)
+	m.broker.applyTime.Add(int64(took))
 	after := m.Unflushed()
 	if after/diskCheckBytes != before/diskCheckBytes {
 		m.broker.checkDiskSpace()
@@ -55,7 +61,8 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			return
 		case <-tick.C:
 			ticks++
-			due = flushDue(b.state.Unflushed(), ticks, b.state.ReclaimPending())
+			urgent := b.state.ReclaimPending() || time.Duration(b.applyTime.Load()) >= smallFlushTime
+			due = flushDue(b.state.Unflushed(), ticks, urgent)
 			ticked = true
 		case <-b.wakeFlush:
 			due = b.state.Unflushed() >= flushBytes
@@ -63,6 +70,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		b.checkDiskSpace()
 		if b.failure.Load() == nil && due {
 			ticks = 0
+			b.applyTime.Store(0)
 			if err := b.flush(); err != nil {
 				b.fatal(fmt.Errorf("flush: %w", err))
 			}
@@ -80,10 +88,10 @@ func (b *Broker) flushLoop(ctx context.Context) {
 	}
 }
 
-// flushDue reports whether to flush the state, given the ticks since the last flush. Files that
-// await deletion make any unflushed data due.
-func flushDue(unflushed int64, ticks int, reclaiming bool) bool {
-	return unflushed >= smallFlushBytes || unflushed > 0 && (ticks >= maxFlushDelayTicks || reclaiming)
+// flushDue reports whether to flush the state, given the ticks since the last flush. Any unflushed
+// data is due if it is urgent: files await deletion, or it would take long to replay.
+func flushDue(unflushed int64, ticks int, urgent bool) bool {
+	return unflushed >= smallFlushBytes || unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent)
 }
 
 // reclaim deletes the files of records removed by retention or a queue deletion. It waits one tick

@@ -25,7 +25,10 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 	health := "healthy"
 	status := http.StatusOK
 	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader must also be accepting proposals
-	if !ready || !s.ready() || st.Failure != "" || s.stopping() {
+	if st.Stalled {
+		health = "stalled"
+		status = http.StatusServiceUnavailable
+	} else if !ready || !s.ready() || st.Failure != "" || s.stopping() {
 		health = "settling"
 		status = http.StatusServiceUnavailable
 	} else if st.DiskFull {

@@ -36,7 +36,7 @@ type LivenessResponse struct {
 
 // HealthResponse is the body of GET /health.
 type HealthResponse struct {
-	Status  string     `json:"status"` // "healthy", "storage_full" or "settling"
+	Status  string     `json:"status"` // "healthy", "storage_full", "settling" or "stalled"
 	Engine  string     `json:"engine"`
 	Version string     `json:"version"`
 	Raft    RaftStatus `json:"raft"`

@@ -158,7 +158,7 @@ func statusOf(err error) int {
 		return statusDiskFull
 	case errors.Is(err, ErrTooLarge):
 		return statusTooLarge
-	case errors.Is(err, ErrUnknownCommand):
+	case errors.Is(err, ErrUnknownCommand), errors.Is(err, errInvalidCommand):
 		return statusUnknownCommand
 	}
 	return statusNoLeader // the command did not happen

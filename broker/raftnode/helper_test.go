@@ -159,8 +159,11 @@ func waitFor(t *testing.T, ok func() bool) {
 }
 
 // queued returns the number of commands in the queue.
-func (p *testNode) queued() int {
+func (p *testNode) queued() (n int) {
 	p.proposer.mu.Lock()
 	defer p.proposer.mu.Unlock()
-	return len(p.proposer.queue)
+	for _, l := range p.proposer.queue.turns {
+		n += len(l.commands)
+	}
+	return n
 }

@@ -45,10 +45,12 @@ type Options struct {
 	// Restart is called once, when a complete snapshot was received: the owner then closes
 	// everything and starts again. It must not wait for Close.
 	Restart func()
-	// Admit, if set, validates forwarded commands before they are proposed. It must return
-	// ErrUnknownCommand for one that cannot be applied, which would stop every node once it is in
-	// the log.
+	// Admit, if set, may reject a command that another node has forwarded.
 	Admit func(kind command.Kind, body []byte) error
+	// Check, if set, is called on the leader for every command, before it is proposed. It returns
+	// the command's load, or an error if the command cannot be applied: in the log, such a command
+	// would stop every node.
+	Check func(kind command.Kind, body []byte) (command.Load, error)
 	Now   func() time.Time // wall clock
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
 	JumpLimit JumpLimit
@@ -93,6 +95,9 @@ func (o Options) withDefaults() Options {
 	if o.OpenStore == nil {
 		log := o.Log
 		o.OpenStore = func(dir string) (raftlog.Store, error) { return raftlog.OpenDisk(dir, 0, log) }
+	}
+	if o.Check == nil {
+		o.Check = func(command.Kind, []byte) (command.Load, error) { return command.Load{}, nil }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader
@@ -303,7 +308,14 @@ func (n *Node) proposeOnce(ctx context.Context, kind command.Kind, body []byte) 
 
 // proposeLocal proposes a command on this node.
 func (n *Node) proposeLocal(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
-	result, err := n.proposer.propose(ctx, kind, request, body)
+	if 1+command.HeaderSize+len(body) > command.MaxEntry {
+		return nil, ErrTooLarge
+	}
+	load, err := n.opts.Check(kind, body)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errInvalidCommand, err)
+	}
+	result, err := n.proposer.propose(ctx, &proposal{kind: kind, body: body, request: request, load: load})
 	if errors.Is(err, ErrNoLeader) && n.raftLog.DiskFull() {
 		return nil, raftlog.ErrDiskFull // a leader that cannot write its log steps down
 	}
@@ -411,6 +423,7 @@ type Status struct {
 	Applied  uint64 // by the state machine; raft's applied index runs ahead of it
 	Pending  int64  // commands queued or in flight
 	DiskFull bool   // the disk is full, or nearly: pushes are rejected
+	Stalled  bool   // an entry is taking too long to apply; set by the owner of the state
 	Failure  string // the fatal error, if there was one
 }
 

@@ -34,6 +34,8 @@ var (
 	ErrTooLarge       = fmt.Errorf("command exceeds the maximum raft entry size (%d bytes)", command.MaxEntry)
 	ErrUnknownCommand = errors.New(
 		"the cluster does not support this command: run the same version on all nodes")
+	// errInvalidCommand is a bug if the command is this node's own. Another node may run a newer build.
+	errInvalidCommand = errors.New("command cannot be applied")
 )
 
 // applier is the part of raft that the proposer needs.
@@ -45,7 +47,7 @@ type applier interface {
 //
 //   - propose, on the caller's goroutine, queues a command and waits for its response.
 //   - packLoop waits for in-flight capacity, takes up to 256 KiB of queued commands (or one larger
-//     command), timestamps and encodes them, and submits the entry to raft.
+//     command) from the tenants in turn, timestamps and encodes them, and submits the entry to raft.
 //   - respondLoop awaits the entries in log order and delivers each command's result.
 //
 // raft's channel can buffer all entries in flight, so everything packed during one fsync shares the
@@ -60,10 +62,10 @@ type proposer struct {
 	ready func() bool          // this node leads and has applied the barrier of its term
 
 	mu     sync.Mutex
-	queue  []*proposal
+	queue  fairQueue
 	closed bool
 
-	wake     chan struct{} // signals that the queue may be non-empty
+	wake     chan struct{} // signals that the queue may have a command that can be packed
 	capacity *semaphore.Weighted
 	inflight chan inflightEntry
 	pending  atomic.Int64 // commands queued or in flight
@@ -74,6 +76,7 @@ type proposal struct {
 	kind    command.Kind
 	body    []byte
 	request [16]byte
+	load    command.Load
 	packed  bool          // guarded by proposer.mu
 	done    chan response // buffered: holds one response
 }
@@ -102,15 +105,8 @@ func newProposer(log applier, now func() record.Micros, ready func() bool) *prop
 }
 
 // propose queues one command and waits for its result.
-func (p *proposer) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (any, error) {
-	if 1+command.HeaderSize+len(body) > command.MaxEntry {
-		return nil, ErrTooLarge
-	}
-	if !p.ready() {
-		return nil, ErrNoLeader
-	}
-	c := &proposal{kind: kind, body: body, request: request, done: make(chan response, 1)}
-	if !p.enqueue(c) {
+func (p *proposer) propose(ctx context.Context, c *proposal) (any, error) {
+	if !p.ready() || !p.enqueue(c) {
 		return nil, ErrNoLeader
 	}
 	timeout := time.NewTimer(proposeTimeout)
@@ -131,7 +127,8 @@ func (p *proposer) enqueue(c *proposal) bool {
 	if p.closed {
 		return false
 	}
-	p.queue = append(p.queue, c)
+	c.done = make(chan response, 1)
+	p.queue.add(c)
 	p.pending.Add(1)
 	p.signal()
 	return true
@@ -152,12 +149,8 @@ func (p *proposer) abandon(c *proposal, reason error) (any, error) {
 	if c.packed {
 		return nil, fmt.Errorf("%w (%w)", ErrOutcomeUnknown, reason)
 	}
-	for i, q := range p.queue {
-		if q == c {
-			p.queue = append(p.queue[:i], p.queue[i+1:]...)
-			p.pending.Add(-1)
-			break
-		}
+	if p.queue.remove(c) {
+		p.pending.Add(-1)
 	}
 	select {
 	case resp := <-c.done: // the proposer was closed meanwhile
@@ -194,14 +187,15 @@ func (p *proposer) packLoop(ctx context.Context) {
 // tick queues a tick command if this node leads. Nobody waits for its response.
 func (p *proposer) tick() {
 	if p.ready() {
-		p.enqueue(&proposal{kind: command.KindTick, done: make(chan response, 1)})
+		p.enqueue(&proposal{kind: command.KindTick})
 	}
 }
 
+// hasQueued reports whether a command can be packed now.
 func (p *proposer) hasQueued() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.queue) > 0
+	return p.queue.nextTurn() >= 0
 }
 
 // submitEntry waits for in-flight capacity and submits one entry to raft. It returns false if ctx
@@ -233,25 +227,11 @@ func (p *proposer) submitEntry(ctx context.Context) bool {
 func (p *proposer) nextGroup() ([]*proposal, []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := 0
-	size := 1
-	for n < len(p.queue) {
-		more := command.HeaderSize + len(p.queue[n].body)
-		if n > 0 && size+more > maxGroupBytes {
-			break
-		}
-		size += more
-		n++
-	}
-	group := p.queue[:n:n]
-	p.queue = p.queue[n:]
-	if len(p.queue) == 0 {
-		p.queue = nil
-	}
-	if n == 0 {
+	group, size := p.queue.take(maxGroupBytes - 1)
+	if len(group) == 0 {
 		return nil, nil
 	}
-	return group, p.encodeEntry(group, size)
+	return group, p.encodeEntry(group, 1+size)
 }
 
 // encodeEntry encodes a group. All its commands carry the same time; the state machine makes the
@@ -277,11 +257,10 @@ func (p *proposer) rejectQueued() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	for _, c := range p.queue {
+	for _, c := range p.queue.removeAll() {
 		p.pending.Add(-1)
 		c.done <- response{err: ErrNoLeader}
 	}
-	p.queue = nil
 }
 
 // respondLoop delivers each command's result. It returns once packLoop has returned and no entry is
@@ -290,6 +269,7 @@ func (p *proposer) respondLoop() {
 	for f := range p.inflight {
 		results, err := awaitResults(f.future, len(f.group))
 		p.capacity.Release(f.weight)
+		p.finish(f.group)
 		for i, c := range f.group {
 			resp := response{err: err}
 			if err == nil {
@@ -298,6 +278,16 @@ func (p *proposer) respondLoop() {
 			p.pending.Add(-1)
 			c.done <- resp
 		}
+	}
+}
+
+// finish lets the tenants of an entry that is no longer in flight propose more.
+func (p *proposer) finish(group []*proposal) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.queue.finish(group)
+	if p.queue.nextTurn() >= 0 {
+		p.signal()
 	}
 }
 

@@ -47,7 +47,7 @@ func TestBodyIsReusableAfterPropose(t *testing.T) {
 	caller, giveUp := context.WithCancel(t.Context())
 	go func() { <-packing; giveUp() }()
 	body := []byte("what was proposed")
-	_, err := p.propose(caller, command.KindPush, [16]byte{}, body)
+	_, err := p.propose(caller, &proposal{kind: command.KindPush, body: body})
 	copy(body, "something else...")
 	close(returned)
 	if !errors.Is(err, ErrOutcomeUnknown) {

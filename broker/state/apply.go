@@ -16,8 +16,24 @@ const maxTTLStep = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.
 type step struct {
-	time   record.Micros
-	effect effect
+	time     record.Micros
+	effect   effect
+	activity *Activity
+}
+
+// Activity names a command.
+type Activity struct {
+	Kind   command.Kind
+	Tenant [16]byte // zero for the broker's own commands
+}
+
+// Applying returns the command that Apply is working on, or worked on last. It takes no lock, so it
+// can tell why the lock is not released.
+func (s *State) Applying() Activity {
+	if a := s.applying.Load(); a != nil {
+		return *a
+	}
+	return Activity{}
 }
 
 // effect is what a command does to the state. As much as possible is decoded, checked and prepared
@@ -37,6 +53,9 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	}
 	// Decode before locking so that readers are not blocked. The error is handled under the lock.
 	steps, err := decode(entry)
+	if len(steps) > 0 {
+		s.applying.Store(steps[0].activity) // in case a reader keeps the lock
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failed == nil && s.hasSyncFailed() {
@@ -63,6 +82,7 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	defer tx.close()
 	results := make([]any, len(steps))
 	for i, st := range steps {
+		s.applying.Store(st.activity)
 		if err := s.meta.advanceClocks(st.time); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
@@ -115,19 +135,10 @@ func decode(entry []byte) ([]step, error) {
 		if err != nil {
 			return nil, fmt.Errorf("command %d (%v): %w", i, c.Kind, err)
 		}
-		steps[i] = step{time: c.Time, effect: eff}
+		tenant, _ := command.TenantOf(c.Kind, c.Body)
+		steps[i] = step{time: c.Time, effect: eff, activity: &Activity{Kind: c.Kind, Tenant: tenant}}
 	}
 	return steps, nil
-}
-
-// Check returns an error if a command cannot be applied. Committing such a command would stop every
-// node.
-func Check(kind command.Kind, body []byte) error {
-	if kind == command.KindPush {
-		return checkPush(body)
-	}
-	_, err := decodeEffect(command.Command{Kind: kind, Body: body})
-	return err
 }
 
 func decodeEffect(c command.Command) (effect, error) {

@@ -22,7 +22,7 @@ func pushOfRecords(counts ...int) []byte {
 	return p.Append(nil)
 }
 
-// TestCheckAgreesWithDecode checks that the leader accepts a forwarded push exactly if every node
+// TestCheckAgreesWithDecode checks that the leader accepts a push exactly if every node
 // can apply it. The check allocates almost nothing.
 func TestCheckAgreesWithDecode(t *testing.T) {
 	push := pushOfRecords(2, 1)
@@ -30,19 +30,19 @@ func TestCheckAgreesWithDecode(t *testing.T) {
 	for bit := range uint32(8 * len(push)) {
 		changed := hostile.Flip(push, bit)
 		_, want := decodePush(changed)
-		if got := Check(command.KindPush, changed); (got == nil) != (want == nil) {
+		if _, got := Check(command.KindPush, changed); (got == nil) != (want == nil) {
 			t.Errorf("bit %d changed: checked %v, decoded %v", bit, got, want)
 		}
 		if want != nil {
 			rejected++
 		}
 	}
-	if rejected == 0 || Check(command.KindPush, push) != nil {
-		t.Errorf("%d corrupted pushes rejected; Check of the intact push: %v", rejected, Check(command.KindPush, push))
+	if _, err := Check(command.KindPush, push); rejected == 0 || err != nil {
+		t.Errorf("%d corrupted pushes rejected; Check of the intact push: %v", rejected, err)
 	}
 	push = pushOfRecords(1 << 16)
 	hostile.Bounded(t, 0, 1, func() {
-		if err := Check(command.KindPush, push); err != nil {
+		if _, err := Check(command.KindPush, push); err != nil {
 			t.Error(err)
 		}
 	})

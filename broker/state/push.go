@@ -71,24 +71,24 @@ func decodePush(body []byte) (*pushEffect, error) {
 }
 
 // checkPush returns an error if decodePush would, without the cost of preparing the records.
-func checkPush(body []byte) error {
+func checkPush(body []byte) (command.Push, error) {
 	p, err := command.DecodePush(body)
 	if err != nil {
-		return err
+		return p, err
 	}
 	for i, a := range p.Appends {
 		n := 0
 		for _, err := range segment.Messages(a.Block) {
 			if err != nil {
-				return fmt.Errorf("append %d: record %d: %w", i, n, err)
+				return p, fmt.Errorf("append %d: record %d: %w", i, n, err)
 			}
 			n++
 		}
 		if n != a.Count {
-			return fmt.Errorf("append %d: %d records, not %d", i, n, a.Count)
+			return p, fmt.Errorf("append %d: %d records, not %d", i, n, a.Count)
 		}
 	}
-	return nil
+	return p, nil
 }
 
 func prepareAppend(a *command.PushAppend) (preparedAppend, error) {

@@ -95,6 +95,8 @@ type State struct {
 	now     atomic.Int64  // meta.now, published
 	pushes  atomic.Uint64 // applied by this process
 
+	applying atomic.Pointer[Activity] // see Applying
+
 	losses        lossIndex
 	registrations sync.Map // cache: tenant to registrationEntry
 

@@ -73,14 +73,6 @@ spec:
               value: /etc/queen/secrets/s3-access-key
             - name: QUEEN_S3_SECRET_KEY_FILE
               value: /etc/queen/secrets/s3-secret-key
-          # Allows ten minutes to open the data directory after a crash.
-          startupProbe:
-            httpGet:
-              path: /livez
-              port: http
-            periodSeconds: 5
-            timeoutSeconds: 3
-            failureThreshold: 120
           # Not /health: it fails without a quorum, and a restart would prolong the outage.
           livenessProbe:
             httpGet:

@@ -1290,7 +1290,7 @@ paths:
             application/json:
               schema: {$ref: '#/components/schemas/api.HealthResponse'}
         '503':
-          description: It does not. `status` is `settling`.
+          description: It does not. `status` is `settling` or `stalled`.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.HealthResponse'}
@@ -3302,7 +3302,7 @@ components:
       properties:
         engine: {type: string}
         raft: {$ref: '#/components/schemas/api.RaftStatus'}
-        status: {description: '"healthy", "storage_full" or "settling"', type: string}
+        status: {description: '"healthy", "storage_full", "settling" or "stalled"', type: string}
         version: {type: string}
     api.IcebergConfigResponse:
       description: 'IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers bring their own settings for the bucket.'

@@ -156,7 +156,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.tls, err = newTLSConfig(n.opts); err != nil {
 		return err
 	}
-	// Bind first, so that a port conflict is reported before the log is replayed.
+	// Bind first, so that a port conflict is reported and /livez responds before the log is replayed.
 	if n.client, err = n.listen(n.opts.Config.Bind, n.opts.Config.Port, "PORT", n.connectionLimit()); err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	} else if err := n.registerSinks(ctx); err != nil {
 		return err
 	}
-	n.serve(n.client, handler)
+	n.client.startup.Finish(handler)
 	if n.proxy != nil {
 		n.serveProxy(handler)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/broker/api"
 	"queen/internal/logline"
 )
 
@@ -25,26 +26,23 @@ const (
 // the clients of one cannot lock out those of another.
 type httpPort struct {
 	listener *limitListener
-	tls      *tls.Config  // nil: plain HTTP
-	server   *http.Server // nil until Node.serve
+	tls      *tls.Config // nil: plain HTTP
+	server   *http.Server
+	startup  *api.Startup // the handler; Node.open gives it the real one
 }
 
-// listen binds a port for at most maxConns connections. setting names the port in errors. Close
-// closes the port, whether or not serve was called.
+// listen binds a port for at most maxConns connections, and starts to answer its probes. setting
+// names the port in errors.
 func (n *Node) listen(host string, port int, setting string, maxConns int) (*httpPort, error) {
 	address := net.JoinHostPort(host, strconv.Itoa(port))
 	tcp, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, listenError(address, setting, err)
 	}
-	p := &httpPort{listener: newLimitListener(tcp, maxConns, logline.Named(n.opts.Log, "http")), tls: n.tls}
+	log := logline.Named(n.opts.Log, "http")
+	p := &httpPort{listener: newLimitListener(tcp, maxConns, log), tls: n.tls, startup: api.NewStartup(Version, n.stopping)}
+	p.server = newServer(p.startup, log)
 	n.ports = append(n.ports, p)
-	return p, nil
-}
-
-// serve starts to pass the requests to a port to handler.
-func (n *Node) serve(p *httpPort, handler http.Handler) {
-	p.server = newServer(handler, logline.Named(n.opts.Log, "http"))
 	var l net.Listener = p.listener
 	if p.tls != nil {
 		l = tls.NewListener(l, p.tls) // outside of the limits, so that they cover handshakes
@@ -54,6 +52,7 @@ func (n *Node) serve(p *httpPort, handler http.Handler) {
 			n.opts.Fatal(fmt.Errorf("serve %s: %w", l.Addr(), err))
 		}
 	})
+	return p, nil
 }
 
 func (p *httpPort) addr() *net.TCPAddr { return p.listener.Addr().(*net.TCPAddr) }
@@ -74,9 +73,6 @@ func (p *httpPort) url() string {
 
 // shutdown closes the port and waits for its requests, within their grace periods.
 func (p *httpPort) shutdown(ctx context.Context, log zerolog.Logger) error {
-	if p.server == nil {
-		return p.listener.Close()
-	}
 	graceCtx, cancel := context.WithTimeout(ctx, listenerGrace)
 	defer cancel()
 	timer := time.AfterFunc(bodyGrace, func() {

@@ -27,7 +27,7 @@ func (n *Node) newControlPlane() *controlplane.Store {
 // handler.
 func (n *Node) serveProxy(broker http.Handler) {
 	c := n.opts.Config.Proxy
-	n.serve(n.proxy, proxy.New(proxy.Options{
+	n.proxy.startup.Finish(proxy.New(proxy.Options{
 		Store:       n.controlPlane,
 		Broker:      broker,
 		Token:       c.Token,

@@ -102,7 +102,7 @@ type containerSpec struct {
 		Name          string
 		ContainerPort int
 	}
-	StartupProbe, LivenessProbe, ReadinessProbe probe
+	LivenessProbe, ReadinessProbe probe
 }
 
 type probe struct {

@@ -43,7 +43,7 @@ func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
 	t.Log("three pods form a cluster that requires a token")
 	for _, p := range pods[1:] {
 		p.start(t)
-		p.waitProbe(t, p.spec.StartupProbe, http.StatusOK)
+		p.waitProbe(t, p.spec.LivenessProbe, http.StatusOK)
 		p.publish(t, p.dnsNames...)
 	}
 	for _, p := range pods {
@@ -187,6 +187,5 @@ func (p *pod) waitProbe(t *testing.T, probe probe, status int) {
 func (p *pod) waitLiveButNotReady(t *testing.T) {
 	t.Helper()
 	p.waitProbe(t, p.spec.ReadinessProbe, http.StatusServiceUnavailable)
-	p.waitProbe(t, p.spec.StartupProbe, http.StatusOK)
 	p.waitProbe(t, p.spec.LivenessProbe, http.StatusOK)
 }

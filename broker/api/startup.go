@@ -1,0 +1,74 @@
+package api
+
+import (
+	"net/http"
+	"time"
+
+	"queen/broker/command"
+)
+
+// startupWait is how long a request waits for a node that is starting.
+const startupWait = 5 * time.Second
+
+// Startup is the handler of a port from the moment at which it is bound. Opening the data directory
+// may take long after a crash, and a liveness probe without a response would restart the node
+// before it is done.
+//
+// Until Finish is called, /livez returns 200 and /health returns 503. Other requests wait for up to
+// 5 s, and then get 503 no_leader.
+type Startup struct {
+	version  string
+	stop     <-chan struct{}
+	finished chan struct{}
+	handler  http.Handler // valid once finished is closed
+}
+
+// NewStartup returns the handler of a node that is starting. version and stop are as in Options.
+func NewStartup(version string, stop <-chan struct{}) *Startup {
+	return &Startup{version: version, stop: stop, finished: make(chan struct{})}
+}
+
+// Finish passes all waiting and future requests to handler. It must be called at most once.
+func (s *Startup) Finish(handler http.Handler) {
+	s.handler = handler
+	close(s.finished)
+}
+
+// ServeHTTP implements http.Handler.
+func (s *Startup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	select {
+	case <-s.finished:
+		s.handler.ServeHTTP(w, r)
+	default:
+		s.serveWhileStarting(w, r)
+	}
+}
+
+func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
+	switch r.URL.Path {
+	case "/livez":
+		_ = writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"}) // encoding cannot fail
+		return
+	case "/health":
+		_ = writeJSON(w, http.StatusServiceUnavailable, HealthResponse{
+			Status:  "settling",
+			Engine:  "raft",
+			Version: s.version,
+			Raft: RaftStatus{
+				Role:              "follower",
+				MaxClusterVersion: command.MaxClusterVersion,
+				Apply:             ApplyStatus{Skipped: []uint64{}},
+			},
+		})
+		return
+	}
+	select {
+	case <-s.finished:
+		s.handler.ServeHTTP(w, r)
+		return
+	case <-time.After(startupWait):
+	case <-s.stop:
+	case <-r.Context().Done():
+	}
+	formatStandard.write(w, r, newError(codeNoLeader, "the node is still opening its data directory: try again"))
+}

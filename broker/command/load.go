@@ -1,0 +1,20 @@
+package command
+
+// Load says whose command it is, and how much work it may cause. The proposer uses it to let
+// tenants take turns. It is not part of the log, and no result depends on it.
+type Load struct {
+	Tenant [16]byte // zero for the broker's own commands
+	// Cost estimates the work of storing and applying the command. The unit is one small record of
+	// a push, which takes about a microsecond.
+	Cost int
+}
+
+// TenantOf returns the tenant of a command. ok is false for the broker's own commands, such as
+// retention, and for a body that is too short.
+func TenantOf(kind Kind, body []byte) (tenant [16]byte, ok bool) {
+	switch kind {
+	case KindPush, KindKV, KindConfigure, KindDelete, KindPop, KindAck, KindLease, KindGroup, KindTransaction:
+		return tenant, copy(tenant[:], body) == len(tenant)
+	}
+	return tenant, false
+}

@@ -1,0 +1,124 @@
+package raftnode
+
+import (
+	"slices"
+
+	"queen/broker/command"
+)
+
+// Amounts of work, in the unit of command.Load.Cost. The largest push costs 100,000.
+const (
+	maxTenantCost = 20_000 // with this much in flight, a tenant's further commands wait
+	turnCost      = 10_000 // a lane's turn ends with the command that reaches this
+)
+
+// fairQueue holds the commands that wait to be proposed.
+//
+// Entries are applied one at a time, in the order of the log. If commands were proposed in the
+// order of their arrival, a small push could wait for 40 large ones of another tenant. Two rules
+// prevent that:
+//
+//   - Each tenant has a lane for each kind of command, and the lanes take turns. So a flood of
+//     seeks does not hold up the pushes of the same tenant either.
+//   - A tenant that has maxTenantCost in flight is passed over. So a new command waits for at most
+//     that much work of each other tenant, plus one of its commands.
+//
+// It is not safe for concurrent use. The zero value is an empty queue.
+type fairQueue struct {
+	lanes    map[laneKey]*lane
+	turns    []*lane          // the same lanes, in the order of their next turn; none is empty
+	inflight map[[16]byte]int // cost by tenant
+}
+
+type laneKey struct {
+	tenant [16]byte
+	kind   command.Kind
+}
+
+type lane struct {
+	key      laneKey
+	commands []*proposal
+	spent    int // cost of the commands that it has had in its current turn
+}
+
+func (c *proposal) lane() laneKey { return laneKey{tenant: c.load.Tenant, kind: c.kind} }
+
+func (q *fairQueue) add(c *proposal) {
+	if q.lanes == nil {
+		q.lanes = map[laneKey]*lane{}
+		q.inflight = map[[16]byte]int{}
+	}
+	l := q.lanes[c.lane()]
+	if l == nil {
+		l = &lane{key: c.lane()}
+		q.lanes[l.key] = l
+		q.turns = append(q.turns, l)
+	}
+	l.commands = append(l.commands, c)
+}
+
+// nextTurn returns the index in turns of the lane that goes next, or -1 if all have to wait.
+func (q *fairQueue) nextTurn() int {
+	return slices.IndexFunc(q.turns, func(l *lane) bool { return q.inflight[l.key.tenant] < maxTenantCost })
+}
+
+// take removes the commands of the next entry: up to maxBytes of them, or a single larger one. They
+// count as in flight until finish is called.
+func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
+	for i := q.nextTurn(); i >= 0; i = q.nextTurn() {
+		l := q.turns[i]
+		c := l.commands[0]
+		more := command.HeaderSize + len(c.body)
+		if len(group) > 0 && size+more > maxBytes {
+			break
+		}
+		group = append(group, c)
+		size += more
+		q.inflight[c.load.Tenant] += c.load.Cost
+		l.commands[0] = nil
+		l.commands = l.commands[1:]
+		l.spent += c.load.Cost
+		if len(l.commands) == 0 {
+			q.turns = slices.Delete(q.turns, i, i+1)
+			delete(q.lanes, l.key)
+		} else if l.spent >= turnCost {
+			q.turns = append(slices.Delete(q.turns, i, i+1), l)
+			l.spent = 0
+		}
+	}
+	return group, size
+}
+
+// finish ends the flight of commands that take has returned.
+func (q *fairQueue) finish(group []*proposal) {
+	for _, c := range group {
+		q.inflight[c.load.Tenant] -= c.load.Cost
+		if q.inflight[c.load.Tenant] == 0 {
+			delete(q.inflight, c.load.Tenant)
+		}
+	}
+}
+
+// remove withdraws a command, and reports whether it was still waiting.
+func (q *fairQueue) remove(c *proposal) bool {
+	l := q.lanes[c.lane()]
+	if l == nil || !slices.Contains(l.commands, c) {
+		return false
+	}
+	l.commands = slices.DeleteFunc(l.commands, func(other *proposal) bool { return other == c })
+	if len(l.commands) == 0 {
+		delete(q.lanes, l.key)
+		q.turns = slices.DeleteFunc(q.turns, func(other *lane) bool { return other == l })
+	}
+	return true
+}
+
+// removeAll withdraws and returns all waiting commands.
+func (q *fairQueue) removeAll() (commands []*proposal) {
+	for _, l := range q.turns {
+		commands = append(commands, l.commands...)
+	}
+	clear(q.lanes)
+	q.turns = nil
+	return commands
+}

@@ -1,0 +1,69 @@
+package broker
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/rs/zerolog"
+
+	"queen/broker/state"
+)
+
+// stallTimeout is how long one raft entry may be applied before the node counts as stalled.
+const stallTimeout = 10 * time.Second
+
+// watchdog reports a raft entry that is not applied within stallTimeout. Every command has a
+// bounded cost, so the cause is a bug or a disk that hangs. Meanwhile the node can serve no request
+// that reads the state, and without the watchdog it would still look healthy.
+type watchdog struct {
+	timeout time.Duration // stallTimeout; lower in tests
+	log     zerolog.Logger
+	current func() state.Activity // the command that is being applied
+	stalled atomic.Bool
+
+	mu    sync.Mutex
+	timer *time.Timer
+	index uint64 // of the entry that is being applied; 0 if there is none
+}
+
+// begin starts to watch an entry.
+func (w *watchdog) begin(index uint64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.index = index
+	if w.timer == nil {
+		w.timer = time.AfterFunc(w.timeout, w.report)
+	} else {
+		w.timer.Reset(w.timeout)
+	}
+}
+
+// end is called when the entry is applied, which took the given time.
+func (w *watchdog) end(took time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.timer.Stop()
+	if w.stalled.Swap(false) {
+		w.log.Warn().Uint64("index", w.index).Dur("took", took).Msg("stalled raft entry applied, serving requests again")
+	}
+	w.index = 0
+}
+
+// report marks the node as stalled, and logs why. It repeats until the entry is applied.
+func (w *watchdog) report() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.index == 0 {
+		return
+	}
+	w.stalled.Store(true)
+	w.timer.Reset(w.timeout)
+	activity := w.current()
+	event := w.log.Error().Uint64("index", w.index).Stringer("command", activity.Kind)
+	if activity.Tenant != [16]byte{} {
+		event = event.Stringer("tenant", uuid.UUID(activity.Tenant))
+	}
+	event.Dur("limit", w.timeout).Msg("applying a raft entry has stalled, /health fails until it is done")
+}
