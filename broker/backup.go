@@ -59,7 +59,7 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 // new cluster (recover.go).
 func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Manifest, err error) {
 	dir = filepath.Clean(dir)
-	if err = os.Mkdir(dir, 0o755); err == nil {
+	if err = os.Mkdir(dir, 0o700); err == nil {
 		defer func() {
 			if err != nil {
 				err = errors.Join(err, os.Remove(dir))
@@ -83,7 +83,9 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	}
 	// Errors of the state also come back from the calls that read and close it.
 	b := &Broker{disk: vfs.Default, opts: Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}}
-	if m, err = b.unpackBackup(ctx, backup); err != nil {
+	if m, err = b.unpackBackup(ctx, backup); err == nil {
+		_ = restrictDataDir(dir) // the node that opens dir tries again, and logs a failure
+	} else {
 		for _, name := range []string{
 			formatFile, formatTemp, recoveryFile, recoveryFile + durable.TempExt,
 			raftDir, stateDir, segmentsDir, snapshotsDir, lockFile,

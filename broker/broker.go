@@ -174,6 +174,9 @@ func (b *Broker) open(ctx context.Context) error {
 			return err
 		}
 		b.lock = l
+		if err := restrictDataDir(dir); err != nil {
+			b.opts.Log.Warn().Err(err).Msg("other users of this machine may be able to read the data directory")
+		}
 	}
 	clusterID, err := loadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
 	if err != nil {

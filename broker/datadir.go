@@ -224,7 +224,7 @@ func createDataDir(disk vfs.FS, dir string) error {
 	if _, err := disk.Stat(dir); err == nil {
 		return nil
 	}
-	if err := disk.MkdirAll(dir, 0o755); err != nil {
+	if err := disk.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	return durable.SyncDir(disk, filepath.Dir(dir))
@@ -264,7 +264,7 @@ type dirLock struct{ file *os.File }
 // lockDataDir locks the data directory, and fails at once if another process holds the lock.
 func lockDataDir(dir string) (*dirLock, error) {
 	name := filepath.Join(dir, lockFile)
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o644)
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("data directory: %w", err)
 	}

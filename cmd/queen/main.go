@@ -12,6 +12,7 @@ import (
 	"os"
 	"runtime/debug"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -32,6 +33,9 @@ const rootExamples = `  queen
   queen lake verify s3://lake --broker 127.0.0.1:6632`
 
 func main() {
+	// Every file that Queen creates holds data of its users, so it gets mode 0600, and a directory
+	// 0700. pebble and raft-wal have no option for that.
+	syscall.Umask(0o077)
 	trimExternalSettings()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }

@@ -1,0 +1,34 @@
+package broker
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestExistingDataDirIsClosedToOtherUsers(t *testing.T) {
+	for name, c := range map[string]struct {
+		mode, want fs.FileMode
+		neighbor   string
+	}{
+		"earlier build":       {mode: 0o755, want: 0o700, neighbor: "lost+found"},
+		"volume with fsGroup": {mode: fs.ModeSetgid | 0o775, want: fs.ModeSetgid | 0o770, neighbor: "lost+found"},
+		"like /tmp":           {mode: fs.ModeSticky | 0o777, want: fs.ModeSticky | 0o777, neighbor: "lost+found"},
+		"like /var/lib":       {mode: 0o755, want: 0o755, neighbor: "postgresql"},
+	} {
+		dir := t.TempDir()
+		must(t, os.Mkdir(filepath.Join(dir, segmentsDir), 0o755))
+		must(t, os.Mkdir(filepath.Join(dir, c.neighbor), 0o755))
+		must(t, os.Chmod(filepath.Join(dir, c.neighbor), 0o755))
+		must(t, os.Chmod(dir, c.mode))
+		must(t, restrictDataDir(dir))
+		for path, want := range map[string]fs.FileMode{".": c.want, segmentsDir: 0o700, c.neighbor: 0o755} {
+			info, err := os.Stat(filepath.Join(dir, path))
+			must(t, err)
+			if got := info.Mode() &^ fs.ModeDir; got != want {
+				t.Errorf("%s: %s has mode %v, want %v", name, path, got, want)
+			}
+		}
+	}
+}
