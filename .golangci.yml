@@ -126,6 +126,7 @@ linters:
             - queen/broker
             - queen/internal/record
             - queen/internal/sinkapi
+            - queen/internal/authfail
             - queen/internal/durable
             - queen/internal/exposition
             - queen/internal/fdlimit

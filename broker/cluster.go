@@ -13,6 +13,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftnode"
+	"queen/internal/authfail"
 )
 
 // Cluster configures a node as a member of a cluster.
@@ -22,6 +23,8 @@ type Cluster struct {
 	Token         string        // shared by all nodes of the cluster
 	Listener      net.Listener  // accepts connections on the raft port
 	TLS           *tls.Config   // for the streams between nodes; nil: not encrypted
+	// Failures is told of each wrong token or certificate. It may be nil.
+	Failures *authfail.Guard
 	// Dial opens a connection to host:port; nil means plain TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -63,6 +66,7 @@ func (b *Broker) peerOptions(storedID [16]byte) peer.Options {
 		Listener:       c.Listener,
 		Dial:           c.Dial,
 		TLS:            c.TLS,
+		Failures:       c.Failures,
 		ClusterID:      func() [16]byte { return b.handshakeID(storedID) },
 		ClusterVersion: b.state.ClusterVersion,
 		MaxVersion:     command.MaxClusterVersion,

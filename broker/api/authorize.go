@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/internal/authfail"
 	"queen/internal/record"
 )
 
@@ -21,6 +22,8 @@ type Security struct {
 	// Verify returns the caller that a bearer token identifies. The text of its error is sent to
 	// the client. Nil disables authentication.
 	Verify func(token string) (Principal, error)
+	// Failures is told of each missing or invalid token. It may be nil.
+	Failures *authfail.Guard
 	// SkipPaths need no token. They are compared with the whole path, as it was sent.
 	SkipPaths []string
 	// TrustTenantHeader lets any caller choose its tenant with record.TenantHeader.
@@ -179,6 +182,9 @@ func (s *server) writeDenial(w http.ResponseWriter, r *http.Request, route *Rout
 		Str("reason", d.err.Text).Msg("request denied")
 	if d.err.Code == codeUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
+		if s.opts.Security.Failures.Fail(r.Context(), r.RemoteAddr, d.err.Text) {
+			w.Header().Set("Connection", "close")
+		}
 	}
 	if r.ContentLength == 0 {
 		d.format.write(w, r, d.err)

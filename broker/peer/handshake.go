@@ -162,6 +162,8 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 // serverHandshake performs the server side of the handshake. It sends the reason for a rejection,
 // so that the client can log it. A bootstrapped node that does not know its cluster ID yet rejects
 // a Probe; otherwise the client would conclude that no cluster exists.
+//
+// After errBadProof nothing has been sent yet: the caller may wait before it calls rejectProof.
 func serverHandshake(
 	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool, supported int,
 ) (hello, error) {
@@ -179,8 +181,7 @@ func serverHandshake(
 	result := byte(resultOK)
 	switch {
 	case subtle.ConstantTimeCompare(proof, h.proof(token, "dialler", nonce, h.clusterID)) != 1:
-		result = resultBadProof
-		err = errBadProof
+		return h, errBadProof
 	case h.kind != Raft && h.kind != Forward && h.kind != Probe:
 		result = resultBadKind
 		err = fmt.Errorf("unknown stream kind %d", h.kind)
@@ -199,16 +200,17 @@ func serverHandshake(
 		err = errNoClusterID
 	}
 	out := append([]byte{result}, clusterID[:]...)
-	if result == resultBadProof { // reveal nothing to an unauthenticated client
-		out = append(make([]byte, 0, cap(out)), result)
-		out = append(out, make([]byte, clusterIDLen+sha256.Size)...)
-	} else {
-		out = append(out, h.proof(token, "acceptor", nonce, clusterID)...)
-	}
+	out = append(out, h.proof(token, "acceptor", nonce, clusterID)...)
 	if _, werr := c.Write(out); err == nil {
 		err = werr
 	}
 	return h, err
+}
+
+// rejectProof tells a client that its proof is wrong, and reveals nothing else.
+func rejectProof(c io.Writer) {
+	reply := [1 + clusterIDLen + sha256.Size]byte{resultBadProof}
+	_, _ = c.Write(reply[:]) // the connection is closed in any case
 }
 
 func readHello(c io.Reader) (h hello, proof []byte, err error) {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"queen/internal/authfail"
 )
 
 // Connection limits. dialTimeout includes the handshake.
@@ -20,8 +22,11 @@ const (
 	handshakeTimeout  = 5 * time.Second
 	dialTimeout       = 5 * time.Second
 	rejectLogInterval = time.Minute // minimum time between two log lines about rejected streams
-	maxHandshakes     = 64          // concurrent; beyond this the oldest is aborted
 )
+
+// MaxHandshakes is how many accepted connections may be in the handshake at once. Beyond that, the
+// oldest is aborted.
+const MaxHandshakes = 64
 
 var errDialTimeout = fmt.Errorf(
 	"handshake timed out after %s: the peer is overloaded, hung or not a queen node",
@@ -35,6 +40,8 @@ type Options struct {
 	// Dial opens a connection to host:port. Nil: TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	TLS  *tls.Config // mutual TLS; nil disables encryption
+	// Failures is told of each wrong token or certificate. It may be nil.
+	Failures *authfail.Guard
 	// ClusterID returns the cluster ID, or zeros while it is not known.
 	ClusterID func() [16]byte
 	// ClusterVersion returns the cluster version. No stream is opened to a node that does not
@@ -212,7 +219,7 @@ func (m *Mux) acceptLoop() {
 				return
 			}
 		}
-		if m.trackConn(c, true) { // before the next Accept, so that a burst cannot exceed maxHandshakes
+		if m.trackConn(c, true) { // before the next Accept, so that a burst cannot exceed MaxHandshakes
 			m.wg.Go(func() { m.handleConn(c) })
 		}
 	}
@@ -222,6 +229,11 @@ func (m *Mux) handleConn(c net.Conn) {
 	timeout := time.AfterFunc(handshakeTimeout, func() { closeConn(c) })
 	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load(),
 		m.opts.MaxVersion)
+	unauthenticated := errors.Is(err, errBadProof) || errors.As(err, new(*tls.CertificateVerificationError))
+	if unauthenticated { // the connection still counts toward MaxHandshakes, so it keeps no peer out
+		m.opts.Failures.Fail(context.Background(), c.RemoteAddr().String(), err.Error())
+		rejectProof(c)
+	}
 	if !timeout.Stop() && err == nil {
 		err = errors.New("handshake timed out")
 	}
@@ -237,7 +249,7 @@ func (m *Mux) handleConn(c net.Conn) {
 		case <-l.stop:
 		case <-m.stop:
 		}
-	} else if err != nil {
+	} else if err != nil && !unauthenticated {
 		m.logRejected(c, h, err)
 	}
 	m.trackConn(c, false)
@@ -269,7 +281,7 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 	}
 	// Unauthenticated clients must not exhaust the file descriptors. A real peer completes its
 	// handshake quickly, so evict the oldest.
-	if len(m.handshaking) == maxHandshakes {
+	if len(m.handshaking) == MaxHandshakes {
 		closeConn(m.handshaking[0])
 		m.handshaking = m.handshaking[1:]
 	}

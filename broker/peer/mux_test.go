@@ -247,7 +247,7 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 }
 
 // TestPendingHandshakesAreBounded checks that silent connections from unauthenticated clients
-// occupy at most maxHandshakes slots, each only as long as a handshake may take, and never keep a
+// occupy at most MaxHandshakes slots, each only as long as a handshake may take, and never keep a
 // node of the cluster out.
 func TestPendingHandshakesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -272,7 +272,7 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			}
 			defer muxes[id].Close()
 		}
-		const idleConns = 3 * maxHandshakes
+		const idleConns = 3 * MaxHandshakes
 		var silent []net.Conn
 		held := func() (n int) {
 			muxes["2"].mu.Lock()
@@ -291,8 +291,8 @@ func TestPendingHandshakesAreBounded(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if got := held(); got != maxHandshakes {
-			t.Errorf("%d of %d silent connections are held open, want %d", got, idleConns, maxHandshakes)
+		if got := held(); got != MaxHandshakes {
+			t.Errorf("%d of %d silent connections are held open, want %d", got, idleConns, MaxHandshakes)
 		}
 		for _, kind := range []Kind{Raft, Forward} {
 			go func() {

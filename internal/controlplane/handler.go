@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/authfail"
 	"queen/internal/secret"
 	"queen/internal/sinkapi"
 )
@@ -71,6 +72,8 @@ type handler struct {
 	broker http.Handler
 	mux    *http.ServeMux
 	log    zerolog.Logger
+
+	failures *authfail.Guard
 }
 
 // request is an authenticated request whose body has been read.
@@ -81,9 +84,16 @@ type request struct {
 }
 
 // NewHandler returns the handler of all paths below PathPrefix. broker is the broker's HTTP API. If
-// token is not set, every response is 404.
-func NewHandler(store *Store, token secret.String, broker http.Handler) http.Handler {
-	h := &handler{store: store, token: token, broker: broker, mux: http.NewServeMux(), log: store.opts.Log}
+// token is not set, every response is 404. failures is told of each wrong token, and may be nil.
+func NewHandler(store *Store, token secret.String, broker http.Handler, failures *authfail.Guard) http.Handler {
+	h := &handler{
+		store:    store,
+		token:    token,
+		broker:   broker,
+		mux:      http.NewServeMux(),
+		log:      store.opts.Log,
+		failures: failures,
+	}
 	for _, route := range Routes() {
 		h.mux.HandleFunc(route.Method+" "+PathPrefix+route.Pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := h.serveRoute(route, w, r); err != nil {
@@ -108,6 +118,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = CodeNotFound.Errorf("not found")
 	case subtle.ConstantTimeCompare(got[:], want[:]) != 1:
 		err = CodeUnauthorized.Errorf("bad control-plane token")
+		h.failures.Fail(r.Context(), r.RemoteAddr, err.Error())
 	default:
 		h.mux.ServeHTTP(w, r)
 		return

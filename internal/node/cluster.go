@@ -50,6 +50,7 @@ func (n *Node) openBroker(ctx context.Context) error {
 		if opts.Cluster, err = clusterOptions(n.opts.Config, l); err != nil {
 			return errors.Join(err, l.Close())
 		}
+		opts.Cluster.Failures = n.newAuthGuard("raft", peer.MaxHandshakes)
 	}
 	b, err := broker.New(opts)
 	if err != nil {

@@ -274,7 +274,7 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	f := openProxy(t, t.TempDir())
 	var callers sync.WaitGroup
 	for range 3 {
-		handler := controlplane.NewHandler(f.node.newControlPlane(), controlToken, nil)
+		handler := controlplane.NewHandler(f.node.newControlPlane(), controlToken, nil, nil)
 		callers.Go(func() {
 			for i := range count {
 				body := strings.NewReader(fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))

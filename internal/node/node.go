@@ -60,6 +60,8 @@ type Options struct {
 	Tune func(Tuning)
 	// DroppedLogLines, if not nil, returns how many lines of Log could not be written.
 	DroppedLogLines func() int64
+	// AuthFailureDelay is how long a throttled failure to authenticate waits; 0 means a second.
+	AuthFailureDelay time.Duration
 }
 
 // Validate reports every problem.
@@ -99,6 +101,8 @@ type Node struct {
 
 	proxy        *httpPort           // nil: the proxy is off
 	controlPlane *controlplane.Store // nil: the proxy is off
+
+	authMetrics *prometheus.Registry // of the guards of all ports
 }
 
 // New returns a node that is not open yet. It does no I/O.
@@ -122,7 +126,13 @@ func New(o Options) (*Node, error) {
 			return nil, fmt.Errorf("parse encryption key: %w", err)
 		}
 	}
-	return &Node{opts: o, key: key, ready: make(chan struct{}), stopping: make(chan struct{})}, nil
+	return &Node{
+		opts:        o,
+		key:         key,
+		ready:       make(chan struct{}),
+		stopping:    make(chan struct{}),
+		authMetrics: prometheus.NewRegistry(),
+	}, nil
 }
 
 // Open binds the port, opens the broker, starts the sink and begins serving. It returns once the
@@ -251,7 +261,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
-	o.Gatherers = append(o.Gatherers, n.logMetrics())
+	o.Gatherers = append(o.Gatherers, n.logMetrics(), n.authMetrics)
 	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
 	o.Security = n.apiSecurity()
 	return api.New(o)

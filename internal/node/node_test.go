@@ -52,9 +52,13 @@ func openNode(t *testing.T, dir string, settings ...string) (*Node, *logBuffer) 
 		t.Fatal(err)
 	}
 	logs := &logBuffer{}
-	n, err := New(Options{Config: c, Now: time.Now, Log: logline.New(logs, false, time.Now), Fatal: func(err error) {
-		t.Error("fatal:", err)
-	}})
+	n, err := New(Options{
+		Config:           c,
+		Now:              time.Now,
+		Log:              logline.New(logs, false, time.Now),
+		Fatal:            func(err error) { t.Error("fatal:", err) },
+		AuthFailureDelay: time.Microsecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,6 +31,7 @@ func (n *Node) serveProxy(broker http.Handler) {
 		Store:       n.controlPlane,
 		Broker:      broker,
 		Token:       c.Token,
+		Failures:    n.newAuthGuard("proxy", n.proxy.listener.limit),
 		SharedHosts: c.SharedHosts,
 		MaxRequests: n.proxy.listener.limit * 3 / 4,
 		Log:         logline.Named(n.opts.Log, "proxy"),

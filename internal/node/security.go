@@ -3,10 +3,12 @@ package node
 import (
 	"net"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
 	"queen/broker/jwtauth"
+	"queen/internal/authfail"
 	"queen/internal/logline"
 )
 
@@ -14,6 +16,7 @@ import (
 func (n *Node) apiSecurity() api.Security {
 	c := n.opts.Config.Security
 	sec := api.Security{
+		Failures:          n.newAuthGuard("client", n.client.listener.limit),
 		SkipPaths:         c.JWT.SkipPaths,
 		TrustTenantHeader: c.TenancyHeader,
 		Loopback:          n.client.isLoopback(),
@@ -44,6 +47,27 @@ func (n *Node) apiSecurity() api.Security {
 		}).Verify
 	}
 	return sec
+}
+
+// newAuthGuard returns the guard of a port, and registers its metrics. Delayed rejections may
+// occupy an eighth of the port's connections.
+func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
+	guard := authfail.New(authfail.Options{
+		Port:       port,
+		MaxDelayed: connections / 8,
+		Delay:      n.opts.AuthFailureDelay,
+		Now:        n.opts.Now,
+		Log:        logline.Named(n.opts.Log, "auth"),
+	})
+	register := func(name, help string, value func() int64) {
+		opts := prometheus.CounterOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"port": port}}
+		n.authMetrics.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(value()) }))
+	}
+	register("queen_auth_failures_total",
+		"Missing or invalid tokens, keys and certificates, by port: client, proxy or raft.", guard.Failures)
+	register("queen_auth_throttled_total",
+		"Failed authentications from addresses that had failed too often, by port.", guard.Throttled)
+	return guard
 }
 
 // logSecurity logs how the client port is protected.

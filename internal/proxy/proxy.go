@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
+	"queen/internal/authfail"
 	"queen/internal/controlplane"
 	"queen/internal/record"
 	"queen/internal/secret"
@@ -28,6 +29,8 @@ type Options struct {
 	Store  *controlplane.Store
 	Broker http.Handler  // the broker's HTTP API
 	Token  secret.String // of the control plane; unset: it is not served
+	// Failures is told of each missing or invalid key or token. It may be nil.
+	Failures *authfail.Guard
 	// SharedHosts are the hosts, in lower case, on which the API key selects the cluster.
 	SharedHosts []string
 	// MaxRequests limits the concurrent requests of all clusters. One cluster gets at most half.
@@ -46,7 +49,7 @@ type proxy struct {
 func New(opts Options) http.Handler {
 	return &proxy{
 		opts:         opts,
-		controlPlane: controlplane.NewHandler(opts.Store, opts.Token, opts.Broker),
+		controlPlane: controlplane.NewHandler(opts.Store, opts.Token, opts.Broker, opts.Failures),
 		router:       api.NewRouter(),
 		requests:     newRequestLimiter(opts.MaxRequests),
 	}
@@ -89,9 +92,7 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	if caller == nil {
-		w.Header().Set("WWW-Authenticate", "Bearer")
-		return controlplane.CodeUnauthorized.Errorf(
-			"the API key is missing or not valid: send it as Authorization: Bearer <key>")
+		return p.unauthorized(w, r)
 	}
 	if err := authorize(caller, route); err != nil {
 		return err
@@ -131,6 +132,14 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 		return nil, controlplane.CodeForbidden.Errorf("the API key does not belong to cluster %s", slug)
 	}
 	return nil, nil
+}
+
+// unauthorized records that a request has no valid key, and returns the error for it.
+func (p *proxy) unauthorized(w http.ResponseWriter, r *http.Request) error {
+	p.opts.Failures.Fail(r.Context(), r.RemoteAddr, "missing or invalid API key")
+	w.Header().Set("WWW-Authenticate", "Bearer")
+	return controlplane.CodeUnauthorized.Errorf(
+		"the API key is missing or not valid: send it as Authorization: Bearer <key>")
 }
 
 // authorize checks the cluster's status and the key's scopes. If route is nil, the broker responds

@@ -1,0 +1,134 @@
+// Package authfail counts, logs and throttles the failed authentications of a port
+// (docs/security.md).
+//
+// Many clients can share an address, for example behind a load balancer, so locking an address out
+// would let one of them lock out the others. Credentials are therefore always verified at once, and
+// only the rejection is delayed. That slows down a client that waits for its responses. It cannot
+// stop one that opens connections in parallel: only a long secret does.
+package authfail
+
+import (
+	"cmp"
+	"context"
+	"hash/maphash"
+	"net/netip"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
+)
+
+const (
+	// An address may fail failureBurst times, and then once per failureInterval, without a delay.
+	failureBurst    = 20
+	failureInterval = time.Second
+	defaultDelay    = time.Second
+
+	// A port logs logBurst failures, and then one per logInterval.
+	logBurst    = 5
+	logInterval = 10 * time.Second
+
+	// buckets is the number of rate limiters. Addresses are hashed to them, so memory is fixed
+	// however many there are. A collision can only delay a rejection.
+	buckets = 1024
+)
+
+// Options configures a Guard. Now is required.
+type Options struct {
+	Port string // the name of the port in the log
+	// MaxDelayed is how many rejections may wait at once. Each occupies a connection, so this must
+	// be a small part of the port's limit. Further ones are not delayed.
+	MaxDelayed int
+	Delay      time.Duration // of a throttled rejection; 0 means a second
+	Now        func() time.Time
+	Log        zerolog.Logger
+}
+
+// Guard handles the failures of one port. It is safe for concurrent use. A nil Guard ignores them.
+type Guard struct {
+	opts    Options
+	delayed *semaphore.Weighted
+	seed    maphash.Seed
+
+	failures, throttled atomic.Int64
+
+	mu       sync.Mutex
+	limiters [buckets]*rate.Limiter // nil until needed
+	logLines *rate.Limiter
+	unlogged int // failures since the last log line
+}
+
+// New returns a Guard.
+func New(opts Options) *Guard {
+	opts.Delay = cmp.Or(opts.Delay, defaultDelay)
+	return &Guard{
+		opts:     opts,
+		delayed:  semaphore.NewWeighted(int64(opts.MaxDelayed)),
+		seed:     maphash.MakeSeed(),
+		logLines: rate.NewLimiter(rate.Every(logInterval), logBurst),
+	}
+}
+
+// Failures returns the number of calls of Fail.
+func (g *Guard) Failures() int64 { return g.failures.Load() }
+
+// Throttled returns how many of the failures exceeded the rate of their address.
+func (g *Guard) Throttled() int64 { return g.throttled.Load() }
+
+// Fail records that the client at address, a host:port, failed to authenticate. reason is logged,
+// so it must not contain the credentials. Call Fail before sending the rejection: if the address
+// has failed too often, it waits for the delay or until ctx ends, and returns true. The caller then
+// closes the connection.
+func (g *Guard) Fail(ctx context.Context, address, reason string) (throttled bool) {
+	if g == nil {
+		return false
+	}
+	g.failures.Add(1)
+	if g.record(address, reason) {
+		return false
+	}
+	g.throttled.Add(1)
+	if g.delayed.TryAcquire(1) {
+		defer g.delayed.Release(1)
+		select {
+		case <-time.After(g.opts.Delay):
+		case <-ctx.Done():
+		}
+	}
+	return true
+}
+
+// record logs a failure if a line is due, and reports whether its address is within its rate.
+func (g *Guard) record(address, reason string) (allowed bool) {
+	bucket := maphash.Comparable(g.seed, network(address)) % buckets
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := g.opts.Now()
+	if g.limiters[bucket] == nil {
+		g.limiters[bucket] = rate.NewLimiter(rate.Every(failureInterval), failureBurst)
+	}
+	allowed = g.limiters[bucket].AllowN(now, 1)
+	if !g.logLines.AllowN(now, 1) {
+		g.unlogged++
+		return allowed
+	}
+	line := g.opts.Log.Warn().Str("port", g.opts.Port).Str("client", address).Str("reason", reason)
+	if g.unlogged > 0 {
+		line = line.Int("more", g.unlogged)
+	}
+	g.unlogged = 0
+	line.Msg("authentication failed")
+	return allowed
+}
+
+// network returns what one client controls: an IPv4 address, or the /64 of an IPv6 address. It is
+// the zero Prefix for any other kind of address.
+func network(address string) netip.Prefix {
+	parsed, _ := netip.ParseAddrPort(address)
+	ip := parsed.Addr().Unmap()
+	prefix, _ := ip.Prefix(min(ip.BitLen(), 64))
+	return prefix
+}
