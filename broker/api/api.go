@@ -241,6 +241,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
+		s.logIfAdministrative(r, &route.Route)
 		defer s.releaseMemory(r)
 		err = route.handle(s, w, r, params)
 	}

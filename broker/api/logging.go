@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 
 	"github.com/rs/zerolog"
@@ -28,6 +29,15 @@ func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
 		return fields
 	}
 	return fields.Str("tenant", tenant)
+}
+
+// logIfAdministrative logs who calls a route of the admin level that changes something or takes a
+// backup. It runs before the handler, because a request that fails may still have had an effect.
+func (s *server) logIfAdministrative(r *http.Request, route *Route) {
+	if route.Access == AccessAdmin && (route.Method != http.MethodGet || route.Pattern == BackupPath) {
+		s.logChange(r).Str("request", fmt.Sprintf("%s %.1024s", r.Method, rawPath(r.URL))).
+			Msg("administrative request")
+	}
 }
 
 // logChange starts the log line of an administrative change. Only the node that received the

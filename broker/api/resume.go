@@ -26,6 +26,8 @@ func (s *server) handleResume(w http.ResponseWriter, r *http.Request, _ []string
 	if err != nil {
 		return err
 	}
+	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
+		Bool("accept_loss", req.AcceptLoss).Msg("resume requested")
 	resp, err := s.opts.Resume(r.Context(), tenant, req)
 	if err != nil {
 		return newError(codeBadRequest, err.Error())
@@ -49,6 +51,8 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []stri
 		return newError(codeBadRequest, fmt.Sprintf("before is %s, which is after today in UTC: "+
 			"the table would stay empty until then", req.Before))
 	}
+	s.logChange(r).Str("sink_tenant", tenant).Str("queue", req.Queue).Bool("dry_run", req.DryRun).
+		Str("before", req.Before).Msg("drop of Iceberg days requested")
 	resp, err := s.opts.Tables.DropDays(r.Context(), tenant, req)
 	if errors.Is(err, sinkapi.ErrNoIceberg) || errors.Is(err, sinkapi.ErrNoTable) {
 		return newError(codeBadRequest, err.Error())

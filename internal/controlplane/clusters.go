@@ -239,7 +239,7 @@ func (h *handler) handleConfigure(w http.ResponseWriter, r *request) error {
 func (h *handler) forward(w http.ResponseWriter, r *request, c *ClusterInfo, path string) {
 	forwarded := r.WithContext(api.WithPrincipal(r.Context(), api.Principal{
 		Tenant:  h.store.brokerTenant(&c.Cluster).String(),
-		Subject: "control-plane",
+		Subject: subject,
 		Levels:  []api.Access{api.AccessAdmin},
 	}))
 	forwarded.URL = &url.URL{Path: path, RawQuery: r.URL.RawQuery}

@@ -25,6 +25,8 @@ const (
 	PathPrefix = "/api/cp/"
 	// TokenHeader carries QUEEN_PROXY_CP_TOKEN.
 	TokenHeader = "X-Queen-Cp-Token"
+	// subject stands for the holder of that token in the log.
+	subject = "control-plane"
 
 	maxBodyBytes   = 1 << 20
 	requestTimeout = 20 * time.Second
@@ -141,12 +143,16 @@ func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request
 	if err := h.store.barrier(ctx); err != nil {
 		return err
 	}
-	return route.handle(h, w, &request{Request: r.WithContext(ctx), ref: r.PathValue("ref"), body: body})
+	req := &request{Request: r.WithContext(ctx), ref: r.PathValue("ref"), body: body}
+	if route.Method != http.MethodGet { // log the pattern, because the path may hold a key by mistake
+		h.logChange(req).Str("request", r.Pattern).Msg("administrative request")
+	}
+	return route.handle(h, w, req)
 }
 
 // logChange starts the log line of a change.
 func (h *handler) logChange(r *request) *zerolog.Event {
-	return h.log.Info().Str("client", r.RemoteAddr)
+	return h.log.Info().Str("client", r.RemoteAddr).Str("subject", subject)
 }
 
 // decode parses the body, a JSON object without unknown fields. The error quotes no value.
