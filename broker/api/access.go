@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"net/http"
 	"slices"
+	"time"
 )
 
 // Access is the access level of a route. The zero value is no level: nobody may use such a route.
@@ -37,6 +39,11 @@ type Principal struct {
 	// Subject identifies the caller in logs, and is stored with pushed records as producerSub. It
 	// may be empty.
 	Subject string
+	// Expires, unless it is zero, is when the caller's token stops being valid.
+	Expires time.Time
+	// Recheck, if not nil, authorizes a request again after it has waited. It returns nil if the
+	// request may continue, and otherwise a handler that sends the rejection.
+	Recheck func() http.Handler
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
 	// PushBlocked denies the KV operations and transactions that store data. Only the handler can

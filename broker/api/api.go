@@ -248,6 +248,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		return
 	}
+	if caller.rejection != nil {
+		s.releaseMemory(r)
+		caller.rejection.ServeHTTP(w, r)
+		return
+	}
 	e := asError(err)
 	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
 		s.logFor(r).Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")

@@ -45,6 +45,9 @@ type caller struct {
 	// firstWait numbers the requests in the order in which they first waited for a memoryBudget. It
 	// is 0 if the request has not waited.
 	firstWait uint64
+
+	checked   time.Time    // when the credentials were last found valid; zero if they cannot lapse
+	rejection http.Handler // the response, if they have lapsed
 }
 
 type callerKey struct{}
@@ -97,6 +100,9 @@ func (s *server) authorize(r *http.Request, route *Route) (*caller, *denial) {
 	if route.Scope == ScopeNode && (!c.operator || r.Header.Get(record.TenantHeader) != "") {
 		return nil, deny(formatSystem, codeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
+	}
+	if c.Recheck != nil || !c.Expires.IsZero() {
+		c.checked = s.opts.Now()
 	}
 	return c, nil
 }

@@ -93,6 +93,8 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 		return nil, newError(codeBodyTimeout, "")
 	case err != nil:
 		return nil, newError(codeBadBody, "bad body: unexpected end of the request")
+	case s.recheckIfDue(r) != nil:
+		return nil, errLapsed
 	case encoding == "" || len(body) == 0:
 		return body, nil
 	}

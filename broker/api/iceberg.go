@@ -220,7 +220,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params 
 			return resp, 0, catalogError(fmt.Errorf("%s is not JSON: run queen lake verify", table.MetadataLocation()))
 		}
 		resp = IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
-		return resp, 2 * len(metadata), nil
+		return resp, 2 * len(metadata), s.recheckIfDue(r)
 	})
 	if err != nil {
 		return err

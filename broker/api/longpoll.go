@@ -12,6 +12,7 @@ import (
 // longPoll is the waiting of a fetch or a pop for records, or of the catalog for the bucket.
 type longPoll struct {
 	server  *server
+	request *http.Request
 	ctx     context.Context // ends with the request or the timeout
 	cancel  context.CancelFunc
 	waiter  *watch.Waiter // set by the caller, before it reads the state
@@ -20,7 +21,7 @@ type longPoll struct {
 
 func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
-	return &longPoll{server: s, ctx: ctx, cancel: cancel}
+	return &longPoll{server: s, request: r, ctx: ctx, cancel: cancel}
 }
 
 // count counts the request as waiting, once, and fails if too many are. A waiting request occupies
@@ -39,15 +40,27 @@ func (l *longPoll) count() error {
 }
 
 // wait waits for the waiter. It returns false if the time is up, the client has left or the node
-// stops, and fails if too many requests are waiting.
+// stops. It fails if too many requests are waiting, or if the caller's credentials have lapsed.
 func (l *longPoll) wait() (woken bool, err error) {
 	if err := l.count(); err != nil {
 		return false, err
 	}
-	select {
-	case <-l.waiter.C:
-	case <-l.server.opts.Stop:
-	case <-l.ctx.Done():
+	for waiting := true; waiting; {
+		var due <-chan time.Time
+		if !callerOf(l.ctx).checked.IsZero() {
+			due = time.After(recheckInterval)
+		}
+		waiting = false
+		select {
+		case <-l.waiter.C:
+		case <-l.server.opts.Stop:
+		case <-l.ctx.Done():
+		case <-due:
+			waiting = true
+		}
+		if err := l.server.recheck(l.request); err != nil {
+			return false, err
+		}
 	}
 	return !l.isOver(), nil
 }

@@ -196,11 +196,18 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 				p.rejected[p.cmd.Queue] = err
 				continue
 			}
+			if result != nil && !p.autoAck && s.recheckIfDue(r) != nil { // the command may have waited for a leader
+				s.release(r, p)
+				return nil, errLapsed
+			}
 			if result != nil || err != nil && (!p.wait || !isTransient(err)) {
 				return result, err
 			}
 			if err != nil { // a waiting pop rides out an election
 				time.Sleep(popRetryDelay)
+			}
+			if err := s.recheck(r); err != nil {
+				return nil, err
 			}
 			if poll.isOver() {
 				return nil, nil

@@ -94,6 +94,9 @@ func (v *Verifier) Verify(text string) (api.Principal, error) {
 	}
 	claims := token.Claims.(jwt.MapClaims)
 	p := api.Principal{Tenant: record.DefaultTenant}
+	if exp, _ := claims.GetExpirationTime(); exp != nil { // the parser has checked its type
+		p.Expires = exp.Add(v.opts.ClockSkew)
+	}
 	switch sub := claims["sub"].(type) {
 	case string:
 		p.Subject = sub

@@ -91,6 +91,17 @@ func (s *Store) view(fn func(*transaction) error) error {
 	return s.opts.Broker.State().Read(func(r *state.Reader) error { return fn(&transaction{reader: r}) })
 }
 
+// Revision returns a number that changes whenever this node applies a change to the control plane.
+// It is 0 only before the first one.
+func (s *Store) Revision() (revision uint64, err error) {
+	err = s.view(func(tx *transaction) error {
+		entry, _, err := tx.reader.Document(proxyTenant, revisionNamespace, revisionKey)
+		revision = entry.Version
+		return err
+	})
+	return revision, err
+}
+
 // update runs a transaction and commits its writes, unless fn fails. After a conflict it calls fn
 // again.
 func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {

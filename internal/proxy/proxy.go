@@ -102,6 +102,7 @@ func (p *proxy) serveDataPlane(w http.ResponseWriter, r *http.Request) error {
 			caller.Cluster)
 	}
 	defer p.requests.release(caller.Cluster)
+	caller.Recheck = p.newRecheck(r, route)
 	p.forward(w, r, caller.Principal)
 	return nil
 }
