@@ -1,9 +1,12 @@
 package jwtauth
 
 import (
+	"context"
+	"crypto/rsa"
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,12 +14,14 @@ import (
 	"github.com/MicahParks/jwkset"
 	"github.com/MicahParks/keyfunc/v3"
 	"github.com/golang-jwt/jwt/v5"
+	"github.com/rs/zerolog"
 )
 
 const (
 	maxKeyAge        = time.Hour
 	minFetchInterval = 5 * time.Second
 	fetchTimeout     = 5 * time.Second
+	minRSABits       = 2048 // RFC 7518, section 3.3
 )
 
 // keyCache holds the keys of a JWKS. It fetches them again when they are old or a token's key is
@@ -74,7 +79,7 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 
 // refresh replaces the keys, or logs why it cannot. The caller holds mu.
 func (c *keyCache) refresh() {
-	keys, err := fetchKeys(c.opts.JWKSURL)
+	keys, err := fetchKeys(c.opts.JWKSURL, c.opts.Log)
 	c.lastAttempt = c.opts.Now()
 	if err != nil {
 		c.opts.Log.Warn().Err(err).Msg("cannot fetch JWT_JWKS_URL: only keys that were fetched earlier are accepted")
@@ -83,7 +88,7 @@ func (c *keyCache) refresh() {
 	c.current.Store(&keySet{keys: keys, fetched: c.lastAttempt})
 }
 
-func fetchKeys(address string) (keyfunc.Keyfunc, error) {
+func fetchKeys(address string, log zerolog.Logger) (keyfunc.Keyfunc, error) {
 	storage, err := jwkset.NewStorageFromHTTP(address, jwkset.HTTPClientStorageOptions{
 		Client: &http.Client{
 			Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true},
@@ -93,8 +98,31 @@ func fetchKeys(address string) (keyfunc.Keyfunc, error) {
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err // the URL may contain credentials
 	}
+	if err == nil {
+		err = removeWeakKeys(storage, log)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return keyfunc.New(keyfunc.Options{Storage: storage, UseWhitelist: []jwkset.USE{jwkset.UseSig, ""}})
+}
+
+// removeWeakKeys removes the RSA keys that are too short to be trusted, and keeps all others.
+func removeWeakKeys(storage jwkset.Storage, log zerolog.Logger) error {
+	keys, err := storage.KeyReadAll(context.Background())
+	if err != nil {
+		return err
+	}
+	return storage.KeyReplaceAll(context.Background(), slices.DeleteFunc(keys, func(key jwkset.JWK) bool {
+		public, _ := key.Key().(*rsa.PublicKey)
+		if private, ok := key.Key().(*rsa.PrivateKey); ok { // keyfunc would verify with its public part
+			public = &private.PublicKey
+		}
+		weak := public != nil && public.N.BitLen() < minRSABits
+		if weak {
+			log.Warn().Str("kid", key.Marshal().KID).Int("bits", public.N.BitLen()).
+				Msgf("ignoring an RSA key of JWT_JWKS_URL: replace it with one of at least %d bits", minRSABits)
+		}
+		return weak
+	}))
 }

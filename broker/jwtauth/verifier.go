@@ -8,6 +8,7 @@ import (
 	"crypto"
 	"encoding/json"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -34,6 +35,7 @@ const (
 	ErrExpired      Error = "Token has expired"
 	ErrNotYetValid  Error = "Token not yet valid"
 	ErrIssuedFuture Error = "Token issued in the future"
+	ErrTimeRange    Error = "Token exp, nbf or iat is out of range"
 	ErrIssuer       Error = "Invalid token issuer"
 	ErrAudience     Error = "Invalid token audience"
 	ErrSubject      Error = "Token subject is longer than 255 bytes"
@@ -41,6 +43,9 @@ const (
 
 // maxSubjectBytes is OpenID Connect's limit. The subject is stored with every pushed record.
 const maxSubjectBytes = 255
+
+// maxTimeClaim is the largest magnitude of exp, nbf and iat, in seconds.
+const maxTimeClaim = 1 << 62
 
 // Options configures a Verifier. Now is required.
 type Options struct {
@@ -89,6 +94,9 @@ func (v *Verifier) Verify(text string) (api.Principal, error) {
 	if wrongKey && v.jwks != nil && !isHMAC(token) {
 		token, err = v.parser.Parse(text, v.jwks.find)
 	}
+	if (err == nil || errors.Is(err, jwt.ErrTokenInvalidClaims)) && !hasPlausibleTimes(token) {
+		err = ErrTimeRange
+	}
 	if err != nil {
 		return api.Principal{}, translateError(err)
 	}
@@ -133,6 +141,19 @@ func (v *Verifier) configuredKey(token *jwt.Token) (any, error) {
 		return nil, ErrUnknownKey
 	}
 	return v.opts.PublicKey, nil
+}
+
+// hasPlausibleTimes reports whether exp, nbf and iat fit into a time.Time. The parser lets them
+// overflow, so that "nbf":1e30 can turn into a time in the past.
+func hasPlausibleTimes(token *jwt.Token) bool {
+	for _, name := range []string{"exp", "nbf", "iat"} {
+		number, _ := token.Claims.(jwt.MapClaims)[name].(json.Number)
+		seconds, _ := number.Float64() // infinite if it is too large, and 0 if there is none
+		if math.Abs(seconds) > maxTimeClaim {
+			return false
+		}
+	}
+	return true
 }
 
 func isHMAC(token *jwt.Token) bool {
