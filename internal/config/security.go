@@ -293,11 +293,22 @@ func (c *Config) securityWarnings() []string {
 	out := c.Security.JWT.warnings()
 	if c.Cluster != nil {
 		out = append(out, shortSecretWarning("QUEEN_RAFT_TOKEN", c.Cluster.Token, minTokenBytes)...)
+		out = append(out, c.Cluster.plaintextWarning()...)
 	}
 	if c.Proxy != nil {
 		out = append(out, shortSecretWarning("QUEEN_PROXY_CP_TOKEN", c.Proxy.Token, minTokenBytes)...)
 	}
 	return out
+}
+
+// plaintextWarning returns a warning if other machines can reach the raft port and TLS is off.
+func (c *Cluster) plaintextWarning() []string {
+	host, _, _ := net.SplitHostPort(c.Listen) // it has been validated
+	if c.TLS.Cert != "" || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback() {
+		return nil
+	}
+	return []string{"the raft port listens on " + oneLine(c.Listen) + " without TLS, so records cross the network " +
+		"in plain text: set QUEEN_RAFT_TLS_CERT, QUEEN_RAFT_TLS_KEY and QUEEN_RAFT_TLS_CA on all nodes"}
 }
 
 // shortSecretWarning returns a warning if a secret is set and has fewer than minBytes.
