@@ -85,6 +85,10 @@ func (s *server) handleTimers(w http.ResponseWriter, r *http.Request, _ []string
 	if err != nil {
 		return err
 	}
+	if result.Rollback == state.RollbackTimerOwner {
+		return newError(codeForbidden, "a timerKey is in use by a timer that this subject did not schedule: "+
+			"replacing it needs read-write access")
+	}
 	results := make([]TimerResult, len(t.timers))
 	for i, op := range t.timers {
 		results[i] = op.response(i, result.Timers[i])
@@ -164,7 +168,12 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 		return err
 	}
 	op.Cancel = kind == "cancel"
+	// Replacing a timer removes its message, as cancelling does.
+	writeOnly := !callerOf(r.Context()).Allows(AccessReadWrite)
+	op.OwnOnly = writeOnly && s.opts.Broker.State().ClusterVersion() >= command.BoundedWorkVersion
 	switch {
+	case op.Cancel && writeOnly:
+		return newError(codeForbidden, fmt.Sprintf("cancelling timer %q needs read-write access", op.Key))
 	case slices.ContainsFunc(t.timers, func(o timerOp) bool { return o.Key == op.Key && o.Queue == op.Queue }):
 		return badRequestf("timer %q of queue %q is named twice in one call", op.Key, op.Queue)
 	case op.Cancel:

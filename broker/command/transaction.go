@@ -28,10 +28,30 @@ type Transaction struct {
 type TimerOp struct {
 	Queue, Key string
 	Cancel     bool
+	// OwnOnly rolls the transaction back instead of replacing a timer that has another producer
+	// than the new one, or none. It needs BoundedWorkVersion, and excludes Cancel.
+	OwnOnly bool
 	// Unless Cancel is set: the timer is due after Delay, and its message is the next unused record
 	// of the append with this index in Transaction.Scheduled.
 	Delay  record.Micros
 	Append int
+}
+
+// The encoded actions of a TimerOp.
+const (
+	timerSchedule = iota
+	timerCancel
+	timerScheduleOwn
+)
+
+func (op TimerOp) action() byte {
+	switch {
+	case op.Cancel:
+		return timerCancel
+	case op.OwnOnly:
+		return timerScheduleOwn
+	}
+	return timerSchedule
 }
 
 // Append appends the encoded body.
@@ -42,7 +62,7 @@ func (t Transaction) Append(dst []byte) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(t.Timers)))
 	for _, op := range t.Timers {
-		dst = wire.AppendBool(wire.AppendString(wire.AppendString(dst, op.Queue), op.Key), op.Cancel)
+		dst = append(wire.AppendString(wire.AppendString(dst, op.Queue), op.Key), op.action())
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(op.Delay)), uint64(op.Append))
 	}
 	dst = appendAcks(dst, t.Acks)
@@ -62,13 +82,13 @@ func DecodeTransaction(body []byte) (Transaction, error) {
 	r := wire.NewReader(body)
 	t := Transaction{Tenant: r.ID(), Push: r.Bytes(), Scheduled: r.Bytes(), KV: r.Bytes()}
 	for range r.Count(5) {
-		t.Timers = append(t.Timers, TimerOp{
-			Queue:  r.String(),
-			Key:    r.String(),
-			Cancel: r.Bool(),
-			Delay:  readDuration(r),
-			Append: int(r.Bounded(0, MaxAppends)),
-		})
+		op := TimerOp{Queue: r.String(), Key: r.String()}
+		action := r.Bounded(timerSchedule, timerScheduleOwn)
+		op.Cancel = action == timerCancel
+		op.OwnOnly = action == timerScheduleOwn
+		op.Delay = readDuration(r)
+		op.Append = int(r.Bounded(0, MaxAppends))
+		t.Timers = append(t.Timers, op)
 	}
 	t.Acks = readAcks(r)
 	for range r.Count(16) {

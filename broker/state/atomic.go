@@ -22,6 +22,7 @@ const (
 	RollbackDuplicate                      // a transaction ID is in the deduplication window
 	RollbackDeadLetter                     // a dead letter to replay does not exist
 	RollbackKV                             // a required KV operation failed; see KV.Conflict
+	RollbackTimerOwner                     // a timer belongs to another producer; see TimerOp.OwnOnly
 )
 
 // TransactionResult is the result of a transaction. Parts that it did not have, or did not reach,
@@ -124,6 +125,9 @@ func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []
 	if t.push != nil && t.push.isStale(tx.s) || t.scheduled != nil && t.scheduled.isStale(tx.s) {
 		out.Rollback = RollbackStale
 		return nil, nil
+	}
+	if err := t.checkTimerOwners(tx, out); err != nil || out.Rollback != 0 {
+		return nil, err
 	}
 	settlements, results, err := tx.settle(t.Tenant, t.Acks)
 	if err != nil {
