@@ -31,7 +31,12 @@ It contains all tenants, so it needs the client port and, with authentication, t
 const restoreHelp = `Verify the backup in FILE, or on standard input if FILE is -, and make a data directory from it.
 
 The directory must be empty or missing, and is left as it was if the backup is truncated or corrupt.
-Start a single node on it, or the first node of a new cluster (docs/recovery.md).`
+Start a single node on it, or the first node of a new cluster (docs/recovery.md).
+
+` + restoreWarning
+
+const restoreWarning = `API keys that were revoked after the backup are valid again, and tenants and clusters that were
+suspended or deleted since are back. Repeat those changes before you let clients in.`
 
 // backupStallTimeout is how long a backup may make no progress.
 const backupStallTimeout = 5 * time.Minute
@@ -80,7 +85,7 @@ func newRestoreCommand() *cobra.Command {
 				return fmt.Errorf("restore failed: %w", err)
 			}
 			defer in.Close()
-			return runTransfer(cmd, size, func(progress io.Writer) (*snapshot.Manifest, error) {
+			err = runTransfer(cmd, size, func(progress io.Writer) (*snapshot.Manifest, error) {
 				return broker.Restore(ctx, dir, io.TeeReader(readerFunc(func(b []byte) (int, error) {
 					if ctx.Err() != nil {
 						return 0, context.Cause(ctx)
@@ -88,6 +93,10 @@ func newRestoreCommand() *cobra.Command {
 					return in.Read(b)
 				}), progress))
 			})
+			if err == nil {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+restoreWarning)
+			}
+			return err
 		}),
 	})
 	cmd.Flags().StringVar(&dir, "dir", "", "the data `directory` to make (required)")
