@@ -59,7 +59,7 @@ func TestQueueChangesAreLogged(t *testing.T) {
 		t.Helper()
 		lines.Reset()
 		f.do(method, path, []byte(body))
-		if got := lines.String(); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := lines.String(); !strings.Contains(got, want) {
 			t.Errorf("%s %s logged %q, want %q", method, path, got, want)
 		}
 	}
@@ -67,7 +67,10 @@ func TestQueueChangesAreLogged(t *testing.T) {
 	check("POST", "/api/v1/configure", `{"queue":"q","options":{"retentionSeconds":60}}`,
 		`"queue":"q","options":{"retentionSeconds":60},"message":"queue configured"`)
 	check("DELETE", queue, "", `"queue":"q","message":"queue deleted"`)
-	check("DELETE", queue, "", "")
+	check("DELETE", queue, "", "administrative request")
+	if strings.Contains(lines.String(), "queue deleted") {
+		t.Errorf("deleting a missing queue logged %q", &lines)
+	}
 	broker.proposeErr = sinkapi.ErrOutcomeUnknown
 	check("DELETE", queue, "", "queue may have been deleted")
 	check("POST", "/api/v1/configure", `{"queue":"q"}`, "queue may have been configured")

@@ -8,8 +8,8 @@ import (
 	"queen/broker/timer"
 )
 
-// checkTimerOwners sets out.Rollback if an operation with OwnOnly would replace the timer of another
-// producer. A timer without a producer belongs to nobody.
+// checkTimerOwners sets out.Rollback if an operation with OwnOnly would replace the timer of
+// another producer. A timer without a producer belongs to nobody.
 func (t *transactionEffect) checkTimerOwners(tx *transaction, out *TransactionResult) error {
 	for i, op := range t.Timers {
 		if !op.OwnOnly {

@@ -217,6 +217,9 @@ func TestEverySetting(t *testing.T) {
 				}
 				want := defaults()
 				effect(&want)
+				if want.Cluster != nil {
+					want.Warnings = append(want.Warnings, want.Cluster.plaintextWarning()...)
+				}
 				if d := cmp.Diff(want, got); d != "" {
 					t.Error(d)
 				}

@@ -57,6 +57,7 @@ func openNode(t *testing.T, dir string, settings ...string) (*Node, *logBuffer) 
 		Now:              time.Now,
 		Log:              logline.New(logs, false, time.Now),
 		Fatal:            func(err error) { t.Error("fatal:", err) },
+		Restart:          func() { t.Error("unexpected restart") },
 		AuthFailureDelay: time.Microsecond,
 	})
 	if err != nil {

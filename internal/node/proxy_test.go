@@ -179,6 +179,8 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	check := func(key, denial string, levels ...api.Access) {
 		for _, route := range api.Routes() {
 			path, body := exampleRequest(route)
+			// A key may not replace the timer of another one.
+			body = strings.Replace(body, `"timerKey":"k"`, fmt.Sprintf(`"timerKey":"k%d"`, len(f.secrets)), 1)
 			resp := f.withKey(key, route.Method, path, body, "Host", "acme.example.com")
 			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
 			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // its errors have no code of ours

@@ -1,0 +1,141 @@
+package node
+
+import (
+	"crypto/rand"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/broker/api"
+	"queen/broker/peer"
+	"queen/internal/controlplane"
+	"queen/internal/proxy"
+)
+
+// openAllPorts starts a node with JWT, the proxy and any further settings.
+func openAllPorts(t *testing.T, settings ...string) (*proxyFixture, *logBuffer) {
+	n, logs := openNode(t, t.TempDir(), append(settings, "JWT_ENABLED=true", "JWT_SECRET="+jwtSecret,
+		"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_PORT=0", "QUEEN_PROXY_CP_TOKEN="+controlToken,
+		"QUEEN_PROXY_SHARED_HOSTS=127.0.0.1", "QUEEN_RAFT_CLUSTER_VERSION_MS=1")...)
+	t.Cleanup(func() { checkNoSecret(t, "the log", logs.String()) })
+	return &proxyFixture{t: t, node: n}, logs
+}
+
+func TestFailedAuthenticationIsCountedOnEveryPort(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	raft := peer.Member{ID: "1", Raft: l.Addr().String(), HTTP: "127.0.0.1:1"}
+	l.Close()
+	f, logs := openAllPorts(t, "QUEEN_RAFT_JOIN=true", "QUEEN_RAFT_LISTEN="+raft.Raft, "QUEEN_RAFT_TOKEN=hunter2")
+	intruder := peer.Options{
+		Self:      peer.Member{ID: "2"},
+		Token:     "guess",
+		ClusterID: func() [16]byte { return [16]byte{} },
+	}
+	anonymous := identity{url: f.node.URL()}
+	for range 50 {
+		anonymous.with("Authorization: Bearer hunter2").expect(t, 401, "GET", "/status", "")
+		f.send("GET", "/api/cp/tenants", "", controlplane.TokenHeader, "hunter2").expect("401 unauthorized")
+		f.withKey("hunter2", "GET", "/status", "").expect("401 unauthorized")
+		if peer.InSameCluster(t.Context(), intruder, raft) {
+			t.Fatal("a wrong raft token was accepted")
+		}
+	}
+	// Valid credentials from the same address are not affected.
+	withRole(t, f.node, "admin").expect(t, 200, "GET", "/status", "")
+	f.control("GET", "unknown", "").expect("404 not_found")
+	intruder.Token = "hunter2"
+	if !peer.InSameCluster(t.Context(), intruder, raft) {
+		t.Error("the right raft token was rejected")
+	}
+
+	metrics := anonymous.expect(t, 200, "GET", "/metrics/prometheus", "")
+	for port, failures := range map[string]string{"client": "50", "proxy": "100", "raft": "50"} {
+		if !strings.Contains(metrics, `queen_auth_failures_total{port="`+port+`"} `+failures+"\n") ||
+			strings.Contains(metrics, `queen_auth_throttled_total{port="`+port+`"} 0`) {
+			t.Errorf("metrics of port %s:\n%s", port, metrics)
+		}
+		if lines := strings.Count(logs.String(), "authentication failed port="+port); lines < 5 || lines > 10 {
+			t.Errorf("%d lines about port %s:\n%s", lines, port, logs)
+		}
+	}
+}
+
+func TestAdministrativeRequestsAreLoggedWithTheirCaller(t *testing.T) {
+	f, logs := openAllPorts(t)
+	admin := withRole(t, f.node, "admin")
+	expectLine := func(subject, request string, send func()) {
+		before := len(logs.String())
+		send()
+		_, line, _ := strings.Cut(logs.String()[before:], "administrative request client=127.0.0.1:")
+		line, _, _ = strings.Cut(line, "\n")
+		if !strings.Contains(line, "subject="+subject) || !strings.Contains(line, request) {
+			t.Errorf("%s logged %q", request, logs.String()[before:])
+		}
+	}
+	for _, route := range api.Routes() {
+		path := routePath(route)
+		changesNode := route.Scope == api.ScopeNode && route.Method != "GET"
+		if changesNode || path == api.BackupPath || (route.Access == api.AccessAdmin && route.Method == "DELETE") {
+			expectLine("me", route.Method+" "+path, func() { admin.send(t, route.Method, path, "") })
+		}
+	}
+	for _, route := range controlplane.Routes() {
+		if route.Method != "GET" {
+			expectLine("control-plane", route.Method+" /api/cp/"+route.Pattern, func() {
+				f.control(route.Method, strings.ReplaceAll(route.Pattern, "{ref}", "hunter2"), "")
+			})
+		}
+	}
+}
+
+func TestLongPollEndsWhenItsKeyIsRevoked(t *testing.T) {
+	f, _ := openAllPorts(t)
+	broker, err := api.New(api.Options{Broker: f.node.broker, MaxBody: 1 << 20, Now: time.Now, Rand: rand.Reader})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var change func() // runs after the proxy has accepted a request
+	handler := proxy.New(proxy.Options{
+		Store:       f.node.controlPlane,
+		SharedHosts: []string{"example.com"},
+		Broker: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			change()
+			broker.ServeHTTP(w, r)
+		}),
+	})
+	for _, request := range [][3]string{
+		{"GET", "/api/v1/pop/queue/q?wait=true&timeout=50", ""},
+		{"POST", "/api/v1/fetch", `{"entries":[{"queue":"q","offset":0}],"maxWaitMs":50,"minBytes":1}`},
+	} {
+		for _, status := range []string{"push_blocked", "suspended", "revoked"} {
+			var tenant controlplane.ProvisionResponse
+			slug := strings.ToLower(request[0]) + status[:4]
+			f.control("POST", "provision", `{"tenant_slug":"`+slug+`"}`).expect("201").decode(&tenant)
+			f.withKey(tenant.Key.APIKey, "POST", "/api/v1/configure", `{"queue":"q"}`).expect("200")
+			change = func() { f.setStatus("clusters/"+slug, status) }
+			if status == "revoked" {
+				change = func() { f.control("DELETE", "keys/"+tenant.Key.ID, "").expect("200") }
+			}
+			send := func() *httptest.ResponseRecorder {
+				r := httptest.NewRequest(request[0], request[1], strings.NewReader(request[2]))
+				r.Header.Set("Authorization", "Bearer "+tenant.Key.APIKey)
+				w := httptest.NewRecorder()
+				handler.ServeHTTP(w, r)
+				return w
+			}
+			waiting, later := send(), send()
+			denied := waiting.Code >= 400
+			if denied == (status == "push_blocked") || waiting.Code != later.Code ||
+				waiting.Body.String() != later.Body.String() {
+				t.Errorf("%s, %s: got %d %s, but a new request gets %d %s",
+					request[1], status, waiting.Code, waiting.Body, later.Code, later.Body)
+			}
+		}
+	}
+}
