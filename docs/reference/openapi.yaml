@@ -864,7 +864,9 @@ paths:
       operationId: changeTimers
       tags: [Timers]
       summary: Schedule or cancel delayed messages
-      description: Applies all operations or none.
+      description: >-
+        Applies all operations or none. Cancelling a timer, or replacing one that another subject
+        scheduled, needs read-write access.
       security: [{token: [write-only]}]
       requestBody:
         required: true
