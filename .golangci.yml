@@ -170,6 +170,7 @@ linters:
         bench:
           list-mode: lax
           files: ["${base-path}/bench/**"]
+          allow: [queen/broker/api$, queen/internal/controlplane$] # only for their route tables
           deny:
             - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
         node:

@@ -27,6 +27,7 @@ type options struct {
 	queen    string
 	baseline string
 	only     []string
+	match    string
 	runs     int
 	time     time.Duration
 	bucket   string
@@ -80,6 +81,7 @@ func parseOptions(args []string) (options, error) {
 		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
+	f.StringVar(&o.match, "match", "", "with -only abuse: run only the cases whose name matches this regular expression")
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
@@ -226,10 +228,11 @@ func (b *bench) measureAll(ctx context.Context) error {
 		for _, bin := range b.builds {
 			b.logf("%s (%s)", name, bin.name)
 			r, err := scenario(b, ctx, bin)
+			rows = append(rows, r)
 			if err != nil {
+				b.report.add(rows...)
 				return fmt.Errorf("%s (%s): %w", name, bin.name, err)
 			}
-			rows = append(rows, r)
 		}
 		b.report.add(rows...)
 	}

@@ -9,6 +9,7 @@ import (
 
 // scenarios are the measurements outside the default run, by the names that -only takes.
 var scenarios = map[string]func(*bench, context.Context, build) ([]row, error){
+	"abuse":    (*bench).abuse,
 	"backlog":  (*bench).popBacklog,
 	"iceberg":  (*bench).iceberg,
 	"idle":     (*bench).idle,

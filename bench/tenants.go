@@ -34,6 +34,14 @@ const (
 	largeRecords = 256
 )
 
+var proxySettings = settings{
+	"QUEEN_PROXY_EMBEDDED":     "true",
+	"QUEEN_PROXY_PORT":         "0",
+	"QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
+	"QUEEN_PROXY_CP_TOKEN":     controlPlaneToken,
+	"QUEEN_ENCRYPTION_KEY":     strings.Repeat("ab", 32),
+}
+
 // noise are JSON strings of random bytes in base64.
 type noise struct{}
 
@@ -103,15 +111,10 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := start(ctx, bin, dir, settings{
-		"QUEEN_S3_EMBEDDED":        "true",
-		"QUEEN_S3_MEMORY_MB":       strconv.Itoa(b.MemoryMB),
-		"QUEEN_PROXY_EMBEDDED":     "true",
-		"QUEEN_PROXY_PORT":         "0",
-		"QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
-		"QUEEN_PROXY_CP_TOKEN":     controlPlaneToken,
-		"QUEEN_ENCRYPTION_KEY":     strings.Repeat("ab", 32),
-	})
+	p, err := start(ctx, bin, dir, proxySettings.with(settings{
+		"QUEEN_S3_EMBEDDED":  "true",
+		"QUEEN_S3_MEMORY_MB": strconv.Itoa(b.MemoryMB),
+	}))
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +123,7 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 	const healthyQueues = (tenantCount - hangingTenants) * tenantQueues
 
 	b.logf("%v without sinks", healthyPhase)
-	if err := load.provision(ctx); err != nil {
+	if err := load.provision(ctx, tenantCount); err != nil {
 		return nil, err
 	}
 	// The sinks start after these records. They keep the memory of large pushes out of the result.
@@ -178,7 +181,7 @@ func (l *tenantLoad) controlPlane(ctx context.Context, method, path, body string
 	return request(ctx, method, l.proxyURL+"/api/cp"+path, header, []byte(body))
 }
 
-func (l *tenantLoad) provision(ctx context.Context) error {
+func (l *tenantLoad) provision(ctx context.Context, tenants int) error {
 	err := l.wait(ctx, "the proxy listens", func() (bool, error) {
 		l.proxyURL = l.observed().proxyURL
 		return l.proxyURL != "", nil
@@ -186,7 +189,7 @@ func (l *tenantLoad) provision(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for i := range tenantCount {
+	for i := range tenants {
 		body, err := l.controlPlane(ctx, http.MethodPost, "/provision", fmt.Sprintf(`{"tenant_slug":"t%d"}`, i))
 		if err != nil {
 			return err

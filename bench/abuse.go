@@ -1,0 +1,297 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"queen/broker/api"
+	"queen/internal/controlplane"
+)
+
+const (
+	abuseClients = 40
+	abuseTime    = time.Second // for which each client repeats its request
+	replayLimit  = 10          // seconds
+)
+
+// abuseCase is an expensive request that many clients send at once.
+type abuseCase struct {
+	request string // method and path
+	note    string // what makes it expensive
+	body    func() string
+	// prepare, if set, returns the values of {id} in the path and the body, one for each client. {i}
+	// stands for the number of the client.
+	prepare  func(context.Context) ([]string, error)
+	operator bool // sent to the broker's own port, for the default tenant
+	status   int  // that at least one response must have; 0 means any success
+}
+
+func (c abuseCase) name() string {
+	name, _, _ := strings.Cut(strings.Replace(c.request, "/api/v1", "", 1), "?")
+	if c.note != "" {
+		name += ": " + c.note
+	}
+	return name
+}
+
+// abuser is a broker with two tenants. The first sends expensive requests, and the second is the victim.
+type abuser struct {
+	tenantLoad
+	scale float64 // of the state: 1 at -mb 1000
+}
+
+// abuse measures how long a tenant's single records wait while another tenant sends the most
+// expensive requests that are legal, route by route.
+func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
+	if bin.name == baselineBuild {
+		return nil, nil // an older build may hang for hours
+	}
+	a := &abuser{scale: float64(b.SizeMB) / 1000}
+	cases := a.cases()
+	if missing := routesWithoutCase(cases); len(missing) > 0 {
+		return nil, fmt.Errorf("add cases for these routes to abuse_cases.go: %s", strings.Join(missing, ", "))
+	}
+	match, err := regexp.Compile(b.match)
+	if err != nil {
+		return nil, fmt.Errorf("-match: %w", err)
+	}
+	cases = slices.DeleteFunc(cases, func(c abuseCase) bool { return !match.MatchString(c.name()) })
+	s3 := newMetadataStore()
+	defer s3.Close()
+	dir, err := os.MkdirTemp(b.work, "abuse-")
+	if err != nil {
+		return nil, err
+	}
+	env := b.newSink(s3.settings(), mirroredQueue).with(proxySettings, withTables, abuseSettings)
+	if a.process, err = start(ctx, bin, dir, env); err != nil {
+		return nil, err
+	}
+	defer func() { a.kill() }()
+	if err := a.provision(ctx, 2); err != nil {
+		return nil, err
+	}
+	if err := a.fill(ctx, b.logf); err != nil {
+		return nil, err
+	}
+	largest, err := a.timeLargestPush(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	var rows []row
+	var errs []error
+	for _, c := range cases {
+		r, statuses, err := a.attack(ctx, c)
+		if ctx.Err() != nil {
+			return rows, ctx.Err()
+		}
+		b.logf("%s: waited %.0f ms, %.0f MiB, responses %v", r.Name, r.Value, r.MemoryMiB, statuses)
+		r.BoundMiB = b.memoryBoundMiB(a.scale)
+		rows = append(rows, r.atMost(2, largest, "the largest push"))
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", r.Name, err))
+		}
+	}
+
+	a.kill()
+	begin := time.Now()
+	restarted, err := start(ctx, bin, dir, env)
+	if err != nil {
+		return rows, errors.Join(append(errs, err)...)
+	}
+	a.process = restarted
+	restart := row{Name: "restart after kill -9", Value: time.Since(begin).Seconds(), Unit: "s"}
+	return append(rows, restart.atMost(1, replayLimit, "the limit")), errors.Join(errs...)
+}
+
+// routesWithoutCase returns the routes of the broker and the control plane that no case reaches.
+func routesWithoutCase(cases []abuseCase) []string {
+	missing := map[string]bool{}
+	for _, r := range api.Routes() {
+		missing[r.Method+" "+r.Pattern] = true
+	}
+	controlPlane := http.NewServeMux()
+	for _, r := range controlplane.Routes() {
+		pattern := r.Method + " " + controlplane.PathPrefix + r.Pattern
+		controlPlane.Handle(pattern, http.NotFoundHandler())
+		missing[pattern] = true
+	}
+	for _, c := range cases {
+		method, path, _ := strings.Cut(c.request, " ")
+		req, err := http.NewRequest(method, path, nil)
+		if err != nil {
+			continue
+		}
+		if r := api.NewRouter().Find(req); r != nil {
+			delete(missing, r.Method+" "+r.Pattern)
+		}
+		_, pattern := controlPlane.Handler(req)
+		delete(missing, pattern)
+	}
+	return slices.Sorted(maps.Keys(missing))
+}
+
+// address returns the method, URL and headers for a request such as "GET /health".
+func (a *abuser) address(request string, operator bool) (method, url string, header http.Header) {
+	method, path, _ := strings.Cut(request, " ")
+	switch {
+	case strings.HasPrefix(path, controlplane.PathPrefix):
+		return method, a.proxyURL + path, http.Header{controlplane.TokenHeader: {controlPlaneToken}}
+	case operator:
+		return method, a.url + path, http.Header{}
+	}
+	return method, a.proxyURL + path, a.headers[0]
+}
+
+// send sends a request as the first tenant, and returns the body of a successful response.
+func (a *abuser) send(ctx context.Context, req, body string) ([]byte, error) {
+	method, url, header := a.address(req, false)
+	return request(ctx, method, url, header, []byte(body))
+}
+
+// timeLargestPush returns the median time of the largest legal push on an idle broker, in ms.
+func (a *abuser) timeLargestPush(ctx context.Context) (float64, error) {
+	body := largestPush()
+	var times []float64
+	for range 5 {
+		begin := time.Now()
+		if _, err := a.send(ctx, "POST /api/v1/push", body); err != nil {
+			return 0, err
+		}
+		times = append(times, time.Since(begin).Seconds()*1000)
+	}
+	return percentile(times, 50), nil
+}
+
+// attack runs one case. The row has the longest wait of the victim, and statuses counts the
+// attacker's responses.
+func (a *abuser) attack(ctx context.Context, c abuseCase) (r row, statuses map[int]int, err error) {
+	r = row{Name: c.name(), Unit: "ms"}
+	clients, err := a.clients(ctx, c)
+	if err != nil {
+		return r, nil, err
+	}
+	a.resetPeakMemory()
+	begin := a.now()
+	attackOver := make(chan struct{})
+	var victim, attackers errgroup.Group
+	victim.Go(func() (err error) {
+		r.Value, err = a.longestWait(ctx, attackOver)
+		return err
+	})
+	var mu sync.Mutex
+	statuses = map[int]int{}
+	for _, send := range clients {
+		attackers.Go(func() error {
+			for {
+				status, err := send()
+				mu.Lock()
+				statuses[status]++
+				mu.Unlock()
+				if err != nil || time.Since(begin.wall) >= abuseTime {
+					return err
+				}
+			}
+		})
+	}
+	err = attackers.Wait()
+	close(attackOver)
+	err = errors.Join(err, victim.Wait(), c.checkStatuses(statuses))
+	r.Cores = a.now().coresSince(begin)
+	r.MemoryMiB = a.observed().peakMiB
+	return r, statuses, err
+}
+
+// checkStatuses fails if the requests were not served, so that the case would prove nothing.
+func (c abuseCase) checkStatuses(statuses map[int]int) error {
+	served := false
+	for status := range statuses {
+		served = served || status == c.status || (c.status == 0 && status/100 == 2)
+	}
+	if !served || statuses[http.StatusInternalServerError] > 0 {
+		return fmt.Errorf("unexpected responses, by status: %v", statuses)
+	}
+	return nil
+}
+
+// clients returns a function for each client, which sends its request and returns the status.
+func (a *abuser) clients(ctx context.Context, c abuseCase) (clients []func() (int, error), err error) {
+	ids := []string{""}
+	if c.prepare != nil {
+		if ids, err = c.prepare(ctx); err != nil {
+			return nil, err
+		}
+	}
+	var template string
+	if c.body != nil {
+		template = c.body()
+	}
+	for i := range abuseClients {
+		expand := func(text string) string {
+			return strings.ReplaceAll(strings.ReplaceAll(text, "{id}", ids[i%len(ids)]), "{i}", strconv.Itoa(i))
+		}
+		method, url, header := a.address(expand(c.request), c.operator)
+		body := expand(template)
+		clients = append(clients, func() (int, error) { return discardResponse(ctx, method, url, header, body) })
+	}
+	return clients, nil
+}
+
+// discardResponse sends a request and returns its status, or 0 if the broker closed the connection,
+// as it may when it rejects a large body.
+func discardResponse(ctx context.Context, method, url string, header http.Header, body string) (int, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	req.Header = header.Clone()
+	resp, err := client.Do(req)
+	if err == nil {
+		defer resp.Body.Close()
+		if _, err = io.Copy(io.Discard, resp.Body); err == nil {
+			return resp.StatusCode, nil
+		}
+	}
+	if os.IsTimeout(err) {
+		return 0, err
+	}
+	return 0, ctx.Err()
+}
+
+// longestWait pushes single records as the second tenant until stop is closed, and returns the
+// longest time that a push took, in ms.
+func (a *abuser) longestWait(ctx context.Context, stop <-chan struct{}) (longest float64, err error) {
+	for {
+		begin := time.Now()
+		err := a.push(ctx, 1, 1, events{}, 1)
+		longest = max(longest, time.Since(begin).Seconds()*1000)
+		select {
+		case <-stop:
+			return longest, err
+		case <-time.After(5 * time.Millisecond):
+		}
+		if err := cmp.Or(err, ctx.Err()); err != nil {
+			return longest, fmt.Errorf("the other tenant's push: %w", err)
+		}
+	}
+}
+
+func (p *process) resetPeakMemory() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.seen.peakMiB = 0
+}

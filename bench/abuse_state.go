@@ -1,0 +1,298 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// The limits of a request (docs/reference/limits.md).
+const (
+	maxBody        = 32 << 20
+	maxPushRecords = 100_000
+	maxQueues      = 1024 // of a push; also the entries of a fetch, and the timers of a call
+	maxGroups      = 1024
+	maxAcks        = 50_000
+	maxKVOps       = 256
+)
+
+// Sizes of the attacker's state at -mb 1000.
+const (
+	widePartitions = 1_000_000
+	smallQueues    = 4096
+	copiesOfOneID  = 200_000
+	deadLetters    = 50_000
+	deletedKeys    = 200_000 // and as many cancelled timers
+	largeMessages  = 100     // of 2 MiB
+)
+
+// mirroredQueue belongs to the default tenant, and has an Iceberg table.
+const mirroredQueue = "mirrored"
+
+var abuseSettings = settings{
+	"QUEEN_MAX_PARTITIONS":   "40000000",
+	"QUEEN_MAX_QUEUES":       "100000",
+	"QUEEN_S3_FORMAT":        "parquet",
+	"QUEEN_S3_MAX_WINDOW_MS": "1000",
+	"QUEEN_S3_SAFE_GUARD_MS": "0",
+}
+
+// memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
+func (b *bench) memoryBoundMiB(scale float64) float64 {
+	return 4096
+}
+
+func (a *abuser) scaled(n int) int { return max(abuseClients, int(a.scale*float64(n))) }
+
+// list returns the elements of a JSON array. {n} in the element stands for its number, which counts
+// from first.
+func list(first, n int, element string) string {
+	var text strings.Builder
+	for i := range n {
+		if i > 0 {
+			text.WriteByte(',')
+		}
+		text.WriteString(strings.ReplaceAll(element, "{n}", fmt.Sprint(first+i)))
+	}
+	return text.String()
+}
+
+// array returns an object with one member, an array whose elements are as in list.
+func array(name string, first, n int, element string) string {
+	return `{"` + name + `":[` + list(first, n, element) + `]}`
+}
+
+// largestPush has as many records and as many bytes as a push may have.
+func largestPush() string {
+	payload := strings.Repeat("x", maxBody/maxPushRecords-len(`{"queue":"bulk","payload":""},`))
+	return array("items", 0, maxPushRecords, `{"queue":"bulk","payload":"`+payload+`"}`)
+}
+
+// sendAll sends n elements to a route, in arrays of the given size.
+func (a *abuser) sendAll(ctx context.Context, req, name string, n, size int, element string) error {
+	for first := 0; first < n; first += size {
+		if _, err := a.send(ctx, req, array(name, first, min(size, n-first), element)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *abuser) pushAll(ctx context.Context, n, size int, item string) error {
+	return a.sendAll(ctx, "POST /api/v1/push", "items", n, size, item)
+}
+
+// repeat sends a request n times, several at once. {n} in it counts from 0.
+func (a *abuser) repeat(ctx context.Context, n int, req string) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(pushConnections)
+	for i := range n {
+		group.Go(func() error {
+			_, err := a.send(ctx, list(i, 1, req), "")
+			return err
+		})
+	}
+	return group.Wait()
+}
+
+func popRequest(queue, group, query string) string {
+	return "GET /api/v1/pop/queue/" + queue + "?subscriptionMode=all&consumerGroup=" + group + "&" + query
+}
+
+// fill creates the first tenant's state.
+func (a *abuser) fill(ctx context.Context, logf func(string, ...any)) error {
+	for _, step := range []struct {
+		name string
+		run  func(context.Context) error
+	}{
+		{name: "sinks", run: a.fillSinks},
+		{name: "a queue with many partitions", run: a.fillWide},
+		{name: "many groups and queues", run: a.fillGroups},
+		{name: "copies of one transaction id, and large messages", run: a.fillRecords},
+		{name: "dead letters", run: a.fillDeadLetters},
+		{name: "deleted keys and timers", run: a.fillDeleted},
+	} {
+		logf("creating %s", step.name)
+		if err := step.run(ctx); err != nil {
+			return fmt.Errorf("create %s: %w", step.name, err)
+		}
+	}
+	return nil
+}
+
+// deadSink is the body of a sink whose bucket cannot be reached, so that deletes record lost ranges.
+const deadSink = `{"endpoint":"http://127.0.0.1:1","region":"us-east-1","bucket":"dead","pathStyle":true,` +
+	`"accessKey":"bench","secretKey":"bench-secret","queues":"*"}`
+
+func (a *abuser) fillSinks(ctx context.Context) error {
+	if _, err := a.send(ctx, "PUT /api/cp/clusters/t0/s3", deadSink); err != nil {
+		return err
+	}
+	items := array("items", 0, 10_000, `{"queue":"`+mirroredQueue+`","partition":"p{n}","payload":1}`)
+	if _, err := request(ctx, http.MethodPost, a.url+"/api/v1/push", nil, []byte(items)); err != nil {
+		return err
+	}
+	return a.wait(ctx, "the table is published", func() (bool, error) {
+		return a.get(ctx, "/iceberg/v1/namespaces/queen/tables/"+mirroredQueue, nil) == nil, nil
+	})
+}
+
+// fillWide gives two groups a cursor in every partition of the queue wide.
+func (a *abuser) fillWide(ctx context.Context) error {
+	n := a.scaled(widePartitions)
+	err := a.pushAll(ctx, n, maxPushRecords/2, `{"queue":"wide","partition":"p{n}","transactionId":"t","payload":1}`)
+	for _, group := range []string{"g", "doomed"} {
+		if err == nil {
+			err = a.repeat(ctx, n/64, popRequest("wide", group, "partitions=64&batch=64&autoAck=true"))
+		}
+	}
+	return err
+}
+
+func (a *abuser) fillGroups(ctx context.Context) error {
+	if err := a.pushAll(ctx, 200, 200, `{"queue":"crowded","partition":"p{n}","payload":1}`); err != nil {
+		return err
+	}
+	if err := a.repeat(ctx, maxGroups, popRequest("crowded", "c{n}", "partitions=64&leaseSeconds=3600")); err != nil {
+		return err
+	}
+	n := a.scaled(smallQueues)
+	if err := a.pushAll(ctx, n, maxQueues/4, `{"queue":"many.{n}","payload":1}`); err != nil {
+		return err
+	}
+	return a.repeat(ctx, n, popRequest("many.{n}", "g", "autoAck=true"))
+}
+
+func (a *abuser) fillRecords(ctx context.Context) error {
+	setWindow := func(seconds int) error {
+		_, err := a.send(ctx, "POST /api/v1/configure",
+			fmt.Sprintf(`{"queue":"copies","options":{"dedupWindowSeconds":%d}}`, seconds))
+		return err
+	}
+	if err := setWindow(0); err != nil {
+		return err
+	}
+	if err := a.pushAll(ctx, a.scaled(copiesOfOneID), maxPushRecords, copyItem); err != nil {
+		return err
+	}
+	if err := setWindow(3600); err != nil {
+		return err
+	}
+	return a.pushAll(ctx, a.scaled(largeMessages), 10, `{"queue":"large","payload":"`+strings.Repeat("x", 2<<20)+`"}`)
+}
+
+const copyItem = `{"queue":"copies","transactionId":"same","payload":1}`
+
+func (a *abuser) fillDeadLetters(ctx context.Context) error {
+	const batch = 10_000
+	n := a.scaled(deadLetters)
+	if err := a.pushAll(ctx, n, batch, `{"queue":"dead","transactionId":"d{n}","payload":1}`); err != nil {
+		return err
+	}
+	for range (n + batch - 1) / batch {
+		acks, err := a.lease(ctx, "dead", "g", fmt.Sprint("batch=", batch), "dlq")
+		if err == nil {
+			_, err = a.send(ctx, "POST /api/v1/ack/batch", acks.batch())
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (a *abuser) fillDeleted(ctx context.Context) error {
+	n := a.scaled(deletedKeys)
+	for _, op := range []string{`"op":"put","value":1,"forever":true`, `"op":"delete"`} {
+		element := `{"ns":"gone","key":"k{n}",` + op + `}`
+		if err := a.sendAll(ctx, "POST /api/v1/kv", "operations", n, maxKVOps, element); err != nil {
+			return err
+		}
+	}
+	for _, op := range []string{scheduleOp, `"op":"cancel"`} {
+		element := `{"queue":"timed","timerKey":"k{n}",` + op + `}`
+		if err := a.sendAll(ctx, "POST /api/v1/timers", "operations", n, maxQueues, element); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const scheduleOp = `"op":"schedule","delayMs":3600000,"txn":"t{n}","payload":"MQ=="`
+
+// pendingAck is the ack of a leased message.
+type pendingAck struct {
+	ConsumerGroup string `json:"consumerGroup"`
+	PartitionID   string `json:"partitionId"`
+	TransactionID string `json:"transactionId"`
+	LeaseID       string `json:"leaseId"`
+	Status        string `json:"status"`
+}
+
+type pendingAcks []pendingAck
+
+func (p pendingAck) single() string {
+	body, _ := json.Marshal(p) // only strings
+	return string(body)
+}
+
+func (p pendingAcks) batch() string {
+	body, _ := json.Marshal(map[string]any{"consumerGroup": p[0].ConsumerGroup, "acknowledgments": p}) // only strings
+	return string(body)
+}
+
+// lease pops at least one message, and returns acks with the given status.
+func (a *abuser) lease(ctx context.Context, queue, group, query, status string) (pendingAcks, error) {
+	body, err := a.send(ctx, popRequest(queue, group, "leaseSeconds=600&"+query), "")
+	if err != nil {
+		return nil, err
+	}
+	var popped struct{ Messages pendingAcks }
+	if err := json.Unmarshal(body, &popped); err != nil || len(popped.Messages) == 0 {
+		return nil, fmt.Errorf("a pop of %s for %s returned no message: %.300s", queue, group, body)
+	}
+	for i := range popped.Messages {
+		popped.Messages[i].Status = status
+	}
+	return popped.Messages, nil
+}
+
+// leases returns the prepare function of a case in which each client has its own group and lease.
+// id makes the client's {id}.
+func (a *abuser) leases(
+	queue, group, query, status string, id func(pendingAcks) string,
+) func(context.Context) ([]string, error) {
+	return func(ctx context.Context) (ids []string, err error) {
+		for i := range abuseClients {
+			acks, err := a.lease(ctx, queue, fmt.Sprint(group, i), query, status)
+			if err != nil {
+				return nil, err
+			}
+			ids = append(ids, id(acks))
+		}
+		return ids, nil
+	}
+}
+
+// lookUp returns the prepare function of a case whose {id} is a member of the objects that a GET lists.
+func (a *abuser) lookUp(path, array, member string) func(context.Context) ([]string, error) {
+	return func(ctx context.Context) (ids []string, err error) {
+		body, err := a.send(ctx, http.MethodGet+" "+path, "")
+		if err != nil {
+			return nil, err
+		}
+		var members map[string]json.RawMessage
+		var objects []map[string]any
+		if json.Unmarshal(body, &members) != nil || json.Unmarshal(members[array], &objects) != nil || len(objects) == 0 {
+			return nil, fmt.Errorf("%s lists no %s: %.300s", path, array, body)
+		}
+		for _, object := range objects {
+			ids = append(ids, fmt.Sprint(object[member]))
+		}
+		return ids, nil
+	}
+}
