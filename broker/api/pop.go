@@ -25,6 +25,7 @@ const (
 	defaultBatch     = 200
 	defaultPopMillis = 30_000
 	maxPopMillis     = 60_000
+	maxPopBytes      = 16 << 20 // see consume.Pop.MaxBytes
 	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that
 	// some are left for other consumers.
 	autopilotShare = 16
@@ -108,6 +109,9 @@ func (s *server) parsePop(r *http.Request, params []string) (*popRequest, error)
 		Batch:      q.number("batch", defaultBatch, 1, consume.MaxBatch),
 		Partitions: max(q.number("partitions", 1, 0, consume.MaxPartitions), 1),
 		LeaseTime:  record.Micros(q.number("leaseSeconds", 0, 0, maxLeaseSeconds)) * 1_000_000,
+	}
+	if s.opts.Broker.State().ClusterVersion() >= command.BoundedWorkVersion {
+		cmd.MaxBytes = maxPopBytes
 	}
 	p.conflates = cmd.Conflation
 	if cmd.Group == consume.DefaultGroup {

@@ -32,7 +32,11 @@ func (p Pop) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(p.Batch))
 	dst = binary.AppendUvarint(dst, uint64(p.Partitions))
 	dst = append(dst, p.Lease[:]...)
-	return binary.AppendUvarint(dst, uint64(p.LeaseTime))
+	dst = binary.AppendUvarint(dst, uint64(p.LeaseTime))
+	if p.MaxBytes > 0 { // needs BoundedWorkVersion
+		dst = binary.AppendUvarint(dst, uint64(p.MaxBytes))
+	}
+	return dst
 }
 
 // DecodePop decodes a body.
@@ -47,6 +51,9 @@ func DecodePop(body []byte) (Pop, error) {
 		Lease:      r.ID(),
 		LeaseTime:  readDuration(r),
 	}}
+	if r.Len() > 0 {
+		p.MaxBytes = r.Bounded(1, consume.MaxPopBytes)
+	}
 	return p, endBody(r, KindPop)
 }
 

@@ -20,6 +20,7 @@ import (
 	"slices"
 
 	"queen/broker/kv"
+	"queen/broker/segment"
 	"queen/internal/record"
 )
 
@@ -81,6 +82,8 @@ type Tx interface {
 	// First returns the oldest append of a partition that has a timestamp of from or later and a
 	// record at offset low or above.
 	First(q record.QueueID, p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error)
+	// Log returns the log of a queue. Appends below the start of a partition must not be used.
+	Log(q record.QueueID) (segment.View, error)
 	// Record returns the record at an offset that exists and has a timestamp of from or later. It
 	// may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)

@@ -11,6 +11,7 @@ import (
 const (
 	MaxBatch      = 10_000
 	MaxPartitions = 64
+	MaxPopBytes   = 1 << 30
 	// MaxDuration is the longest lease or delay: a hundred years.
 	MaxDuration = record.Micros(100 * 366 * 24 * 3600 * 1_000_000)
 
@@ -27,6 +28,9 @@ type Pop struct {
 
 	Batch      int // messages in total, 1 to MaxBatch
 	Partitions int // 1 to MaxPartitions
+	// MaxBytes ends the pop with the message that reaches it (pop_bytes.go). It is at most
+	// MaxPopBytes, and 0 means no limit.
+	MaxBytes int64
 	// Lease is the ID for the lease. Zero completes the messages at once. If the lease exists, the
 	// pop is a retry, and gets the same messages again.
 	Lease     LeaseID
@@ -64,11 +68,12 @@ func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
 		return claims, err
 	}
 	wanted := int64(pop.Batch)
+	bytesLeft := pop.byteLimit()
 	for range maxVisits {
-		if wanted == 0 || len(claims) == pop.Partitions || g.ready.count == 0 {
+		if wanted == 0 || bytesLeft <= 0 || len(claims) == pop.Partitions || g.ready.count == 0 {
 			break
 		}
-		claim, err := g.claim(tx, pop, g.nextReady(), wanted)
+		claim, err := g.claim(tx, pop, g.nextReady(), wanted, &bytesLeft)
 		if err != nil {
 			return nil, err
 		}
@@ -86,7 +91,7 @@ func (g *Group) PopPartition(tx Tx, pop *Pop, id record.PartitionID) ([]Claim, e
 	if claims, err := g.repeatPop(tx, pop); len(claims) > 0 || err != nil || !g.ready.has(index) {
 		return claims, err
 	}
-	claim, err := g.claim(tx, pop, index, int64(pop.Batch))
+	claim, err := g.claim(tx, pop, index, int64(pop.Batch), new(pop.byteLimit()))
 	if err != nil || claim.End == claim.From {
 		return nil, err
 	}
@@ -132,7 +137,7 @@ func (g *Group) nextReady() int {
 
 // claim claims up to limit messages of a ready partition. If the claim is empty, the partition is
 // no longer ready: it is delayed, or retention has removed its records.
-func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
+func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64) (Claim, error) {
 	q := g.queue
 	p := q.source.PartitionAt(index)
 	c := g.cursorAt(index)
@@ -155,6 +160,9 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64) (Claim, error) {
 	if g.Conflation {
 		claim.From = end - 1
 		claim.End = end
+	}
+	if err := q.limitBytes(tx, pop, &claim, bytesLeft); err != nil {
+		return Claim{}, err
 	}
 	s.lease = lease{id: pop.Lease, from: claim.From, end: claim.End}
 	if pop.Lease != (LeaseID{}) {

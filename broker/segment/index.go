@@ -39,6 +39,7 @@ type sealedSegment struct {
 	frames          int   // number of frames
 	size            int64 // length of the .seg file
 	firstTS, lastTS record.Micros
+	maxWeight       int32 // of its frames
 	chunks          []indexChunk
 	runs            []sortedRun
 	partitions      partitionFilter
@@ -75,6 +76,7 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 		chunks:  make([]indexChunk, 0, (n+chunkEntries-1)/chunkEntries),
 		runs:    make([]sortedRun, 0, (n+runEntries-1)/runEntries),
 	}
+	s.maxWeight = maxWeight(entries)
 	for i := 0; i < n; i += chunkEntries {
 		part := entries[i*entryLen : min(i+chunkEntries, n)*entryLen]
 		s.chunks = append(s.chunks, indexChunk{firstTS: entryTS(part), off: entryOff(part), crc: checksum(part)})
@@ -97,6 +99,14 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 	}
 	s.partitions = newPartitionFilter(partitions)
 	return s
+}
+
+// maxWeight returns the highest weight of some entries, or 0.
+func maxWeight(entries []byte) (weight int32) {
+	for ; len(entries) > 0; entries = entries[entryLen:] {
+		weight = max(weight, entryWeight(entries))
+	}
+	return weight
 }
 
 // decodeIndex verifies a whole index file and returns an error if it is unusable. The index is

@@ -215,6 +215,7 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 	if loaded.sealed == nil {
 		r.log.open = true
 		r.log.entries = loaded.entries
+		r.log.maxWeight = max(r.log.maxWeight, maxWeight(loaded.entries))
 		r.log.sorted = sortBlocks(nil, loaded.entries)
 		if r.indexes[loaded.seg] {
 			r.obsolete = append(r.obsolete, indexName(loaded.seg))
@@ -222,6 +223,7 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 		return
 	}
 	r.log.sealed = append(r.log.sealed, loaded.sealed)
+	r.log.maxWeight = max(r.log.maxWeight, loaded.sealed.maxWeight)
 	if loaded.needsIndex {
 		r.missingIndexes = append(r.missingIndexes, missingIndex{seg: loaded.seg, end: loaded.end})
 	}

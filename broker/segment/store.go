@@ -113,6 +113,7 @@ type queueLog struct {
 	entries   []byte // of the open segment: entryLen bytes per frame, in file order
 	sorted    [][]uint32
 	lastTS    record.Micros // timestamp of the last frame, or record.Beginning if there is none
+	maxWeight int32         // see View.MaxWeight
 	tail      Tail
 	file      *appendFile // of the open segment; nil until the first append
 }
@@ -203,6 +204,7 @@ func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail
 	s.mu.Lock()
 	s.queues[queue] = q
 	q.open = true
+	q.maxWeight = max(q.maxWeight, maxWeight(entries[len(entries)-len(frames)*entryLen:]))
 	q.entries = entries
 	q.sorted = sorted
 	q.tail = tail
@@ -306,6 +308,7 @@ func (s *Store) View(queue record.QueueID) View {
 	if q := s.queues[queue]; q != nil {
 		v.dir = q.dir
 		v.tail = q.tail
+		v.weight = q.maxWeight
 		v.sealed = slices.Clip(q.sealed)
 		v.entries = slices.Clip(q.entries)
 		v.sorted = slices.Clip(q.sorted)

@@ -29,7 +29,12 @@ type View struct {
 	entries []byte     // of the open segment, whose number is tail.Seg
 	sorted  [][]uint32 // each block has sortedBlockLen positions
 	tail    Tail
+	weight  int32 // see MaxWeight
 }
+
+// MaxWeight returns an upper bound for the weight of any append in the view. It may come from an
+// append that was removed, so it differs between nodes.
+func (v View) MaxWeight() int32 { return v.weight }
 
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }

@@ -88,6 +88,8 @@ func (tx *transaction) view(id record.QueueID) (view segment.View, err error) {
 	return tx.s.segments.View(id), err
 }
 
+func (t consumerTx) Log(q record.QueueID) (segment.View, error) { return t.view(q) }
+
 func (t consumerTx) First(
 	q record.QueueID, p record.PartitionID, from record.Micros, low int64,
 ) (record.Header, bool, error) {
