@@ -109,15 +109,16 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	}
 	s.matchIDs(items, hashes, from)
 	inLease = true
+	var outside []*ackItem
 	for _, it := range items {
 		inLease = inLease && it.failure == "" && cmp.Or(it.ack.Lease, progress.Lease) == progress.Lease
 		if it.failure != "" {
-			if err := s.resolveOutsideLease(tenant, it); err != nil {
-				return false, err
-			}
+			outside = append(outside, it)
 		}
 	}
-	return inLease, nil
+	return inLease, s.lookUpAll(r.Context(), len(outside), func(i int) error {
+		return s.resolveOutsideLease(tenant, outside[i])
+	})
 }
 
 // matchIDs resolves the acks whose transaction IDs are among those of the records from offset from

@@ -52,7 +52,7 @@ type Options struct {
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
 	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
-	// The data of responses gets as much again, and their write buffers half as much.
+	// The data of responses gets as much again, and so do waiting requests. Write buffers get half.
 	BodyMemory int64
 	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
 	// limit.
@@ -120,11 +120,12 @@ type server struct {
 	ids     *idGenerator
 	buffers bufferPool
 	pushes  sync.Pool // of *pushRequest, cleared
-	metrics []prometheus.Gatherer
+	scraper *scraper
 
 	bodies       *memoryBudget // request bodies
 	responses    *memoryBudget // data that is held while a response is written
 	writeBuffers *memoryBudget // large buffers of streams
+	waiting      *memoryBudget // what large fetches and pops hold while they wait for records
 
 	decoders  chan *decoder
 	creations *creationLimiter
@@ -158,16 +159,17 @@ func New(opts Options) (http.Handler, error) {
 		bodies:       newMemoryBudget(opts.bodyMemory(), waits),
 		responses:    newMemoryBudget(opts.bodyMemory(), waits),
 		writeBuffers: newMemoryBudget(opts.bodyMemory()/2, waits),
+		waiting:      newMemoryBudget(opts.bodyMemory(), waits),
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),
 		started:      opts.Now(),
 	}
-	metrics, err := s.gatherers()
+	scraper, err := newScraper(s)
 	if err != nil {
 		return nil, err
 	}
-	s.metrics = metrics
+	s.scraper = scraper
 	return s, nil
 }
 
@@ -199,6 +201,7 @@ func (s *server) releaseMemory(r *http.Request) {
 	s.bodies.release(r)
 	s.responses.release(r)
 	s.writeBuffers.release(r)
+	s.waiting.release(r)
 }
 
 // ServeHTTP finds the route, authorizes the request and runs its handler. Errors are written in the

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -15,6 +16,9 @@ import (
 const (
 	badCursor      = "BAD_CURSOR"
 	maxChangedPage = 1000 // partitions per page of one entry
+	// maxChangedScan limits the partitions that the entries with `since` may have to visit together,
+	// unless there is only one. It is twice the default limit for all partitions.
+	maxChangedScan = 10_000_000
 )
 
 // changedEntry asks for one page of a queue's partitions.
@@ -37,9 +41,6 @@ type changedPage struct {
 // creation order, all of them or those written since some time, from this node's applied state.
 // safeTime is read before the first page, so the pages miss nothing with a timestamp at or below
 // it.
-//
-// An entry may have to scan a million partitions, and pushes wait while the state is read: so each
-// entry takes the lock separately.
 func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
@@ -52,7 +53,11 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 	tenant := callerOf(r.Context()).tenantID
 	st := s.opts.Broker.State()
 	var safe record.Micros
-	if err := st.Read(func(rd *state.Reader) error { safe = rd.SafeTime(); return nil }); err != nil {
+	err = st.Read(func(rd *state.Reader) error {
+		safe = rd.SafeTime()
+		return checkChangedScan(rd, tenant, entries)
+	})
+	if err != nil {
 		return err
 	}
 	clusterID, _ := st.ClusterID()
@@ -64,10 +69,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 			out.buf = append(out.buf, ',')
 		}
 		p, err := loadReserved(s, r, func() (p changedPage, size int, err error) {
-			if err := r.Context().Err(); err != nil { // the client has disconnected
-				return p, 0, err
-			}
-			err = st.Read(func(rd *state.Reader) error { p = readChangedPage(rd, tenant, &entries[i]); return nil })
+			p, err = readChangedPage(r.Context(), st, tenant, &entries[i])
 			return p, len(entries)*entryMemory + cap(p.parts)*partitionMemory, err
 		})
 		if err != nil {
@@ -82,19 +84,47 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 	return nil
 }
 
+// checkChangedScan rejects entries that may have to visit too many partitions. An entry without
+// `since` visits only those that it returns.
+func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry) error {
+	partitions := 0
+	for _, e := range entries {
+		if q, ok := rd.Queue(tenant, e.queue); ok && e.since != record.Beginning {
+			partitions += rd.PartitionCount(q.ID)
+		}
+	}
+	if partitions > maxChangedScan && len(entries) > 1 {
+		return newError(codeTooLarge, fmt.Sprintf(
+			"the entries with since cover %d partitions, and the limit is %d: split the request",
+			partitions, maxChangedScan))
+	}
+	return nil
+}
+
 // readChangedPage reads the page for one entry. An unknown queue takes precedence over a bad
 // cursor.
-func readChangedPage(rd *state.Reader, tenant [16]byte, e *changedEntry) changedPage {
-	q, ok := rd.Queue(tenant, e.queue)
-	if !ok {
-		return changedPage{errCode: unknownPartition}
+func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *changedEntry) (changedPage, error) {
+	var queue *state.QueueConfig
+	err := st.Read(func(rd *state.Reader) error {
+		queue, _ = rd.Queue(tenant, e.queue)
+		return nil
+	})
+	if queue == nil {
+		return changedPage{errCode: unknownPartition}, err
 	}
 	if !e.readCursor() {
-		return changedPage{errCode: badCursor}
+		return changedPage{errCode: badCursor}, nil
 	}
 	limit := int(min(max(e.limit, 1), maxChangedPage))
-	parts, _ := rd.Partitions(q.ID, e.cursor, e.since, limit)
-	return changedPage{parts: parts, full: len(parts) == limit}
+	var page changedPage
+	err = st.ScanPartitions(ctx, tenant, queue.ID, e.cursor, func(p *state.Partition) bool {
+		if p.WrittenSince(e.since) {
+			page.parts = append(page.parts, *p)
+		}
+		page.full = len(page.parts) == limit
+		return !page.full
+	})
+	return page, err
 }
 
 // readCursor parses `p|` and a decimal id. Absent, null and "" mean the beginning.

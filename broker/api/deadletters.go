@@ -12,6 +12,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/broker/encryption"
+	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -22,9 +23,9 @@ import (
 const (
 	maxPageSize   = 1000
 	maxPageOffset = 100_000
-	// letterPageSize is how many dead letters are read per lock of the state, and removed per
-	// command.
+	// letterPageSize is how many dead letters are read per turn, and removed per command.
 	letterPageSize = 512
+	letterIDMemory = 16 // bytes
 )
 
 // Pagination repeats the position of a page.
@@ -49,6 +50,8 @@ type MessageListResponse struct {
 	Messages   []any      `json:"messages"` // DeadLetterInfo or MessageInfo
 	Total      int64      `json:"total"`    // all matching dead letters; the messages of this page
 	Pagination Pagination `json:"pagination"`
+	// Truncated means that the search for messages gave up: narrow it, or begin at a later time.
+	Truncated bool `json:"truncated,omitempty"`
 }
 
 // DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
@@ -99,34 +102,42 @@ func parseLetterFilter(q *query) letterFilter {
 }
 
 // scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest
-// first, until it returns an error. errStopReading is not returned.
+// first, until it returns an error. errStopReading is not returned. The letters lack their Error,
+// which would be 2 MiB for a page.
 func (s *server) scanLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
+	st := s.opts.Broker.State()
+	var partition state.Partition
+	err := st.Read(func(rd *state.Reader) error {
+		partition, _ = rd.Partition(queue, f.partition)
+		return nil
+	})
 	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
-	for {
+	for more := true; more && err == nil; {
 		var page []consume.Letter
-		var partition state.Partition
-		err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-			partition, _ = rd.Partition(queue, f.partition)
-			page, err = consume.ListLetters(rd.Entries(), from, letterPageSize)
-			return cmp.Or(err, ctx.Err())
+		err = st.ReadEntries(ctx, callerOf(ctx).tenantID, func(entries kv.Reader) (err error) {
+			page, err = consume.ListLetters(entries, from, letterPageSize)
+			for i := range page {
+				page[i].Error = ""
+			}
+			return err
 		})
 		if err != nil || len(page) == 0 {
 			return err
 		}
-		from.Sequence = page[len(page)-1].ID.Sequence - 1
+		oldest := page[len(page)-1]
+		from.Sequence = oldest.ID.Sequence - 1
+		more = oldest.FailedAt >= f.from
 		err = fn(slices.DeleteFunc(page, func(l consume.Letter) bool {
 			return cmp.Or(f.group, l.Group) != l.Group || f.partition != "" && l.Partition != partition.ID ||
 				l.FailedAt < f.from || l.FailedAt >= f.before
 		}))
-		if errors.Is(err, errStopReading) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
 	}
+	if errors.Is(err, errStopReading) {
+		return nil
+	}
+	return err
 }
 
 // deadLetter is a dead letter with its record.
@@ -142,16 +153,21 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 	return loadReserved(s, r, func() (found *deadLetter, size int, err error) {
 		var d deadLetter
 		var ok bool
-		err = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		st := s.opts.Broker.State()
+		tenant := callerOf(r.Context()).tenantID
+		err = st.Read(func(rd *state.Reader) (err error) {
 			if d.Letter, ok, err = consume.FindLetter(rd.Entries(), id); ok {
-				d.at, ok = rd.Locate(callerOf(r.Context()).tenantID, d.Partition)
-			}
-			if ok {
-				d.record, ok, err = consume.FindRecord(rd.Entries(), id)
+				d.at, ok = rd.Locate(tenant, d.Partition)
 			}
 			return err
 		})
-		if !ok {
+		if ok { // the record may have 32 MiB
+			err = st.ReadEntries(r.Context(), tenant, func(entries kv.Reader) (err error) {
+				d.record, ok, err = consume.FindRecord(entries, id)
+				return err
+			})
+		}
+		if !ok || err != nil {
 			return nil, 0, err
 		}
 		d.message, _, err = segment.NextMessage(d.record.Data)
@@ -162,6 +178,11 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 // selectQueues returns the caller's queue with this name, if it exists, or all queues for "".
 func (s *server) selectQueues(r *http.Request, name string) (queues []*state.QueueConfig, err error) {
 	tenant := callerOf(r.Context()).tenantID
+	if name == "" {
+		if err := s.reserveResponse(r, s.queueCount(r.Context())*queueMemory); err != nil {
+			return nil, err
+		}
+	}
 	err = s.readCurrent(r, func(rd *state.Reader) error {
 		if name == "" {
 			queues = rd.Queues(tenant)
@@ -182,7 +203,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 		return q.err
 	}
 	wanted := resp.Pagination.Offset + resp.Pagination.Limit
-	if err := s.reserveResponse(r, wanted*queueMemory); err != nil {
+	if err := s.reserveResponse(r, 4*wanted*letterIDMemory); err != nil {
 		return err
 	}
 	queues, err := s.selectQueues(r, name)
@@ -190,17 +211,22 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 		return err
 	}
 	var ids []consume.LetterID
+	keepNewest := func() {
+		slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })
+		ids = ids[:min(len(ids), wanted)]
+	}
 	for _, queue := range queues {
 		newest, total, err := s.newestLetters(r.Context(), queue.ID, filter, wanted)
 		if err != nil {
 			return err
 		}
-		if resp.Total += total; total > 0 {
-			ids = append(ids, newest...)
-			slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })
-			ids = ids[:min(len(ids), wanted)]
+		resp.Total += total
+		ids = append(ids, newest...)
+		if len(ids) > 2*wanted { // not after each of 10,000 queues
+			keepNewest()
 		}
 	}
+	keepNewest()
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
 	for i := resp.Pagination.Offset; i < len(ids) && err == nil; i++ {
 		err = s.writeLetter(r, list, ids[i])

@@ -1,8 +1,10 @@
 package api
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -49,9 +51,6 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 		return err
 	}
 	held := len(cursors) * entryMemory
-	if err := s.reserveResponse(r, held); err != nil {
-		return err
-	}
 	out := s.newStream(w, r, http.StatusOK)
 	out.buf = append(make([]byte, 0, 4096), `{"entries":[`...)
 	call := &fetchBudget{left: f.maxBytes}
@@ -72,80 +71,116 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 }
 
 // waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
-// up.
+// up. It reserves the memory of the cursors, and holds none while it waits.
 func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor, error) {
 	tenant := callerOf(r.Context()).tenantID
 	poll := s.newLongPoll(r, time.Duration(f.waitMs)*time.Millisecond)
 	defer poll.close()
+	held := 0
 	for {
-		cursors, size, err := s.openCursors(tenant, f)
-		if err != nil || size < 0 || size >= f.minBytes || poll.isOver() {
+		if err := s.reserveResponse(r, len(f.entries)*entryMemory); err != nil {
+			return nil, err
+		}
+		cursors, ready, err := s.openCursors(r.Context(), f)
+		if err != nil || ready || poll.isOver() {
 			return cursors, err
 		}
-		if poll.waiter == nil { // then look again, so that no change is missed
-			poll.waiter = s.opts.Broker.State().Watches().Watch(f.watchKeys(tenant)...)
-			defer poll.waiter.Stop()
-		} else if woken, err := poll.wait(); !woken {
-			return cursors, err
+		if poll.waiter != nil {
+			s.responses.release(r)
+			if _, err := poll.wait(held); err != nil {
+				return nil, err
+			}
+			continue
 		}
+		keys := f.watchKeys(tenant)
+		held = f.memory() + len(keys)*watchKeyMemory
+		if err := poll.reserve(held); err != nil {
+			return nil, err
+		}
+		s.bodies.release(r) // only the parsed entries are left of it
+		poll.waiter = s.opts.Broker.State().Watches().Watch(keys...)
+		defer poll.waiter.Stop() // and look again, so that no change is missed
 	}
 }
 
+// watchKeyMemory is the memory in bytes that waiting for one watch.Key takes.
+const watchKeyMemory = 320
+
 // watchKeys returns what a fetch waits for: appends to its partitions, and deletes of their queues.
-func (f *fetchRequest) watchKeys(tenant [16]byte) (keys []watch.Key) {
-	for i, e := range f.entries {
-		keys = append(keys, watch.Key{Tenant: tenant, Queue: e.queue, Partition: e.partition})
-		if i == 0 || e.queue != f.entries[i-1].queue {
-			keys = append(keys, watch.Key{Tenant: tenant, Queue: e.queue})
-		}
+// Each key occurs once, because a push has to visit every occurrence.
+func (f *fetchRequest) watchKeys(tenant [16]byte) []watch.Key {
+	keys := make(map[watch.Key]bool)
+	for _, e := range f.entries {
+		keys[watch.Key{Tenant: tenant, Queue: e.queue, Partition: e.partition}] = true
+		keys[watch.Key{Tenant: tenant, Queue: e.queue}] = true
 	}
-	return keys
+	return slices.AppendSeq(make([]watch.Key, 0, len(keys)), maps.Keys(keys))
+}
+
+// memory returns the memory of the entries in bytes.
+func (f *fetchRequest) memory() (size int) {
+	for _, e := range f.entries {
+		size += partitionMemory + len(e.queue) + len(e.partition)
+	}
+	return size
 }
 
 // maxCachedAppends is how many listed appends of a fetch are kept until their entries are written,
 // but at least one per entry; the rest is listed again.
 const maxCachedAppends = 100
 
-// openCursors returns a cursor for each entry. size is the approximate number of record bytes
-// available, or negative if an entry has an error.
-func (s *server) openCursors(tenant [16]byte, f *fetchRequest) (cursors []fetchCursor, size int64, err error) {
-	cursors = make([]fetchCursor, len(f.entries))
-	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		for i := range cursors {
-			cursors[i].seek(rd, tenant, &f.entries[i])
-		}
-		return nil
+// openCursors returns a cursor for each entry. ready means that the fetch need not wait: an entry
+// has an error, or there are about minBytes, or there are maxFetchRecords appends. The last is
+// because a waiting fetch lists its appends again after each push.
+func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fetchCursor, ready bool, err error) {
+	tenant := callerOf(ctx).tenantID
+	err = s.inTurnIf(ctx, len(f.entries) > freeLookups, func() error {
+		cursors = make([]fetchCursor, len(f.entries))
+		return s.opts.Broker.State().Read(func(rd *state.Reader) error {
+			for i := range cursors {
+				cursors[i].seek(rd, tenant, &f.entries[i])
+			}
+			return nil
+		})
 	})
 	if err != nil {
-		return nil, 0, err
+		return nil, false, err
 	}
-	failed := false
-	cached := max(maxCachedAppends/max(len(cursors), 1), 1)
+	var unread []int // the entries that have records
 	for i := range cursors {
-		e := &f.entries[i]
-		cur := &cursors[i]
-		if cur.errCode != "" {
-			failed = true
-			continue
+		if cursors[i].errCode != "" {
+			ready = true
+		} else if cursors[i].next < cursors[i].high {
+			unread = append(unread, i)
 		}
+	}
+	var size int64
+	listed := 0
+	cached := max(maxCachedAppends/max(len(cursors), 1), 1)
+	err = s.lookUpAll(ctx, len(unread), func(i int) error {
+		e := &f.entries[unread[i]]
+		cur := &cursors[unread[i]]
 		// Only list what the decision to wait needs. The rest is listed while the response is
 		// written, one entry at a time.
-		n, err := cur.listAppends(min(max(f.minBytes-size, 1), int64(e.maxBytes)), maxFetchRecords)
+		wanted := min(max(f.minBytes-size, 1), int64(e.maxBytes))
+		if listed >= maxFetchRecords {
+			wanted = 1
+		}
+		n, err := cur.listAppends(wanted, maxFetchRecords)
 		if err != nil {
-			return nil, 0, fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
+			return fmt.Errorf("fetch %s/%s: %w", e.queue, e.partition, err)
 		}
 		size += n
-		if len(cur.appends) > cached { // a high byte limit and tiny records can list millions
+		listed += len(cur.appends)
+		if len(cur.appends) > cached {
 			cur.appends = slices.Clone(cur.appends[:cached])
 			last := cur.appends[cached-1]
 			cur.next = last.Base + int64(last.Count)
 			cur.ts = last.TS
 		}
-	}
-	if failed {
-		size = -1
-	}
-	return cursors, size, nil
+		return nil
+	})
+	return cursors, ready || size >= f.minBytes || listed >= maxFetchRecords, err
 }
 
 // seek fills in the bounds of the partition, and the view to read from if there is something
@@ -252,7 +287,12 @@ func (cur *fetchCursor) readMemory(maxBytes int) int {
 type fetchBudget struct {
 	left    int64
 	started bool
+	skipped int64 // bytes that were read and not returned
 }
+
+// maxSkippedBytes limits what a fetch reads without returning it. An append is read as a whole, so
+// 1,024 entries that each want one record of a 32 MiB append would read 32 GiB.
+const maxSkippedBytes = 256 << 20
 
 // take reports whether a payload fits. After one that does not, none does.
 func (b *fetchBudget) take(size int) bool {
@@ -272,7 +312,7 @@ func (s *server) appendEntry(
 	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
 	rw := recordWriter{out: out, entry: e, call: call}
-	for len(cur.appends) > 0 && call.left > 0 {
+	for len(cur.appends) > 0 && call.left > 0 && call.skipped < maxSkippedBytes {
 		if err := s.reserveResponse(r, held+cur.readMemory(e.maxBytes)); err != nil {
 			return err
 		}
@@ -304,6 +344,7 @@ type recordWriter struct {
 // append writes the records of one append. Payloads are copied as they are stored.
 func (rw *recordWriter) append(_ int, body record.Body) error {
 	ts := appendTimestamp(make([]byte, 0, 32), body.Header().TS)
+	rw.call.skipped += int64(body.Header().Ref.Len)
 	for rec, err := range body.Records() {
 		switch {
 		case err != nil:
@@ -319,6 +360,7 @@ func (rw *recordWriter) append(_ int, body record.Body) error {
 		}
 		rw.n++
 		rw.size += len(rec.Payload)
+		rw.call.skipped -= int64(record.Weight(len(rec.TxID), 0, len(rec.Payload)))
 		rw.out.writeRecord(rec, ts)
 		if !rw.out.flushIfFull() {
 			return rw.out.err

@@ -204,7 +204,8 @@ func TestFetchMemoryIsBounded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	all, _, err := f.handler.(*server).openCursors([16]byte{15: 1}, parsed)
+	ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{15: 1}})
+	all, _, err := f.handler.(*server).openCursors(ctx, parsed)
 	if err != nil || len(all[0].appends) > maxCachedAppends || len(all[1].appends) > maxCachedAppends {
 		t.Errorf("%d and %d appends are held, %v", len(all[0].appends), len(all[1].appends), err)
 	}

@@ -1,59 +1,125 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/google/uuid"
-	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 
+	"queen/broker/consume"
 	"queen/broker/state"
 	"queen/internal/record"
 )
 
-// groupCollector reports consumer groups and dead letters, from this node's applied state. Only
-// series of tenants other than the default one have the label tenant.
-type groupCollector struct{ server *server }
+const (
+	// maxMetricGroups limits the consumer groups of a scrape. Each has three series.
+	maxMetricGroups = 10_000
+	// groupMetricsTimeout limits the time for measuring them. Prometheus gives up after 10 s.
+	groupMetricsTimeout = 5 * time.Second
+)
 
-// Describe implements prometheus.Collector. It sends nothing, because the labels vary.
-func (groupCollector) Describe(chan<- *prometheus.Desc) {}
+// meteredQueue is a queue that has consumer groups or dead letters.
+type meteredQueue struct {
+	config             *state.QueueConfig
+	partitions, groups int
+	deadLetters        int64
+}
 
-// Collect implements prometheus.Collector. A state that has failed has no series.
-func (c groupCollector) Collect(ch chan<- prometheus.Metric) {
-	gauge := func(name, help string, value float64, queue *state.QueueConfig, group string) {
-		labels := prometheus.Labels{"queue": queue.Name}
-		if group != "" {
-			labels["group"] = group
+// groupMetrics reports consumer groups and dead letters, from this node's applied state. complete
+// is false if it has left groups out. A state that has failed has no series.
+func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
+	messages := newGauge("queen_consumer_lag_messages", "Messages that a group has not completed.")
+	seconds := newGauge("queen_consumer_lag_seconds", "Age of the oldest message that a group has not completed.")
+	leased := newGauge("queen_consumer_leased_messages", "Messages that are leased to a group.")
+	deadLetters := newGauge("queen_dlq_depth_by_queue", "Dead letters of a queue.")
+
+	ctx, cancel := context.WithTimeout(context.Background(), groupMetricsTimeout) // scrapes share the result
+	defer cancel()
+	owner := uuid.MustParse(record.InternalTenant) // of the turns, so that no tenant's reads delay a scrape
+	queues := s.meteredQueues()
+	allowed := shareGroups(queues, maxMetricGroups)
+	complete = true
+	for _, q := range queues {
+		labels := queueLabels(q.config)
+		addSeries(deadLetters, labels, float64(q.deadLetters))
+		n := min(q.groups, allowed[q.config.Tenant])
+		allowed[q.config.Tenant] -= n
+		complete = complete && n == q.groups
+		if n == 0 {
+			continue
 		}
-		if tenant := uuid.UUID(queue.Tenant).String(); tenant != record.DefaultTenant {
-			labels["tenant"] = tenant
-		}
-		ch <- prometheus.MustNewConstMetric(prometheus.NewDesc(name, help, nil, labels), prometheus.GaugeValue, value)
-	}
-	var subscriptions []subscription
-	deadLetters := make(map[*state.QueueConfig]int64)
-	_ = c.server.opts.Broker.State().Read(func(rd *state.Reader) error {
-		for _, id := range rd.QueueIDs() {
-			if consumers := rd.Consumers(id); len(consumers.Groups()) > 0 || consumers.NumDeadLetters() > 0 {
-				queue, _ := rd.QueueByID(id)
-				deadLetters[queue] = consumers.NumDeadLetters()
-				subscriptions = append(subscriptions, listSubscriptions(rd, []*state.QueueConfig{queue}, "")...)
+		subscriptions, _ := s.queueSubscriptions(q.config)
+		for _, sub := range subscriptions[:min(n, len(subscriptions))] {
+			var l lag
+			err := s.opts.Broker.State().ScanProgress(ctx, owner, q.config.ID, sub.Name,
+				func(p state.Partition, progress consume.Progress) error {
+					l.add(p, progress)
+					return nil
+				})
+			if err != nil {
+				complete = false
+				break
 			}
+			labels := append([]*dto.LabelPair{{Name: new("group"), Value: new(sub.Name)}}, labels...)
+			addSeries(messages, labels, float64(l.open))
+			addSeries(seconds, labels, s.age(l.oldest))
+			addSeries(leased, labels, float64(l.leased))
+		}
+	}
+	return []*dto.MetricFamily{messages, seconds, leased, deadLetters}, complete
+}
+
+// meteredQueues returns the queues of all tenants that have series. The cheapest to measure come
+// first, so that a huge queue can only use up the time of larger ones.
+func (s *server) meteredQueues() (queues []meteredQueue) {
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		for _, id := range rd.QueueIDs() {
+			consumers := rd.Consumers(id)
+			if len(consumers.Groups()) == 0 && consumers.NumDeadLetters() == 0 {
+				continue
+			}
+			config, _ := rd.QueueByID(id)
+			queues = append(queues, meteredQueue{
+				config:      config,
+				partitions:  rd.PartitionCount(id),
+				groups:      len(consumers.Groups()),
+				deadLetters: consumers.NumDeadLetters(),
+			})
 		}
 		return nil
 	})
-	for queue, n := range deadLetters {
-		gauge("queen_dlq_depth_by_queue", "Dead letters of a queue.", float64(n), queue, "")
+	slices.SortStableFunc(queues, func(a, b meteredQueue) int {
+		return cmp.Compare(a.partitions*a.groups, b.partitions*b.groups)
+	})
+	return queues
+}
+
+// shareGroups divides a limit on groups among the tenants. Each gets an equal part, and what it
+// does not need goes to the others: with 5, 50 and 500 groups, a limit of 65 gives 5, 30 and 30.
+func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
+	groups := make(map[[16]byte]int)
+	for _, q := range queues {
+		groups[q.config.Tenant] += q.groups
 	}
-	for _, sub := range subscriptions {
-		l, err := c.server.measureLag(context.Background(), sub.queue.ID, sub.Name)
-		if err != nil {
-			continue
-		}
-		gauge("queen_consumer_lag_messages", "Messages that a group has not completed.",
-			float64(l.open), sub.queue, sub.Name)
-		gauge("queen_consumer_lag_seconds", "Age of the oldest message that a group has not completed.",
-			c.server.age(l.oldest), sub.queue, sub.Name)
-		gauge("queen_consumer_leased_messages", "Messages that are leased to a group.",
-			float64(l.leased), sub.queue, sub.Name)
+	tenants := slices.SortedFunc(maps.Keys(groups), func(a, b [16]byte) int {
+		return cmp.Or(cmp.Compare(groups[a], groups[b]), slices.Compare(a[:], b[:]))
+	})
+	for i, tenant := range tenants {
+		groups[tenant] = min(groups[tenant], limit/(len(tenants)-i))
+		limit -= groups[tenant]
 	}
+	return groups
+}
+
+// queueLabels returns the labels of a queue. The default tenant has no label tenant.
+func queueLabels(queue *state.QueueConfig) []*dto.LabelPair {
+	labels := []*dto.LabelPair{{Name: new("queue"), Value: &queue.Name}}
+	if tenant := uuid.UUID(queue.Tenant).String(); tenant != record.DefaultTenant {
+		labels = append(labels, &dto.LabelPair{Name: new("tenant"), Value: &tenant})
+	}
+	return labels
 }

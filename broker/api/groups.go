@@ -26,34 +26,61 @@ type subscription struct {
 	cursors int
 }
 
-// listSubscriptions returns the groups of some queues: all, or those with one name.
-func listSubscriptions(rd *state.Reader, queues []*state.QueueConfig, name string) (list []subscription) {
-	for _, queue := range queues {
-		for _, g := range rd.Consumers(queue.ID).Groups() {
-			if cmp.Or(name, g.Name) == g.Name {
-				list = append(list, subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors()})
-			}
-		}
-	}
-	return list
+func newSubscription(queue *state.QueueConfig, g *consume.Group) subscription {
+	return subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors()}
 }
 
-// subscriptions returns the caller's groups: all, or those with one name.
+// subscriptions returns the caller's groups with one name.
 func (s *server) subscriptions(r *http.Request, name string) ([]subscription, error) {
 	return loadReserved(s, r, func() (list []subscription, size int, err error) {
-		err = s.readCurrent(r, func(rd *state.Reader) error {
-			list = listSubscriptions(rd, rd.Queues(callerOf(r.Context()).tenantID), name)
+		err = s.scanCurrent(r, func(rd *state.Reader) error {
+			for _, queue := range rd.Queues(callerOf(r.Context()).tenantID) {
+				if g := rd.Consumers(queue.ID).Group(name); g != nil {
+					list = append(list, newSubscription(queue, g))
+				}
+			}
 			return nil
 		})
 		return list, len(list) * partitionMemory, err
 	})
 }
 
+// queueSubscriptions returns the groups of one queue, which may have been deleted.
+func (s *server) queueSubscriptions(queue *state.QueueConfig) (list []subscription, err error) {
+	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		if _, ok := rd.QueueByID(queue.ID); ok {
+			for _, g := range rd.Consumers(queue.ID).Groups() {
+				list = append(list, newSubscription(queue, g))
+			}
+		}
+		return nil
+	})
+	return list, err
+}
+
+// forEachSubscription calls fn for all groups of the caller. There can be millions, so it lists
+// them one queue at a time.
+func (s *server) forEachSubscription(r *http.Request, fn func(subscription) error) error {
+	queues, err := s.selectQueues(r, "")
+	if err != nil {
+		return err
+	}
+	for _, queue := range queues {
+		list, err := s.queueSubscriptions(queue)
+		for i := 0; i < len(list) && err == nil; i++ {
+			err = fn(list[i])
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // lag sums up the positions of a group.
 type lag struct {
 	total, open, leased, ready      int64 // messages; open ones are not completed, and include the others
 	openPartitions, readyPartitions int
-	leases                          map[consume.LeaseID]bool
 	oldest                          record.Micros // timestamp of the oldest open message, or 0
 }
 
@@ -69,18 +96,18 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 		l.ready += p.Next - progress.Next
 		l.readyPartitions++
 	}
-	if leased := progress.Leased(); leased > 0 {
-		l.leased += leased
-		if l.leases == nil {
-			l.leases = make(map[consume.LeaseID]bool)
-		}
-		l.leases[progress.Lease] = true
-	}
+	l.leased += progress.Leased()
+}
+
+// scanProgress is state.State.ScanProgress in turns of the caller.
+func (s *server) scanProgress(
+	ctx context.Context, queue record.QueueID, group string, fn func(state.Partition, consume.Progress) error,
+) error {
+	return s.opts.Broker.State().ScanProgress(ctx, callerOf(ctx).tenantID, queue, group, fn)
 }
 
 func (s *server) measureLag(ctx context.Context, queue record.QueueID, group string) (l lag, err error) {
-	st := s.opts.Broker.State()
-	err = st.ScanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
+	err = s.scanProgress(ctx, queue, group, func(p state.Partition, progress consume.Progress) error {
 		l.add(p, progress)
 		return nil
 	})
@@ -100,7 +127,7 @@ type GroupInfo struct {
 	Name                  Text    `json:"name"`
 	Topics                []Text  `json:"topics"` // only QueueName
 	QueueName             Text    `json:"queueName"`
-	Members               int     `json:"members"` // live leases
+	Members               int     `json:"members"` // live leases, at most 2,000
 	PartitionCursors      int     `json:"partitionCursors"`
 	PartitionsWithLag     int     `json:"partitionsWithLag"`
 	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
@@ -112,20 +139,31 @@ type GroupInfo struct {
 	Conflation            bool    `json:"conflation"`
 }
 
+// maxMembers limits the leases that are counted for a group, which may have a million.
+const maxMembers = 2000
+
 // handleListGroups serves GET /api/v1/consumer-groups.
 func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []string) error {
-	subscriptions, err := s.subscriptions(r, "")
-	if err != nil {
-		return err
-	}
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
-	for _, sub := range subscriptions {
-		l, err := s.measureLag(r.Context(), sub.queue.ID, sub.Name)
+	err := s.forEachSubscription(r, func(sub subscription) error {
+		var l lag
+		leases := make(map[consume.LeaseID]bool)
+		err := s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
+			func(p state.Partition, progress consume.Progress) error {
+				l.add(p, progress)
+				if progress.Leased() > 0 && len(leases) < maxMembers {
+					leases[progress.Lease] = true
+				}
+				return nil
+			})
+		if err != nil {
+			return err
+		}
 		info := GroupInfo{
 			Name:                  Text(sub.Name),
 			Topics:                []Text{Text(sub.queue.Name)},
 			QueueName:             Text(sub.queue.Name),
-			Members:               len(l.leases),
+			Members:               len(leases),
 			PartitionCursors:      sub.cursors,
 			PartitionsWithLag:     l.openPartitions,
 			TotalLag:              l.open,
@@ -145,11 +183,9 @@ func (s *server) handleListGroups(w http.ResponseWriter, r *http.Request, _ []st
 		case sub.Created:
 			info.SubscriptionMode = "new"
 		}
-		if err := cmp.Or(err, list.add(info)); err != nil {
-			return s.abort(r, list.out, err)
-		}
-	}
-	return s.finishList(r, list, nil)
+		return list.add(info)
+	})
+	return s.finishList(r, list, err)
 }
 
 // GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
@@ -188,7 +224,7 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params [
 		if err != nil {
 			return s.abort(r, out, err)
 		}
-		err = s.opts.Broker.State().ScanProgress(r.Context(), sub.queue.ID, sub.Name,
+		err = s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
 			func(p state.Partition, progress consume.Progress) error {
 				return list.add(GroupPartition{
 					Partition:      Text(p.Name),
@@ -222,14 +258,12 @@ type LaggingPartition struct {
 func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []string) error {
 	q := parseQuery(r)
 	minLag := float64(q.number("minLagSeconds", 3600, 0, math.MaxInt))
-	subscriptions, err := s.subscriptions(r, "")
-	if err := cmp.Or(q.err, err); err != nil {
-		return err
+	if q.err != nil {
+		return q.err
 	}
 	list := newArrayStream(s.newStream(w, r, http.StatusOK))
-	for i := 0; i < len(subscriptions) && err == nil; i++ {
-		sub := &subscriptions[i]
-		err = s.opts.Broker.State().ScanProgress(r.Context(), sub.queue.ID, sub.Name,
+	err := s.forEachSubscription(r, func(sub subscription) error {
+		return s.scanProgress(r.Context(), sub.queue.ID, sub.Name,
 			func(p state.Partition, progress consume.Progress) error {
 				if progress.Head == 0 || s.age(progress.Head) < minLag {
 					return nil
@@ -244,7 +278,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []strin
 					OldestUnconsumedAt: progress.Head.ISO(),
 				})
 			})
-	}
+	})
 	return s.finishList(r, list, err)
 }
 
@@ -327,8 +361,7 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 		return err
 	}
 	var sum lag
-	st := s.opts.Broker.State()
-	err = st.ScanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
+	err = s.scanProgress(r.Context(), id, group, func(p state.Partition, progress consume.Progress) error {
 		before := sum
 		sum.add(p, progress)
 		return list.add(PartitionDepth{

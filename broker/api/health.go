@@ -69,9 +69,14 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 }
 
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
+// It names tenants and queues, so anonymous callers do not get it.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	body, err := loadReserved(s, r, func() ([]byte, int, error) {
-		body, err := s.encodeStatus(callerOf(r.Context()))
+	anonymous := s.opts.Security.isAnonymous(r)
+	body, err := loadReserved(s, r, func() (body []byte, size int, err error) {
+		err = s.inTurn(r.Context(), func() (err error) { // it lists every mirrored queue
+			body, err = s.encodeStatus(callerOf(r.Context()), anonymous)
+			return err
+		})
 		return body, cap(body), err
 	})
 	if err != nil {
@@ -81,9 +86,9 @@ func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string
 	return nil
 }
 
-func (s *server) encodeStatus(c *caller) ([]byte, error) {
+func (s *server) encodeStatus(c *caller, anonymous bool) ([]byte, error) {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
-	if s.opts.Status != nil {
+	if s.opts.Status != nil && !anonymous {
 		tenant := "" // the operator sees all sinks
 		if !c.operator {
 			tenant = c.Tenant

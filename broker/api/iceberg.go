@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -176,6 +177,10 @@ func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params
 	if s.opts.Tables == nil {
 		return catalogError(sinkapi.ErrNoIceberg)
 	}
+	// Reserving first limits how many lists are being read at once.
+	if err := s.reserveResponse(r, s.queueCount(r.Context())*listedTableBytes); err != nil {
+		return err
+	}
 	resp, err := loadReserved(s, r, func() (IcebergTablesResponse, int, error) {
 		tables, err := s.opts.Tables.Tables(r.Context(), callerOf(r.Context()).Tenant)
 		resp := IcebergTablesResponse{Identifiers: make([]IcebergIdentifier, len(tables))}
@@ -204,7 +209,7 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params 
 	}
 	poll := s.newLongPoll(r, loadTableTimeout)
 	defer poll.close()
-	if err := poll.count(); err != nil {
+	if err := cmp.Or(poll.count(), poll.reserve(0)); err != nil {
 		return err
 	}
 	resp, err := loadReserved(s, r, func() (resp IcebergTableResponse, size int, _ error) {

@@ -1,12 +1,21 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"time"
 
 	"queen/broker/watch"
+)
+
+const (
+	// smallWait is the memory in bytes up to which a waiting request does not count against the
+	// budget. The connection limit bounds their total.
+	smallWait = 16 << 10
+	// headerMemory is the memory in bytes of a parsed header line, without its text.
+	headerMemory = 96
 )
 
 // longPoll is the waiting of a fetch or a pop for records, or of the catalog for the bucket.
@@ -39,10 +48,27 @@ func (l *longPoll) count() error {
 	return nil
 }
 
-// wait waits for the waiter. It returns false if the time is up, the client has left or the node
-// stops. It fails if too many requests are waiting, or if the caller's credentials have lapsed.
-func (l *longPoll) wait() (woken bool, err error) {
-	if err := l.count(); err != nil {
+// reserve reserves the memory that the request holds while it waits: its URL, its headers, and
+// size bytes more. It fails at once if that does not fit, because the other requests may wait long.
+func (l *longPoll) reserve(size int) error {
+	r := l.request
+	size += 2 * len(r.RequestURI) // as it was sent, and decoded
+	for name, values := range r.Header {
+		for _, value := range values {
+			size += headerMemory + len(name) + len(value)
+		}
+	}
+	if size > smallWait && !l.server.waiting.tryGrow(r, int64(size)) {
+		return l.server.waiting.exhausted("waiting fetches and pops")
+	}
+	return nil
+}
+
+// wait waits for the waiter, holding size bytes. It returns false if the time is up, the client has
+// left or the node stops. It fails if too many requests are waiting, or if the caller's credentials
+// have lapsed.
+func (l *longPoll) wait(size int) (woken bool, err error) {
+	if err := cmp.Or(l.count(), l.reserve(size)); err != nil {
 		return false, err
 	}
 	for waiting := true; waiting; {

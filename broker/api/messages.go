@@ -48,6 +48,9 @@ type MessageStatus struct {
 
 func formatPartitionID(id record.PartitionID) string { return strconv.FormatUint(uint64(id), 10) }
 
+// groupMemory is the memory in bytes that describing a message takes for each group.
+const groupMemory = 1 << 10
+
 // groupPosition is the position of a group in one partition.
 type groupPosition struct {
 	name    string
@@ -92,6 +95,19 @@ func (p *partitionSnapshot) status(offset int64) string {
 		return "pending"
 	}
 	return "completed"
+}
+
+// nextChange returns the first offset above this one that may have another status.
+func (p *partitionSnapshot) nextChange(offset int64) int64 {
+	next := int64(math.MaxInt64)
+	for _, g := range p.groups {
+		for _, boundary := range []int64{g.Next, g.Next + g.Leased()} {
+			if boundary > offset {
+				next = min(next, boundary)
+			}
+		}
+	}
+	return next
 }
 
 func (g *groupPosition) leases(offset int64) bool {
@@ -140,24 +156,42 @@ func messageNotFound() error { return newError(codeNotFound, "Message not found"
 // findPartition finds the caller's partition by its decimal ID, or by the UUID that the queue
 // routes show.
 func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot, error) {
-	var last record.PartitionID
-	var clusterID [16]byte
-	if err := s.readCurrent(r, func(rd *state.Reader) error {
-		last, clusterID = rd.LastPartitionID(), rd.ClusterID()
-		return nil
-	}); err != nil {
+	s.tryCatchUp(r.Context())
+	id, err := s.parsePartitionID(r, text)
+	if err != nil {
 		return nil, err
 	}
-	id, _ := strconv.ParseUint(text, 10, 64)
-	if wanted, ok := parseUUID([]byte(text)); ok { // a UUID is a hash of the ID
-		for id = uint64(last); id > 0 && state.UUIDBytes(clusterID, state.KindPartition, id) != wanted; id-- {
-		}
-	}
-	p, err := s.snapshotPartition(r, record.PartitionID(id))
-	if p == nil {
+	var p *partitionSnapshot
+	err = s.inTurn(r.Context(), func() (err error) {
+		p, err = s.snapshotPartition(r, id)
+		return err
+	})
+	if p == nil || err != nil {
 		return nil, cmp.Or(err, messageNotFound())
 	}
-	return p, err
+	return p, s.reserveResponse(r, len(p.groups)*groupMemory)
+}
+
+// parsePartitionID returns the ID for a decimal number or a UUID, or 0. A UUID is a hash of the ID,
+// so it is compared with that of each partition of the caller.
+func (s *server) parsePartitionID(r *http.Request, text string) (id record.PartitionID, _ error) {
+	wanted, ok := parseUUID([]byte(text))
+	if !ok {
+		number, _ := strconv.ParseUint(text, 10, 64)
+		return record.PartitionID(number), nil
+	}
+	st := s.opts.Broker.State()
+	clusterID, _ := st.ClusterID()
+	queues, err := s.selectQueues(r, "")
+	for i := 0; i < len(queues) && id == 0 && err == nil; i++ {
+		err = st.ScanPartitions(r.Context(), queues[i].Tenant, queues[i].ID, 0, func(p *state.Partition) bool {
+			if state.UUIDBytes(clusterID, state.KindPartition, uint64(p.ID)) == wanted {
+				id = p.ID
+			}
+			return id == 0
+		})
+	}
+	return id, err
 }
 
 // findLetters returns the partition of a message and its dead letters, newest first. There is at
@@ -266,7 +300,12 @@ type messageQuery struct {
 	partition, status string
 	from, before      record.Micros
 	skip, limit       int
+	steps             int // that the search may still take
 }
+
+// maxMessageSteps limits a search for messages, which could otherwise visit the whole log. An
+// append takes a step for each group of its queue, and at least one.
+const maxMessageSteps = 1_000_000
 
 // handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
 func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []string) error {
@@ -280,6 +319,7 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []
 		before:    q.timestamp("to", math.MaxInt64),
 		skip:      resp.Pagination.Offset,
 		limit:     resp.Pagination.Limit,
+		steps:     maxMessageSteps,
 	}
 	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
 		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
@@ -301,6 +341,7 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []
 		err = nil
 	}
 	resp.Total = int64(resp.Pagination.Limit - mq.limit)
+	resp.Truncated = mq.steps <= 0 && mq.limit > 0
 	return s.finishList(r, list, err)
 }
 
@@ -310,7 +351,7 @@ func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
 }
 
 // listMessages writes the matching messages of a queue. It returns errStopReading once the page is
-// full.
+// full or the steps are used up.
 func (s *server) listMessages(r *http.Request, list *listStream, queue record.QueueID, mq *messageQuery) error {
 	var view segment.View
 	var only state.Partition
@@ -328,24 +369,28 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		appends = view.Appends(only.ID, from, 0)
 	}
 	for h, err := range appends {
-		if err := cmp.Or(err, r.Context().Err()); err != nil || h.TS >= mq.before {
+		if err != nil || h.TS >= mq.before {
 			return err
 		}
-		p, err := s.snapshotPartition(r, h.Partition)
+		if mq.steps <= 0 {
+			return errStopReading
+		}
+		var p *partitionSnapshot
+		var offsets []int64
+		err := s.inTurn(r.Context(), func() (err error) {
+			if p, err = s.snapshotPartition(r, h.Partition); p != nil {
+				offsets = mq.selectOffsets(p, h)
+			}
+			return err
+		})
 		if p == nil || err != nil {
 			return err
 		}
-		var offsets []int64
-		for offset := h.Base; offset < h.Base+int64(h.Count) && len(offsets) < mq.limit; offset++ {
-			if status := p.status(offset); cmp.Or(mq.status, status) != status {
-				continue
-			}
-			if mq.skip--; mq.skip < 0 {
-				offsets = append(offsets, offset)
-			}
-		}
 		if len(offsets) == 0 {
 			continue
+		}
+		if err := s.reserveResponse(r, len(p.groups)*groupMemory); err != nil {
+			return err
 		}
 		mq.limit -= len(offsets)
 		err = s.readAppends(r, view, []record.Header{h}, func(_ *record.Header, offset int64, m segment.Message) error {
@@ -359,4 +404,23 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 		}
 	}
 	return nil
+}
+
+// selectOffsets returns the messages of an append that belong on the page. An append may have
+// 100,000, so it takes them in runs of the same status.
+func (mq *messageQuery) selectOffsets(p *partitionSnapshot, h record.Header) (offsets []int64) {
+	end := h.Base + int64(h.Count)
+	for from := h.Base; from < end && len(offsets) < mq.limit; {
+		to := min(p.nextChange(from), end)
+		mq.steps -= max(len(p.groups), 1)
+		if mq.status == "" || mq.status == p.status(from) {
+			skipped := min(int64(mq.skip), to-from)
+			mq.skip -= int(skipped)
+			for offset := from + skipped; offset < to && len(offsets) < mq.limit; offset++ {
+				offsets = append(offsets, offset)
+			}
+		}
+		from = to
+	}
+	return offsets
 }

@@ -1,13 +1,10 @@
 package api
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"math"
 	"net/http"
 	"os"
-	"slices"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -127,26 +124,13 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// gatherers returns the registries of a scrape in output order, with Options.Gatherers in the
-// middle.
-func (s *server) gatherers() ([]prometheus.Gatherer, error) {
-	first := prometheus.NewRegistry()
-	last := prometheus.NewRegistry()
-	err := errors.Join(
-		first.Register(s.firstMetrics()), last.Register(s.lastMetrics()), last.Register(groupCollector{server: s}))
-	if err != nil {
-		return nil, fmt.Errorf("metrics: %w", err)
-	}
-	return slices.Concat([]prometheus.Gatherer{first}, s.opts.Gatherers, []prometheus.Gatherer{last}), nil
-}
-
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
 func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []string) error {
+	anonymous := s.opts.Security.isAnonymous(r)
 	text, err := loadReserved(s, r, func() ([]byte, int, error) {
-		var text bytes.Buffer
-		err := exposition.Write(&text, s.metrics)
-		return text.Bytes(), text.Cap(), err
+		text, err := s.scraper.scrape(anonymous)
+		return text, cap(text), err
 	})
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/internal/record"
@@ -17,6 +18,9 @@ type offsetsEntry struct {
 	queue, partition string
 	from             record.Micros
 	hasTimestamp     bool // the request has a timestamp
+
+	offset int64         // of the record that was found
+	ts     record.Micros // of that record; 0 if there is none
 }
 
 // handleOffsets serves POST /api/v1/fetch/offsets. It converts times to offsets, from this node's
@@ -35,14 +39,8 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	}
 	tenant := callerOf(r.Context()).tenantID
 	cursors := make([]fetchCursor, len(entries))
-	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		for i, e := range entries {
-			p, ok := cursors[i].loadBounds(rd, tenant, e.queue, e.partition)
-			if ok && p.Last >= e.from {
-				cursors[i].view = rd.Segments(cursors[i].queue)
-			}
-		}
-		return nil
+	err = s.lookUpAll(r.Context(), len(entries), func(i int) error {
+		return entries[i].lookUp(s.opts.Broker.State(), tenant, &cursors[i])
 	})
 	if err != nil {
 		return err
@@ -53,9 +51,7 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if out.buf, err = entries[i].append(out.buf, &cursors[i]); err != nil {
-			return s.abort(r, out, err)
-		}
+		out.buf = entries[i].append(out.buf, &cursors[i])
 		if !out.flushIfFull() {
 			return nil
 		}
@@ -65,21 +61,39 @@ func (s *server) handleOffsets(w http.ResponseWriter, r *http.Request, _ []strin
 	return nil
 }
 
-// append looks up one entry and writes its response. An empty view has no records.
-func (e *offsetsEntry) append(b []byte, cur *fetchCursor) ([]byte, error) {
-	h, ok, err := cur.view.First(cur.part, e.from, cur.low)
+// lookUp finds the record of an entry, and the bounds of its partition.
+func (e *offsetsEntry) lookUp(st *state.State, tenant [16]byte, cur *fetchCursor) error {
+	var view segment.View // an empty view has no records
+	err := st.Read(func(rd *state.Reader) error {
+		p, ok := cur.loadBounds(rd, tenant, e.queue, e.partition)
+		if ok && p.Last >= e.from {
+			view = rd.Segments(cur.queue)
+		}
+		return nil
+	})
 	if err != nil {
-		return nil, fmt.Errorf("offset of %s/%s at %s: %w", e.queue, e.partition, e.from.ISO(), err)
+		return err
 	}
+	h, _, err := view.First(cur.part, e.from, cur.low)
+	if err != nil {
+		return fmt.Errorf("offset of %s/%s at %s: %w", e.queue, e.partition, e.from.ISO(), err)
+	}
+	e.offset = max(h.Base, cur.low)
+	e.ts = h.TS
+	return nil
+}
+
+// append writes the response to one entry.
+func (e *offsetsEntry) append(b []byte, cur *fetchCursor) []byte {
 	b = appendMember(append(b, '{'), "queue", e.queue)
 	b = appendMember(append(b, ','), "partition", e.partition)
-	if ok {
-		b = appendInt(append(b, `,"offset":`...), max(h.Base, cur.low))
-		b = appendTimestamp(append(b, `,"ts":`...), h.TS)
+	if e.ts != 0 {
+		b = appendInt(append(b, `,"offset":`...), e.offset)
+		b = appendTimestamp(append(b, `,"ts":`...), e.ts)
 	} else {
 		b = append(b, `,"offset":null,"ts":null`...)
 	}
-	return append(cur.appendBounds(b), '}'), nil
+	return append(cur.appendBounds(b), '}')
 }
 
 // parseOffsets parses the body. Every error is an *Error.

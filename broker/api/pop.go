@@ -34,6 +34,11 @@ const (
 	popGrace = 2 * time.Second
 	// popRetryDelay is the pause of a waiting pop while there is no leader.
 	popRetryDelay = 100 * time.Millisecond
+	// rejectionMemory is the memory in bytes of an element of popRequest.rejected.
+	rejectionMemory = 512
+	// manyQueues is the number of queues from which a pop by namespace or task looks for one in a
+	// turn. One push wakes all such pops of a group, and each visits all queues of the tenant.
+	manyQueues = 256
 )
 
 // popRequest is one pop: its parameters and its progress.
@@ -188,7 +193,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 		defer poll.waiter.Stop()
 	}
 	for caughtUp := false; ; {
-		found, err := s.preparePop(p)
+		found, err := s.preparePop(r.Context(), p)
 		switch {
 		case errors.Is(err, errGroupDeleted):
 			return nil, nil
@@ -217,7 +222,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 				return nil, nil
 			}
 		case p.wait:
-			if woken, err := poll.wait(); !woken {
+			if woken, err := poll.wait(len(p.rejected) * rejectionMemory); !woken {
 				return nil, err
 			}
 		case caughtUp:
@@ -240,19 +245,21 @@ func isTransient(err error) bool {
 var errGroupDeleted = errors.New("the group was deleted")
 
 // preparePop sets p.cmd to a command that is worth proposing, and reports whether there is one.
-func (s *server) preparePop(p *popRequest) (found bool, err error) {
+func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err error) {
 	if p.unknown && !p.autoAck { // the same lease ID gets the same messages, if it has any
 		return true, nil
 	}
 	p.cmd = p.template
 	ready := 0
-	err = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
-		if p.template.Queue == "" {
-			found, ready, err = p.discover(rd, s.discoveries.Add(1))
-		} else {
-			found, ready, err = p.inspect(rd)
-		}
-		return err
+	err = s.inTurnIf(ctx, p.template.Queue == "" && s.queueCount(ctx) >= manyQueues, func() error {
+		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+			if p.template.Queue == "" {
+				found, ready, err = p.discover(rd, s.discoveries.Add(1))
+			} else {
+				found, ready, err = p.inspect(rd)
+			}
+			return err
+		})
 	})
 	if !found || err != nil {
 		return false, err

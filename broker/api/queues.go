@@ -152,21 +152,43 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	if err != nil {
 		return err
 	}
-	st := s.opts.Broker.State()
-	clusterID, _ := st.ClusterID()
+	clusterID, _ := s.opts.Broker.State().ClusterID()
 	var sum lag
-	err = st.ScanProgress(r.Context(), meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
-		sum.add(p, progress)
-		info, err := newPartitionInfo(clusterID, p, progress, q.view)
-		if err != nil {
-			return fmt.Errorf("partition %q of queue %q: %w", p.Name, meta.Name, err)
+	var page []partitionProgress
+	writePage := func() error { // the oldest message of each partition takes a lookup
+		infos := make([]PartitionInfo, len(page))
+		err := s.lookUpAll(r.Context(), len(page), func(i int) (err error) {
+			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
+				return fmt.Errorf("partition %q of queue %q: %w", page[i].partition.Name, meta.Name, err)
+			}
+			return nil
+		})
+		for i := 0; i < len(infos) && err == nil; i++ {
+			err = list.add(infos[i])
 		}
-		return list.add(info)
+		page = page[:0]
+		return err
+	}
+	err = s.scanProgress(r.Context(), meta.ID, q.slowest, func(p state.Partition, progress consume.Progress) error {
+		sum.add(p, progress)
+		page = append(page, partitionProgress{partition: p, progress: progress})
+		if len(page) < lookupsPerTurn {
+			return nil
+		}
+		return writePage()
 	})
+	if err == nil {
+		err = writePage()
+	}
 	resp.Segments = SegmentCounts{Segments: int64(q.view.NumSegments()), Messages: sum.total}
 	resp.Totals = sum.stats()
 	resp.Totals.DeadLetter = q.deadLetters
 	return s.finishList(r, list, err)
+}
+
+type partitionProgress struct {
+	partition state.Partition
+	progress  consume.Progress
 }
 
 // newPartitionInfo describes one partition. The search for its oldest message starts at the
@@ -239,7 +261,8 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	} else {
 		resp.Message = "Queue not found"
 	}
-	kept, _ := s.keptRecords(tenant, name) // the delete has succeeded, and the sink reports a window it cannot read
+	// The delete has succeeded, and the sink reports a window that it cannot read.
+	kept, _ := s.keptRecords(r.Context(), tenant, name)
 	for _, k := range kept {
 		resp.Pending = append(resp.Pending, SinkRecords{Sink: k.Sink, Records: k.Records})
 	}

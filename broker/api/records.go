@@ -154,11 +154,15 @@ func (s *server) catchUp(ctx context.Context) error {
 	return s.opts.Broker.CatchUp(ctx)
 }
 
-// readCurrent reads the state after trying to catch up for a moment. Without a leader it reads what
-// this node has.
-func (s *server) readCurrent(r *http.Request, fn func(*state.Reader) error) error {
-	ctx, cancel := context.WithTimeout(r.Context(), time.Second)
+// tryCatchUp tries to catch up for a moment. Without a leader, a read shows what this node has.
+func (s *server) tryCatchUp(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	_ = s.catchUp(ctx)
+}
+
+// readCurrent reads the state after tryCatchUp.
+func (s *server) readCurrent(r *http.Request, fn func(*state.Reader) error) error {
+	s.tryCatchUp(r.Context())
 	return s.opts.Broker.State().Read(fn)
 }

@@ -25,7 +25,7 @@ func (s *server) handleListSinks(w http.ResponseWriter, r *http.Request, _ []str
 
 func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]byte) error {
 	resp := sinkapi.SinksResponse{Sinks: []sinkapi.Registration{}}
-	err := s.readCurrent(r, func(rd *state.Reader) error {
+	err := s.scanCurrent(r, func(rd *state.Reader) error {
 		registered, err := rd.Registrations(tenant)
 		resp.Sinks = append(resp.Sinks, registered...)
 		for _, sink := range registered {
@@ -41,11 +41,14 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 	if err != nil {
 		return err
 	}
-	kept, err := s.keptRecords(tenant, "")
+	kept, err := s.keptRecords(r.Context(), tenant, "")
 	if err != nil {
 		return err
 	}
 	resp.Deleted = append(resp.Deleted, kept...)
+	if err := s.reserveResponse(r, len(resp.Deleted)*entryMemory); err != nil {
+		return err
+	}
 	slices.SortStableFunc(resp.Deleted, func(a, b sinkapi.DeletedQueue) int {
 		return cmp.Or(cmp.Compare(a.Sink, b.Sink), cmp.Compare(a.Queue, b.Queue))
 	})
@@ -54,52 +57,64 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 
 // keptRecords counts the records that deleted queues keep for the open windows of registered sinks.
 // If name is not empty, only queues of that name count.
-func (s *server) keptRecords(tenant [16]byte, name string) (kept []sinkapi.DeletedQueue, _ error) {
-	type window struct {
-		sinkapi.DeletedQueue
-		view  segment.View
-		spans []retention.Span
-	}
-	var windows []window
-	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		registered, err := rd.Registrations(tenant)
-		for _, sink := range registered {
-			queues, err := rd.HiddenQueues(tenant, sink.Name)
-			if err != nil {
-				return err
-			}
-			for _, q := range queues {
-				if name != "" && q.Name != name {
-					continue
-				}
-				open, err := rd.OpenWindow(tenant, sink.Name, q.Name)
-				if err != nil {
-					return err
-				}
-				windows = append(windows, window{
-					DeletedQueue: sinkapi.DeletedQueue{Sink: sink.Name, Queue: q.Name, Kept: true},
-					view:         rd.Segments(q.ID),
-					spans:        rd.Removed(q.ID).Live(open.From, open.To),
-				})
-			}
+func (s *server) keptRecords(
+	ctx context.Context, tenant [16]byte, name string,
+) (kept []sinkapi.DeletedQueue, _ error) {
+	var registered sinkapi.Registrations
+	names := []string{name}
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		if name == "" {
+			names = rd.HiddenQueueNames(tenant)
 		}
+		registered, err = rd.Registrations(tenant)
 		return err
 	})
-	for _, w := range windows { // outside the lock, because a window may have a million appends
-		for _, span := range w.spans {
-			for h, err := range w.view.Headers(span.From, span.To) {
-				if err != nil {
-					return nil, err
-				}
-				w.Records += int64(h.Count)
-				w.Oldest = cmp.Or(w.Oldest, h.TS)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	for _, sink := range registered {
+		for _, name := range names {
+			k := sinkapi.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}
+			if err := s.inTurn(ctx, func() error { return s.countKept(ctx, tenant, &k) }); err != nil {
+				return nil, err
+			}
+			if k.Records > 0 {
+				kept = append(kept, k)
 			}
 		}
-		if w.Records > 0 {
-			kept = append(kept, w.DeletedQueue)
+	}
+	return kept, nil
+}
+
+// countKept fills in the records of the open window of a sink, if a deleted queue keeps them.
+func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.DeletedQueue) error {
+	var view segment.View
+	var spans []retention.Span
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		q, ok, err := rd.HiddenQueue(tenant, kept.Sink, kept.Queue)
+		if !ok {
+			return err
+		}
+		open, err := rd.OpenWindow(tenant, kept.Sink, kept.Queue)
+		view = rd.Segments(q.ID)
+		spans = rd.Removed(q.ID).Live(open.From, open.To)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	for _, span := range spans { // outside the lock, because a window may have a million appends
+		for h, err := range view.Headers(span.From, span.To) {
+			if err := cmp.Or(err, ctx.Err()); err != nil {
+				return err
+			}
+			kept.Records += int64(h.Count)
+			kept.Oldest = cmp.Or(kept.Oldest, h.TS)
 		}
 	}
-	return kept, err
+	return nil
 }
 
 // handleUnregisterSink serves POST /api/v1/system/s3/unregister.

@@ -13,6 +13,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/encryption"
+	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/broker/timer"
@@ -297,7 +298,7 @@ func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info TimerInfo, pa
 
 // handleListTimers serves GET /api/v1/timers/:queue. A page may be shorter than its limit.
 func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params []string) error {
-	const maxScanBytes = 8 << 20 // pushes wait meanwhile
+	const maxScanBytes = 8 << 20 // other reads wait meanwhile
 	q := parseQuery(r)
 	after := q.text("after")
 	limit := max(q.number("limit", 100, math.MinInt, maxTimerPage), 1)
@@ -308,13 +309,17 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params
 		return err
 	}
 	resp := TimerListResponse{Rows: []TimerInfo{}}
-	err := s.readCurrent(r, func(rd *state.Reader) (describeErr error) {
-		queue, ok := rd.Queue(callerOf(r.Context()).tenantID, params[0])
-		if !ok {
-			return nil
-		}
+	queues, err := s.selectQueues(r, params[0])
+	if err != nil {
+		return err
+	}
+	if len(queues) == 0 {
+		return writeJSON(w, http.StatusOK, resp)
+	}
+	queue := queues[0]
+	err = s.opts.Broker.State().ReadEntries(r.Context(), queue.Tenant, func(entries kv.Reader) (describeErr error) {
 		scanned := 0
-		err := timer.List(rd.Entries(), queue.ID, after, func(t *timer.Timer) bool {
+		err := timer.List(entries, queue.ID, after, func(t *timer.Timer) bool {
 			if resp.Truncated = len(resp.Rows) == limit || scanned > maxScanBytes; resp.Truncated {
 				resp.NextAfter = &resp.Rows[len(resp.Rows)-1].TimerKey
 				return false

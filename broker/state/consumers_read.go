@@ -39,11 +39,6 @@ func (r *Reader) PartitionAt(id record.QueueID, index int) Partition {
 	return r.s.queues[id].partitions[index].Partition
 }
 
-// LastPartitionID returns the highest partition ID that was ever assigned.
-func (r *Reader) LastPartitionID() record.PartitionID {
-	return record.PartitionID(r.s.meta.nextPartition - 1)
-}
-
 // FindMessage returns the newest message of a partition with this transaction ID, if the
 // deduplication index still has it. Retention may have removed the message.
 func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, error) {
@@ -53,53 +48,64 @@ func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, erro
 }
 
 // progressPageSize is how many partitions ScanProgress reads per lock of the state.
-const progressPageSize = 512
+const progressPageSize = 256
 
 // ScanProgress calls fn with the exact position of a group in each partition of a queue, in
-// creation order. Commands are applied between pages. A group that does not exist has completed
-// nothing.
+// creation order. It reads in turns of the tenant, and calls fn between them. A group that does not
+// exist has completed nothing.
 func (s *State) ScanProgress(
-	ctx context.Context, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
+	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
-	type position struct {
-		partition Partition
-		progress  consume.Progress
-	}
 	var page []position
 	for from := 0; ; from += progressPageSize {
-		var view segment.View
-		page = page[:0]
-		err := s.Read(func(*Reader) error {
-			q := s.queues[id]
-			if q == nil {
-				return nil
-			}
-			g := q.consumers.Group(group)
-			view = s.segments.View(id)
-			for i := from; i < min(from+progressPageSize, len(q.partitions)); i++ {
-				p := q.partitions[i].Partition
-				progress := consume.Progress{Next: p.Start}
-				if g != nil {
-					progress = g.Progress(i)
-				} else if p.Start < p.Next {
-					progress = consume.Progress{Next: p.Start, Head: p.Created, Ready: true}
-				}
-				if progress.Head != 0 {
-					progress.Head = max(progress.Head, q.removed.Below)
-				}
-				page = append(page, position{partition: p, progress: progress})
-			}
-			return ctx.Err()
+		err := s.InTurn(ctx, tenant, func() (err error) {
+			page, err = s.readProgress(page[:0], id, group, from)
+			return err
 		})
 		for i := 0; i < len(page) && err == nil; i++ {
-			if err = ResolveProgress(view, page[i].partition.ID, &page[i].progress); err == nil {
-				err = fn(page[i].partition, page[i].progress)
-			}
+			err = fn(page[i].partition, page[i].progress)
 		}
 		if err != nil || len(page) < progressPageSize {
 			return err
 		}
 	}
+}
+
+// position is the progress of a group in a partition.
+type position struct {
+	partition Partition
+	progress  consume.Progress
+}
+
+// readProgress appends the positions of one page, which begins at the partition with index from.
+func (s *State) readProgress(page []position, id record.QueueID, group string, from int) ([]position, error) {
+	var view segment.View
+	err := s.Read(func(*Reader) error {
+		q := s.queues[id]
+		if q == nil {
+			return nil
+		}
+		g := q.consumers.Group(group)
+		view = s.segments.View(id)
+		for i := from; i < min(from+progressPageSize, len(q.partitions)); i++ {
+			p := q.partitions[i].Partition
+			progress := consume.Progress{Next: p.Start}
+			if g != nil {
+				progress = g.Progress(i)
+			} else if p.Start < p.Next {
+				progress = consume.Progress{Next: p.Start, Head: p.Created, Ready: true}
+			}
+			if progress.Head != 0 {
+				progress.Head = max(progress.Head, q.removed.Below)
+			}
+			page = append(page, position{partition: p, progress: progress})
+		}
+		return nil
+	})
+	for i := 0; i < len(page) && err == nil; i++ {
+		err = ResolveProgress(view, page[i].partition.ID, &page[i].progress)
+	}
+	return page, err
 }
 
 // ResolveProgress makes an inexact position exact.

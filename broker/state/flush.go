@@ -211,6 +211,7 @@ func (s *State) Close() error {
 	_ = s.fail(errors.New("closed")) // prevents Apply from starting another rebuild
 	s.mu.Unlock()
 	s.rebuilds.Wait()
+	s.entryReads.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.db != nil {

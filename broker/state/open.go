@@ -18,6 +18,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/internal/fdlimit"
+	"queen/internal/processors"
 	"queen/internal/record"
 )
 
@@ -82,6 +83,7 @@ func Load(opts Options) (*State, error) {
 		syncFailed:     make(chan struct{}),
 		closing:        make(chan struct{}),
 		coordinator:    consume.NewCoordinator(),
+		turns:          newTurns(processors.Count()),
 		timerQueues:    make(map[*queue]struct{}),
 		timerScheduled: make(chan struct{}, 1),
 	}

@@ -157,7 +157,7 @@ func (r *Reader) Partitions(
 		return nil, false
 	}
 	for _, p := range q.partitions[q.searchPartition(after+1):] {
-		if since != record.Beginning && (p.Last == 0 || p.Last < since) {
+		if !p.WrittenSince(since) {
 			continue
 		}
 		if len(page) == limit {
@@ -166,6 +166,12 @@ func (r *Reader) Partitions(
 		page = append(page, p.Partition)
 	}
 	return page, false
+}
+
+// WrittenSince reports whether the partition has an append with a timestamp at or after since. For
+// record.Beginning it is true even if the partition was never written.
+func (p *Partition) WrittenSince(since record.Micros) bool {
+	return since == record.Beginning || (p.Last != 0 && p.Last >= since)
 }
 
 // Document returns a document that has not expired.

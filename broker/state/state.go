@@ -80,6 +80,9 @@ type State struct {
 	owners      []*queue // by partition ID; nil once the queue is purged
 	watches     watch.Registry
 
+	turns      *turns         // of long reads (scan.go)
+	entryReads sync.WaitGroup // calls of ReadEntries; Close waits for them
+
 	timerQueues    map[*queue]struct{} // queues that have timers
 	nextTimer      atomic.Int64        // see NextTimer
 	timerScheduled chan struct{}
@@ -163,7 +166,8 @@ func (s *State) Changed() <-chan struct{} {
 }
 
 // Read calls fn with a consistent view, under the read lock. fn blocks Apply, so it should only do
-// short lookups. Segment views remain usable afterwards, but the Reader does not.
+// short lookups; scan.go has the means for long reads. Segment views remain usable afterwards, but
+// the Reader does not.
 func (s *State) Read(fn func(r *Reader) error) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -715,6 +715,7 @@ paths:
                   messages: {type: array, items: {$ref: '#/components/schemas/api.MessageInfo'}}
                   total: {type: integer, format: int64}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
+                  truncated: {type: boolean, description: 'The search gave up before the page was full: narrow it.'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -1347,7 +1348,9 @@ paths:
       operationId: getPrometheusMetrics
       tags: [Node]
       summary: Get all metrics for Prometheus
-      description: Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default.
+      description: >-
+        Needs no token while it is in `JWT_SKIP_PATHS`, as it is by default. Without one, it has no
+        series that names a tenant, a queue or a group.
       security: [{operatorToken: [read-only]}]
       responses:
         '200':
@@ -3267,7 +3270,7 @@ components:
       properties:
         conflation: {type: boolean}
         maxTimeLag: {description: 'age of the oldest of them, in seconds', type: integer, format: int64}
-        members: {description: live leases, type: integer}
+        members: {description: 'live leases, at most 2,000', type: integer}
         name: {type: string}
         partitionCursors: {type: integer}
         partitionsWithLag: {type: integer}

@@ -177,8 +177,8 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_BODY_MEMORY_MB", Scope: Broker, Kind: Number, Min: 1, Max: 1 << 20, Unit: mib,
 			DefaultDoc: "1/32 of the memory, from 64 to 128",
-			Purpose: "the memory for all request bodies together, and separately for all responses; " +
-				"requests that do not fit are rejected with 429",
+			Purpose: "the memory for all request bodies together, and separately for all responses and for all " +
+				"waiting requests; requests that do not fit are rejected with 429",
 			field: func(c *Config) any { return &c.Limits.BodyMemory },
 		},
 		{

@@ -23,7 +23,7 @@ const (
 )
 
 // Overview implements api.Console with an Overview.
-func (c *Console) Overview(_ context.Context, req api.ConsoleRequest) (any, error) {
+func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, error) {
 	s := c.snapshot()
 	tenant := req.Tenant.String()
 	out := Overview{
@@ -58,7 +58,8 @@ func (c *Console) Overview(_ context.Context, req api.ConsoleRequest) (any, erro
 		}
 	}
 	out.Totals.PushRate, out.Totals.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant})
-	_ = c.opts.Broker.State().Read(func(rd *state.Reader) error { // a failed state is among the problems
+	// A failed state is among the problems.
+	_ = c.opts.Broker.State().ReadInTurn(ctx, req.Tenant, func(rd *state.Reader) error {
 		for _, queue := range rd.Queues(req.Tenant) {
 			out.Totals.Queues++
 			out.Totals.DeadLetters += rd.Consumers(queue.ID).NumDeadLetters()
@@ -113,6 +114,28 @@ func (q listedQueue) lag() float64 {
 // the partitions of the page's queues are scanned.
 func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
 	mirrors := c.snapshot().mirrors[req.Tenant.String()]
+	var found []listedQueue
+	err := c.opts.Broker.State().InTurn(ctx, req.Tenant, func() (err error) {
+		found, err = c.findQueues(req, mirrors)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
+	found = slices.Clone(found[min(req.Offset, len(found)):min(req.Offset+req.Limit, len(found))]) // frees the rest
+	for _, listed := range found {
+		q, _, err := c.describeQueue(ctx, req, listed.config, listed.mirror)
+		if err != nil {
+			return nil, err
+		}
+		page.Queues = append(page.Queues, q)
+	}
+	return page, nil
+}
+
+// findQueues returns the queues that match the search of a request, in its order.
+func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror) ([]listedQueue, error) {
 	var configs []*state.QueueConfig
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		configs = rd.Queues(req.Tenant)
@@ -143,15 +166,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 		}
 		return cmp.Or(order, strings.Compare(a.config.Name, b.config.Name))
 	})
-	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
-	for _, listed := range found[min(req.Offset, len(found)):min(req.Offset+req.Limit, len(found))] {
-		q, _, err := c.describeQueue(ctx, req, listed.config, listed.mirror)
-		if err != nil {
-			return nil, err
-		}
-		page.Queues = append(page.Queues, q)
-	}
-	return page, nil
+	return found, nil
 }
 
 // describeQueue also returns the names of the queue's first groups. m may be nil.
@@ -186,7 +201,7 @@ func (c *Console) describeQueue(
 	if err != nil {
 		return q, nil, err
 	}
-	group, messages, err := c.measureGroup(ctx, config.ID, slowest)
+	group, messages, err := c.measureGroup(ctx, config, slowest)
 	if q.Messages = messages; q.GroupCount > 0 {
 		q.Slowest = &group
 	}
@@ -194,12 +209,12 @@ func (c *Console) describeQueue(
 }
 
 // measureGroup returns the lag of a group, and the number of messages in its queue.
-func (c *Console) measureGroup(ctx context.Context, queue record.QueueID, name string) (Group, int64, error) {
+func (c *Console) measureGroup(ctx context.Context, q *state.QueueConfig, name string) (Group, int64, error) {
 	st := c.opts.Broker.State()
 	g := Group{Name: name}
 	var messages int64
 	now := st.Now()
-	err := st.ScanProgress(ctx, queue, name, func(p state.Partition, progress consume.Progress) error {
+	err := st.ScanProgress(ctx, q.Tenant, q.ID, name, func(p state.Partition, progress consume.Progress) error {
 		messages += p.Next - p.Start
 		if progress.Head != 0 {
 			g.Lag += p.Next - progress.Next
@@ -231,7 +246,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	}
 	out := QueueDetail{Queue: q, Groups: []Group{}, SQL: []SQL{}}
 	for _, name := range groups {
-		g, _, err := c.measureGroup(ctx, config.ID, name)
+		g, _, err := c.measureGroup(ctx, config, name)
 		if err != nil {
 			return nil, err
 		}

@@ -75,9 +75,10 @@ func writeFamily(b *bytes.Buffer, f *dto.MetricFamily) error {
 		labels string
 		metric *dto.Metric
 	}
+	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`) // takes 6 KB, so not one per series
 	all := make([]series, 0, len(f.Metric))
 	for _, m := range f.Metric {
-		all = append(all, series{labels: formatLabels(m.GetLabel()), metric: m})
+		all = append(all, series{labels: formatLabels(m.GetLabel(), escape), metric: m})
 	}
 	slices.SortFunc(all, func(a, b series) int { return cmp.Compare(a.labels, b.labels) })
 	for _, s := range all {
@@ -96,8 +97,7 @@ func writeFamily(b *bytes.Buffer, f *dto.MetricFamily) error {
 }
 
 // formatLabels returns the labels of a series, without braces.
-func formatLabels(pairs []*dto.LabelPair) string {
-	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "\n", `\n`)
+func formatLabels(pairs []*dto.LabelPair, escape *strings.Replacer) string {
 	var b strings.Builder
 	for i, p := range pairs {
 		if i > 0 {

@@ -1,0 +1,63 @@
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"queen/broker/state"
+)
+
+const (
+	// freeLookups is how many lookups a request may make without waiting for a turn, so that
+	// ordinary fetches and acks do not queue behind long reads (state.State.InTurn).
+	freeLookups = 16
+	// lookupsPerTurn is the size of a page. A lookup in a sealed segment takes some 10 µs.
+	lookupsPerTurn = 64
+)
+
+// lookUpAll calls lookUp for 0 to n-1, in turns of the caller if there are many. lookUp must not
+// write to the client or reserve memory.
+func (s *server) lookUpAll(ctx context.Context, n int, lookUp func(i int) error) error {
+	for from := 0; from < n; from += lookupsPerTurn {
+		err := s.inTurnIf(ctx, n > freeLookups, func() error {
+			for i := from; i < min(from+lookupsPerTurn, n); i++ {
+				if err := lookUp(i); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// inTurn runs one page of a long read in a turn of the caller.
+func (s *server) inTurn(ctx context.Context, page func() error) error {
+	return s.opts.Broker.State().InTurn(ctx, callerOf(ctx).tenantID, page)
+}
+
+// inTurnIf runs page at once, unless it is long.
+func (s *server) inTurnIf(ctx context.Context, long bool, page func() error) error {
+	if long {
+		return s.inTurn(ctx, page)
+	}
+	return page()
+}
+
+// scanCurrent is readCurrent for a read that visits all queues of the caller.
+func (s *server) scanCurrent(r *http.Request, fn func(*state.Reader) error) error {
+	s.tryCatchUp(r.Context())
+	return s.opts.Broker.State().ReadInTurn(r.Context(), callerOf(r.Context()).tenantID, fn)
+}
+
+// queueCount returns the number of the caller's queues, or 0 if the state has failed.
+func (s *server) queueCount(ctx context.Context) (n int) {
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		n = rd.QueueCount(callerOf(ctx).tenantID)
+		return nil
+	})
+	return n
+}

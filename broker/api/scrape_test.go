@@ -1,0 +1,111 @@
+package api
+
+import (
+	"errors"
+	"fmt"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"queen/broker/consume"
+	"queen/internal/record"
+)
+
+func TestConcurrentScrapesGatherOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var gathers atomic.Int64
+		finish := make(chan struct{})
+		f := newFixture(t, func(o *Options) {
+			o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+				gathers.Add(1)
+				<-finish
+				return nil, nil
+			})}
+		})
+		var scrapes sync.WaitGroup
+		for range 40 {
+			scrapes.Go(func() {
+				w := f.do("GET", "/metrics/prometheus", nil)
+				if !strings.Contains(w.Body.String(), "queen_raft_leader") {
+					t.Errorf("%d %s", w.Code, w.Body)
+				}
+			})
+		}
+		synctest.Wait()
+		close(finish)
+		scrapes.Wait()
+		if gathers.Load() != 1 {
+			t.Errorf("%d gathers", gathers.Load())
+		}
+	})
+}
+
+func TestAnonymousCallersSeeNoNames(t *testing.T) {
+	const tenant = "5ec7e700-0000-4000-8000-000000000000"
+	sink := prometheus.NewRegistry()
+	for _, label := range []string{"queue", "tenant"} {
+		sink.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "queen_s3_by_" + label, ConstLabels: prometheus.Labels{label: "secret"},
+		}))
+	}
+	f := newFixture(t, func(o *Options) {
+		o.Gatherers = []prometheus.Gatherer{sink}
+		o.Status = func(string) any { return "secret" }
+		o.Security.SkipPaths = []string{"/metrics", "/metrics/prometheus", "/status"}
+		o.Security.Verify = func(token string) (Principal, error) {
+			if token == "forged" {
+				return Principal{}, errors.New("invalid")
+			}
+			return Principal{Tenant: record.DefaultTenant, Levels: []Access{Access(token)}}, nil
+		}
+	})
+	f.addGroups(t, tenant, "secret", 1)
+	get := func(path, token string) string {
+		r := httptest.NewRequest("GET", path, nil)
+		r.Header.Set("Authorization", token)
+		w := httptest.NewRecorder()
+		f.handler.ServeHTTP(w, r)
+		if w.Code != 200 {
+			t.Fatalf("%s with %q: %d %s", path, token, w.Code, w.Body)
+		}
+		return w.Body.String()
+	}
+	for _, token := range []string{"", "forged", "write-only"} {
+		text := get("/metrics/prometheus", token) + get("/metrics", token) + get("/status", token)
+		if strings.Contains(text, "secret") || strings.Contains(text, tenant) ||
+			!strings.Contains(text, "\nqueen_raft_leader 1\n") ||
+			!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
+			t.Errorf("with %q:\n%s", token, text)
+		}
+	}
+	text := get("/metrics/prometheus", "read-only") + get("/status", "read-only")
+	for _, want := range []string{
+		`queen_consumer_lag_messages{group="g0",queue="secret",tenant="` + tenant + `"} 0`,
+		`queen_s3_by_queue{queue="secret"}`, "\nqueen_metrics_incomplete 0\n", `"s3":"secret"`,
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("no %s in\n%s", want, text)
+		}
+	}
+}
+
+func TestTenantsShareTheLimitOnSeries(t *testing.T) {
+	f := newFixture(t, nil)
+	for i := range maxMetricGroups/consume.MaxGroups + 1 {
+		f.addGroups(t, record.DefaultTenant, fmt.Sprint("q", i), consume.MaxGroups)
+	}
+	f.addGroups(t, "5ec7e700-0000-4000-8000-000000000000", "other", consume.MaxGroups)
+	text := f.expect(t, 200, "GET", "/metrics/prometheus", "")
+	groups := strings.Count(text, "\nqueen_consumer_lag_messages{")
+	others := strings.Count(text, `,queue="other"`) / 3
+	if groups != maxMetricGroups || others != consume.MaxGroups ||
+		!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
+		t.Errorf("%d groups, of which %d are those of the other tenant", groups, others)
+	}
+}

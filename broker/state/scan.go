@@ -1,0 +1,146 @@
+package state
+
+import (
+	"context"
+	"sync"
+
+	"queen/broker/kv"
+	"queen/internal/record"
+)
+
+// A read that visits a million partitions would block Apply if it held the lock throughout, and 40
+// of them would take all cores even if they did not. So long reads work in pages of about a
+// millisecond, and each page waits for a turn (docs/reference/costs.md).
+
+// turns limits how many pages of long reads run at once. One tenant may have half of them, so it
+// cannot keep another waiting. Both limits serve their waiters in order.
+type turns struct {
+	perTenant int
+	node      chan struct{} // one element per running page
+
+	mu      sync.Mutex
+	tenants map[[16]byte]*tenantTurns // only those with a page that runs or waits
+}
+
+type tenantTurns struct {
+	running chan struct{}
+	users   int // pages that run or wait
+}
+
+// newTurns gives a tenant a quarter of the cores, and at least one.
+func newTurns(cores int) *turns {
+	perTenant := max(cores/4, 1)
+	return &turns{
+		perTenant: perTenant,
+		node:      make(chan struct{}, 2*perTenant),
+		tenants:   make(map[[16]byte]*tenantTurns),
+	}
+}
+
+// join returns the limit of a tenant, which exists until as many calls of leave.
+func (t *turns) join(tenant [16]byte) chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own := t.tenants[tenant]
+	if own == nil {
+		own = &tenantTurns{running: make(chan struct{}, t.perTenant)}
+		t.tenants[tenant] = own
+	}
+	own.users++
+	return own.running
+}
+
+func (t *turns) leave(tenant [16]byte) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	own := t.tenants[tenant]
+	own.users--
+	if own.users == 0 {
+		delete(t.tenants, tenant)
+	}
+}
+
+// InTurn runs one page of a tenant's long read when it is its turn, unless ctx ends first. Other
+// reads wait for page, so it must not write to a client, wait for memory or take another turn.
+func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
+	own := s.turns.join(tenant)
+	defer s.turns.leave(tenant)
+	for _, limit := range []chan struct{}{own, s.turns.node} {
+		select {
+		case limit <- struct{}{}:
+			defer func() { <-limit }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return page()
+}
+
+// ReadInTurn is Read in a turn of the tenant.
+func (s *State) ReadInTurn(ctx context.Context, tenant [16]byte, fn func(*Reader) error) error {
+	return s.InTurn(ctx, tenant, func() error { return s.Read(fn) })
+}
+
+// ReadEntries lets fn read stored entries in a turn of the tenant, while commands are applied. A
+// scan has to step over deleted keys until pebble compacts them, which may be millions, so it must
+// not hold the lock. Each Get or Scan sees whole raft entries, but a later one may see more.
+func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Reader) error) error {
+	return s.InTurn(ctx, tenant, func() error {
+		if err := s.Read(func(*Reader) error { s.entryReads.Add(1); return nil }); err != nil {
+			return err
+		}
+		defer s.entryReads.Done()
+		return fn(dbReader{s: s})
+	})
+}
+
+// partitionPageSize is how many partitions ScanPartitions visits per lock of the state.
+const partitionPageSize = 4096
+
+// ScanPartitions calls fn for the partitions of a queue with an ID above after, in creation order,
+// until it returns false. fn runs under the read lock, in turns of the tenant.
+func (s *State) ScanPartitions(
+	ctx context.Context, tenant [16]byte, id record.QueueID, after record.PartitionID, fn func(*Partition) bool,
+) (err error) {
+	for more := true; more && err == nil; {
+		more = false
+		err = s.ReadInTurn(ctx, tenant, func(*Reader) error {
+			q := s.queues[id]
+			if q == nil {
+				return nil
+			}
+			rest := q.partitions[q.searchPartition(after+1):]
+			for _, p := range rest[:min(len(rest), partitionPageSize)] {
+				if !fn(&p.Partition) {
+					return nil
+				}
+				after = p.ID
+			}
+			more = len(rest) > partitionPageSize
+			return nil
+		})
+	}
+	return err
+}
+
+// QueueCount returns the number of a tenant's queues, without deleted ones.
+func (r *Reader) QueueCount(tenant [16]byte) int {
+	if t := r.s.tenants[tenant]; t != nil {
+		return len(t.queues)
+	}
+	return 0
+}
+
+// HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept. A
+// name may occur more than once.
+func (r *Reader) HiddenQueueNames(tenant [16]byte) (names []string) {
+	if t := r.s.tenants[tenant]; t != nil {
+		for _, q := range t.hidden {
+			names = append(names, q.config.Name)
+		}
+	}
+	return names
+}

@@ -1,0 +1,90 @@
+package state_test
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"queen/broker/kv"
+	"queen/broker/state"
+	"queen/internal/processors"
+)
+
+func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		finish := make(chan struct{})
+		var started atomic.Int64
+		var reads sync.WaitGroup
+		for range 40 + processors.Count() {
+			reads.Go(func() {
+				_ = n.InTurn(ctx, tenantOne, func() error {
+					started.Add(1)
+					<-finish
+					return nil
+				})
+			})
+		}
+		synctest.Wait()
+		if err := n.InTurn(t.Context(), [16]byte{9}, func() error { return nil }); err != nil {
+			t.Error(err)
+		}
+		cancel() // those that wait must not run any more
+		close(finish)
+		reads.Wait()
+		if got, want := started.Load(), int64(max(processors.Count()/4, 1)); got != want {
+			t.Errorf("%d pages ran, want %d", got, want)
+		}
+	})
+}
+
+func TestScanOfEntriesDoesNotBlockApply(t *testing.T) {
+	n := newNode(t)
+	n.apply(1e15, kvCmd(put("a", "1", 0)))
+	applied := n.Applied()
+	err := n.ReadEntries(t.Context(), tenantOne, func(entries kv.Reader) error {
+		return entries.Scan([]byte{0}, []byte{0xff}, func(_, _ []byte) bool {
+			n.apply(1e15, tickCmd()) // would wait forever for a read lock to be released
+			return false
+		})
+	})
+	if err != nil || n.Applied() != applied+1 {
+		t.Errorf("applied %d after %d: %v", n.Applied(), applied, err)
+	}
+}
+
+func TestScanOfPartitionsWorksInPages(t *testing.T) {
+	const partitions = 5000
+	n := newNode(t)
+	items := make([]item, partitions)
+	for i := range items {
+		items[i] = item{queue: "q", partition: strconv.Itoa(i), messages: []string{"=1"}}
+	}
+	n.apply(1e15, pushCmd(new(uint32), 0, items...))
+
+	visited := 0
+	err := n.ScanPartitions(t.Context(), tenantOne, 1, 0, func(p *state.Partition) bool {
+		visited++
+		return p.Name == strconv.Itoa(visited-1)
+	})
+	if err != nil || visited != partitions {
+		t.Errorf("visited %d partitions in order: %v", visited, err)
+	}
+
+	visited = 0
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err = n.ScanPartitions(ctx, tenantOne, 1, 0, func(*state.Partition) bool {
+		visited++
+		cancel()
+		return true
+	})
+	if !errors.Is(err, context.Canceled) || visited == partitions {
+		t.Errorf("visited %d partitions after the client had gone: %v", visited, err)
+	}
+}
