@@ -124,7 +124,7 @@ release: ## build binaries for Linux and macOS, amd64 and arm64, with checksums,
 	cd dist && $$(command -v sha256sum || echo shasum -a 256) queen-* > SHA256SUMS
 
 deploy-test: static bin/deploy-tools/ready $(PROMTOOL) ## test the Dockerfile and deploy/ without a container engine (needs root, micromamba)
-	$(PROMTOOL) check config deploy/prometheus/prometheus.yaml
+	$(PROMTOOL) check config --syntax-only deploy/prometheus/prometheus.yaml
 	$(PROMTOOL) test rules deploy/prometheus/alerts_test.yaml
 	cd test && QUEEN_TEST_DEPLOY=1 $(GO) test -count=1 -timeout 20m -v \
 		-exec 'unshare --net --pid --mount-proc --kill-child' ./deploy

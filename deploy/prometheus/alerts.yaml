@@ -67,6 +67,15 @@ groups:
           summary: "{{ $labels.instance }} rejects pushes because its disk is nearly full."
           description: Grow the volume or shorten the retention.
 
+      - alert: QueenMetricsIncomplete
+        expr: max by (job) (queen_metrics_incomplete) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The metrics of {{ $labels.job }} lack series, so other alerts may not fire."
+          description: Check the token of the job. See docs/reference/metrics.md.
+
       - alert: QueenLogLinesDropped
         expr: increase(queen_log_lines_dropped_total[15m]) > 0
         labels:

@@ -132,6 +132,21 @@ tests:
               description: Grow the volume or shorten the retention.
       - {alertname: QueenStorageFull, eval_time: 4m, exp_alerts: []}
 
+  - name: the token of the job expires
+    interval: 1m
+    input_series:
+      - series: queen_metrics_incomplete{job="queen", instance="n1"}
+        values: 0 1x30
+    alert_rule_test:
+      - {alertname: QueenMetricsIncomplete, eval_time: 15m, exp_alerts: []}
+      - alertname: QueenMetricsIncomplete
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen}
+            exp_annotations:
+              summary: The metrics of queen lack series, so other alerts may not fire.
+              description: Check the token of the job. See docs/reference/metrics.md.
+
   - name: log lines are dropped once
     interval: 1m
     input_series:

@@ -7,6 +7,10 @@ scrape_configs:
   - job_name: queen
     metrics_path: /metrics/prometheus
     scrape_interval: 15s
+    # A JWT with the role read-only (docs/security.md). Without it, there are no series for queues,
+    # groups and tenants.
+    authorization:
+      credentials_file: queen-token
     # Unlike with service discovery, a pod that no longer exists is reported as down.
     static_configs:
       - targets:

@@ -53,7 +53,7 @@ func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
 		checkSettings(t, p.container)
 	}
 	verifyLake(t, first.container, 3, "--token", token)
-	t.Run("monitoring", func(t *testing.T) { testMonitoring(t, first.clientURL(t)) })
+	t.Run("monitoring", func(t *testing.T) { testMonitoring(t, first.clientURL(t), token) })
 
 	t.Log("pushes succeed during a rolling restart, in which each pod gets a new address")
 	for i, p := range slices.Backward(pods) {

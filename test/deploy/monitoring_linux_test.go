@@ -23,10 +23,10 @@ var (
 
 // testMonitoring checks the rules and the dashboard against a healthy cluster that has committed a
 // window.
-func testMonitoring(t *testing.T, brokerURL string) {
+func testMonitoring(t *testing.T, brokerURL, token string) {
 	rules := readFile(t, "deploy/prometheus/alerts.yaml")
 	dashboard := readFile(t, "deploy/grafana/queen.json")
-	status, metrics := request(t, "GET", brokerURL+"/metrics/prometheus", "", "")
+	status, metrics := request(t, "GET", brokerURL+"/metrics/prometheus", token, "")
 	if status != http.StatusOK {
 		t.Fatalf("metrics: %d %s", status, metrics)
 	}
@@ -41,6 +41,7 @@ func testMonitoring(t *testing.T, brokerURL string) {
 	config := filepath.Join(dir, "prometheus.yaml")
 	writeFile(t, config, strings.Replace(readFile(t, "deploy/prometheus/prometheus.yaml"), "15s", "1s", 1), 0o644)
 	writeFile(t, filepath.Join(dir, "alerts.yaml"), rules, 0o644)
+	writeFile(t, filepath.Join(dir, "queen-token"), token, 0o600)
 	server := harness.Start(t, exec.Command(tool("prometheus"), "--config.file", config, "--storage.tsdb.path", dir))
 	waitStatus(t, server, prometheusURL+"/-/ready", http.StatusOK)
 	waitQuery(t, "sum(up) == 3", true)

@@ -122,7 +122,11 @@ func TestSecuredNodeAndItsCommands(t *testing.T) {
 	mirror(apiKey, proxy, 1)
 	call(apiKey, "GET", broker+"/status", "", "Bad token header")
 	call(admin, "GET", proxy+"/status", "", "unauthorized")
-	call("", "GET", broker+"/metrics/prometheus", "", tenant)
+	call(admin, "GET", broker+"/metrics/prometheus", "", tenant)
+	anonymous := call("", "GET", broker+"/metrics/prometheus", "", "queen_metrics_incomplete 1")
+	if strings.Contains(string(anonymous), tenant) {
+		t.Errorf("metrics without a token name the tenant:\n%s", anonymous)
+	}
 
 	const verified = "1 compared with the log, 1 other tenant skipped"
 	verify := func(args ...string) []string { return append([]string{"lake", "verify", g.Lake("lake")}, args...) }
