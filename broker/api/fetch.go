@@ -287,12 +287,12 @@ func (cur *fetchCursor) readMemory(maxBytes int) int {
 type fetchBudget struct {
 	left    int64
 	started bool
-	skipped int64 // bytes that were read and not returned
+	read    int64 // bytes of the appends that were read
 }
 
-// maxSkippedBytes limits what a fetch reads without returning it. An append is read as a whole, so
-// 1,024 entries that each want one record of a 32 MiB append would read 32 GiB.
-const maxSkippedBytes = 256 << 20
+// maxFetchRead limits the bytes that a fetch reads, whether it returns them or not. An append is
+// read as a whole, so 1,024 entries that each want a record of a 32 MiB append would read 32 GiB.
+const maxFetchRead = 256 << 20
 
 // take reports whether a payload fits. After one that does not, none does.
 func (b *fetchBudget) take(size int) bool {
@@ -312,7 +312,7 @@ func (s *server) appendEntry(
 	out.buf = appendMember(append(out.buf, ','), "partition", e.partition)
 	out.buf = append(out.buf, `,"records":[`...)
 	rw := recordWriter{out: out, entry: e, call: call}
-	for len(cur.appends) > 0 && call.left > 0 && call.skipped < maxSkippedBytes {
+	for len(cur.appends) > 0 && call.left > 0 && call.read < maxFetchRead {
 		if err := s.reserveResponse(r, held+cur.readMemory(e.maxBytes)); err != nil {
 			return err
 		}
@@ -344,7 +344,7 @@ type recordWriter struct {
 // append writes the records of one append. Payloads are copied as they are stored.
 func (rw *recordWriter) append(_ int, body record.Body) error {
 	ts := appendTimestamp(make([]byte, 0, 32), body.Header().TS)
-	rw.call.skipped += int64(body.Header().Ref.Len)
+	rw.call.read += int64(body.Header().Ref.Len)
 	for rec, err := range body.Records() {
 		switch {
 		case err != nil:
@@ -360,7 +360,6 @@ func (rw *recordWriter) append(_ int, body record.Body) error {
 		}
 		rw.n++
 		rw.size += len(rec.Payload)
-		rw.call.skipped -= int64(record.Weight(len(rec.TxID), 0, len(rec.Payload)))
 		rw.out.writeRecord(rec, ts)
 		if !rw.out.flushIfFull() {
 			return rw.out.err

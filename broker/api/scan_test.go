@@ -137,7 +137,7 @@ func TestFetchLimitsWhatItReadsWithoutReturningIt(t *testing.T) {
 	for _, e := range got.Entries {
 		reads += len(e.Records)
 	}
-	if reads < maxSkippedBytes/size || reads > maxSkippedBytes/size+1 || len(got.Entries) != maxFetchEntries {
+	if reads < maxFetchRead/size || reads > maxFetchRead/size+1 || len(got.Entries) != maxFetchEntries {
 		t.Errorf("%d entries, and %d reads of the append", len(got.Entries), reads)
 	}
 }
