@@ -21,6 +21,12 @@ const (
 	formatVersion = 1
 )
 
+// The first bytes of the keys of dead letters and of their records. The queue's ID follows them.
+const (
+	LetterTable       = tableDeadLetter
+	LetterRecordTable = tableDeadRecord
+)
+
 func queueKey(table byte, q record.QueueID) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 32), table), uint64(q))
 }

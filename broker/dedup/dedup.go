@@ -95,6 +95,8 @@ type bucket struct {
 	stored uint64  // IDs in its levels; only known for the newest bucket
 	levels []level // in ascending order, the order in which they were filled
 	legacy *level  // entries with one ID each, older than the levels; nil if there are none
+
+	loadedBytes int64 // estimated size of its levels at startup
 }
 
 // level is a set of groups with the same hash prefix length.

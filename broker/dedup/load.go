@@ -67,8 +67,9 @@ func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, er
 	for next := 0; err == nil && next <= math.MaxUint8; {
 		from := groupKey(x.queue, b.number, uint8(next), 0)
 		next = math.MaxUint8 + 1
-		err = scan(from, end, func(key, _ []byte) bool {
+		err = scan(from, end, func(key, value []byte) bool {
 			if len(key) == groupKeySize {
+				b.loadedBytes += estimateLevelBytes(key[13], value)
 				b.levels = append(b.levels, level{number: key[13]})
 				next = int(key[13]) + 1
 			}

@@ -149,23 +149,11 @@ func Names(tx Reader, tenant [16]byte, limit int) (names []Name, err error) {
 // Usage is the number of documents, and the size of their namespaces, keys and values in bytes.
 type Usage struct{ Documents, Bytes int64 }
 
-// AddPage counts up to MaxLimit documents of a tenant, or about MaxRead bytes. They include expired
-// documents that were not swept yet. cursor is nil for the first page, and next is nil after the
-// last.
-func (u *Usage) AddPage(tx Reader, tenant [16]byte, cursor []byte) (next []byte, err error) {
-	prefix := append([]byte{tableDocument}, tenant[:]...)
-	if cursor == nil {
-		cursor = prefix
-	}
-	before := *u
-	err = tx.Scan(cursor, prefixEnd(prefix), func(key, value []byte) bool {
-		if u.Documents-before.Documents == MaxLimit || u.Bytes-before.Bytes >= MaxRead {
-			next = bytes.Clone(key)
-			return false
-		}
-		u.Documents++
-		u.Bytes += int64(len(key) - len(prefix) - 1 + len(value) - documentHeaderSize)
-		return true
-	})
-	return next, err
+// Table is the first byte of the keys of documents. The tenant follows it.
+const Table = tableDocument
+
+// UsageOf converts a number of entries of Table, and the length of their keys and values.
+func UsageOf(entries, bytes int64) Usage {
+	const overhead = 1 + 16 + 1 + documentHeaderSize // table, tenant and length of the namespace
+	return Usage{Documents: entries, Bytes: bytes - entries*overhead}
 }

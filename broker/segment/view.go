@@ -60,6 +60,15 @@ func (v View) Size() (size int64) {
 	return size
 }
 
+// IndexSize returns about how many bytes the indexes of the segments take, on disk or in memory.
+func (v View) IndexSize() int64 {
+	size := int64(len(v.entries))
+	for _, sealed := range v.sealed {
+		size += int64(sealed.frames) * entryLen
+	}
+	return size
+}
+
 // SizeFrom returns the length in bytes of the appends with TS >= from.
 func (v View) SizeFrom(from record.Micros) (size int64, err error) {
 	err = v.scanRange(from, maxTimestamp, func(seg uint32, entries []byte) (bool, error) {

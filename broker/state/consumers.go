@@ -77,6 +77,7 @@ func (t consumerTx) Now() record.Micros    { return t.s.meta.now }
 func (t consumerTx) TTLNow() record.Micros { return t.s.meta.ttlNow }
 
 func (t consumerTx) DeleteRange(lower, upper []byte) error {
+	t.countDeleteRange(lower)
 	return t.docs.DeleteRange(lower, upper, nil)
 }
 

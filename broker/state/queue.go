@@ -37,6 +37,8 @@ type queue struct {
 	inReclaimList bool               // in State.reclaim
 	times         dedupTimes
 
+	counters queueCounters
+
 	ids         *dedup.Index
 	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
 	unstored    bool         // in State.unstored

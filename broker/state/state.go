@@ -99,6 +99,7 @@ type State struct {
 	pushes  atomic.Uint64 // applied by this process
 
 	applying atomic.Pointer[Activity] // see Applying
+	storage storageIndex
 
 	losses        lossIndex
 	registrations sync.Map // cache: tenant to registrationEntry
@@ -128,7 +129,7 @@ type State struct {
 
 	closing   chan struct{} // closed by Close
 	closeOnce sync.Once
-	rebuilds  sync.WaitGroup // goroutines that rebuild filters (rebuild.go); Close waits for them
+	rebuilds  sync.WaitGroup // goroutines of rebuild.go and storage.go; Close waits for them
 	fatalOnce sync.Once
 }
 

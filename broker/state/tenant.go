@@ -1,9 +1,6 @@
 package state
 
 import (
-	"cmp"
-	"context"
-
 	"queen/broker/kv"
 	"queen/internal/record"
 )
@@ -18,8 +15,7 @@ func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reade
 	after := ""
 	for more := true; more; {
 		err := s.Read(func(r *Reader) error {
-			op := kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize}
-			page, err := kv.Page(dbReader{s: s}, tenant, s.meta.now, s.meta.ttlNow, op)
+			page, err := r.DocumentPage(tenant, kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize})
 			if err != nil {
 				return err
 			}
@@ -38,18 +34,9 @@ func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reade
 	return nil
 }
 
-// DocumentUsage counts the documents of a tenant. Commands are applied between pages.
-func (s *State) DocumentUsage(ctx context.Context, tenant [16]byte) (usage kv.Usage, err error) {
-	var cursor []byte
-	for {
-		err := s.Read(func(*Reader) (err error) {
-			cursor, err = usage.AddPage(dbReader{s: s}, tenant, cursor)
-			return cmp.Or(err, ctx.Err())
-		})
-		if err != nil || cursor == nil {
-			return usage, err
-		}
-	}
+// DocumentPage returns the result of a getPrefix operation.
+func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
+	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
 // DocumentNames returns the names of up to limit documents of a tenant, live or expired.

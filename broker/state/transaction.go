@@ -22,6 +22,8 @@ type transaction struct {
 	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
 	order  []*queue                   // keys of frames, in order of first use
 
+	counterReadBytes int // see maxCounterReadBytes
+
 	touched []*queue // queues whose IDs may have to be moved to pebble
 
 	lastFrame copiedFrame // for dead letters
@@ -161,12 +163,12 @@ func (t *documentTx) Get(key []byte) (value []byte, err error) {
 
 // Set implements kv.Tx.
 func (t *documentTx) Set(key, value []byte) error {
-	return errors.Join(t.closeIter(), t.docs.Set(key, value, nil))
+	return errors.Join(t.closeIter(), t.countWrite(key, value), t.docs.Set(key, value, nil))
 }
 
 // Delete implements kv.Tx.
 func (t *documentTx) Delete(key []byte) error {
-	return errors.Join(t.closeIter(), t.docs.Delete(key, nil))
+	return errors.Join(t.closeIter(), t.countWrite(key, nil), t.docs.Delete(key, nil))
 }
 
 func (t *documentTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {

@@ -24,6 +24,9 @@ const (
 	prefixLen     = 1 + 8 // table and queue
 )
 
+// Table is the first byte of the keys of timers. The queue's ID follows it.
+const Table = tableTimer
+
 // Timer is a message that waits for its due time.
 type Timer struct {
 	Key       string

@@ -1,0 +1,38 @@
+package dedup
+
+import (
+	"cmp"
+
+	"queen/internal/record"
+)
+
+// Size is about how many bytes the IDs of a queue take.
+type Size struct {
+	Bytes   int64
+	Expired int64 // the part of Bytes that the next insert drops
+	Buckets int
+}
+
+// Size returns the size of the index.
+func (x *Index) Size(now, horizon record.Micros) Size {
+	size := Size{Buckets: len(x.buckets)}
+	keep := BucketOf(max(now-horizon, 0))
+	for i := range x.buckets {
+		b := &x.buckets[i]
+		bytes := cmp.Or(int64(b.stored)*recordSize, b.loadedBytes)
+		if i == len(x.buckets)-1 {
+			bytes += int64(len(x.recent.records)) * recordSize
+		}
+		size.Bytes += bytes
+		if b.number < keep {
+			size.Expired += bytes
+		}
+	}
+	return size
+}
+
+// estimateLevelBytes returns the size of a level, given one of its entries. That is exact up to
+// 1,024 IDs. Larger levels spread their IDs evenly over the entries.
+func estimateLevelBytes(number uint8, entry []byte) int64 {
+	return min(int64(len(entry))<<groupBits(number), int64(levelLimit(number))*recordSize)
+}

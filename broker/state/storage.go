@@ -1,0 +1,241 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"queen/broker/consume"
+	"queen/broker/kv"
+	"queen/broker/timer"
+)
+
+// This file measures what a tenant stores, for its quota. The sizes of segments and transaction
+// IDs are in memory anyway. Those of pebble's other entries are in counters (entry_counter.go),
+// which start with a scan of a pebble snapshot. So nothing is added to the stored state or to
+// startup, and a restored or older data directory needs no migration.
+
+// maxCountedTenants limits the tenants that have counters. One that loses them is scanned again.
+const maxCountedTenants = 1 << 15
+
+// Storage is what a tenant stores on this node, in bytes.
+type Storage struct {
+	Records     int64 // segment files and their indexes, also of deleted queues that are still kept
+	Dedup       int64 // transaction IDs
+	DeadLetters int64
+	Timers      int64
+	KV          int64
+	LostRanges  int64
+
+	// Documents describes the KV entries as clients see them, without the overhead that KV includes.
+	Documents kv.Usage
+	// Parts is how many queues, segments and hours of IDs were added up: the cost of measuring.
+	Parts int
+}
+
+// Total returns the sum of all bytes.
+func (s Storage) Total() int64 {
+	return s.Records + s.Dedup + s.DeadLetters + s.Timers + s.KV + s.LostRanges
+}
+
+// storageIndex has the counters that belong to no queue. Apply uses all counters under the state's
+// write lock. Everyone else needs its read lock, and then mu.
+type storageIndex struct {
+	mu      sync.Mutex
+	tenants map[[16]byte]*tenantCounters
+	rescan  chan struct{} // held during a scan other than a tenant's first, so that they use one core
+}
+
+type tenantCounters struct {
+	documents, lost entryCounter
+
+	scanned  bool          // the first scan has ended: no counter of the tenant or its queues is too low
+	scanDone chan struct{} // closed when the running scan ends; nil if none is running
+}
+
+// Storage returns what a tenant stores. It takes about 100 ns for each of Storage.Parts.
+//
+// The first call for a tenant waits for a scan of its entries, which does not block Apply and
+// continues if ctx ends. After a very large delete, the result is too high until another scan has
+// ended. Storage starts that scan, but waits for it only if the total is above exactAbove, and only
+// until ctx ends.
+func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) (Storage, error) {
+	storage, t, err := s.measure(tenant)
+	if err != nil || t.scanDone == nil || (t.scanned && storage.Total() <= exactAbove) {
+		return storage, err
+	}
+	select {
+	case <-t.scanDone:
+	case <-ctx.Done():
+	}
+	storage, t, err = s.measure(tenant)
+	if err == nil && !t.scanned {
+		err = fmt.Errorf("count the tenant's entries: %w", context.DeadlineExceeded)
+	}
+	return storage, err
+}
+
+// withCounters calls fn with the locks that counters need. It fails once the state is closed.
+func (s *State) withCounters(fn func()) error {
+	return s.Read(func(*Reader) error {
+		s.storage.mu.Lock()
+		defer s.storage.mu.Unlock()
+		fn()
+		return nil
+	})
+}
+
+// measure adds up what is in memory, and starts a scan if some counter is not exact.
+func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters, err error) {
+	err = s.withCounters(func() {
+		t := s.storage.countersOf(tenant)
+		storage = Storage{
+			KV:         t.documents.bytes,
+			LostRanges: t.lost.bytes,
+			Documents:  kv.UsageOf(t.documents.entries, t.documents.bytes),
+		}
+		exact := t.documents.exact && t.lost.exact
+		mostExpired := int64(0)
+		s.forEachQueue(tenant, func(q *queue) {
+			view := s.segments.View(q.config.ID)
+			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
+			c := &q.counters
+			storage.Records += view.Size() + view.IndexSize()
+			storage.Dedup += ids.Bytes
+			mostExpired = max(mostExpired, ids.Expired)
+			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
+			storage.Timers += c.timers.bytes
+			storage.Parts += 1 + view.NumSegments() + ids.Buckets
+			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
+		})
+		// Only a push drops the expired IDs of its queue. If they all counted, a tenant whose IDs
+		// fill its quota could never make that push. So those of one queue are free.
+		storage.Dedup -= mostExpired
+		if !exact && t.scanDone == nil {
+			s.startScan(tenant, t)
+		}
+		status = *t
+	})
+	return storage, status, err
+}
+
+// forEachQueue calls fn for the queues of a tenant, including deleted ones that are still kept.
+func (s *State) forEachQueue(tenant [16]byte, fn func(*queue)) {
+	t := s.tenants[tenant]
+	if t == nil {
+		return
+	}
+	for _, q := range t.queues {
+		fn(q)
+	}
+	for _, q := range t.hidden {
+		fn(q)
+	}
+}
+
+// countersOf returns the counters of a tenant, and creates them if it has none.
+func (x *storageIndex) countersOf(tenant [16]byte) *tenantCounters {
+	t := x.tenants[tenant]
+	if t != nil {
+		return t
+	}
+	if x.tenants == nil {
+		x.tenants = make(map[[16]byte]*tenantCounters)
+		x.rescan = make(chan struct{}, 1)
+	}
+	for id, other := range x.tenants {
+		if len(x.tenants) < maxCountedTenants {
+			break
+		}
+		if other.scanDone == nil {
+			delete(x.tenants, id)
+		}
+	}
+	t = &tenantCounters{}
+	x.tenants[tenant] = t
+	return t
+}
+
+// startScan makes the counters of a tenant exact, in the background.
+func (s *State) startScan(tenant [16]byte, t *tenantCounters) {
+	done := make(chan struct{})
+	t.scanDone = done
+	first := !t.scanned
+	s.rebuilds.Go(func() {
+		defer close(done)
+		if !first {
+			s.storage.rescan <- struct{}{}
+			defer func() { <-s.storage.rescan }()
+		}
+		if err := s.scanCounters(tenant, t); err != nil && !errors.Is(err, ErrFailed) {
+			_ = s.abort(fmt.Errorf("count the entries of tenant %x: %w", tenant, err)) // reported through Options.Fatal
+		}
+	})
+}
+
+// counterScan is the scan for one counter.
+type counterScan struct {
+	counter *entryCounter
+	prefix  []byte    // of the keys
+	before  entrySize // the counter at the time of the snapshot
+	found   entrySize // in the snapshot
+}
+
+// scanCounters scans the entries of a tenant's counters that are not exact. Apply keeps changing
+// the counters meanwhile, so they are corrected by their error at the time of the snapshot.
+func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
+	var scans []counterScan
+	include := func(c *entryCounter, prefix []byte) {
+		if !c.exact {
+			c.exact = true
+			scans = append(scans, counterScan{counter: c, prefix: prefix, before: c.entrySize})
+		}
+	}
+	var snapshot *pebble.Snapshot
+	err = s.withCounters(func() {
+		snapshot = s.db.NewSnapshot()
+		include(&t.documents, append([]byte{kv.Table}, tenant[:]...))
+		include(&t.lost, append([]byte{tableLost}, tenant[:]...))
+		s.forEachQueue(tenant, func(q *queue) {
+			include(&q.counters.letters, queueKey(consume.LetterTable, q.config.ID))
+			include(&q.counters.letterRecords, queueKey(consume.LetterRecordTable, q.config.ID))
+			include(&q.counters.timers, queueKey(timer.Table, q.config.ID))
+		})
+	})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, snapshot.Close()) }()
+	for i := range scans {
+		c := &scans[i]
+		err := scan(snapshot, c.prefix, prefixEnd(c.prefix), func(key, value []byte) bool {
+			c.found.add(1, int64(len(key)+len(value)))
+			return !s.isClosing()
+		})
+		if err != nil {
+			return err
+		}
+		if s.isClosing() {
+			return ErrFailed
+		}
+	}
+	return s.withCounters(func() {
+		for _, c := range scans {
+			c.counter.add(c.found.entries-c.before.entries, c.found.bytes-c.before.bytes)
+		}
+		t.scanned = true
+		t.scanDone = nil
+	})
+}
+
+func (s *State) isClosing() bool {
+	select {
+	case <-s.closing:
+		return true
+	default:
+		return false
+	}
+}
