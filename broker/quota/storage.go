@@ -1,0 +1,114 @@
+package quota
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	// Measuring a tenant with 10,000 queues before each request would take too long. So a
+	// measurement serves one more request for every partsPerReuse parts that it had to add up, for
+	// at most maxMeasurementAge. A tenant with a few queues is measured every time.
+	partsPerReuse     = 64
+	maxMeasurementAge = time.Second
+
+	// measureTimeout limits how long a request waits for a scan of its tenant's entries.
+	measureTimeout = 5 * time.Second
+
+	// maxCopies is how many requests of a tenant may be between BeginCopy and EndCopy.
+	maxCopies = 8
+)
+
+// ErrStorageReserved means that a request fits into the quota, but not together with others that
+// are in progress. It may fit once they are measured.
+var ErrStorageReserved = errors.New("requests in progress may fill the storage quota: try again")
+
+// StorageError means that a request does not fit into its tenant's quota of stored bytes.
+type StorageError struct{ Stored, Request, Quota int64 }
+
+func (e *StorageError) Error() string {
+	return fmt.Sprintf("storage quota exceeded, nothing was stored: %d bytes are stored, the request has %d, "+
+		"and the quota is %d: delete data, shorten retention, or ask for a higher quota", e.Stored, e.Request, e.Quota)
+}
+
+// storageAccount keeps concurrent requests from each taking the same free space. A request reserves
+// its size until its command is applied. Both totals only grow, so reserved minus an earlier value
+// of released is an upper bound for what a measurement at that time has missed.
+type storageAccount struct {
+	reserved, released int64
+	latest             measurement
+}
+
+type measurement struct {
+	bytes    int64
+	released int64 // storageAccount.released when it began
+	began    time.Time
+	reuses   int // how many more requests it may serve
+}
+
+// Reserve reserves n bytes of a quota that is not 0, or fails with a *StorageError or
+// ErrStorageReserved. The caller calls Release once the bytes are stored, or will never be.
+func (t *Tenant) Reserve(ctx context.Context, quota, n int64) error {
+	m, reused := t.beginMeasurement()
+	if !reused {
+		ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+		defer cancel()
+		storage, err := t.limiter.measurer.Storage(ctx, t.id, quota-n)
+		if err != nil {
+			return err
+		}
+		m.bytes = storage.Total()
+		m.reuses = storage.Parts / partsPerReuse
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	account := &t.storage
+	if !reused {
+		account.latest = m
+	}
+	if n > quota-m.bytes {
+		return &StorageError{Stored: m.bytes, Request: n, Quota: quota}
+	}
+	if m.bytes+n+account.reserved-m.released > quota {
+		return ErrStorageReserved
+	}
+	account.reserved += n
+	return nil
+}
+
+// beginMeasurement returns the latest measurement if it may be used again, or else a new one that
+// the caller completes.
+func (t *Tenant) beginMeasurement() (m measurement, reused bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := t.limiter.now()
+	latest := &t.storage.latest
+	if latest.reuses == 0 || now.Sub(latest.began) >= maxMeasurementAge {
+		return measurement{released: t.storage.released, began: now}, false
+	}
+	latest.reuses--
+	return *latest, true
+}
+
+// Release ends a reservation of n bytes.
+func (t *Tenant) Release(n int64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.storage.released += n
+}
+
+// BeginCopy waits until the tenant may start another request that copies stored data, and whose
+// size is therefore not known. If it succeeds, the caller must call EndCopy.
+func (t *Tenant) BeginCopy(ctx context.Context) error {
+	select {
+	case t.copies <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// EndCopy ends what BeginCopy began.
+func (t *Tenant) EndCopy() { <-t.copies }
