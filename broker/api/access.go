@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"queen/broker/quota"
 )
 
 // Access is the access level of a route. The zero value is no level: nobody may use such a route.
@@ -49,6 +51,8 @@ type Principal struct {
 	// PushBlocked denies the KV operations and transactions that store data. Only the handler can
 	// tell them from others; the proxy itself rejects pushes.
 	PushBlocked bool
+	// Quotas are those of the tenant, if the principal comes from WithPrincipal.
+	Quotas quota.Limits
 }
 
 // Allows reports whether p has an access level, or one that includes it.

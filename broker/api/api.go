@@ -15,6 +15,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/encryption"
+	"queen/broker/quota"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/record"
@@ -57,6 +58,10 @@ type Options struct {
 	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
 	// limit.
 	MaxQueues, MaxPartitions int
+	// Quotas keeps track of what tenants use. Nil disables all quotas.
+	Quotas *quota.Limiter
+	// QuotasOf returns the quotas of a tenant that a request names in a header. Nil means none.
+	QuotasOf func(tenant [16]byte) (quota.Limits, error)
 	// MaxLongPolls is how many fetches and pops may wait for records at once; 0 means no limit.
 	MaxLongPolls int
 	// Memory is the memory limit of the process in bytes, or 0 if unknown.
@@ -244,7 +249,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		err = raftnode.ErrNoLeader
 	}
 	if err == nil {
+		err = s.admitRequest(r, policy)
+	}
+	if err == nil {
 		s.logIfAdministrative(r, &route.Route)
+		defer caller.quota.finish(r.Context())
 		defer s.releaseMemory(r)
 		err = route.handle(s, w, r, params)
 	}
@@ -266,7 +275,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if e.Code == codeOverloaded {
 		s.overloaded.Add(1)
 	}
-	if e.Code == codeOverloaded || e.Code == codeEncoding {
+	if e.Code == codeOverloaded || e.Code == codeEncoding || rejectsLargeBody(r, e) {
 		s.rejectAndDrain(w, r, route.errorFormat, e)
 		return
 	}

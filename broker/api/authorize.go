@@ -48,6 +48,9 @@ type caller struct {
 
 	checked   time.Time    // when the credentials were last found valid; zero if they cannot lapse
 	rejection http.Handler // the response, if they have lapsed
+
+	// quota is nil if no quotas apply.
+	quota *quotaUse
 }
 
 type callerKey struct{}

@@ -95,11 +95,17 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 		return nil, newError(codeBadBody, "bad body: unexpected end of the request")
 	case s.recheckIfDue(r) != nil:
 		return nil, errLapsed
-	case encoding == "" || len(body) == 0:
-		return body, nil
+	case encoding != "" && len(body) > 0:
+		defer s.buffers.put(body)
+		if body, err = s.decompress(r, encoding, body); err != nil {
+			return nil, err
+		}
 	}
-	defer s.buffers.put(body)
-	return s.decompress(r, encoding, body)
+	if err := quotaOf(r.Context()).admitBody(r.Context()); err != nil {
+		s.buffers.put(body)
+		return nil, err
+	}
+	return body, nil
 }
 
 // readAll reads in to its end, into a buffer that counts against the budget of r. length is the
@@ -122,6 +128,7 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte,
 	}
 	var b []byte
 	defer func() {
+		quotaOf(r.Context()).noteBody(len(b))
 		if err != nil { // under overload, most buffers end here
 			s.buffers.put(b)
 		}

@@ -32,6 +32,8 @@ const (
 	codeForbidden      Code = "forbidden"
 	codeReservedTenant Code = "reserved_tenant"
 	codePushBlocked    Code = "push_blocked"
+	codeStorageQuota   Code = "storage_quota_exceeded"
+	codeRateLimited    Code = "rate_limited"
 	codeNoRoute        Code = "no_such_route"
 	codeNotFound       Code = "not_found"
 	codeMethod         Code = "method_not_allowed"
@@ -75,6 +77,8 @@ func errorTable() []errorSpec {
 		{codeForbidden, http.StatusForbidden, 0, "Insufficient permissions"},
 		{codeReservedTenant, http.StatusForbidden, 0, "this tenant is reserved for internal use"},
 		{codePushBlocked, http.StatusForbidden, 0, "pushes and KV writes to this cluster are blocked"},
+		{codeStorageQuota, http.StatusForbidden, 0, "storage quota exceeded, nothing was stored"},
+		{codeRateLimited, http.StatusTooManyRequests, 1, "a quota is used up: try again"},
 		{codeNoRoute, http.StatusNotFound, 0, "not found"},
 		{codeNotFound, http.StatusNotFound, 0, "not found"},
 		{codeMethod, http.StatusMethodNotAllowed, 0, "method not allowed"},
@@ -187,8 +191,8 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		w.Write([]byte(e.Text + "\n"))
 		return
 	}
-	if e.Code == codePushBlocked { // clients know it in the format of the proxy
-		f = formatStandard
+	if e.Code == codePushBlocked || e.Code == codeStorageQuota || e.Code == codeRateLimited {
+		f = formatStandard // clients know these in the format of the proxy
 	}
 	if IsIceberg(r) { // denials too
 		f = formatIceberg

@@ -7,5 +7,5 @@ func (s *server) checkStorage(ctx context.Context) error {
 	if callerOf(ctx).PushBlocked {
 		return newError(codePushBlocked, "")
 	}
-	return nil
+	return quotaOf(ctx).reserveStorage(ctx)
 }

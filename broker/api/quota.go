@@ -1,0 +1,172 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"queen/broker/consume"
+	"queen/broker/quota"
+)
+
+// abandonedHold is how long the reservations of a request outlast a client that disconnects,
+// because its command may still be applied.
+const abandonedHold = 5 * time.Second
+
+// quotaUse is what one request uses of its tenant's quotas. The methods do nothing on nil, which is
+// what an operator's request has.
+type quotaUse struct {
+	tenant *quota.Tenant
+	limits quota.Limits
+	// freeBytes is the size up to which the body does not count. Small acks and fetches are free,
+	// or leases would expire while the tenant pays for a large push.
+	freeBytes int64
+
+	declaredBytes int64 // Content-Length, or -1
+	bodyBytes     int64 // read so far; the larger of the sizes before and after decompression
+	bodyRead      bool  // the body was read completely
+
+	reserved int64 // bytes of the storage quota
+	copying  bool  // see awaitDeadLetterTurn
+}
+
+// quotaOf returns what a request uses of its tenant's quotas, or nil.
+func quotaOf(ctx context.Context) *quotaUse {
+	c, ok := ctx.Value(callerKey{}).(*caller)
+	if !ok {
+		return nil
+	}
+	return c.quota
+}
+
+// admitRequest counts a tenant's request against its rates. If it succeeds, the caller must call
+// quotaUse.finish when the request ends.
+func (s *server) admitRequest(r *http.Request, route *Route) (err error) {
+	c := callerOf(r.Context())
+	if s.opts.Quotas == nil || c.operator || route.Access == AccessPublic || !s.ready() {
+		return nil
+	}
+	use := &quotaUse{tenant: s.opts.Quotas.Tenant(c.tenantID), limits: c.Quotas, declaredBytes: r.ContentLength}
+	_, inProcess := r.Context().Value(principalKey{}).(Principal)
+	if !inProcess && s.opts.QuotasOf != nil {
+		if use.limits, err = s.opts.QuotasOf(c.tenantID); err != nil {
+			return err
+		}
+	}
+	if route.Access == AccessReadOnly || route.Access == AccessConsume {
+		use.freeBytes = smallBody
+	}
+	c.quota = use
+	unknownSize := r.ContentLength < 0 || r.Header.Get("Content-Encoding") != ""
+	return quotaError(use.tenant.AdmitRequest(use.limits, unknownSize || r.ContentLength > use.freeBytes))
+}
+
+// noteBody records that n bytes of the body were read or decompressed.
+func (u *quotaUse) noteBody(n int) {
+	if u != nil {
+		u.bodyBytes = max(u.bodyBytes, int64(n))
+	}
+}
+
+// admitBody counts the complete body against the bytes per second, and enlarges a reservation that
+// was made before. Only now is the size of a compressed or chunked body known.
+func (u *quotaUse) admitBody(ctx context.Context) error {
+	if u == nil {
+		return nil
+	}
+	u.bodyRead = true
+	if u.bodyBytes > u.freeBytes {
+		if err := u.tenant.AdmitBytes(u.limits, u.bodyBytes); err != nil {
+			return quotaError(err)
+		}
+	}
+	if u.reserved == 0 {
+		return nil
+	}
+	return u.reserveStorage(ctx)
+}
+
+// reserveStorage reserves the size of the body in the storage quota, as far as it is known. It may
+// be called repeatedly, and before the body is read.
+func (u *quotaUse) reserveStorage(ctx context.Context) error {
+	if u == nil || u.limits.StoredBytes == 0 {
+		return nil
+	}
+	n := max(u.declaredBytes, u.bodyBytes, 1)
+	if n == u.reserved {
+		return nil
+	}
+	u.tenant.Release(u.reserved)
+	u.reserved = 0
+	if err := u.tenant.Reserve(ctx, u.limits.StoredBytes, n); err != nil {
+		return quotaError(err)
+	}
+	u.reserved = n
+	return nil
+}
+
+// awaitDeadLetterTurn waits until a request may propose these acks. An ack of 100 bytes can copy a
+// message of 8 MB, so its reservation says nothing. Only a few such requests run at once instead.
+func (u *quotaUse) awaitDeadLetterTurn(ctx context.Context, items []ackItem) error {
+	fails := func(it ackItem) bool { return it.ack.Status >= consume.Failed }
+	if u == nil || u.limits.StoredBytes == 0 || u.copying || !slices.ContainsFunc(items, fails) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	err := u.tenant.BeginCopy(ctx)
+	u.copying = err == nil
+	return err
+}
+
+// finish ends the reservations, and counts a body that broke off or decompressed to too much.
+func (u *quotaUse) finish(ctx context.Context) {
+	if u == nil {
+		return
+	}
+	if !u.bodyRead && u.bodyBytes > u.freeBytes {
+		u.tenant.ChargeBytes(u.limits, u.bodyBytes)
+	}
+	switch {
+	case u.reserved == 0 && !u.copying:
+	case ctx.Err() != nil && u.bodyBytes >= u.declaredBytes:
+		time.AfterFunc(abandonedHold, u.release)
+	default:
+		u.release()
+	}
+}
+
+func (u *quotaUse) release() {
+	u.tenant.Release(u.reserved)
+	if u.copying {
+		u.tenant.EndCopy()
+	}
+}
+
+// rejectsLargeBody reports whether e comes from a quota, and the request's body may be too large
+// for net/http to discard.
+func rejectsLargeBody(r *http.Request, e *Error) bool {
+	large := r.ContentLength < 0 || r.ContentLength > maxWaitingBody
+	return large && (e.Code == codeRateLimited || e.Code == codeStorageQuota)
+}
+
+// quotaError converts an error of package quota.
+func quotaError(err error) error {
+	if err == nil {
+		return nil
+	}
+	rateErr, overRate := errors.AsType[*quota.RateError](err)
+	switch {
+	case overRate:
+		e := newError(codeRateLimited, err.Error())
+		e.RetryAfter = int((rateErr.RetryAfter + time.Second - 1) / time.Second)
+		return e
+	case errors.Is(err, quota.ErrStorageReserved):
+		return newError(codeRateLimited, err.Error())
+	case errors.As(err, new(*quota.StorageError)):
+		return newError(codeStorageQuota, err.Error())
+	}
+	return err
+}
