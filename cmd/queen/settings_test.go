@@ -154,6 +154,10 @@ var testedElsewhere = map[string]string{
 	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
 	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
 
+	"QUEEN_QUOTA_STORED_MB":           "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
+	"QUEEN_QUOTA_REQUESTS_PER_SECOND": "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
+	"QUEEN_QUOTA_BYTES_PER_SECOND":    "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
+
 	"QUEEN_BODY_MEMORY_MB":  "test/e2e: TestRejectedClientReceivesRetryAfter",
 	"QUEEN_MAX_CONNECTIONS": "test/e2e: TestHeldConnectionsDoNotLockOutClients",
 }

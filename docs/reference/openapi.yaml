@@ -1704,12 +1704,16 @@ paths:
       tags: [Control plane]
       summary: List tenants
       security: [{controlPlaneToken: []}]
+      parameters:
+        - {$ref: '#/components/parameters/pageAfter'}
+        - {$ref: '#/components/parameters/pageLimit'}
       responses:
         '200':
-          description: All tenants.
+          description: A page of tenants, oldest first.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.TenantList'}
+        '400': {$ref: '#/components/responses/Invalid'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
     post:
       operationId: createTenant
@@ -1822,12 +1826,16 @@ paths:
       tags: [Control plane]
       summary: List clusters
       security: [{controlPlaneToken: []}]
+      parameters:
+        - {$ref: '#/components/parameters/pageAfter'}
+        - {$ref: '#/components/parameters/pageLimit'}
       responses:
         '200':
-          description: All clusters.
+          description: A page of clusters, oldest first.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/controlplane.ClusterList'}
+        '400': {$ref: '#/components/responses/Invalid'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
     post:
       operationId: createCluster
@@ -1938,6 +1946,32 @@ paths:
         '409': {$ref: '#/components/responses/StateConflict'}
         default: {$ref: '#/components/responses/ControlPlaneError'}
 
+  /api/cp/clusters/{ref}/quotas:
+    servers: *proxyPort
+    parameters:
+      - {$ref: '#/components/parameters/ref'}
+    put:
+      operationId: setClusterQuotas
+      tags: [Control plane]
+      summary: Replace the quotas of a cluster
+      security: [{controlPlaneToken: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/controlplane.Quotas'}
+            example: {stored_bytes: 10000000000, requests_per_second: 1000}
+      responses:
+        '200':
+          description: The cluster.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/controlplane.ClusterInfo'}
+        '400': {$ref: '#/components/responses/Invalid'}
+        '404': {$ref: '#/components/responses/Unknown'}
+        '409': {$ref: '#/components/responses/Conflict'}
+        default: {$ref: '#/components/responses/ControlPlaneError'}
+
   /api/cp/clusters/{ref}/usage:
     servers: *proxyPort
     parameters:
@@ -1945,7 +1979,7 @@ paths:
     get:
       operationId: getClusterUsage
       tags: [Control plane]
-      summary: Get what a cluster stores
+      summary: Get what a cluster stores, and its quotas
       security: [{controlPlaneToken: []}]
       responses:
         '200':
@@ -2102,6 +2136,15 @@ components:
       description: The value of `QUEEN_PROXY_CP_TOKEN`.
 
   parameters:
+    pageAfter:
+      name: after
+      in: query
+      description: The `next` of the previous page.
+      schema: {type: string, format: uuid}
+    pageLimit:
+      name: limit
+      in: query
+      schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}
     icebergNamespace:
       name: namespace
       in: path
@@ -3084,6 +3127,8 @@ components:
         - forbidden
         - reserved_tenant
         - push_blocked
+        - storage_quota_exceeded
+        - rate_limited
         - no_such_route
         - not_found
         - method_not_allowed
@@ -4153,6 +4198,7 @@ components:
           $ref: '#/components/schemas/controlplane.Status'
           description: EffectiveStatus is the more restricted of the cluster's and its tenant's status.
         id: {type: string}
+        quotas: {$ref: '#/components/schemas/controlplane.Quotas'}
         slug: {description: unique among the clusters of all tenants, type: string}
         status: {$ref: '#/components/schemas/controlplane.Status'}
         tenant_id: {type: string}
@@ -4165,6 +4211,9 @@ components:
         clusters:
           type: array
           items: {anyOf: [{$ref: '#/components/schemas/controlplane.ClusterInfo'}, {type: "null"}]}
+        next:
+          description: 'if there are more: the parameter after of the next request'
+          type: string
     controlplane.ClusterRequest:
       description: ClusterRequest is the body of POST clusters.
       type: object
@@ -4266,6 +4315,28 @@ components:
       description: PurgeState is the progress of a tenant's purge. It is empty before the purge starts.
       type: string
       enum: [started, done]
+    controlplane.QuotaFigure:
+      description: QuotaFigure is a quota and its use.
+      type: object
+      required: [used, limit]
+      properties:
+        limit: {description: '0: no limit', type: integer, format: int64}
+        used: {type: integer, format: int64}
+    controlplane.QuotaUsage:
+      description: QuotaUsage has each quota with its use. The rates are those of the node that responds, in the last complete period of ten seconds.
+      type: object
+      required: [stored_bytes, requests_per_second, bytes_per_second]
+      properties:
+        bytes_per_second: {$ref: '#/components/schemas/controlplane.QuotaFigure'}
+        requests_per_second: {$ref: '#/components/schemas/controlplane.QuotaFigure'}
+        stored_bytes: {$ref: '#/components/schemas/controlplane.QuotaFigure'}
+    controlplane.Quotas:
+      description: Quotas are the quotas that were set for a cluster, and the body of PUT clusters/{slug}/quotas. For a quota that is absent, the node's default applies. 0 means no limit.
+      type: object
+      properties:
+        bytes_per_second: {description: 'of request bodies, on each node', type: integer, format: int64}
+        requests_per_second: {description: on each node, type: integer, format: int64}
+        stored_bytes: {type: integer, format: int64}
     controlplane.Scope:
       description: Scope is a permission of an API key.
       type: string
@@ -4290,6 +4361,17 @@ components:
       type: object
       required: [status]
       properties: {status: {$ref: '#/components/schemas/controlplane.Status'}}
+    controlplane.StoredUsage:
+      description: StoredUsage has the parts of the stored bytes, as they count against the quota.
+      type: object
+      required: [records, dedup, dead_letters, timers, kv, lost_ranges]
+      properties:
+        dead_letters: {type: integer, format: int64}
+        dedup: {description: transaction IDs, type: integer, format: int64}
+        kv: {type: integer, format: int64}
+        lost_ranges: {description: that a sink has yet to report, type: integer, format: int64}
+        records: {description: segment files and their indexes, type: integer, format: int64}
+        timers: {type: integer, format: int64}
     controlplane.Tenant:
       description: Tenant is the owner of clusters, as it is stored and returned.
       type: object
@@ -4305,7 +4387,11 @@ components:
       description: TenantList is the response to GET tenants.
       type: object
       required: [tenants]
-      properties: {tenants: {type: array, items: {$ref: '#/components/schemas/controlplane.Tenant'}}}
+      properties:
+        next:
+          description: 'if there are more: the parameter after of the next request'
+          type: string
+        tenants: {type: array, items: {$ref: '#/components/schemas/controlplane.Tenant'}}
     controlplane.TenantRequest:
       description: TenantRequest is the body of POST tenants.
       type: object
@@ -4316,7 +4402,17 @@ components:
     controlplane.Usage:
       description: Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that exist now.
       type: object
-      required: [cluster, queues, partitions, messages, messages_pushed, bytes, kv_rows, kv_bytes]
+      required:
+        - cluster
+        - queues
+        - partitions
+        - messages
+        - messages_pushed
+        - bytes
+        - kv_rows
+        - kv_bytes
+        - stored
+        - quotas
       properties:
         bytes: {description: of the segment files on this node, type: integer, format: int64}
         cluster: {type: string}
@@ -4329,6 +4425,8 @@ components:
           format: int64
         partitions: {type: integer}
         queues: {type: integer}
+        quotas: {$ref: '#/components/schemas/controlplane.QuotaUsage'}
+        stored: {$ref: '#/components/schemas/controlplane.StoredUsage'}
     lake.PreviewRecord:
       description: PreviewRecord is a record with the beginning of its payload.
       type: object

@@ -35,6 +35,7 @@ type Config struct {
 	Cluster       *Cluster // nil in single-node mode
 	Sink          *Sink    // nil: QUEEN_S3_EMBEDDED is off
 	Proxy         *Proxy   // nil: QUEEN_PROXY_EMBEDDED is off
+	Quotas        Quotas
 	Warnings      []string
 
 	ForceRecover    int           // QUEEN_RAFT_FORCE_RECOVER: a node ID; 0 = none
@@ -50,6 +51,13 @@ type Limits struct {
 	Partitions  int   // QUEEN_MAX_PARTITIONS
 	BodyMemory  int64 // QUEEN_BODY_MEMORY_MB in bytes; 0 = derived from the memory limit
 	DiskReserve int64 // QUEEN_DISK_RESERVE_MB in bytes; 0 = derived from the size of the disk
+}
+
+// Quotas holds the default quotas of a tenant. 0 means no limit.
+type Quotas struct {
+	StoredBytes       int64 // QUEEN_QUOTA_STORED_MB in bytes
+	RequestsPerSecond int64 // QUEEN_QUOTA_REQUESTS_PER_SECOND
+	BytesPerSecond    int64 // QUEEN_QUOTA_BYTES_PER_SECOND
 }
 
 // Cluster holds the settings of a cluster member (contract R3).

@@ -109,6 +109,11 @@ func TestEverySetting(t *testing.T) {
 		"QUEEN_ENCRYPTION_KEY": {" " + encryptionKey: func(c *Config) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},
+
+		"QUEEN_QUOTA_STORED_MB":           {"7": func(c *Config) { c.Quotas.StoredBytes = 7 << 20 }},
+		"QUEEN_QUOTA_REQUESTS_PER_SECOND": {"7": func(c *Config) { c.Quotas.RequestsPerSecond = 7 }},
+		"QUEEN_QUOTA_BYTES_PER_SECOND":    {"7": func(c *Config) { c.Quotas.BytesPerSecond = 7 }},
+
 		"QUEEN_LOG_FORMAT": {"JSON": func(c *Config) { c.LogJSON = true }, "text": func(*Config) {}},
 		"QUEEN_LOG_LEVEL":  {"Warning": func(c *Config) { c.LogLevel = zerolog.WarnLevel }, "info": func(*Config) {}},
 		"QUEEN_PPROF_ADDR": {":6060": func(c *Config) { c.PprofAddr = ":6060" }},

@@ -206,6 +206,24 @@ func brokerSettings() []Setting {
 			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
+			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
+			Purpose: "the default for how much a tenant may store (docs/tenants.md); 0 means no limit",
+			field:   func(c *Config) any { return &c.Quotas.StoredBytes },
+		},
+		{
+			Env: "QUEEN_QUOTA_REQUESTS_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
+			Max: math.MaxInt32, Unit: 1,
+			Purpose: "the default for how many requests a tenant may send to each node per second; 0 means no limit",
+			field:   func(c *Config) any { return &c.Quotas.RequestsPerSecond },
+		},
+		{
+			Env: "QUEEN_QUOTA_BYTES_PER_SECOND", Scope: Broker, Kind: Number, Default: "0",
+			Max: math.MaxInt32, Unit: 1,
+			Purpose: "the default for how many bytes of request bodies a tenant may send to each node per second, " +
+				"counted after decompression; 0 means no limit",
+			field: func(c *Config) any { return &c.Quotas.BytesPerSecond },
+		},
+		{
 			Env: "QUEEN_ENCRYPTION_KEY", Scope: Broker, FromFile: true,
 			Purpose: "the key that encrypts payloads at rest for queues with encryptionEnabled: " +
 				"64 hex digits (32 bytes), the same on every node; it is never logged or returned",

@@ -24,6 +24,7 @@ type Cluster struct {
 	BrokerTenant uuid.UUID `json:"broker_tenant_uuid"`
 	Slug         string    `json:"slug"` // unique among the clusters of all tenants
 	Status       Status    `json:"status"`
+	Quotas       Quotas    `json:"quotas,omitzero"`
 	CreatedAt    string    `json:"created_at"`
 }
 
@@ -61,6 +62,7 @@ type ClusterRequest struct {
 // ClusterList is the response to GET clusters.
 type ClusterList struct {
 	Clusters []*ClusterInfo `json:"clusters"`
+	Next     string         `json:"next,omitempty"` // if there are more: the parameter after of the next request
 }
 
 // HasCluster reports whether a cluster has this slug.
@@ -170,9 +172,9 @@ func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 	return writeJSON(w, http.StatusCreated, c)
 }
 
-func (h *handler) handleListClusters(w http.ResponseWriter, _ *request) error {
+func (h *handler) handleListClusters(w http.ResponseWriter, r *request) (err error) {
 	list := ClusterList{Clusters: []*ClusterInfo{}}
-	err := clusters.scan(h.store, func(tx *transaction, c *Cluster) error {
+	list.Next, err = clusters.page(h.store, r, func(tx *transaction, c *Cluster) error {
 		info, err := tx.clusterInfo(c)
 		list.Clusters = append(list.Clusters, info)
 		return err

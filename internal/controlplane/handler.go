@@ -58,6 +58,7 @@ func Routes() []Route {
 		{"PUT", "clusters/{ref}/status", (*handler).handleClusterStatus},
 		{"GET", "clusters/{ref}/queues", (*handler).handleQueues},
 		{"POST", "clusters/{ref}/configure", (*handler).handleConfigure},
+		{"PUT", "clusters/{ref}/quotas", (*handler).handlePutQuotas},
 		{"GET", "clusters/{ref}/usage", (*handler).handleUsage},
 		{"GET", "clusters/{ref}/keys", (*handler).handleListKeys},
 		{"PUT", "clusters/{ref}/s3", (*handler).handlePutSink},

@@ -126,6 +126,7 @@ func (s *Store) Authenticate(apiKey string) (caller *Caller, err error) {
 			Subject:     key.ID,
 			Levels:      accessLevels(key.Scopes),
 			PushBlocked: c.EffectiveStatus == StatusPushBlocked,
+			Quotas:      s.limits(&c.Cluster),
 		}
 		caller = &Caller{Principal: principal, Cluster: c.Slug, Status: c.EffectiveStatus}
 		return nil

@@ -17,6 +17,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/encryption"
 	"queen/broker/kv"
+	"queen/broker/quota"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/config"
@@ -39,6 +40,9 @@ type Options struct {
 	Broker *broker.Broker  // must be open
 	Key    *encryption.Key // encrypts S3 secrets; nil: none can be stored
 	Sink   *config.Sink    // the node-wide sink settings; nil: this node runs no sinks
+	// Quotas is the limiter of the broker's HTTP API, which knows the current rates.
+	Quotas        *quota.Limiter
+	DefaultQuotas quota.Limits
 	// SingleTenant maps every cluster to the broker's default tenant.
 	SingleTenant bool
 	Log          zerolog.Logger

@@ -29,6 +29,7 @@ type TenantRequest struct {
 // TenantList is the response to GET tenants.
 type TenantList struct {
 	Tenants []Tenant `json:"tenants"`
+	Next    string   `json:"next,omitempty"` // if there are more: the parameter after of the next request
 }
 
 const maxNameBytes = 200
@@ -99,12 +100,16 @@ func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
 	return writeJSON(w, http.StatusCreated, t)
 }
 
-func (h *handler) handleListTenants(w http.ResponseWriter, _ *request) error {
-	all, err := tenants.all(h.store)
+func (h *handler) handleListTenants(w http.ResponseWriter, r *request) (err error) {
+	list := TenantList{Tenants: []Tenant{}}
+	list.Next, err = tenants.page(h.store, r, func(_ *transaction, t *Tenant) error {
+		list.Tenants = append(list.Tenants, *t)
+		return nil
+	})
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, TenantList{Tenants: all})
+	return writeJSON(w, http.StatusOK, list)
 }
 
 func (h *handler) handleGetTenant(w http.ResponseWriter, r *request) error {

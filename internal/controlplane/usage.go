@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/http"
 
+	"queen/broker/quota"
 	"queen/broker/state"
 	"queen/internal/record"
 )
@@ -22,11 +23,39 @@ type Usage struct {
 	Bytes          int64  `json:"bytes"`           // of the segment files on this node
 	KVRows         int64  `json:"kv_rows"`
 	KVBytes        int64  `json:"kv_bytes"` // of their namespaces, keys and values
+
+	Stored StoredUsage `json:"stored"`
+	Quotas QuotaUsage  `json:"quotas"`
+}
+
+// StoredUsage has the parts of the stored bytes, as they count against the quota.
+type StoredUsage struct {
+	Records     int64 `json:"records"` // segment files and their indexes
+	Dedup       int64 `json:"dedup"`   // transaction IDs
+	DeadLetters int64 `json:"dead_letters"`
+	Timers      int64 `json:"timers"`
+	KV          int64 `json:"kv"`
+	LostRanges  int64 `json:"lost_ranges"` // that a sink has yet to report
+}
+
+// QuotaUsage has each quota with its use. The rates are those of the node that responds, in the
+// last complete period of ten seconds.
+type QuotaUsage struct {
+	StoredBytes       QuotaFigure `json:"stored_bytes"`
+	RequestsPerSecond QuotaFigure `json:"requests_per_second"`
+	BytesPerSecond    QuotaFigure `json:"bytes_per_second"`
+}
+
+// QuotaFigure is a quota and its use.
+type QuotaFigure struct {
+	Used  int64 `json:"used"`
+	Limit int64 `json:"limit"` // 0: no limit
 }
 
 func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	var usage Usage
 	var tenant [16]byte
+	var limits quota.Limits
 	var queues []*state.QueueConfig
 	err := h.store.view(func(tx *transaction) error {
 		c, err := tx.cluster(r.ref)
@@ -34,6 +63,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 			return err
 		}
 		tenant = h.store.brokerTenant(&c.Cluster)
+		limits = h.store.limits(&c.Cluster)
 		queues = tx.reader.Queues(tenant)
 		usage = Usage{Cluster: c.Slug, Queues: len(queues)}
 		return nil
@@ -46,12 +76,26 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 			return err
 		}
 	}
-	documents, err := h.store.opts.Broker.State().DocumentUsage(r.Context(), tenant)
+	storage, err := h.store.opts.Broker.State().Storage(r.Context(), tenant, 0)
 	if err != nil {
 		return err
 	}
-	usage.KVRows = documents.Documents
-	usage.KVBytes = documents.Bytes
+	usage.KVRows = storage.Documents.Documents
+	usage.KVBytes = storage.Documents.Bytes
+	usage.Stored = StoredUsage{
+		Records:     storage.Records,
+		Dedup:       storage.Dedup,
+		DeadLetters: storage.DeadLetters,
+		Timers:      storage.Timers,
+		KV:          storage.KV,
+		LostRanges:  storage.LostRanges,
+	}
+	requests, bytes := h.store.opts.Quotas.Tenant(tenant).Rates()
+	usage.Quotas = QuotaUsage{
+		StoredBytes:       QuotaFigure{Used: storage.Total(), Limit: limits.StoredBytes},
+		RequestsPerSecond: QuotaFigure{Used: requests, Limit: limits.RequestsPerSecond},
+		BytesPerSecond:    QuotaFigure{Used: bytes, Limit: limits.BytesPerSecond},
+	}
 	return writeJSON(w, http.StatusOK, usage)
 }
 

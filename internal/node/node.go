@@ -27,6 +27,7 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/encryption"
+	"queen/broker/quota"
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/console"
@@ -101,6 +102,7 @@ type Node struct {
 
 	proxy        *httpPort           // nil: the proxy is off
 	controlPlane *controlplane.Store // nil: the proxy is off
+	quotas       *quota.Limiter
 
 	authMetrics *prometheus.Registry // of the guards of all ports
 }
@@ -179,6 +181,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.openBroker(ctx); err != nil {
 		return err // the error names the directory, or the raft port
 	}
+	n.quotas = quota.NewLimiter(n.broker.State(), n.opts.Now)
 	n.controlPlane = n.newControlPlane()
 	if n.opts.Config.Sink != nil {
 		if n.sink, err = n.newSinkRunner(); err != nil {
@@ -249,6 +252,8 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Ready:   n.ready,
 
 		Unregister: n.unregisterSink,
+		Quotas:     n.quotas,
+		QuotasOf:   n.quotasOf,
 
 		BodyMemory:    n.opts.Config.Limits.BodyMemory,
 		MaxQueues:     n.opts.Config.Limits.Queues,

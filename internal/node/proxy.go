@@ -3,6 +3,7 @@ package node
 import (
 	"net/http"
 
+	"queen/broker/quota"
 	"queen/internal/controlplane"
 	"queen/internal/logline"
 	"queen/internal/proxy"
@@ -20,7 +21,18 @@ func (n *Node) newControlPlane() *controlplane.Store {
 		Sink:         c.Sink,
 		SingleTenant: !c.Proxy.TenantHeader,
 		Log:          logline.Named(n.opts.Log, "control-plane"),
+
+		Quotas:        n.quotas,
+		DefaultQuotas: quota.Limits(c.Quotas),
 	})
+}
+
+// quotasOf returns the quotas of a tenant that a request to the broker's own port names.
+func (n *Node) quotasOf(tenant [16]byte) (quota.Limits, error) {
+	if n.controlPlane == nil {
+		return quota.Limits(n.opts.Config.Quotas), nil
+	}
+	return n.controlPlane.QuotasOf(tenant)
 }
 
 // serveProxy starts to serve the proxy port, which passes tenants' requests to the broker's

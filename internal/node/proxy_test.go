@@ -322,8 +322,8 @@ func TestKVEntriesCountAsUsageAndCanBeBlocked(t *testing.T) {
 	for ops := range slices.Chunk(puts, 250) {
 		batch(ops...).expect("200")
 	}
-	f.control("GET", "clusters/acme/usage", "").expect("200", `"kv_rows":1250,"kv_bytes":12500}`)
-	f.control("GET", "clusters/globex/usage", "").expect("200", `"kv_rows":0,"kv_bytes":0}`)
+	f.control("GET", "clusters/acme/usage", "").expect("200", `"kv_rows":1250,"kv_bytes":12500,`)
+	f.control("GET", "clusters/globex/usage", "").expect("200", `"kv_rows":0,"kv_bytes":0,`)
 
 	f.setStatus("clusters/acme", "push_blocked")
 	const get, blocked = `{"op":"get","ns":"n0","key":"0000"}`, "403 push_blocked"

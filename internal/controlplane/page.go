@@ -1,0 +1,50 @@
+package controlplane
+
+import (
+	"strconv"
+
+	"queen/broker/kv"
+)
+
+// maxPageRows limits the rows of one response to GET tenants or GET clusters.
+const maxPageRows = 1000
+
+// page calls fn for the rows that the query parameters after and limit select, in the order of
+// IDs. next is the value of after for the next page, or "" if this one is the last.
+func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (next string, err error) {
+	query := r.URL.Query()
+	after := query.Get("after")
+	if after != "" && !isID(after) {
+		return "", CodeInvalid.Errorf("after is %.64q: it must be the next of an earlier response", after)
+	}
+	limit := maxPageRows
+	if query.Has("limit") {
+		limit, err = strconv.Atoi(query.Get("limit"))
+		if err != nil || limit < 1 || limit > maxPageRows {
+			return "", CodeInvalid.Errorf("limit is %.64q: it must be 1 to %d", query.Get("limit"), maxPageRows)
+		}
+	}
+	err = s.view(func(tx *transaction) error {
+		page, err := tx.reader.DocumentPage(proxyTenant, kv.Op{
+			NS: string(t), Key: byID, After: new(byID + after), Limit: limit,
+		})
+		if err != nil {
+			return err
+		}
+		for _, entry := range page.Entries {
+			found, err := decodeEntry[T](entry)
+			if err != nil {
+				return err
+			}
+			if err := fn(tx, found); err != nil {
+				return err
+			}
+		}
+		last, more := page.NextAfter()
+		if more {
+			next = last[len(byID):]
+		}
+		return nil
+	})
+	return next, err
+}

@@ -1,0 +1,88 @@
+package controlplane
+
+import (
+	"cmp"
+	"net/http"
+
+	"github.com/google/uuid"
+
+	"queen/broker/quota"
+)
+
+// maxQuota is the largest integer that every JSON parser reads exactly.
+const maxQuota = 1<<53 - 1
+
+// Quotas are the quotas that were set for a cluster, and the body of PUT clusters/{slug}/quotas.
+// For a quota that is absent, the node's default applies. 0 means no limit.
+type Quotas struct {
+	StoredBytes       *int64 `json:"stored_bytes,omitempty"`
+	RequestsPerSecond *int64 `json:"requests_per_second,omitempty"` // on each node
+	BytesPerSecond    *int64 `json:"bytes_per_second,omitempty"`    // of request bodies, on each node
+}
+
+func (q Quotas) validate() error {
+	check := func(name string, value *int64) error {
+		if value != nil && (*value < 0 || *value > maxQuota) {
+			return CodeInvalid.Errorf("%s is %d: it must be between 0 (no limit) and %d", name, *value, maxQuota)
+		}
+		return nil
+	}
+	return cmp.Or(
+		check("stored_bytes", q.StoredBytes),
+		check("requests_per_second", q.RequestsPerSecond),
+		check("bytes_per_second", q.BytesPerSecond))
+}
+
+// limits returns the quotas that apply to a cluster.
+func (s *Store) limits(c *Cluster) quota.Limits {
+	defaults := s.opts.DefaultQuotas
+	if s.opts.SingleTenant { // all clusters share one tenant's quotas
+		return defaults
+	}
+	return quota.Limits{
+		StoredBytes:       *cmp.Or(c.Quotas.StoredBytes, &defaults.StoredBytes),
+		RequestsPerSecond: *cmp.Or(c.Quotas.RequestsPerSecond, &defaults.RequestsPerSecond),
+		BytesPerSecond:    *cmp.Or(c.Quotas.BytesPerSecond, &defaults.BytesPerSecond),
+	}
+}
+
+// QuotasOf returns the quotas of a broker tenant: those of its cluster, or the defaults if it has
+// none.
+func (s *Store) QuotasOf(brokerTenant [16]byte) (quota.Limits, error) {
+	limits := s.opts.DefaultQuotas
+	err := s.view(func(tx *transaction) error {
+		c, err := clusters.lookup(tx, byBrokerTenant+uuid.UUID(brokerTenant).String())
+		if c != nil {
+			limits = s.limits(c)
+		}
+		return err
+	})
+	return limits, err
+}
+
+func (h *handler) handlePutQuotas(w http.ResponseWriter, r *request) error {
+	var quotas Quotas
+	if err := r.decode(&quotas); err != nil {
+		return err
+	}
+	if err := quotas.validate(); err != nil {
+		return err
+	}
+	if h.store.opts.SingleTenant {
+		return CodeSystemTenant.Errorf("QUEEN_PROXY_TENANT_HEADER is off, so all clusters share the default tenant: " +
+			"set its quotas with the QUEEN_QUOTA_* variables")
+	}
+	var c *ClusterInfo
+	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+		if c, err = tx.cluster(r.ref); err != nil {
+			return err
+		}
+		c.Quotas = quotas
+		return clusters.put(tx, &c.Cluster)
+	})
+	if err != nil {
+		return err
+	}
+	h.logChange(r).Str("cluster", c.Slug).Interface("quotas", quotas).Msg("cluster quotas set")
+	return writeJSON(w, http.StatusOK, c)
+}
