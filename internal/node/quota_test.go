@@ -112,6 +112,34 @@ func TestStorageQuota(t *testing.T) {
 	f.withKey(key, "PUT", "/api/v1/kv/n/k", kvBody(900)).expect("200")
 }
 
+func TestStorageQuotaStopsPushesAndDeadLetters(t *testing.T) {
+	f := openProxy(t, t.TempDir())
+	key, _ := f.provision("acme")
+	f.control("PUT", "clusters/acme/quotas", `{"stored_bytes":100000}`).expect("200")
+	f.withKey(key, "POST", "/api/v1/push", pushBody(40_000)).expect("201")
+	f.withKey(key, "POST", "/api/v1/push", pushBody(1<<20)).expect(overQuota)
+	f.withKey(key, "POST", "/api/v1/push", gzipped(pushBody(70_000)), "Content-Encoding", "gzip").expect(overQuota)
+
+	var leases [4]struct{ PartitionID, LeaseID string }
+	for group := range leases {
+		f.withKey(key, "GET", fmt.Sprint("/api/v1/pop/queue/orders?subscriptionMode=all&consumerGroup=g", group), "").
+			expect("200").decode(&leases[group])
+	}
+	ack := func(group int, status string) proxyResponse {
+		return f.withKey(key, "POST", "/api/v1/ack", fmt.Sprintf(
+			`{"transactionId":"t40000","partitionId":%q,"leaseId":%q,"consumerGroup":"g%d","status":%q}`,
+			leases[group].PartitionID, leases[group].LeaseID, group, status))
+	}
+	ack(0, "dlq").expect("200", `"success":true`)
+	ack(1, "dlq").expect("200", `"success":true`)
+	ack(2, "dlq").expect(overQuota)
+	ack(3, "completed").expect("200", `"success":true`)
+	usage := f.usage("acme")
+	if usage.Messages != 1 || usage.Stored.DeadLetters/40_000 != 2 {
+		t.Errorf("usage: %+v", usage)
+	}
+}
+
 func TestBytesPerSecondCountDecompressedBodies(t *testing.T) {
 	f := openProxy(t, t.TempDir(), "QUEEN_MAX_BODY_BYTES=200000")
 	for slug, first := range map[string]struct {
