@@ -178,7 +178,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 1 })
 		w.waitFor(30*time.Second, "a line", func() bool {
-			return l.s.pool.Workers() == maxWorkers && l.s.pool.Queued() == n-maxWorkers
+			workers := queueLimits(0).NewWorkers
+			return l.s.pool.Workers() == workers && l.s.pool.Queued() == n-workers
 		})
 		w.s3.ClearRules()
 		close(hold)
@@ -277,6 +278,7 @@ type noopJob struct{}
 
 func (noopJob) Run(context.Context) {}
 func (noopJob) Runnable() bool      { return true }
+func (noopJob) Established() bool   { return false }
 
 // A queue whose window keeps failing has no goroutine and no memory while it waits for the next
 // attempt.

@@ -48,6 +48,8 @@ type fixture struct {
 
 	shared *Shared // shared by all processes; nil = each has its own
 	key    string  // fingerprint of the encryption key of the next process
+
+	maxConns int // see Options.MaxConns
 }
 
 // withFixture runs a test in simulated time, and checks that the log does not show the secret.
@@ -136,7 +138,7 @@ func (w *fixture) options(l *process, cfg *config.Sink) Options {
 		Config: cfg, Log: w.broker, KV: processKV{w.broker.kv, l}, Applied: processLocalKV{w.broker.kv, l},
 		Queues: w.broker, Now: now,
 		Rand: w.rand, Logger: zerolog.New(&w.logs),
-		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key,
+		Dial: l.dial, Abort: l.kill, Shared: w.shared, Key: w.key, MaxConns: w.maxConns,
 	}
 }
 

@@ -263,15 +263,29 @@ func (r *reservation) reacquire(ctx context.Context, k uint64) error {
 	r.mu.Lock()
 	m := r.windows[k]
 	r.mu.Unlock()
-	owner := r.out.output // the budget is fair between sinks, not between queues
 	done := r.out.limitSlowWait()
-	granted, err := r.out.shared.budget.Acquire(ctx, owner, m.needed)
+	granted, err := r.out.acquireMemory(ctx, m.needed)
 	done()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.held = granted
-	m.slow = owner.Slow()
+	m.slow = r.out.Slow()
 	return err
+}
+
+// maxNewWaiters is how many new queues can be ahead of an established one that needs memory.
+const maxNewWaiters = 4
+
+// acquireMemory waits for bytes of the budget, which is fair between sinks and serves the queues of
+// one sink in order. Only maxNewWaiters new queues join that line at a time.
+func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted int64, err error) {
+	if !o.established.Load() {
+		if err := acquire(ctx, o.newWindows); err != nil {
+			return 0, err
+		}
+		defer o.newWindows.Release(1)
+	}
+	return o.shared.budget.Acquire(ctx, o.output, bytes)
 }
 
 // keep returns all but the given bytes of window k to the budget.

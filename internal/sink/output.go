@@ -43,6 +43,7 @@ type output struct {
 
 	slowQueues  atomic.Int32        // see stallWatch
 	tableMemory *semaphore.Weighted // see tableShare
+	newWindows  *semaphore.Weighted // see acquireMemory
 }
 
 // newOutput creates the S3 client. While contended returns true, a request that times out is not
@@ -73,6 +74,7 @@ func newOutput(
 		abort:    opts.Abort,
 
 		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
+		newWindows:  semaphore.NewWeighted(maxNewWaiters),
 	}
 	var err error
 	o.client, err = s3client.New(s3client.Options{
@@ -177,6 +179,9 @@ type queueOutput struct {
 	partitions atomic.Int64 // at the last count
 	slow       atomic.Bool  // see stallWatch
 	stalls     atomic.Int32 // cancellations since the last window without a slow request
+	// established is set once the queue has a committed window and its owner, this node, has caught
+	// up with it. Until then the queue is new: its claim, first window and backlog go second.
+	established atomic.Bool
 }
 
 // leasedClient returns an S3 client that sends requests only while the lease is valid.

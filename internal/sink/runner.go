@@ -64,6 +64,9 @@ type leaseManager interface {
 // Runnable implements scheduler.Job: during shutdown, a queue runs only to finish a window.
 func (q *queueRunner) Runnable() bool { return !q.lifecycle.isStopping() || q.cursor.mustFinish() }
 
+// Established implements scheduler.Job.
+func (q *queueRunner) Established() bool { return q.out.established.Load() }
+
 // Run implements scheduler.Job. It returns when the queue is idle, sleeps or has yielded its
 // worker.
 func (q *queueRunner) Run(ctx context.Context) {
@@ -291,6 +294,9 @@ func (q *queueRunner) markIdle(cur *cursor) bool {
 	if (q.task.Notified() || !cur.valid()) && !q.lifecycle.isStopping() {
 		return false
 	}
+	if q.ownership.isOwner() && cur.committed().K > 0 {
+		q.out.established.Store(true)
+	}
 	cur.feed.Done()
 	q.task.Idle()
 	q.reportDrainedLocked()
@@ -356,6 +362,7 @@ func (q *queueRunner) transitionLocked(event ownershipEvent) {
 	q.ownership = q.ownership.next(event)
 	if !q.ownership.isOwner() {
 		q.out.setSlow(false)
+		q.out.established.Store(false)
 	}
 	if placerExpectsHandoff && !q.ownership.inHandoff() && event != handoffFinished {
 		q.placer.cancelHandoff(q.name)

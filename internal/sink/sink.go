@@ -1,6 +1,7 @@
 package sink
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -31,6 +32,14 @@ const Version = "2.0.0"
 // maxWorkers is how many queues may run at once. A small window spends most of its time waiting for
 // the bucket, and holds about 2 MiB meanwhile.
 const maxWorkers = 128
+
+// queueLimits returns the size of the pool of queues. New queues get three quarters of the workers
+// and of the connections, if those are limited. That also bounds how many of their KV batches,
+// bucket requests and encodings can be ahead of an established queue's.
+func queueLimits(maxConns int) scheduler.Limits {
+	usable := min(maxWorkers, cmp.Or(maxConns, maxWorkers))
+	return scheduler.Limits{Workers: maxWorkers, NewWorkers: max(usable*3/4, maxConcurrentClaims)}
+}
 
 // urgentInterval is how often a sink checks for queues that are being deleted.
 const urgentInterval = 500 * time.Millisecond
@@ -124,14 +133,15 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 			},
 			lifecycle: lifecycle,
 		},
-		pool:   scheduler.NewPool(maxWorkers, lifecycle.abortOnPanic),
+		pool:   scheduler.NewPool(queueLimits(opts.MaxConns), lifecycle.abortOnPanic),
 		queues: &queueSet{byName: map[string]*queueRunner{}},
 		done:   make(chan struct{}),
 		stuck:  make(chan struct{}),
 	}
 	s.tableWorkers = tableWorkers(s.shared.budget.Limit(), opts.MaxConns)
 	s.catalogReads = semaphore.NewWeighted(int64(s.tableWorkers))
-	s.tablePool = scheduler.NewPool(s.tableWorkers, lifecycle.abortOnPanic)
+	tableLimits := scheduler.Limits{Workers: s.tableWorkers, NewWorkers: s.tableWorkers}
+	s.tablePool = scheduler.NewPool(tableLimits, lifecycle.abortOnPanic)
 	format, err := s.shared.formats.Lookup(cfg.Format, cfg.Codec(), cfg.CompressionLevel)
 	if err != nil {
 		return nil, err

@@ -63,6 +63,8 @@ type tableRunner struct {
 	lastRun  time.Time
 	failures int
 	err      error // of the last step
+	// established is set once the table has caught up with a queue that is established.
+	established bool
 }
 
 // wake tells the runner that the queue was claimed or has committed a window.
@@ -94,6 +96,9 @@ func (t *tableRunner) sleepLocked(d time.Duration) {
 // Runnable implements scheduler.Job.
 func (t *tableRunner) Runnable() bool { return !t.pending.IsZero() || !t.out.lifecycle.isStopping() }
 
+// Established implements scheduler.Job. The check of an idle table can wait.
+func (t *tableRunner) Established() bool { return t.established && !t.pending.IsZero() }
+
 // Run implements scheduler.Job.
 func (t *tableRunner) Run(ctx context.Context) {
 	for t.step(ctx) {
@@ -107,6 +112,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.task.Begin()
 	started := out.now()
 	wasPending := !t.pending.IsZero()
+	queueEstablished := out.established.Load()
 	t.mu.Unlock()
 
 	// A deleted queue has no owner, but its last windows belong in the table.
@@ -135,6 +141,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lastRun = started
+	t.established = queueEstablished && (t.established || caughtUp)
 	if t.err = err; err == nil {
 		t.failures = 0
 	}

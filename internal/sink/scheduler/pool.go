@@ -7,23 +7,41 @@ import (
 	"sync"
 )
 
-// Pool runs tasks in FIFO order. Workers start on demand and exit when no task is queued. It is
-// safe for concurrent use.
-type Pool struct {
-	maxWorkers int
-	protect    func(name string, fn func())
-	group      sync.WaitGroup
+// maxOvertakes is how many established tasks may start before the next new one.
+const maxOvertakes = 3
 
-	mu      sync.Mutex
-	ctx     context.Context // nil unless the pool is open
-	workers int
-	queue   []*Task
+// Limits are the sizes of a Pool.
+type Limits struct {
+	Workers    int // tasks that run at once
+	NewWorkers int // of those, tasks that were new when they started; at least 1
+}
+
+// Pool runs tasks on workers that start on demand. It is safe for concurrent use.
+//
+// Thousands of queues can appear at once. In a single line, a queue that is already being mirrored
+// would wait for all of them. So established tasks (see Job) and new tasks each have a FIFO line:
+//
+//   - New tasks leave some workers free, so an established task usually starts at once.
+//   - Established tasks go first, but every fourth start goes to a new task if one may run.
+type Pool struct {
+	limits  Limits
+	protect func(name string, fn func())
+	group   sync.WaitGroup
+
+	mu               sync.Mutex
+	ctx              context.Context
+	open             bool
+	workers          int
+	newWorkers       int
+	establishedTasks []*Task
+	newTasks         []*Task
+	overtakes        int // established tasks that started while the next new task could have
 }
 
 // NewPool returns a pool that is not open yet. Jobs and timers run inside protect, which must call
 // fn and handle its panics.
-func NewPool(maxWorkers int, protect func(name string, fn func())) *Pool {
-	return &Pool{maxWorkers: maxWorkers, protect: protect}
+func NewPool(limits Limits, protect func(name string, fn func())) *Pool {
+	return &Pool{limits: limits, protect: protect}
 }
 
 // Open lets tasks start. Their jobs run with ctx.
@@ -31,12 +49,13 @@ func (p *Pool) Open(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ctx = ctx
+	p.open = true
 }
 
 // Close stops tasks from starting, and waits for those that are running or queued.
 func (p *Pool) Close() {
 	p.mu.Lock()
-	p.ctx = nil
+	p.open = false
 	p.mu.Unlock()
 	p.group.Wait()
 }
@@ -52,50 +71,86 @@ func (p *Pool) Workers() int {
 func (p *Pool) Queued() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.queue)
+	return p.queuedLocked()
 }
+
+func (p *Pool) queuedLocked() int { return len(p.establishedTasks) + len(p.newTasks) }
 
 // submit runs or queues a task. It returns false if the pool is not open.
 func (p *Pool) submit(task *Task) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	ctx := p.ctx
-	if ctx == nil {
+	if !p.open {
 		return false
 	}
-	if p.workers == p.maxWorkers {
-		p.queue = append(p.queue, task)
-		return true
-	}
-	p.workers++
-	p.group.Go(func() {
-		for t := task; t != nil; t = p.dequeue() {
-			p.protect("queue "+t.name, func() { t.job.Run(ctx) })
-		}
-	})
+	p.enqueueLocked(task)
+	p.dispatchLocked()
 	return true
 }
 
-// requeue puts a running task at the end of the queue, if other tasks are waiting.
+// requeue puts a running task at the end of its line, if other tasks are waiting.
 func (p *Pool) requeue(task *Task) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.queue) == 0 || p.ctx == nil {
+	if p.queuedLocked() == 0 || !p.open {
 		return false
 	}
-	p.queue = append(p.queue, task)
+	p.enqueueLocked(task) // its worker dispatches when it ends
 	return true
 }
 
-// dequeue returns the next task. If it returns nil, the calling worker must exit.
-func (p *Pool) dequeue() *Task {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.queue) == 0 {
-		p.workers--
-		return nil
+func (p *Pool) enqueueLocked(task *Task) {
+	if task.job.Established() {
+		p.establishedTasks = append(p.establishedTasks, task)
+	} else {
+		p.newTasks = append(p.newTasks, task)
 	}
-	task := p.queue[0]
-	p.queue = p.queue[1:]
+}
+
+// dispatchLocked starts queued tasks for as long as the limits allow.
+func (p *Pool) dispatchLocked() {
+	for p.workers < p.limits.Workers {
+		task, isNew := p.dequeueLocked()
+		if task == nil {
+			return
+		}
+		p.countLocked(isNew, 1)
+		ctx := p.ctx
+		p.group.Go(func() {
+			p.protect("queue "+task.name, func() { task.job.Run(ctx) })
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.countLocked(isNew, -1)
+			p.dispatchLocked()
+		})
+	}
+}
+
+// dequeueLocked returns the task that gets a free worker, or nil.
+func (p *Pool) dequeueLocked() (task *Task, isNew bool) {
+	newMayStart := len(p.newTasks) > 0 && p.newWorkers < p.limits.NewWorkers
+	switch {
+	case newMayStart && (len(p.establishedTasks) == 0 || p.overtakes == maxOvertakes):
+		p.overtakes = 0
+		return shift(&p.newTasks), true
+	case len(p.establishedTasks) == 0:
+		return nil, false
+	case newMayStart:
+		p.overtakes++
+	}
+	return shift(&p.establishedTasks), false
+}
+
+func (p *Pool) countLocked(isNew bool, workers int) {
+	p.workers += workers
+	if isNew {
+		p.newWorkers += workers
+	}
+}
+
+// shift removes and returns the first task of a line.
+func shift(line *[]*Task) *Task {
+	task := (*line)[0]
+	*line = (*line)[1:]
 	return task
 }

@@ -16,6 +16,9 @@ type Job interface {
 	Run(ctx context.Context)
 	// Runnable reports whether the task may start. It is called with the task's lock held.
 	Runnable() bool
+	// Established reports whether the task goes before new ones (see Pool). It is called with the
+	// locks of the task and the pool held.
+	Established() bool
 }
 
 type state uint8

@@ -1,0 +1,70 @@
+package sink
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"queen/internal/config"
+	"queen/internal/testutil/fakes3"
+)
+
+// Each new queue has a record, and so a window of its own. The test counts how many of those are
+// committed between two windows of the running queue.
+func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
+	const newQueues = 160
+	for _, c := range []struct {
+		bottleneck string
+		memory     int64
+		conns      int
+		wantAtMost int
+	}{
+		// The window of a new queue takes 3 s, and 16 are written at a time.
+		{bottleneck: "connections", memory: 1 << 30, conns: 20, wantAtMost: 48},
+		// Only one window fits.
+		{bottleneck: "memory", memory: 1 << 20, wantAtMost: maxNewWaiters + 2},
+	} {
+		t.Run(c.bottleneck, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				w.maxConns = c.conns
+				w.broker.push("orders", "p", 1)
+				l := w.start(func(cfg *config.Sink) {
+					cfg.All = true
+					cfg.Queues = nil
+					cfg.Compression = "none"
+					cfg.MaxWindow = 3 * time.Second
+					cfg.MemoryBytes = c.memory
+				})
+				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=new*/*/*/*", Delay: 3 * time.Second})
+				stop := w.pushSteadily("orders")
+				for i := range newQueues {
+					w.broker.push(fmt.Sprint("new", i), "p", 1)
+				}
+				elapse(time.Minute)
+				stop()
+				l.killAndWait()
+
+				total, inARow, worst := 0, 0, 0
+				for line := range strings.Lines(w.logs.String()) {
+					switch {
+					case !strings.Contains(line, "window committed"):
+					case strings.Contains(line, `"queue":"orders"`):
+						inARow = 0
+					default:
+						total++
+						inARow++
+						worst = max(worst, inARow)
+					}
+				}
+				if worst > c.wantAtMost {
+					t.Errorf("the running queue waited for %d new ones, want at most %d", worst, c.wantAtMost)
+				}
+				if total < 2*c.wantAtMost {
+					t.Errorf("only %d new queues committed a window", total)
+				}
+			})
+		})
+	}
+}
