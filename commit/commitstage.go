@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
 	"queen/internal/sinkapi"
 	"queen/stages"
 )
@@ -14,7 +13,7 @@ type CommittedWindow struct {
 	Intent  sinkapi.Intent
 	Redo    bool // the intent was found, not written, by the pipeline run that committed it
 	Pointer sinkapi.Pointer
-	Lost    []record.Range
+	Lost    stages.LossSummary
 }
 
 // CommitStage is the last stage of the pipeline. It advances the commit pointer with a fenced

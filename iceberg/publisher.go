@@ -145,7 +145,9 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	case err != nil:
 		return err
 	case newest > s.LastVersion:
-		return p.adopt(ctx, s, newest)
+		return p.WithMemory(ctx, versionMemory(sinkapi.TableVersion{}), func(ctx context.Context) error {
+			return p.adopt(ctx, s, newest)
+		})
 	case s.Intent != nil && s.Intent.Writer != writer:
 		s.Intent = nil
 		return p.store(ctx, s)
@@ -154,7 +156,12 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 			return p.publish(ctx, s)
 		})
 	case s.Published.K > s.pointer.K || s.Published.End != s.pointer.End:
-		if rebuilt, err := p.checkLastWindow(ctx, s); rebuilt || err != nil {
+		var rebuilt bool
+		err := p.WithMemory(ctx, MaxWindowMemory, func(ctx context.Context) (err error) {
+			rebuilt, err = p.checkLastWindow(ctx, s)
+			return err
+		})
+		if rebuilt || err != nil {
 			return err
 		}
 	}

@@ -25,8 +25,9 @@ const (
 
 // These limit memory, whatever a bucket contains.
 const (
-	// MaxMetadataBytes limits a metadata file that is read. Ours have about 15 KB.
-	MaxMetadataBytes = 1 << 20
+	// MaxMetadataBytes limits a metadata file that is read. Ours have about 15 KB. A crafted one
+	// takes some 30 times its size once it is parsed.
+	MaxMetadataBytes = 128 << 10
 	// maxManifests is the length of the manifest list at which a table takes no more windows. It
 	// then has tens of millions of objects.
 	maxManifests = 1 << 15
@@ -245,6 +246,9 @@ func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	m := b.summary
 	if m.files() == 0 {
 		return nil
+	}
+	if len(w.list) >= 2*maxManifests { // a hostile bucket can list the objects of a window without end
+		return fmt.Errorf("the table is full, with %d objects: drop old days from it", w.next.Files)
 	}
 	key := w.table.key("m-%d-%d.avro", w.next.Version, w.written)
 	file := manifestContainer().file(m.files(), b.entries)

@@ -115,7 +115,34 @@ type Uploaded struct {
 	Manifest string // object key
 	Records  int64
 	Bytes    int64 // stored, after compression
-	Lost     []record.Range
+	Lost     LossSummary
+}
+
+// maxLossExamples is how many ranges a LossSummary keeps.
+const maxLossExamples = 10
+
+// LossSummary sums up the lost ranges of a window, of which there can be a million.
+type LossSummary struct {
+	Records  int64
+	Ranges   int
+	Examples []record.Range // the first ten
+}
+
+// Add counts a range.
+func (s *LossSummary) Add(r record.Range) {
+	s.Records += r.To - r.From + 1
+	s.Ranges++
+	if len(s.Examples) < maxLossExamples {
+		s.Examples = append(s.Examples, r)
+	}
+}
+
+// SummarizeLosses returns the summary of ranges.
+func SummarizeLosses(ranges []record.Range) (s LossSummary) {
+	for _, r := range ranges {
+		s.Add(r)
+	}
+	return s
 }
 
 // Now returns the wall clock. The sink uses it for informational times (committedAt, sinceMs,

@@ -34,19 +34,26 @@ func FindUploaded(
 	if m == nil || !m.matchesIntent(id, in) {
 		return nil, false, nil // it will be overwritten
 	}
-	up := &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes}
-	for _, l := range m.Lost {
-		up.Lost = append(up.Lost, record.Range{Partition: l.Partition, From: l.From, To: l.To})
-	}
-	return up, true, nil
+	return &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes, Lost: m.losses}, true, nil
 }
 
-// fetchManifest reads a manifest without keeping its objects, since there may be very many. m is
-// nil if the object is not a manifest.
-func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *Manifest, found bool, err error) {
+// manifestSummary is a manifest without its objects and lost ranges.
+type manifestSummary struct {
+	Manifest
+	losses stages.LossSummary
+}
+
+// fetchManifest reads a manifest of any length in about 200 KiB. m is nil if the object is not a
+// manifest.
+func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *manifestSummary, found bool, err error) {
 	found, err = c.Stream(ctx, key, func(body io.Reader) {
-		if m, err = readManifest(body, func(Object) {}); err != nil {
-			m = nil
+		var losses stages.LossSummary
+		parsed, err := newManifestParser(body).manifest(func(Object) {}, func(l LostRange) {
+			losses.Add(record.Range{Partition: l.Partition, From: l.From, To: l.To})
+		})
+		m = nil // an earlier attempt may have set it
+		if err == nil {
+			m = &manifestSummary{Manifest: *parsed, losses: losses}
 		}
 	})
 	return m, found, err

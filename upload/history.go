@@ -88,7 +88,7 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	if m == nil || m.K != last || m.Tenant != h.Identity.Tenant || m.Queue != h.Identity.Queue {
 		return nil, h.invalidManifest(last)
 	}
-	return m, nil
+	return &m.Manifest, nil
 }
 
 func (h History) invalidManifest(k uint64) error {
@@ -107,7 +107,7 @@ func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint6
 		case ignoreAccessDenied(err) != nil:
 			return nil, err
 		case m != nil && m.K == probe && m.End > ts:
-			last = m
+			last = &m.Manifest
 		default:
 			k = probe
 		}

@@ -116,12 +116,12 @@ func TestLongManifestIsRead(t *testing.T) {
 	}
 	text := m.Append(nil)
 	n := 0
-	got, err := readManifest(bytes.NewReader(text), func(o Object) {
+	got, err := newManifestParser(bytes.NewReader(text)).manifest(func(o Object) {
 		if want := m.Objects[n]; o.Key != want.Key || *o.Range != *want.Range || o.Bytes != want.Bytes {
 			t.Fatalf("object %d is %+v", n, o)
 		}
 		n++
-	})
+	}, func(LostRange) {})
 	if err != nil || n != len(m.Objects) || got.Objects != nil || got.Writer != m.Writer {
 		t.Error(n, got, err)
 	}

@@ -1,7 +1,6 @@
 package upload
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -34,7 +33,7 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 	key := h.manifestKey(k)
 	found, err := h.Client.Stream(ctx, key, func(body io.Reader) {
 		r = &ManifestReader{client: h.Client, key: key}
-		p := &manifestParser{r: bufio.NewReader(body)}
+		p := newManifestParser(body)
 		p.head(&r.Manifest)
 		r.Objects, r.more = p.page()
 		r.PageBytes = p.offset
@@ -73,7 +72,9 @@ func (r *ManifestReader) All(ctx context.Context) iter.Seq2[Object, error] {
 				yield(Object{}, err)
 				return
 			}
-			p := &manifestParser{r: bufio.NewReader(body), offset: offset, afterElement: true}
+			p := newManifestParser(body)
+			p.offset = offset
+			p.afterElement = true
 			page, more = p.page()
 			offset = p.offset
 			body.Close()

@@ -13,38 +13,40 @@ import (
 	"queen/stages"
 )
 
-const (
-	// maxString is the limit for a string of a manifest, in bytes: no name or key comes near it.
-	maxString = 1 << 20
-	// maxLost limits the encoded size of the `lost` array, in bytes.
-	maxLost = 256 << 20
-)
+// maxString limits a string of a manifest that is streamed, in bytes. The longest is a key of 1,024
+// bytes, and an escaped byte takes six.
+const maxString = 8 << 10
 
 // ParseManifest reads a manifest strictly: anything but the exact bytes that Append writes is an
 // error.
 func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
-	m, err := readManifest(bytes.NewReader(text), func(o Object) { objects = append(objects, o) })
+	lost := []LostRange{}
+	p := newManifestParser(bytes.NewReader(text))
+	p.maxString = len(text) // it is in memory already
+	m, err := p.manifest(
+		func(o Object) { objects = append(objects, o) },
+		func(l LostRange) { lost = append(lost, l) })
 	if err != nil {
 		return nil, err
 	}
 	m.Objects = objects
+	m.Lost = lost
 	return m, nil
 }
 
-// readManifest is like ParseManifest but passes the objects to visit instead of keeping them,
-// because they can take tens of megabytes. It does not check the totals.
-func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
-	p := &manifestParser{r: bufio.NewReaderSize(r, 32<<10)}
-	m := &Manifest{Lost: []LostRange{}}
+// manifest is like ParseManifest but passes on the objects and the lost ranges instead of
+// keeping them, because a bucket can send any number of them. It does not check the totals.
+func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostRange)) (*Manifest, error) {
+	m := &Manifest{}
 	p.head(m)
 	for p.more('{', ']') {
-		visit(p.object())
+		visitObject(p.object())
 	}
 	p.totals(m)
 	p.literal(`,"lost":[`)
-	for begin := p.offset; p.more('{', ']') && p.offset-begin < maxLost; {
-		m.Lost = append(m.Lost, p.lost())
+	for p.more('{', ']') {
+		visitLost(p.lost())
 	}
 	p.literal(`],"writer":`)
 	m.Writer = p.text()
@@ -63,9 +65,14 @@ func readManifest(r io.Reader, visit func(Object)) (*Manifest, error) {
 type manifestParser struct {
 	r            *bufio.Reader
 	offset       int64 // bytes
+	maxString    int
 	raw          []byte
 	afterElement bool // in a list, after an element
 	err          error
+}
+
+func newManifestParser(r io.Reader) *manifestParser {
+	return &manifestParser{r: bufio.NewReaderSize(r, 32<<10), maxString: maxString}
 }
 
 func (p *manifestParser) head(m *Manifest) {
@@ -204,7 +211,7 @@ func (p *manifestParser) text() (s string) {
 		b, err := p.r.ReadByte()
 		p.offset++
 		p.raw = append(p.raw, b)
-		p.check(err == nil && len(p.raw) < maxString)
+		p.check(err == nil && len(p.raw) < p.maxString)
 		if b == '"' && !escaped {
 			break
 		}

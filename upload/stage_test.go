@@ -61,7 +61,7 @@ func TestTranscripts(t *testing.T) {
 				fmt.Fprintf(&out, "error: %v\n", err)
 			} else {
 				fmt.Fprintf(&out, "records=%d bytes=%d lost=%d manifest=%s\n",
-					up.Records, up.Bytes, len(up.Lost), up.Manifest)
+					up.Records, up.Bytes, up.Lost.Ranges, up.Manifest)
 			}
 			text, _ := b.s3.Object(testManifestKey)
 			fmt.Fprintf(&out, "manifest %s\nopen uploads %d\n", text, b.s3.OpenUploads())
@@ -318,7 +318,7 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 		}
 		up, found, err := FindUploaded(t.Context(), b.Client, id, testIntent())
 		if err != nil || !found || up.Manifest != testManifestKey || up.Records != 3 || up.Bytes != 1000 ||
-			len(up.Lost) != 1 || up.Lost[0] != job.Listing.Lost[0] {
+			up.Lost.Ranges != 1 || up.Lost.Examples[0] != job.Listing.Lost[0] {
 			t.Fatalf("%+v %v %v", up, found, err)
 		}
 		for name, change := range map[string]func(id *Identity, in *sinkapi.Intent){

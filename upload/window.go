@@ -254,7 +254,7 @@ func (w *windowUpload) finish(ctx context.Context) error {
 		Manifest: w.manifestWriter.sidecar.out.key,
 		Records:  w.manifest.Records,
 		Bytes:    w.manifest.Bytes,
-		Lost:     w.job.Listing.Lost,
+		Lost:     stages.SummarizeLosses(w.job.Listing.Lost),
 	}
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/record"
 	"queen/internal/sinkapi"
+	"queen/stages"
 )
 
 // The counters of a queue come from its status: bytes are counted by format and calls by result. A
@@ -27,7 +28,7 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 		st.WindowCommitted(commit.CommittedWindow{
 			Intent:  sinkapi.Intent{Format: format},
 			Pointer: sinkapi.Pointer{End: s.log.SafeTime().Add(time.Hour), Records: records, Bytes: bytes},
-			Lost:    lost,
+			Lost:    stages.SummarizeLosses(lost),
 		})
 	}
 	if got := queueSamples(t, s); !slices.Equal(got, []string{`queen_s3_records_lost_total{queue="orders"} 0`}) {

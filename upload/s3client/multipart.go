@@ -88,7 +88,7 @@ func (c *Client) uploadPart(
 		if etag = aws.ToString(out.ETag); etag == "" {
 			return &badResponseError{status: http.StatusOK, err: errNoETag}
 		}
-		return nil
+		return checkIdentifier("an ETag", etag)
 	})
 	return etag, err
 }

@@ -181,6 +181,9 @@ func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize i
 					in.StartAfter = aws.String(after)
 				}
 				out, err = c.api.ListObjectsV2(ctx, in)
+				for i := 0; err == nil && i < len(out.Contents); i++ {
+					err = checkIdentifier("a key", aws.ToString(out.Contents[i].Key))
+				}
 				return err
 			})
 			if err != nil {

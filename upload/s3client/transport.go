@@ -93,6 +93,19 @@ const (
 	maxListEntry = 2 << 10
 )
 
+// maxIdentifier limits a key in a listing and the ETag of a part, in bytes. Callers keep many of
+// those after the request has ended. S3 allows no longer key.
+const maxIdentifier = 1 << 10
+
+// checkIdentifier returns an error for a key or an ETag that is too long.
+func checkIdentifier(noun, value string) error {
+	if len(value) <= maxIdentifier {
+		return nil
+	}
+	err := fmt.Errorf("the response has %s of %d bytes, and the limit is %d", noun, len(value), maxIdentifier)
+	return &badResponseError{status: http.StatusOK, err: err}
+}
+
 // readDocument reads and closes body. The result yields the same bytes and error, but fails beyond
 // limit bytes. If the SDK parsed a document while it arrives, a store could stall it near its end,
 // and so hold many times its size in memory.

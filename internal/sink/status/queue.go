@@ -38,9 +38,6 @@ func (s State) writing() bool { return s == Intent || s == Upload || s == Commit
 // exempt reports whether this node is not expected to mirror a queue in this state.
 func (s State) exempt() bool { return s == Held || s == Fenced || s == Missing || s == Drained }
 
-// maxLoggedRanges limits the lost ranges logged per window, of which there can be a million.
-const maxLoggedRanges = 10
-
 // Source provides the values of a queue that change without an event. It is called with no lock
 // held.
 type Source interface {
@@ -237,10 +234,7 @@ func (q *Queue) UploadFound(k uint64) {
 // WindowCommitted reports a committed window.
 func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	p := c.Pointer
-	var lost int64
-	for _, r := range c.Lost {
-		lost += r.To - r.From + 1
-	}
+	lost := c.Lost.Records
 	q.update(func() {
 		q.state = Filling
 		q.redo = false
@@ -263,11 +257,12 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	lag := q.reporter.opts.SafeTime().Sub(p.End)
 	q.logInfo().Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
 		Float64("lag_seconds", seconds(lag)).Int64("lost", lost).Msg("window committed")
-	for _, r := range c.Lost[:min(len(c.Lost), maxLoggedRanges)] {
+	for _, r := range c.Lost.Examples {
 		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
 			Msg("records went away before the sink read them")
 	}
-	if more := len(c.Lost) - maxLoggedRanges; more > 0 {
+	more := c.Lost.Ranges - len(c.Lost.Examples)
+	if more > 0 {
 		q.logWarn().Uint64("k", p.K).Int("more", more).Msg("more partitions lost records; see the window's manifest")
 	}
 }
