@@ -60,7 +60,7 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
 			return state.Counts{}
 		}
-		return state.Counts{Queues: 1}
+		return state.Counts{Queues: rd.NewNames(cmd.Tenant, cmd.Queue)}
 	}
 	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, configureTimeout)

@@ -67,6 +67,16 @@ func (l *creationLimiter) admit(
 type usage struct {
 	total state.Counts
 	own   *state.Counts
+	kept  int // deleted queues in own, or else in total
+}
+
+// queuesNoun describes what counts as a queue.
+func (u usage) queuesNoun() string {
+	if u.kept == 0 {
+		return "queues"
+	}
+	return fmt.Sprintf("queues (including %d deleted, which count until the S3 sink has written their last window: "+
+		"see /status, and get the sink to work)", u.kept)
 }
 
 // count returns what a request would create and what exists, from one view of the state.
@@ -78,7 +88,10 @@ func (l *creationLimiter) count(
 			return nil
 		}
 		have.total = rd.Counts()
-		if !c.operator {
+		if c.operator {
+			have.kept = rd.AllKeptNames()
+		} else {
+			have.kept = rd.KeptNames(c.tenantID)
 			have.own = new(rd.TenantCounts(c.tenantID))
 		}
 		return nil
@@ -145,7 +158,7 @@ func (l *creationLimiter) check(have usage, need state.Counts) error {
 		limit.Partitions = (limit.Partitions - have.total.Partitions + own.Partitions) / 2
 	}
 	return cmp.Or(
-		checkLimit("queues", "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),
+		checkLimit(have.queuesNoun(), "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),
 		checkLimit("partitions (counted once per consumer group)", "QUEEN_MAX_PARTITIONS",
 			counted.Partitions, need.Partitions, limit.Partitions))
 }

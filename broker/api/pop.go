@@ -388,7 +388,7 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 func (p *popRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
 	if !ok {
-		missing.Queues = 1
+		missing.Queues = rd.NewNames(p.cmd.Tenant, p.cmd.Queue)
 	} else if consumers := rd.Consumers(queue.ID); consumers.Group(p.cmd.Group) == nil && len(consumers.Groups()) > 0 {
 		missing.Partitions = rd.PartitionCount(queue.ID)
 	}

@@ -75,14 +75,16 @@ func (s *server) countPushed(p *pushRequest, result *state.PushResult) {
 func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	ids := make([]record.QueueID, len(p.queues)) // 0: no such queue
 	groups := make([]int, len(p.queues))
+	var unknown []string
 	for i, name := range p.queues {
 		if q, ok := rd.Queue(p.tenant, name); ok {
 			ids[i] = q.ID
 			groups[i] = len(rd.Consumers(q.ID).Groups())
 		} else {
-			missing.Queues++
+			unknown = append(unknown, name)
 		}
 	}
+	missing.Queues = rd.NewNames(p.tenant, unknown...)
 	for _, g := range p.groups {
 		if _, ok := rd.Partition(ids[g.queue], g.partition); !ok {
 			missing.Partitions += max(groups[g.queue], 1)

@@ -34,8 +34,8 @@ func (c *Counts) add(q *queue) {
 	c.Partitions += len(q.partitions) * max(len(q.consumers.Groups()), 1)
 }
 
-// Counts returns the totals of all tenants. A deleted queue counts until its open windows are
-// committed.
+// Counts returns the totals of all tenants. A deleted queue counts for as long as a sink needs it
+// (kept_names.go).
 func (r *Reader) Counts() (counts Counts) {
 	for _, t := range r.s.tenants {
 		for _, q := range t.queues {
@@ -44,17 +44,24 @@ func (r *Reader) Counts() (counts Counts) {
 		for _, q := range t.hidden {
 			counts.add(q)
 		}
+		counts.Queues -= len(t.hidden) // they count by name
 	}
+	counts.Queues += r.AllKeptNames()
 	return counts
 }
 
-// TenantCounts returns the totals of one tenant, without deleted queues.
+// TenantCounts is Counts for one tenant.
 func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
 	if t := r.s.tenants[tenant]; t != nil {
 		for _, q := range t.queues {
 			counts.add(q)
 		}
+		for _, q := range t.hidden {
+			counts.add(q)
+		}
+		counts.Queues -= len(t.hidden)
 	}
+	counts.Queues += r.KeptNames(tenant)
 	return counts
 }
 

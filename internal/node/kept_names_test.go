@@ -1,0 +1,25 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+)
+
+// The sink never reaches its bucket, so it cannot report what the deleted queues have lost.
+func TestDeletedQueuesCountWhileASinkNeedsThem(t *testing.T) {
+	f := openProxy(t, t.TempDir(), "QUEEN_MAX_QUEUES=4")
+	key, _ := f.provision("acme")
+	other, _ := f.provision("globex")
+	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+	push := func(queue string) proxyResponse {
+		return f.withKey(key, "POST", "/api/v1/push", fmt.Sprintf(`{"items":[{"queue":%q,"payload":1}]}`, queue))
+	}
+	for _, queue := range []string{"a", "b", "a"} { // the second a takes no more room
+		push(queue).expect("201")
+		f.withKey(key, "DELETE", "/api/v1/resources/queues/"+queue+"?wait=false", "").expect("200")
+	}
+	push("c").expect("409 limit_exceeded", "2 exist", "2 deleted")
+	f.withKey(key, "POST", "/api/v1/configure", `{"queue":"b"}`).expect("200")
+	push("c").expect("409 limit_exceeded", "2 exist", "1 deleted")
+	f.push(other).expect("201")
+}
