@@ -186,14 +186,20 @@ func (t Table) encodeMetadata(v sinkapi.TableVersion, snapshots []snapshot) ([]b
 	return sinkapi.MarshalEntry(m) // encoding/json sorts the keys of maps
 }
 
+// CheckMetadata returns an error unless file is a metadata file of that version. A tenant's
+// endpoint may be any service, whose responses the catalog must not pass on.
+func (t Table) CheckMetadata(file []byte, version int64) error {
+	if _, _, err := parseMetadata(file, version); err != nil {
+		return t.unreadable(t.MetadataKey(version), err)
+	}
+	return nil
+}
+
 // parseMetadata returns the metadata file of a version, and what its snapshot says.
 func parseMetadata(file []byte, version int64) (*metadata, sinkapi.TableVersion, error) {
 	var m metadata
 	v := sinkapi.TableVersion{Version: version}
-	if err := json.Unmarshal(file, &m); err != nil {
-		return nil, v, fmt.Errorf("%w: %w", errForeignFile, err)
-	}
-	if len(m.Snapshots) == 0 || m.Snapshots[len(m.Snapshots)-1].ID != version {
+	if json.Unmarshal(file, &m) != nil || len(m.Snapshots) == 0 || m.Snapshots[len(m.Snapshots)-1].ID != version {
 		return nil, v, errForeignFile
 	}
 	summary := m.Snapshots[len(m.Snapshots)-1].Summary

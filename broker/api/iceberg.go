@@ -221,8 +221,6 @@ func (s *server) handleLoadTable(w http.ResponseWriter, r *http.Request, params 
 			return resp, 0, catalogError(fmt.Errorf("no result within %v, see /status: %w", loadTableTimeout, err))
 		case err != nil:
 			return resp, 0, catalogError(err)
-		case !json.Valid(metadata):
-			return resp, 0, catalogError(fmt.Errorf("%s is not JSON: run queen lake verify", table.MetadataLocation()))
 		}
 		resp = IcebergTableResponse{MetadataLocation: table.MetadataLocation(), Metadata: metadata}
 		return resp, 2 * len(metadata), s.recheckIfDue(r)

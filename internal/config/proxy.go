@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net"
+	"net/netip"
 	"strings"
 
 	"queen/internal/secret"
@@ -15,6 +16,10 @@ type Proxy struct {
 	Token        secret.String // QUEEN_PROXY_CP_TOKEN; unset = this node does not serve /api/cp
 	SharedHosts  []string      // QUEEN_PROXY_SHARED_HOSTS
 	TenantHeader bool          // QUEEN_PROXY_TENANT_HEADER, true
+
+	// The items of QUEEN_PROXY_S3_ALLOW.
+	S3Networks []netip.Prefix
+	S3Hosts    []string
 }
 
 func proxySettings() []Setting {
@@ -50,6 +55,12 @@ func proxySettings() []Setting {
 			Env: "QUEEN_PROXY_TENANT_HEADER", Scope: Broker, Kind: Boolean, Default: "true",
 			Purpose: "whether each cluster has its own queues; if false, all API keys reach the default tenant's",
 			parse:   parseProxyField(func(p *Proxy) any { return &p.TenantHeader }),
+		},
+		{
+			Env: "QUEEN_PROXY_S3_ALLOW", Scope: Broker, DefaultDoc: "any but link-local addresses and Queen's ports",
+			Purpose: "the comma-separated networks (10.1.0.0/16), IP addresses and host names, with their " +
+				"subdomains, that tenants' sinks may connect to",
+			parse: parseS3Allow,
 		},
 	}
 }
@@ -91,4 +102,35 @@ func parseSharedHosts(s *Setting, c *Config, _ environment, v string) error {
 		c.Proxy.SharedHosts = append(c.Proxy.SharedHosts, strings.ToLower(strings.TrimSuffix(host, ".")))
 	}
 	return nil
+}
+
+func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
+	if c.Proxy == nil {
+		return nil
+	}
+	for item := range strings.SplitSeq(v, ",") {
+		item = strings.ToLower(strings.TrimSpace(item))
+		network, isNetwork := parseNetwork(item)
+		host := strings.Trim(item, ".")
+		switch {
+		case isNetwork:
+			c.Proxy.S3Networks = append(c.Proxy.S3Networks, network)
+		// Digits alone are an incomplete address, which would match the end of others.
+		case strings.Trim(host, nameChars) == "" && strings.Trim(host, "0123456789.") != "":
+			c.Proxy.S3Hosts = append(c.Proxy.S3Hosts, host)
+		default: // also an empty item: a list of only commas would allow everything
+			return fmt.Errorf("%s has %q, which is not a network, or a host without scheme, port or wildcard. It is %s",
+				s.Env, hidePassword(item), s.Purpose)
+		}
+	}
+	return nil
+}
+
+// parseNetwork parses CIDR notation, or an IP address as a network of one.
+func parseNetwork(text string) (network netip.Prefix, ok bool) {
+	if ip, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(ip, ip.BitLen()), true
+	}
+	network, err := netip.ParsePrefix(text)
+	return network, err == nil
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 )
@@ -24,6 +25,22 @@ func TestProxySettings(t *testing.T) {
 	for _, host := range []string{"localhost:6711", "https://a", "*.example.com"} {
 		if _, err := FromEnv([]string{"QUEEN_PROXY_EMBEDDED=true", "QUEEN_PROXY_SHARED_HOSTS=" + host}); err == nil {
 			t.Errorf("%s is accepted as a shared host", host)
+		}
+	}
+}
+
+func TestS3AllowList(t *testing.T) {
+	const on = "QUEEN_PROXY_EMBEDDED=true"
+	c, err := FromEnv([]string{on, "QUEEN_PROXY_S3_ALLOW=10.1.0.0/16, ::1,S3.example.com."})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := fmt.Sprint(c.Proxy.S3Networks, c.Proxy.S3Hosts); got != "[10.1.0.0/16 ::1/128] [s3.example.com]" {
+		t.Errorf("got %s", got)
+	}
+	for _, list := range []string{",", "10.1", "10.0.0.0/33", "minio:9000", "https://a", "*.example.com"} {
+		if _, err := FromEnv([]string{on, "QUEEN_PROXY_S3_ALLOW=" + list}); err == nil {
+			t.Errorf("%s is accepted", list)
 		}
 	}
 }

@@ -155,6 +155,19 @@ func (s *Store) checkRunsSinks() error {
 	return nil
 }
 
+// checkEndpoint rejects a denied endpoint, unless the request disables the sink. It may look up
+// names, so it must run outside of a transaction.
+func (s *Store) checkEndpoint(ctx context.Context, req sinkRequest) error {
+	var settings struct{ Endpoint string }
+	if s.opts.CheckEndpoint == nil || !req.enabled || json.Unmarshal(req.config, &settings) != nil {
+		return nil // putSink reports invalid settings
+	}
+	if err := s.opts.CheckEndpoint(ctx, strings.TrimSpace(settings.Endpoint)); err != nil {
+		return CodeInvalid.Errorf("endpoint: %v", err)
+	}
+	return nil
+}
+
 // findSink returns a cluster that may have a sink, and its sink or nil.
 func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, error) {
 	if err := s.checkRunsSinks(); err != nil {
@@ -219,6 +232,9 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 	}
 	req, err := r.decodeSink()
 	if err != nil {
+		return err
+	}
+	if err := h.store.checkEndpoint(r.Context(), req); err != nil {
 		return err
 	}
 	var resp SinkResponse

@@ -46,6 +46,8 @@ type Options struct {
 	// SingleTenant maps every cluster to the broker's default tenant.
 	SingleTenant bool
 	Log          zerolog.Logger
+	// CheckEndpoint, if set, rejects the endpoint of a sink that would not be allowed to connect.
+	CheckEndpoint func(ctx context.Context, endpoint string) error
 }
 
 // Store reads and changes the control plane's state. It is safe for concurrent use.

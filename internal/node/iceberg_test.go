@@ -144,7 +144,7 @@ func TestCatalogErrors(t *testing.T) {
 	}
 	key := sinkapi.TableRoot("queen", "00000000-0000-0000-0000-000000000001", "orders") + "/metadata/v1.metadata.json"
 	store.Put(key, []byte(`{"cut`))
-	unavailable("is not JSON")
+	unavailable("not in the form that Queen writes")
 	store.Script(fakes3.Rule{Op: "get", Key: "v1.metadata.json", Status: 403, Code: "AccessDenied"})
 	unavailable("s3:GetObject")
 

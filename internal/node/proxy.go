@@ -24,6 +24,7 @@ func (n *Node) newControlPlane() *controlplane.Store {
 
 		Quotas:        n.quotas,
 		DefaultQuotas: quota.Limits(c.Quotas),
+		CheckEndpoint: n.tenantPolicy().CheckEndpoint,
 	})
 }
 

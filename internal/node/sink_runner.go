@@ -55,6 +55,8 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 			Rand:    n.opts.Rand,
 			Abort:   n.opts.Abort,
 			Shared:  shared,
+
+			TenantPolicy: *n.tenantPolicy(),
 		}
 	}
 	var err error

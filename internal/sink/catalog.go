@@ -108,7 +108,13 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 		err = fmt.Errorf("%s is not in the bucket; the queue's owner builds the table again "+
 			"with its next window; after a restore, run `queen lake resume` first", key)
 	}
-	return table, metadata, err
+	if err == nil {
+		err = s.output.table(table.Queue).CheckMetadata(metadata, table.Published.Version)
+	}
+	if err != nil {
+		return table, nil, err
+	}
+	return table, metadata, nil
 }
 
 // DropDays removes old days from one table or from all. It fails with sinkapi.ErrNoTable if req

@@ -76,6 +76,10 @@ func newOutput(
 		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
 		newWindows:  semaphore.NewWeighted(maxNewWaiters),
 	}
+	var policy *s3client.EndpointPolicy
+	if cfg.Tenant != record.DefaultTenant {
+		policy = &opts.TenantPolicy
+	}
 	var err error
 	o.client, err = s3client.New(s3client.Options{
 		Endpoint:              cfg.Endpoint,
@@ -89,6 +93,7 @@ func newOutput(
 		SSE:                   cfg.SSE,
 		KMSKeyID:              cfg.SSEKMSKeyID,
 		Dial:                  opts.Dial,
+		Policy:                policy,
 		MaxConns:              opts.MaxConns,
 		Random:                env.random,
 		Contended:             contended,

@@ -24,6 +24,7 @@ import (
 	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
+	"queen/upload/s3client"
 )
 
 // Version is shown in the status, the startup log line and the writer field of manifests.
@@ -62,6 +63,8 @@ type Options struct {
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// MaxConns, if set, limits their number.
 	MaxConns int
+	// TenantPolicy restricts those connections, unless the sink is the operator's.
+	TenantPolicy s3client.EndpointPolicy
 	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
 	// Shared holds the limits of the process. If it is nil, the sink gets its own.

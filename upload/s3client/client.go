@@ -61,6 +61,9 @@ type Options struct {
 	// Dial opens connections. The default has a timeout of 5 s. The proxy variables and
 	// AWS_CA_BUNDLE apply only with the default.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	// Policy must be set if a tenant has chosen the endpoint. It restricts the default Dial, and
+	// errors then do not quote what a server other than an S3 store has sent.
+	Policy *EndpointPolicy
 	// Observe is called with the HTTP status of each attempt, or 0 if there was no response.
 	Observe  func(op Op, code int)
 	Attempts int // maximum attempts per request; the default is 6
@@ -139,6 +142,10 @@ func New(o Options) (*Client, error) {
 	}
 	c := &Client{opts: o, creds: o.newCredentialSource(), limiter: &adaptiveLimiter{}, transport: transport}
 	c.partsNeedMD5 = new(atomic.Bool)
+	var roundTripper http.RoundTripper = &observingTransport{next: transport, observe: o.Observe}
+	if o.Policy != nil {
+		roundTripper = &untrustedTransport{next: roundTripper, transport: transport}
+	}
 	c.api = s3.New(s3.Options{
 		BaseEndpoint:               aws.String(strings.TrimRight(o.Endpoint, "/")),
 		Region:                     o.Region,
@@ -149,7 +156,7 @@ func New(o Options) (*Client, error) {
 		ResponseChecksumValidation: aws.ResponseChecksumValidationWhenRequired,
 		Retryer:                    aws.NopRetryer{}, // SDK retries would multiply with ours
 		HTTPClient: &http.Client{
-			Transport:     &observingTransport{next: c.transport, observe: o.Observe},
+			Transport:     roundTripper,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 		ContinueHeaderThresholdBytes: -1, // no Expect header: several gateways mishandle it

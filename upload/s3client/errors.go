@@ -162,6 +162,9 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		if decodeErr, ok := errors.AsType[*smithy.DeserializationError](err); ok {
 			e.Err = fmt.Errorf("the response cannot be parsed: %w", decodeErr.Unwrap())
 		}
+		if c.opts.Policy != nil {
+			e.Err = redactParseError(e.Err)
+		}
 	}
 	var bad *badResponseError
 	if errors.As(err, &bad) {
@@ -227,6 +230,9 @@ func isRetryable(e *Error, err error) bool {
 	}
 	if _, ok := errors.AsType[*credentialsError](err); ok {
 		return true // the provider may be temporarily unavailable
+	}
+	if errors.As(err, new(*deniedError)) {
+		return false
 	}
 	var sendErr *smithyhttp.RequestSendError
 	var cancelled *smithy.CanceledError

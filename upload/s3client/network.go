@@ -61,7 +61,13 @@ func (o *Options) newTransport() (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.DialContext = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}).DialContext
+	dialer := net.Dialer{Timeout: dialTimeout, KeepAlive: 15 * time.Second}
+	t.DialContext = dialer.DialContext
+	if o.Policy != nil {
+		t.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return o.Policy.dial(ctx, dialer, network, addr)
+		}
+	}
 	t.TLSClientConfig = &tls.Config{RootCAs: roots}
 	t.Proxy = http.ProxyFromEnvironment
 	t.OnProxyConnectResponse = checkTunnel

@@ -1,0 +1,43 @@
+package node
+
+import (
+	"cmp"
+	"net"
+	"strconv"
+
+	"queen/broker/peer"
+	"queen/upload/s3client"
+)
+
+// tenantPolicy says where the sinks of tenants may connect. The broker must be open.
+func (n *Node) tenantPolicy() *s3client.EndpointPolicy {
+	policy := &s3client.EndpointPolicy{OwnAddresses: n.ownAddresses}
+	if c := n.opts.Config.Proxy; c != nil {
+		policy.Networks = c.S3Networks
+		policy.Hosts = c.S3Hosts
+	}
+	return policy
+}
+
+// ownAddresses returns host:port of this node's ports and those of the current members. Members do
+// not announce their proxy port, so it is taken to be the same as here.
+func (n *Node) ownAddresses() (addresses []string) {
+	for _, p := range n.ports {
+		addresses = append(addresses, p.addr().String())
+	}
+	c := n.opts.Config.Cluster
+	if c == nil {
+		return addresses
+	}
+	if host, port, err := net.SplitHostPort(c.Listen); err == nil {
+		addresses = append(addresses, net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
+	}
+	for _, server := range n.broker.Node().Members() {
+		member := peer.ParseMember(string(server.ID), string(server.Address))
+		addresses = append(addresses, member.Raft, member.HTTP)
+		if host, _, err := net.SplitHostPort(member.HTTP); err == nil && n.proxy != nil {
+			addresses = append(addresses, net.JoinHostPort(host, strconv.Itoa(n.proxy.addr().Port)))
+		}
+	}
+	return addresses
+}

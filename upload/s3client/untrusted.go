@@ -1,0 +1,140 @@
+package s3client
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/xml"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"syscall"
+)
+
+// This file is for clients with an EndpointPolicy. Their endpoint may be any service on the node's
+// network, and a tenant reads their errors. So they check each connection, and their errors quote
+// nothing that the other side has sent, except for the code and message of an S3 error.
+
+// proxiedKey marks the context of a request that goes through a proxy. Its value is the request's
+// URL. net/http passes the values of that context to the dial function.
+type proxiedKey struct{}
+
+// dial connects with dialer if the policy allows it.
+func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, addr string) (net.Conn, error) {
+	target, proxied := ctx.Value(proxiedKey{}).(*url.URL)
+	if proxied { // addr is the proxy, which the operator has chosen
+		if err := p.checkProxied(ctx, target); err != nil {
+			return nil, err
+		}
+		return dialer.DialContext(ctx, network, addr)
+	}
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	dialer.ControlContext = func(ctx context.Context, _, resolved string, _ syscall.RawConn) error {
+		addr, err := netip.ParseAddrPort(resolved)
+		if err != nil { // there is no host, which stands for this machine
+			return &deniedError{host: resolved, reason: reasonReserved}
+		}
+		return p.check(ctx, host, addr)
+	}
+	return dialer.DialContext(ctx, network, addr)
+}
+
+// untrustedTransport removes the text of other services from responses and errors.
+type untrustedTransport struct {
+	next      http.RoundTripper
+	transport *http.Transport // the one that next uses
+}
+
+func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.transport.Proxy != nil {
+		if proxy, err := t.transport.Proxy(r); err == nil && proxy != nil {
+			r = r.WithContext(context.WithValue(r.Context(), proxiedKey{}, r.URL))
+		}
+	}
+	resp, err := t.next.RoundTrip(r)
+	if err != nil {
+		return nil, redact(r.Context(), err)
+	}
+	resp.Header.Del("Location") // net/http quotes one that it cannot parse
+	resp.Body = redactedBody{ReadCloser: resp.Body, ctx: r.Context()}
+	if resp.StatusCode >= 300 {
+		resp.Body = keepErrorDocument(resp.Body)
+	}
+	return resp, nil
+}
+
+// keepErrorDocument reads and closes body. The result is empty unless it is an S3 error: the SDK
+// takes a code and a message from any XML.
+func keepErrorDocument(body io.ReadCloser) io.ReadCloser {
+	defer body.Close()
+	var document struct {
+		XMLName xml.Name `xml:"Error"`
+		Code    string
+	}
+	text, _ := io.ReadAll(body) // observingTransport has limited it, and a truncated one is not valid
+	if xml.Unmarshal(text, &document) != nil || document.Code == "" {
+		return http.NoBody
+	}
+	return io.NopCloser(bytes.NewReader(text))
+}
+
+// redactedBody redacts read errors, which can quote a malformed trailer.
+type redactedBody struct {
+	io.ReadCloser
+	ctx context.Context
+}
+
+func (b redactedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil && err != io.EOF { //nolint:errorlint // only a bare EOF marks the end of the body
+		err = redact(b.ctx, err)
+	}
+	return n, err
+}
+
+// redactedError replaces the text of an error. Hints still find the cause.
+type redactedError struct {
+	text  string
+	cause error
+}
+
+func (e *redactedError) Error() string { return e.text }
+func (e *redactedError) Unwrap() error { return e.cause }
+
+// redact returns an error of net/http in a form that a tenant may read. It keeps only the kinds
+// that are known to quote nothing. Most others do, like `malformed HTTP response "SSH-2.0-..."`.
+func redact(ctx context.Context, err error) error {
+	if denied, ok := errors.AsType[*deniedError](err); ok {
+		return denied // without the address that the name has resolved to
+	}
+	if errors.As(err, new(*tls.CertificateVerificationError)) {
+		return &redactedError{text: "the server's TLS certificate is not valid for this endpoint", cause: err}
+	}
+	if errors.As(err, new(tls.RecordHeaderError)) {
+		return err // http.Client recognizes it by its type, and its text has no more than a number
+	}
+	if netErr, ok := errors.AsType[net.Error](err); ok {
+		return netErr // the network, DNS, a timeout or a TLS alert
+	}
+	if tunnel, ok := errors.AsType[*tunnelError](err); ok {
+		return tunnel
+	}
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		return io.ErrUnexpectedEOF
+	}
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return &redactedError{text: "the connection broke, or the server does not speak HTTP", cause: err}
+}
+
+// redactParseError does the same for the SDK's error about a response with status 2xx.
+func redactParseError(err error) error {
+	return &redactedError{text: "the response is truncated, or is not from an S3 store", cause: err}
+}
