@@ -153,6 +153,7 @@ var testedElsewhere = map[string]string{
 	"QUEEN_PROXY_CP_TOKEN":      "internal/node: the control plane needs its token",
 	"QUEEN_PROXY_SHARED_HOSTS":  "internal/node: host routing",
 	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
+	"QUEEN_PROXY_S3_ALLOW":      "internal/node: a denied endpoint of a tenant's sink",
 
 	"QUEEN_QUOTA_STORED_MB":           "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
 	"QUEEN_QUOTA_REQUESTS_PER_SECOND": "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
