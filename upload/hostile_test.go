@@ -57,7 +57,8 @@ func TestManifestWithAnOversizedStringIsInvalid(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := putManifest(t, newTestBucket(t, fakes3.Options{}, nil), []LostRange{{Partition: partition}})
-			if _, found, err := FindUploaded(t.Context(), h.Client, h.Identity, testIntent()); found != valid || err != nil {
+			_, found, err := FindUploaded(t.Context(), h.Client, h.Identity, testIntent())
+			if found != valid || err != nil {
 				t.Errorf("a name of %d bytes: found is %v: %v", len(partition), found, err)
 			}
 		})

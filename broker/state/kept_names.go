@@ -55,7 +55,8 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 			maps.DeleteFunc(added, func(name string, _ struct{}) bool { return losses[name] != nil })
 		}
 	}
-	if t := r.s.tenants[tenant]; t != nil {
+	t := r.s.tenants[tenant]
+	if t != nil {
 		for _, q := range t.hidden {
 			delete(added, q.config.Name)
 		}

@@ -12,7 +12,8 @@ import (
 // tenantPolicy says where the sinks of tenants may connect. The broker must be open.
 func (n *Node) tenantPolicy() *s3client.EndpointPolicy {
 	policy := &s3client.EndpointPolicy{OwnAddresses: n.ownAddresses}
-	if c := n.opts.Config.Proxy; c != nil {
+	c := n.opts.Config.Proxy
+	if c != nil {
 		policy.Networks = c.S3Networks
 		policy.Hosts = c.S3Hosts
 	}

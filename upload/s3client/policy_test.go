@@ -19,7 +19,8 @@ import (
 )
 
 func lookupTestName(_ context.Context, _, host string) ([]netip.Addr, error) {
-	ip, ok := map[string]string{"node-2": "198.51.100.2", "store.test": "198.51.100.9", "evil.test": "169.254.0.1"}[host]
+	names := map[string]string{"node-2": "198.51.100.2", "store.test": "198.51.100.9", "evil.test": "169.254.0.1"}
+	ip, ok := names[host]
 	if !ok {
 		return nil, errors.New("no such host")
 	}
