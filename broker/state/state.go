@@ -99,7 +99,7 @@ type State struct {
 	pushes  atomic.Uint64 // applied by this process
 
 	applying atomic.Pointer[Activity] // see Applying
-	storage storageIndex
+	storage  storageIndex
 
 	losses        lossIndex
 	registrations sync.Map // cache: tenant to registrationEntry
