@@ -41,6 +41,9 @@ func (id LetterID) key(table byte) []byte {
 	return binary.BigEndian.AppendUint64(queueKey(table, id.Queue), ^id.Sequence)
 }
 
+// IsDeadRecordKey reports whether key is that of the copy of a message in a dead letter.
+func IsDeadRecordKey(key []byte) bool { return len(key) > 0 && key[0] == tableDeadRecord }
+
 // NumDeadLetters returns the number of dead letters of the queue.
 func (q *Queue) NumDeadLetters() int64 { return q.deadLetters }
 

@@ -153,7 +153,7 @@ func (s *State) openDB(readOnly bool) error {
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS: syncingFS{
-			FS:         s.opts.FS,
+			FS:         &compactionGuardFS{FS: s.opts.FS, dir: s.opts.Dir, closing: s.closing},
 			sync:       s.syncBeforeFlush,
 			syncFailed: s.syncFailed,
 			closing:    s.closing,
@@ -166,7 +166,7 @@ func (s *State) pebbleOptions() *pebble.Options {
 		Logger:             quietLogger{fatal: s.fatal},
 		EventListener: &pebble.EventListener{
 			FlushBegin:      func(pebble.FlushInfo) { s.syncPending.Store(true) },
-			BackgroundError: func(err error) { s.fatal(fmt.Errorf("state: %w", wrapCorruption(err))) },
+			BackgroundError: s.handleBackgroundError,
 			// The failing read returns the error. The default handler would also call Fatalf.
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},

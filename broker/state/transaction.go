@@ -28,6 +28,8 @@ type transaction struct {
 
 	lastFrame copiedFrame // for dead letters
 	readBytes int         // read and copied for them
+
+	valueSizes map[string]uint32 // of the large values that were read, by key (compact.go)
 }
 
 func (s *State) begin() *transaction {
@@ -76,6 +78,7 @@ func (tx *transaction) appendFrames() error {
 		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
 			tx.s.addRecentBytes(q, int64(r.Len))
+			tx.s.written += int64(r.Len)
 		}
 		if err := tx.set(queueKey(tableTail, q.config.ID), appendTail(q.tail, q.last)); err != nil {
 			return err
@@ -97,6 +100,7 @@ func (tx *transaction) commit() error {
 	if err := tx.set([]byte{tableMeta}, tx.s.meta.append(nil)); err != nil {
 		return err
 	}
+	tx.s.written += int64(tx.batch.Len())
 	return tx.batch.Commit(pebble.NoSync)
 }
 
@@ -144,7 +148,9 @@ func (t *documentTx) closeIter() (err error) {
 // Get implements kv.Tx.
 func (t *documentTx) Get(key []byte) (value []byte, err error) {
 	if t.gets++; !t.ordered || t.gets <= maxPointGets {
-		return get(t.docs, key)
+		value, err = get(t.docs, key)
+		t.noteValue(key, value)
+		return value, err
 	}
 	if t.iter == nil {
 		if t.iter, err = t.docs.NewIter(nil); err != nil {
@@ -158,6 +164,7 @@ func (t *documentTx) Get(key []byte) (value []byte, err error) {
 	if err != nil {
 		return nil, wrapCorruption(err)
 	}
+	t.noteValue(key, v)
 	return append([]byte{}, v...), nil
 }
 
@@ -168,7 +175,7 @@ func (t *documentTx) Set(key, value []byte) error {
 
 // Delete implements kv.Tx.
 func (t *documentTx) Delete(key []byte) error {
-	return errors.Join(t.closeIter(), t.countWrite(key, nil), t.docs.Delete(key, nil))
+	return errors.Join(t.closeIter(), t.countWrite(key, nil), t.deleteEntry(t.docs, key))
 }
 
 func (t *documentTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {

@@ -1,0 +1,133 @@
+package state
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/broker/consume"
+)
+
+// Disk space of deleted entries. A delete only writes a tombstone, and the value keeps its space
+// until a compaction brings the two together. pebble compacts as writes arrive, so a node that
+// accepts no writes because its disk is full might never get the space back. CompactDeleted starts
+// those compactions. Nothing in this file affects the result of a command.
+
+const (
+	// minGarbageBytes is how much the tombstones of a table must free to be worth a compaction.
+	minGarbageBytes = 4 << 20
+	// largeValueBytes is the size from which a tombstone carries the size of its value. For other
+	// tombstones, pebble assumes the average size of the values nearby.
+	largeValueBytes = 1 << 10
+)
+
+// CompactDeleted compacts the table whose tombstones free the most, if that is worthwhile, and
+// reports whether it did. It must not run concurrently with Close.
+func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
+	levels, err := s.db.SSTables()
+	if err != nil {
+		return false, fmt.Errorf("list tables: %w", err)
+	}
+	var start []byte
+	most := uint64(minGarbageBytes)
+	for _, tables := range levels[:len(levels)-1] { // there is nothing below the last level
+		for i := range tables {
+			stats := &tables[i].TableStats
+			if garbage := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate; garbage >= most {
+				most = garbage
+				start = tables[i].Smallest.UserKey
+			}
+		}
+	}
+	if start == nil {
+		return false, nil
+	}
+	// A table may span all keys, and compacting that range would rewrite the whole database. One key
+	// is enough to select the table, which then moves down as a whole.
+	err = s.db.Compact(ctx, start, append(bytes.Clone(start), 0), false)
+	if err != nil && !errors.Is(err, errNoRoomToCompact) {
+		return false, fmt.Errorf("compact deleted entries: %w", wrapCorruption(err))
+	}
+	return err == nil, nil
+}
+
+// noteValue remembers the size of a large value that was read, in case it is deleted next.
+func (tx *transaction) noteValue(key, value []byte) {
+	if len(value) < largeValueBytes {
+		return
+	}
+	if tx.valueSizes == nil {
+		tx.valueSizes = make(map[string]uint32)
+	}
+	tx.valueSizes[string(key)] = uint32(min(len(value), math.MaxInt32))
+}
+
+// deleteEntry deletes an entry, and tells pebble how much that frees if it is a lot. A wrong size
+// only affects when pebble compacts.
+func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
+	size := tx.valueSizes[string(key)]
+	if size == 0 && consume.IsDeadRecordKey(key) {
+		size = minGarbageBytes // it may have megabytes, and is deleted without being read
+	}
+	if size == 0 {
+		return docs.Delete(key, nil)
+	}
+	return docs.DeleteSized(key, size, nil)
+}
+
+const (
+	// minCompactionRoom is the free space below which a compaction creates no further file.
+	minCompactionRoom = 48 << 20
+	compactionPause   = 5 * time.Second // after a compaction has run out of room
+	// compactionCategory is what pebble passes to Create for the files of a compaction.
+	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
+)
+
+// errNoRoomToCompact aborts a compaction. It is not fatal: pebble removes the new files, keeps the
+// old ones and tries again.
+var errNoRoomToCompact = errors.New("not enough disk space for a compaction")
+
+// compactionGuardFS keeps compactions from filling the disk. A compaction writes all its files
+// before it removes any. If it took the last free byte, the next flush would end the process, and
+// the same would happen after every restart.
+type compactionGuardFS struct {
+	vfs.FS
+	dir     string
+	closing <-chan struct{}
+	aborted atomic.Bool // the last compaction ran out of room
+}
+
+// Create creates a file, unless it is for a compaction and the disk is almost full.
+func (g *compactionGuardFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category != compactionCategory {
+		return g.FS.Create(name, category)
+	}
+	if g.aborted.Swap(false) { // pebble tries again at once, and holds no lock here
+		select {
+		case <-time.After(compactionPause):
+		case <-g.closing:
+		}
+	}
+	if usage, err := g.GetDiskUsage(g.dir); err == nil && usage.AvailBytes < minCompactionRoom {
+		g.aborted.Store(true)
+		return nil, errNoRoomToCompact
+	}
+	return g.FS.Create(name, category)
+}
+
+// Unwrap returns the underlying file system.
+func (g *compactionGuardFS) Unwrap() vfs.FS { return g.FS }
+
+// handleBackgroundError ends the process after a flush or a compaction has failed.
+func (s *State) handleBackgroundError(err error) {
+	if !errors.Is(err, errNoRoomToCompact) {
+		s.fatal(fmt.Errorf("state: %w", wrapCorruption(err)))
+	}
+}
