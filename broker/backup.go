@@ -96,14 +96,15 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	return m, errors.Join(err, lock.release())
 }
 
-// checkEmpty fails unless dir is empty, apart from the lock and what a new file system contains.
+// checkEmpty fails unless dir is empty, apart from the lock, the ballast and what a new file system
+// contains.
 func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return fmt.Errorf("data directory: %w", err)
 	}
 	for _, e := range entries {
-		if e.Name() != "lost+found" && e.Name() != lockFile {
+		if e.Name() != "lost+found" && e.Name() != lockFile && e.Name() != ballastFile {
 			return fmt.Errorf("data directory %s is not empty (it contains %s): move it away or use another directory",
 				dir, e.Name())
 		}

@@ -47,7 +47,7 @@ type Options struct {
 	// SnapshotBytes is the total size of full raft log files that triggers a snapshot; 0 means 512
 	// MiB.
 	SnapshotBytes int64
-	// DiskReserve is the free space in bytes below which pushes are rejected; 0 means 512 MiB, or
+	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
 	// Fatal is called once, with the error after which only a restart is safe. It must not wait for
@@ -118,6 +118,7 @@ type Broker struct {
 	space     diskSpace             // result of the last check
 	watchdog  watchdog              // reports an entry that is not applied in time
 	applyTime atomic.Int64          // nanoseconds spent in Apply since the last flush began
+	ballast   ballast               // disk space for a start on a full disk
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
@@ -178,6 +179,10 @@ func (b *Broker) open(ctx context.Context) error {
 			b.opts.Log.Warn().Err(err).Msg("other users of this machine may be able to read the data directory")
 		}
 	}
+	if err := b.releaseBallastIfNeeded(); err != nil {
+		return err
+	}
+	b.checkDiskSpace()
 	clusterID, err := loadOrCreateClusterID(b.disk, dir, b.opts.Rand, b.opts.Cluster != nil)
 	if err != nil {
 		return err
@@ -197,6 +202,7 @@ func (b *Broker) open(ctx context.Context) error {
 	}
 	b.checkDiskSpace()
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
+	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	if b.opts.UpgradeInterval > 0 {
@@ -260,13 +266,15 @@ func (b *Broker) Close() error {
 }
 
 // Propose makes one command durable, applies it, and returns the state's result
-// (raftnode.Node.Propose). While the disk has less than its reserve free, a push fails with
-// raftlog.ErrDiskFull.
+// (raftnode.Node.Propose). While the disk has less than its reserve free, a command that stores
+// data fails with raftlog.ErrDiskFull.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	b.awaitClusterVersion(ctx, kind.ClusterVersion())
-	if err := b.admit(kind, body); err != nil {
+	release, err := b.admit(ctx, kind, body)
+	if err != nil {
 		return nil, err
 	}
+	defer release()
 	select {
 	case <-b.ready:
 	default:
@@ -303,15 +311,20 @@ func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	return nil
 }
 
-// admit rejects commands that this node may not propose now.
-func (b *Broker) admit(kind command.Kind, body []byte) error {
-	switch {
-	case b.failure.Load() != nil:
-		return raftnode.ErrNoLeader
-	case b.space.full.Load() && command.StoresMessages(kind, body):
-		return raftlog.ErrDiskFull
+// admit rejects commands that this node may not propose now, and claims disk space for the others.
+// The caller calls release when the proposal has ended.
+func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (release func(), err error) {
+	if b.failure.Load() != nil {
+		return nil, raftnode.ErrNoLeader
 	}
-	return b.checkClusterVersion(kind)
+	if err := b.checkClusterVersion(kind); err != nil {
+		return nil, err
+	}
+	use, err := b.diskUseOf(kind, body)
+	if err != nil { // a newer build may have forwarded the command
+		return nil, fmt.Errorf("%w: %w", raftnode.ErrUnknownCommand, err)
+	}
+	return b.claimSpace(ctx, use)
 }
 
 // State returns the applied state of this node.

@@ -22,6 +22,7 @@ const (
 	formatFile  = "FORMAT"
 	formatTemp  = formatFile + durable.TempExt
 	lockFile    = "LOCK"
+	ballastFile = "BALLAST"
 	raftDir     = "raft"
 	stateDir    = "state"
 	segmentsDir = "segments"

@@ -2,28 +2,54 @@ package broker
 
 import (
 	"cmp"
+	"context"
+	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"queen/broker/raftlog"
 )
 
 const (
-	// defaultDiskReserve is the default of Options.DiskReserve. It has room for the pushes in
-	// flight, which are written twice, a new raft log file, and pebble's flushes and compactions.
+	// defaultDiskReserve is the default of Options.DiskReserve. It has room for the last command
+	// that was admitted, a new raft log file, and pebble's flushes and compactions.
 	defaultDiskReserve = 512 << 20
 	// lowSpaceMargin is the free space above the reserve at which the broker begins to release what
 	// the raft log and the snapshot hold, so that pushes are not rejected because of them.
 	lowSpaceMargin = 256 << 20
-	diskCheckBytes = 1 << 20 // free space is checked each time this many bytes were applied
+	diskCheckBytes = 1 << 20 // free space is checked each time apply has written this many bytes
+
+	// minLogRoom is how many bytes of commands that store nothing may always be in flight.
+	minLogRoom = 4 << 20
+	// maxSpaceWait is how long a command waits for disk space. Two rounds of the flush loop are
+	// enough to truncate the raft log.
+	maxSpaceWait = 2 * flushInterval
 )
 
-// diskSpace is the result of the last check of free space.
+// diskSpace keeps commands from filling the disk.
+//
+// Free space shows only what was written, and a command is written some time after it is admitted.
+// A hundred small acks that are admitted together can copy gigabytes of dead letters. So a command
+// claims the most that it can write, until it is applied, and waits while earlier claims exceed the
+// room that is left. The reserve is then overdrawn by one command at most.
+//
+// Commands that store nothing, such as pops, may use half of the reserve, because they only make
+// the raft log grow. Beyond that they wait until a snapshot has truncated the log.
 type diskSpace struct {
-	mu   sync.Mutex  // one check at a time
-	full atomic.Bool // less than the reserve is free
-	low  atomic.Bool // less than the reserve plus lowSpaceMargin is free
+	checkMu sync.Mutex  // one check at a time
+	full    atomic.Bool // less than the reserve is free
+	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
+
+	mu       sync.Mutex
+	dataRoom int64         // free bytes above the reserve
+	logRoom  int64         // free bytes above what is kept from the raft log; may be negative
+	claimed  int64         // by the commands in flight
+	changed  chan struct{} // closed when one of the three changes; nil if nobody waits
 }
 
-// DiskReserve returns the free bytes below which pushes are rejected, for a value of
+// DiskReserve returns the free bytes below which nothing new is stored, for a value of
 // Options.DiskReserve and a disk of total bytes.
 func DiskReserve(option int64, total uint64) uint64 {
 	return cmp.Or(uint64(option), min(defaultDiskReserve, total/2))
@@ -32,20 +58,109 @@ func DiskReserve(option int64, total uint64) uint64 {
 // checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
 // its free space (in memory) is never full.
 func (b *Broker) checkDiskSpace() {
-	b.space.mu.Lock()
-	defer b.space.mu.Unlock()
+	s := &b.space
+	s.checkMu.Lock()
+	defer s.checkMu.Unlock()
 	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
-	reserve := DiskReserve(b.opts.DiskReserve, usage.TotalBytes)
-	b.space.low.Store(err == nil && usage.AvailBytes < reserve+lowSpaceMargin)
-	full := err == nil && usage.AvailBytes < reserve
-	if was := b.space.full.Swap(full); was == full {
-		return
+	if err != nil {
+		usage.AvailBytes = math.MaxInt64
 	}
-	if full {
-		b.opts.Log.Error().Str("dir", b.opts.Dir).Uint64("free", usage.AvailBytes).Uint64("wanted", reserve).
+	free := int64(min(usage.AvailBytes, math.MaxInt64))
+	reserve := int64(DiskReserve(b.opts.DiskReserve, usage.TotalBytes))
+	wanted := reserve + b.ballast.missing.Load()
+	full := free < wanted
+	s.low.Store(free < wanted+lowSpaceMargin)
+
+	s.mu.Lock()
+	wasFull := s.full.Swap(full)
+	s.dataRoom = free - wanted
+	s.logRoom = free - min(reserve, defaultDiskReserve)/2
+	s.wakeWaiters()
+	s.mu.Unlock()
+
+	switch {
+	case full && !wasFull:
+		b.opts.Log.Error().Str("dir", b.opts.Dir).Int64("free", free).Int64("wanted", wanted).
 			Msg("disk is nearly full, rejecting pushes with 507; " +
 				"free disk space, delete a queue, shorten retention or lower QUEEN_DISK_RESERVE_MB")
-	} else {
+	case wasFull && !full:
 		b.opts.Log.Info().Msg("disk space recovered, accepting pushes again")
+	}
+}
+
+// claimSpace waits until the disk has room for a command, or fails with raftlog.ErrDiskFull. The
+// caller calls release once the command is applied or has failed.
+func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), err error) {
+	var timeout <-chan time.Time
+	for {
+		changed, err := b.space.tryClaim(use, b.hasSealedLog)
+		if err != nil {
+			return nil, err
+		}
+		if changed == nil {
+			return func() { b.space.release(use.bytes) }, nil
+		}
+		if timeout == nil {
+			timeout = time.After(maxSpaceWait)
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return nil, fmt.Errorf("%w: no room for the command within %s", raftlog.ErrDiskFull, maxSpaceWait)
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for disk space: %w", ctx.Err())
+		}
+	}
+}
+
+// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without
+// one, the log grows only into the file that it has already allocated.
+func (b *Broker) hasSealedLog() bool {
+	select {
+	case <-b.ready:
+		return b.node.LogBytes() >= lowSpaceSnapshotBytes
+	default:
+		return false
+	}
+}
+
+// tryClaim is one attempt of claimSpace. If changed is not nil, the caller waits for it and tries
+// again.
+func (s *diskSpace) tryClaim(use diskUse, hasSealedLog func() bool) (changed <-chan struct{}, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	fits := true
+	switch use.class {
+	case storesData:
+		if s.full.Load() {
+			return nil, raftlog.ErrDiskFull
+		}
+		fits = s.claimed <= s.dataRoom
+	case growsLog:
+		fits = s.claimed <= max(s.logRoom, minLogRoom) && (s.logRoom >= 0 || !hasSealedLog())
+	case essential:
+	}
+	if fits {
+		s.claimed += use.bytes
+		return nil, nil
+	}
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	return s.changed, nil
+}
+
+func (s *diskSpace) release(bytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.claimed -= bytes
+	s.wakeWaiters()
+}
+
+// wakeWaiters makes the waiting commands try again. The caller holds mu.
+func (s *diskSpace) wakeWaiters() {
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
 	}
 }

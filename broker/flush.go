@@ -15,6 +15,7 @@ const (
 	maxFlushDelayTicks = 6               // in units of flushInterval
 	flushBytes         = 256 << 20       // keeps pebble's memory small
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
+	compactInterval    = 2 * time.Second // between compactions for deleted entries
 )
 
 // stateMachine is the state that raft drives. As entries are applied, it wakes the flush loop and
@@ -27,6 +28,7 @@ type stateMachine struct {
 // Apply applies one entry.
 func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	before := m.Unflushed()
+	written := m.Written()
 	start := m.broker.opts.Now()
 	m.broker.watchdog.begin(index)
 	results, err := m.State.Apply(index, entry)
@@ -34,10 +36,12 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	m.broker.watchdog.end(took)
 	m.broker.applyTime.Add(int64(took))
 	after := m.Unflushed()
-	if after/diskCheckBytes != before/diskCheckBytes {
+	wake := after/wakeFlushBytes != before/wakeFlushBytes
+	if m.Written()/diskCheckBytes != written/diskCheckBytes {
 		m.broker.checkDiskSpace()
+		wake = wake || m.broker.space.full.Load() // to truncate the raft log as soon as possible
 	}
-	if after/wakeFlushBytes != before/wakeFlushBytes {
+	if wake {
 		select {
 		case m.broker.wakeFlush <- struct{}{}:
 		default:
@@ -85,6 +89,30 @@ func (b *Broker) flushLoop(ctx context.Context) {
 			}
 		}
 		b.trySnapshot(ticked)
+		b.checkDiskSpace()
+		if ticked {
+			b.restoreBallast()
+		}
+	}
+}
+
+// compactLoop frees the disk space of deleted dead letters, KV entries, timers and transaction IDs.
+// A compaction can take seconds, so it does not run in the flush loop.
+func (b *Broker) compactLoop(ctx context.Context) {
+	tick := time.NewTicker(compactInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		if b.failure.Load() != nil {
+			return
+		}
+		if _, err := b.state.CompactDeleted(ctx); err != nil && ctx.Err() == nil {
+			b.fatal(err)
+		}
 	}
 }
 

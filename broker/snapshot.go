@@ -19,6 +19,9 @@ const (
 	// lowSpaceSnapshotBytes replaces both thresholds while disk space is low. On a full disk the
 	// log does not grow, so they would never be reached.
 	lowSpaceSnapshotBytes = 4 << 20
+	// maxPinnedTicks is the number of flush ticks (5 minutes) after which lowSpaceSnapshotBytes of
+	// such files are released even on a disk with room.
+	maxPinnedTicks = 60
 	// snapshotRetryTicks is the number of flush ticks between a failed snapshot and the next
 	// attempt.
 	snapshotRetryTicks = 12
@@ -30,6 +33,8 @@ type snapshotState struct {
 	newest     *snapshot.Manifest // complete and durable; nil: none
 	forced     bool               // the current snapshot is corrupt or missing
 	delayTicks int                // ticks until the next attempt
+
+	pinnedTicks int // ticks for which newest has kept lowSpaceSnapshotBytes of obsolete files
 
 	// sending counts the streams of the newest snapshot to other nodes. Incrementing it requires
 	// mu; decrementing does not.
@@ -66,7 +71,10 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 		return false, nil
 	}
 	pinned, err := b.snapshots.newest.PinnedBytes(b.disk, filepath.Join(b.opts.Dir, stateDir), b.segments.IsDropped)
-	return pinned >= maxPinned, err
+	if pinned >= lowSpaceSnapshotBytes {
+		b.snapshots.pinnedTicks++
+	}
+	return pinned >= maxPinned || b.snapshots.pinnedTicks >= maxPinnedTicks, err
 }
 
 // trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps
@@ -105,6 +113,7 @@ func (b *Broker) takeSnapshot() error {
 	if m != nil {
 		b.snapshots.newest = m
 		b.snapshots.forced = false
+		b.snapshots.pinnedTicks = 0
 		b.opts.Log.Info().Uint64("entry", m.Applied).Int("files", len(m.Files)).Msg("snapshot taken")
 	}
 	if b.snapshots.newest == nil {
@@ -137,6 +146,9 @@ func (b *Broker) compactLog(index uint64) error {
 	complete, err := b.node.Truncate(index)
 	if err == nil && !complete { // a lagging follower still needs the rest: retry later
 		b.snapshots.delayTicks = snapshotRetryTicks
+		if b.space.full.Load() {
+			b.snapshots.delayTicks = 1
+		}
 	}
 	return err
 }

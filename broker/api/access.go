@@ -48,8 +48,8 @@ type Principal struct {
 	Recheck func() http.Handler
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
-	// PushBlocked denies the KV operations and transactions that store data. Only the handler can
-	// tell them from others; the proxy itself rejects pushes.
+	// PushBlocked denies whatever stores data: messages, timers, KV values, dead letters, and new
+	// queues and groups.
 	PushBlocked bool
 	// Quotas are those of the tenant, if the principal comes from WithPrincipal.
 	Quotas quota.Limits

@@ -139,7 +139,8 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *http.Request, _ []stri
 	return s.serveAcks(w, r, items)
 }
 
-// serveAcks applies acks and writes one result for each. A rejected ack is a 200, too.
+// serveAcks applies acks and writes one result for each. A rejected ack is a 200, too,
+// unless no ack succeeded and a dead letter could not be stored.
 func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackItem) error {
 	cursors, err := s.resolveAcks(r, items)
 	if err != nil {
@@ -147,11 +148,18 @@ func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackIt
 	}
 	var results state.AckResults
 	if len(cursors) > 0 {
-		ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
-		defer cancel()
-		cmd := command.Ack{Tenant: callerOf(ctx).tenantID, Cursors: cursors}
-		if results, err = propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil)); err != nil {
+		cmd := command.Ack{Tenant: callerOf(r.Context()).tenantID, Cursors: cursors}
+		refusal, err := s.proposeAcks(r.Context(), cursors, func(ctx context.Context) (err error) {
+			ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+			defer cancel()
+			results, err = propose[state.AckResults](ctx, s, command.KindAck, cmd.Append(nil))
 			return err
+		})
+		if err != nil {
+			return err
+		}
+		if refusal != nil && refusedDeadLetter(results) && !anyAccepted(results) {
+			return refusal
 		}
 	}
 	out := s.newStream(w, r, http.StatusOK)
@@ -196,6 +204,9 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 		failure = "an earlier message of the partition failed in the same call, so this one will be delivered again"
 	case consume.Overloaded:
 		failure = "too many bytes of dead letters at once: the message will be delivered again"
+	case consume.DeadLetterRefused:
+		failure = "no dead letter can be stored, because the disk is full or the cluster may not store more: " +
+			"the message will be delivered again"
 	}
 	return result, failure
 }

@@ -62,6 +62,9 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 		}
 		return state.Counts{Queues: rd.NewNames(cmd.Tenant, cmd.Queue)}
 	}
+	if err := s.checkNewQueue(ctx, cmd.Queue); err != nil {
+		return nil, err
+	}
 	err = s.creations.admit(ctx, missing, func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, configureTimeout)
 		defer cancel()
@@ -69,6 +72,20 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 		return err
 	})
 	return meta, err
+}
+
+// checkNewQueue calls checkStorage unless the caller has this queue. Options can always be changed:
+// a shorter retention frees space.
+func (s *server) checkNewQueue(ctx context.Context, name string) error {
+	exists := false
+	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		_, exists = rd.Queue(callerOf(ctx).tenantID, name)
+		return nil
+	})
+	if exists || err != nil {
+		return err
+	}
+	return s.checkStorage(ctx)
 }
 
 // warnIneffectiveOptions warns about options that were set but have no effect, in this version or

@@ -111,15 +111,10 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 // sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
 // lake.
 func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
-	stores := func(op kv.Op) bool { return op.Kind.Writes() && op.Kind != kv.Delete }
-	if slices.ContainsFunc(ops, stores) {
+	if slices.ContainsFunc(ops, func(op kv.Op) bool { return op.Kind.Stores() }) {
 		if err := s.checkStorage(r.Context()); err != nil {
 			return err
 		}
-	}
-	// The broker itself accepts KV commands on a nearly full disk, because the sink needs them.
-	if slices.ContainsFunc(ops, stores) && s.opts.Broker.Status().DiskFull {
-		return newError(codeStorageFull, "")
 	}
 	for i := range ops {
 		if ops[i].NS == state.SinkNamespace && ops[i].Kind.Writes() {

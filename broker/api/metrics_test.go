@@ -49,8 +49,6 @@ func TestFullDiskIsReported(t *testing.T) {
 		"queen_raft_storage_full 1\n") {
 		t.Error(text)
 	}
-	f.expect(t, http.StatusInsufficientStorage, "PUT", "/api/v1/kv/n/k", `{"value":1,"forever":true}`)
-	f.expect(t, http.StatusOK, "DELETE", "/api/v1/kv/n/k", "")
 	f.status.DiskFull = false
 	if text := f.expect(t, http.StatusOK, "GET", "/health", ""); !strings.Contains(text, `"storageReady":true`) {
 		t.Error(text)

@@ -56,6 +56,7 @@ type popRequest struct {
 	conflates bool          // what the group does, as far as is known
 	cmd       command.Pop   // the last one proposed
 	unknown   bool          // its outcome is unknown
+	creates   bool          // it creates its group
 
 	// A pop by namespace or task skips the queues that have rejected it, unless all have.
 	rejected map[string]error
@@ -201,7 +202,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			return nil, err
 		case found:
 			result, err := s.proposePop(ctx, r, p)
-			if p.template.Queue == "" && err != nil && asError(err).Status == http.StatusConflict {
+			if p.template.Queue == "" && err != nil && p.isQueueRejection(err) {
 				p.rejected[p.cmd.Queue] = err
 				continue
 			}
@@ -236,6 +237,12 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 	}
 }
 
+// isQueueRejection reports whether p.cmd failed for a reason that the other queues of a namespace or
+// task may not have. For example, a full disk rejects only the queues that the group has not joined.
+func (p *popRequest) isQueueRejection(err error) bool {
+	return asError(err).Status == http.StatusConflict || (p.creates && !isTransient(err))
+}
+
 func isTransient(err error) bool {
 	return errors.Is(err, raftnode.ErrNoLeader) || errors.Is(err, sinkapi.ErrOutcomeUnknown) ||
 		errors.Is(err, context.DeadlineExceeded)
@@ -250,6 +257,7 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 		return true, nil
 	}
 	p.cmd = p.template
+	p.creates = false
 	ready := 0
 	err = s.inTurnIf(ctx, p.template.Queue == "" && s.queueCount(ctx) >= manyQueues, func() error {
 		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
@@ -288,6 +296,7 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 	case g == nil && p.joined:
 		return false, 0, errGroupDeleted
 	case g == nil:
+		p.creates = true
 		return true, 0, nil
 	}
 	p.joined = true
@@ -337,6 +346,7 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 	p.joined = joined
 	switch {
 	case len(unjoined) > 0:
+		p.creates = true
 		p.cmd.Queue = unjoined[0].Name
 		if p.cmd.Start == consume.FromNow {
 			p.cmd.Start = since
@@ -354,6 +364,11 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 
 // proposePop proposes p.cmd, and returns its result if it has claims.
 func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest) (result *state.PopResult, err error) {
+	if p.creates && !p.unknown {
+		if err := s.checkStorage(ctx); err != nil {
+			return nil, err
+		}
+	}
 	if p.autoAck { // once the messages are claimed, it is too late to reject the request
 		if err := s.reserveResponse(r, maxReadBytes); err != nil {
 			return nil, err

@@ -21,6 +21,9 @@ const pushTimeout = 30 * time.Second
 // for all its partitions (contract R6). The body is parsed in one pass. Payloads are not copied
 // until they are written to the record blocks of the command.
 func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if err := s.checkStorage(r.Context()); err != nil {
+		return err
+	}
 	body, err := s.readBody(w, r)
 	if err != nil {
 		return err

@@ -216,7 +216,7 @@ func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.
 		a, b := t.push.countMissing(rd), t.scheduled.countMissing(rd)
 		return state.Counts{Queues: a.Queues + b.Queues, Partitions: a.Partitions + b.Partitions}
 	}
-	err = s.creations.admit(r.Context(), missing, func(ctx context.Context) error {
+	run := func(ctx context.Context) error {
 		return s.retryStale(ctx, r.Context(), func(ctx context.Context) (stale bool, err error) {
 			body, err := s.transactionCommand(t, timerIDs)
 			if err == nil {
@@ -224,7 +224,13 @@ func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.
 			}
 			return err == nil && result.Rollback == state.RollbackStale, err
 		})
+	}
+	refusal, err := s.proposeAcks(r.Context(), t.cursors, func(ctx context.Context) error {
+		return s.creations.admit(ctx, missing, run)
 	})
+	if err == nil && refusedDeadLetter(result.Acks) {
+		return nil, refusal
+	}
 	if err == nil && result.Push != nil {
 		s.countPushed(t.push, result.Push)
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"queen/broker/command/wire"
 	"queen/broker/consume"
@@ -108,7 +109,7 @@ func appendAcks(dst []byte, cursors []CursorAcks) []byte {
 		dst = binary.AppendUvarint(dst, uint64(len(c.Acks)))
 		for _, a := range c.Acks {
 			dst = append(binary.AppendUvarint(dst, uint64(a.Offset)), a.Lease[:]...)
-			dst = wire.AppendString(append(dst, byte(a.Status)), a.Error)
+			dst = wire.AppendString(append(dst, statusByte(a)), a.Error)
 		}
 	}
 	return dst
@@ -129,16 +130,47 @@ func readAcks(r *wire.Reader) (cursors []CursorAcks) {
 		seen[key] = true
 		c.Acks = make([]consume.Ack, r.Count(19))
 		for i := range c.Acks {
-			c.Acks[i] = consume.Ack{
-				Offset: r.Bounded(0, math.MaxInt64-1),
-				Lease:  r.ID(),
-				Status: consume.Status(r.Bounded(0, int64(consume.DeadLetter))),
-				Error:  r.String(),
-			}
+			c.Acks[i] = readAck(r)
 		}
 		cursors = append(cursors, c)
 	}
 	return cursors
+}
+
+// ackNoDeadLetter is a flag in the status byte of an ack. It needs BoundedWorkVersion.
+const ackNoDeadLetter = 1 << 2
+
+func statusByte(a consume.Ack) byte {
+	if a.NoDeadLetter {
+		return byte(a.Status) | ackNoDeadLetter
+	}
+	return byte(a.Status)
+}
+
+func readAck(r *wire.Reader) consume.Ack {
+	a := consume.Ack{Offset: r.Bounded(0, math.MaxInt64-1), Lease: r.ID()}
+	status := r.Bounded(0, ackNoDeadLetter|int64(consume.DeadLetter))
+	a.Status = consume.Status(status &^ ackNoDeadLetter)
+	a.NoDeadLetter = status&ackNoDeadLetter != 0
+	if a.NoDeadLetter && a.Status < consume.Failed {
+		r.Failf("invalid status %d", status)
+	}
+	a.Error = r.String()
+	return a
+}
+
+// MayStoreDeadLetters reports whether any of the acks may store a dead letter.
+func MayStoreDeadLetters(cursors []CursorAcks) bool {
+	return anyAck(cursors, consume.Ack.MayStoreDeadLetter)
+}
+
+// ForbidsDeadLetters reports whether any of the acks has NoDeadLetter set.
+func ForbidsDeadLetters(cursors []CursorAcks) bool {
+	return anyAck(cursors, func(a consume.Ack) bool { return a.NoDeadLetter })
+}
+
+func anyAck(cursors []CursorAcks, match func(consume.Ack) bool) bool {
+	return slices.ContainsFunc(cursors, func(c CursorAcks) bool { return slices.ContainsFunc(c.Acks, match) })
 }
 
 // Lease extends or releases a lease.

@@ -100,13 +100,3 @@ func DecodeTransaction(body []byte) (Transaction, error) {
 	}
 	return t, endBody(r, KindTransaction)
 }
-
-// StoresMessages reports whether a command adds messages, which a full disk must reject.
-func StoresMessages(kind Kind, body []byte) bool {
-	if kind != KindTransaction {
-		return kind == KindPush || kind == KindFire
-	}
-	r := wire.NewReader(body)
-	r.ID()
-	return len(r.Bytes())+len(r.Bytes()) > 0
-}

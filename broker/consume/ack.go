@@ -29,8 +29,14 @@ type Ack struct {
 	Offset int64
 	Lease  LeaseID // zero: the ack is accepted under any lease, even one that is over
 	Status Status
-	Error  string // for the dead letter
+	// NoDeadLetter rejects the ack if it would store a dead letter. Only Failed and DeadLetter may
+	// have it.
+	NoDeadLetter bool
+	Error        string // for the dead letter
 }
+
+// MayStoreDeadLetter reports whether the ack can store a dead letter, depending on the state.
+func (a Ack) MayStoreDeadLetter() bool { return a.Status >= Failed && !a.NoDeadLetter }
 
 // Rejection is why an ack had no effect. Zero means that it was accepted.
 type Rejection uint8
@@ -42,6 +48,9 @@ const (
 	NotDelivered                          // the group has not received the message
 	Superseded                            // an earlier message of the call is delivered again, so this one is too
 	Overloaded                            // too many dead letters at once; the message is delivered again
+
+	// DeadLetterRefused is the result of Ack.NoDeadLetter. The message is delivered again.
+	DeadLetterRefused
 )
 
 // AckResult is the result of one Ack.
@@ -190,6 +199,9 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 		return false, nil
 	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // the latter: retention has removed it
 		return true, nil
+	case a.NoDeadLetter:
+		result.Rejection = DeadLetterRefused
+		return false, nil
 	}
 	rec, err := tx.Record(g.queue.id, p.ID, s.head, a.Offset)
 	if errors.Is(err, ErrReadLimit) {

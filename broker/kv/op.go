@@ -67,6 +67,9 @@ func KindOf(name string) (Kind, bool) {
 // Writes reports whether operations of this kind can change a document.
 func (k Kind) Writes() bool { return k >= Put && k <= Incr }
 
+// Stores reports whether operations of this kind can add data.
+func (k Kind) Stores() bool { return k.Writes() && k != Delete }
+
 // MultiKey reports whether operations of this kind read several documents.
 func (k Kind) MultiKey() bool { return k == GetMany || k == GetPrefix }
 

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"net/http/httptest"
 	"strings"
@@ -20,7 +21,10 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 	got := 0
 	c := &forwarder{
 		node: &Node{
-			opts: Options{Admit: func(_ command.Kind, body []byte) error { got = len(body); return ErrUnknownCommand }},
+			opts: Options{Admit: func(_ context.Context, _ command.Kind, body []byte) (func(), error) {
+				got = len(body)
+				return nil, ErrUnknownCommand
+			}},
 		},
 	}
 	body := make([]byte, 8<<20)

@@ -139,9 +139,11 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 
 func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
 	if f.node.opts.Admit != nil {
-		if err := f.node.opts.Admit(kind, body); err != nil {
+		release, err := f.node.opts.Admit(ctx, kind, body)
+		if err != nil {
 			return statusOf(err), err.Error()
 		}
+		defer release()
 	}
 	_, err := f.node.proposeLocal(ctx, kind, request, body)
 	if err == nil {

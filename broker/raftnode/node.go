@@ -45,8 +45,9 @@ type Options struct {
 	// Restart is called once, when a complete snapshot was received: the owner then closes
 	// everything and starts again. It must not wait for Close.
 	Restart func()
-	// Admit, if set, may reject a command that another node has forwarded.
-	Admit func(kind command.Kind, body []byte) error
+	// Admit, if set, may reject a command that another node has forwarded. Unless it fails, release
+	// is called when the proposal has ended.
+	Admit func(ctx context.Context, kind command.Kind, body []byte) (release func(), err error)
 	// Check, if set, is called on the leader for every command, before it is proposed. It returns
 	// the command's load, or an error if the command cannot be applied: in the log, such a command
 	// would stop every node.

@@ -202,7 +202,7 @@ func brokerSettings() []Setting {
 		{
 			Env: "QUEEN_DISK_RESERVE_MB", Scope: Broker, Kind: Number, Min: 128, Max: math.MaxInt32, Unit: mib,
 			DefaultDoc: "512, or half of the disk if that is less",
-			Purpose:    "the free disk space below which pushes and KV writes are rejected with 507",
+			Purpose:    "the free disk space below which requests that store data are rejected with 507",
 			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{

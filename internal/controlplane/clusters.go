@@ -156,7 +156,7 @@ func (h *handler) handleCreateCluster(w http.ResponseWriter, r *request) error {
 		return CodeInvalid.Errorf("tenant_id is required")
 	}
 	var c *ClusterInfo
-	err := h.store.update(r.Context(), func(tx *transaction) error {
+	err := h.store.create(r.Context(), func(tx *transaction) error {
 		t, err := tx.tenant(req.TenantID)
 		if err != nil {
 			return err

@@ -26,7 +26,6 @@ var (
 	CodeInvalid            = Code{http.StatusBadRequest, "invalid"}
 	CodeUnauthorized       = Code{http.StatusUnauthorized, "unauthorized"}
 	CodeForbidden          = Code{http.StatusForbidden, "forbidden"}
-	CodePushBlocked        = Code{http.StatusForbidden, "push_blocked"}
 	CodeSuspended          = Code{http.StatusForbidden, "cluster_suspended"}
 	CodeNotFound           = Code{http.StatusNotFound, "not_found"}
 	CodeTenantUnknown      = Code{http.StatusNotFound, "tenant_unknown"}
@@ -45,6 +44,7 @@ var (
 	CodeRateLimited        = Code{http.StatusTooManyRequests, "rate_limited"}
 	CodeInternal           = Code{http.StatusInternalServerError, "internal"}
 	CodeUnavailable        = Code{http.StatusServiceUnavailable, "unavailable"}
+	CodeStorageFull        = Code{http.StatusInsufficientStorage, "storage_full"}
 )
 
 // Errorf returns an error that WriteError sends to the client as it is.

@@ -186,7 +186,7 @@ func (h *handler) handleCreateKey(w http.ResponseWriter, r *request) error {
 	}
 	var c *ClusterInfo
 	var key *CreatedKey
-	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		if c, err = tx.cluster(req.ClusterID); err != nil {
 			return err
 		}

@@ -74,7 +74,7 @@ func (h *handler) provision(
 		req.Scopes = allScopes()
 	}
 	var resp ProvisionResponse
-	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		resp, err = create(tx, req)
 		return err
 	})

@@ -238,7 +238,7 @@ func (h *handler) handlePutSink(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	var resp SinkResponse
-	err = h.store.update(r.Context(), func(tx *transaction) (err error) {
+	err = h.store.create(r.Context(), func(tx *transaction) (err error) {
 		resp, err = h.store.putSink(tx, r.ref, req)
 		return err
 	})

@@ -141,6 +141,30 @@ func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
 	return ctx.Err()
 }
 
+// create is update for a transaction that adds tenants, clusters, keys or sinks. While the disk is
+// full, it may only change rows that exist, such as the credentials of a sink.
+func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
+	if !s.opts.Broker.Status().DiskFull {
+		return s.update(ctx, fn)
+	}
+	return s.update(ctx, func(tx *transaction) error {
+		if err := fn(tx); err != nil {
+			return err
+		}
+		for _, op := range tx.writes {
+			_, exists, err := tx.reader.Document(proxyTenant, op.NS, op.Key)
+			if err != nil {
+				return err
+			}
+			if !exists && op.Kind.Stores() {
+				return CodeStorageFull.Errorf("disk full, nothing was stored: " +
+					"free up space in this node's data directory, then try again")
+			}
+		}
+		return nil
+	})
+}
+
 // barrier returns when this node has applied everything that was committed before the call.
 func (s *Store) barrier(ctx context.Context) error {
 	_, err := s.propose(ctx, []kv.Op{{Kind: kv.Get, NS: revisionNamespace, Key: revisionKey}})

@@ -89,7 +89,7 @@ func (h *handler) handleCreateTenant(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	var t *Tenant
-	err := h.store.update(r.Context(), func(tx *transaction) (err error) {
+	err := h.store.create(r.Context(), func(tx *transaction) (err error) {
 		t, err = tx.createTenant(req)
 		return err
 	})

@@ -155,8 +155,6 @@ func authorize(caller *controlplane.Caller, route *api.Route) error {
 		return controlplane.CodeForbidden.Errorf("this route is for operators, on the broker's own port")
 	case !caller.Allows(route.Access):
 		return controlplane.CodeForbidden.Errorf("the scopes of this API key do not give %s access", route.Access)
-	case caller.PushBlocked && route.Access == api.AccessWriteOnly:
-		return controlplane.CodePushBlocked.Errorf("pushes to cluster %s are blocked", caller.Cluster)
 	}
 	return nil
 }

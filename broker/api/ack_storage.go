@@ -1,0 +1,58 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/raftlog"
+	"queen/broker/state"
+	"queen/internal/sinkapi"
+)
+
+// proposeAcks calls propose, which proposes a command with these acks.
+//
+// A dead letter is a copy of its message, so a blocked tenant or a full disk must not get one. But
+// only apply knows whether a failed message has reached its retry limit, and the other acks must
+// still work. So the acks are marked to store no dead letter, and refusal is the reason for that.
+func (s *server) proposeAcks(
+	ctx context.Context, cursors []command.CursorAcks, propose func(context.Context) error,
+) (refusal, err error) {
+	if !command.MayStoreDeadLetters(cursors) {
+		return nil, propose(ctx)
+	}
+	if refusal = s.checkStorage(ctx); refusal == nil {
+		// The broker checks the disk, also that of the leader. It holds space for the dead letters
+		// until the proposal ends, so that must not happen early because the client disconnects.
+		refusal = propose(context.WithoutCancel(ctx))
+		if !errors.Is(refusal, raftlog.ErrDiskFull) || errors.Is(refusal, sinkapi.ErrOutcomeUnknown) {
+			return nil, refusal
+		}
+	}
+	if s.opts.Broker.State().ClusterVersion() < command.BoundedWorkVersion {
+		return nil, refusal
+	}
+	for _, c := range cursors {
+		for i := range c.Acks {
+			if a := &c.Acks[i]; a.MayStoreDeadLetter() {
+				a.NoDeadLetter = true
+				a.Error = "" // it is only for the dead letter, and would fill the raft log
+			}
+		}
+	}
+	return refusal, propose(ctx)
+}
+
+// refusedDeadLetter reports whether an ack was rejected because it could not store its dead letter.
+func refusedDeadLetter(results state.AckResults) bool {
+	return slices.ContainsFunc(slices.Concat(results...), func(r consume.AckResult) bool {
+		return r.Rejection == consume.DeadLetterRefused
+	})
+}
+
+// anyAccepted reports whether an ack has succeeded.
+func anyAccepted(results state.AckResults) bool {
+	return slices.ContainsFunc(slices.Concat(results...), func(r consume.AckResult) bool { return r.Rejection == 0 })
+}

@@ -1,0 +1,92 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// maxBallastBytes has room for a new raft log file and for what pebble writes during a replay. On a
+// small disk, the ballast takes an eighth.
+const maxBallastBytes = 256 << 20
+
+// ballast is a file that only holds disk space, as in CockroachDB.
+//
+// The reserve does not stop another program from filling the disk. A node cannot start without any
+// free space, and so could not be told to delete anything. Such a node removes its ballast when it
+// starts. A running node never does: the program that is filling the disk would take that space too.
+//
+// While the file is missing, its size is added to the reserve, so that clients cannot use the space.
+type ballast struct {
+	missing atomic.Int64 // size of the file that is still to be created; 0 if there is none to create
+}
+
+// releaseBallastIfNeeded removes the ballast if less is free than it holds. It runs at startup,
+// before anything is written.
+func (b *Broker) releaseBallastIfNeeded() error {
+	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
+	if err != nil {
+		return nil //nolint:nilerr // a file system that does not report its free space needs no ballast
+	}
+	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
+	path := filepath.Join(b.opts.Dir, ballastFile)
+	info, err := b.disk.Stat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		b.ballast.missing.Store(size)
+		return nil
+	case err != nil:
+		return fmt.Errorf("data directory: %w", err)
+	case usage.AvailBytes < uint64(size):
+		b.opts.Log.Warn().Str("file", path).Uint64("free", usage.AvailBytes).
+			Msg("disk is full, removing the ballast file to start; it is created again when there is room")
+	case info.Size() > 0: // an empty file remains if the process stopped while creating it
+		return nil
+	}
+	b.ballast.missing.Store(size)
+	if err := b.disk.Remove(path); err != nil {
+		return fmt.Errorf("remove the ballast file: %w", err)
+	}
+	return nil
+}
+
+// restoreBallast creates the ballast if it is missing and the disk has room for it.
+func (b *Broker) restoreBallast() {
+	size := b.ballast.missing.Load()
+	if size == 0 || b.space.full.Load() {
+		return
+	}
+	b.space.checkMu.Lock() // or a check could count both the file and its absence
+	defer b.space.checkMu.Unlock()
+	path := filepath.Join(b.opts.Dir, ballastFile)
+	err := allocateFile(b.disk, path, size)
+	if errors.Is(err, syscall.ENOSPC) {
+		return // the disk has filled up since the last check
+	}
+	if err != nil {
+		b.opts.Log.Warn().Err(err).Str("file", path).
+			Msg("cannot create the ballast file; this node will not start if another program fills its disk")
+	}
+	b.ballast.missing.Store(0)
+}
+
+// allocateFile creates a file that takes size bytes of the disk, without writing them. It leaves no
+// file if it fails.
+func allocateFile(disk vfs.FS, path string, size int64) error {
+	f, err := disk.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	if err = f.Preallocate(0, size); err == nil {
+		_, err = f.WriteAt([]byte{0}, size-1) // Preallocate does not change the length
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(err, disk.Remove(path))
+	}
+	return nil
+}

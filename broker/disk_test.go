@@ -1,0 +1,258 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/kv"
+	"queen/broker/raftlog"
+	"queen/broker/raftnode"
+	"queen/broker/state"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/crashwal"
+)
+
+// With these sizes, the ballast has 1 KiB.
+const (
+	testDiskBytes = 8 << 10
+	testReserve   = 200 << 20
+	roomyDisk     = 10 << 30
+)
+
+// reportingFS reports whatever free space a test sets.
+type reportingFS struct {
+	vfs.FS
+	free atomic.Uint64
+}
+
+func (r *reportingFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	return vfs.DiskUsage{AvailBytes: r.free.Load(), TotalBytes: testDiskBytes}, nil
+}
+
+func (r *reportingFS) setFree(b *Broker, bytes uint64) {
+	r.free.Store(bytes)
+	b.checkDiskSpace()
+}
+
+func reportingOptions(t *testing.T) (Options, *reportingFS) {
+	disk := &reportingFS{FS: crashdisk.New()}
+	disk.free.Store(roomyDisk)
+	opts := memoryOptions(disk, crashwal.New(nil), func(err error) { t.Error("fatal:", err) })
+	opts.DiskReserve = testReserve
+	opts.UpgradeInterval = time.Second
+	return opts, disk
+}
+
+func awaitUpgrade(t *testing.T, b *Broker) {
+	t.Helper()
+	must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
+}
+
+func ackCursors(a consume.Ack) []command.CursorAcks {
+	return []command.CursorAcks{{Group: "g", Partition: 1, Acks: []consume.Ack{a}}}
+}
+
+func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
+	tenant, err := parseTenantID(record.DefaultTenant)
+	must(t, err)
+	pop := func(queue, group string) []byte {
+		return command.Pop{Tenant: tenant, Queue: queue, Pop: consume.Pop{Group: group, Batch: 1, Partitions: 1}}.Append(nil)
+	}
+	ack := func(a consume.Ack) []byte { return command.Ack{Tenant: tenant, Cursors: ackCursors(a)}.Append(nil) }
+	batch := func(tenant [16]byte, kind kv.Kind, ns string) []byte {
+		op := kv.Op{Kind: kind, NS: ns, Key: "k", Value: []byte("1"), Forever: true}
+		return command.KV{Tenant: tenant, Ops: []kv.Op{op}}.Append(nil)
+	}
+	transaction := func(parts command.Transaction) []byte {
+		parts.Tenant = tenant
+		return parts.Append(nil)
+	}
+	configure := func(queue string) []byte { return (&command.Configure{Tenant: tenant, Queue: queue}).Append(nil) }
+	synctest.Test(t, func(t *testing.T) {
+		opts, disk := reportingOptions(t)
+		b := startBroker(t, opts)
+		awaitUpgrade(t, b)
+		mustPush(t, b, "q", "p", 0, 1)
+		_, err := b.Propose(t.Context(), command.KindPop, pop("q", "g"))
+		must(t, err)
+		disk.setFree(b, testReserve-1)
+		for _, c := range []struct {
+			name   string
+			kind   command.Kind
+			body   []byte
+			stores bool
+		}{
+			{"push", command.KindPush, pushBody("q", "p", 1, 1, 10), true},
+			{"fire", command.KindFire, nil, true},
+			{"put", command.KindKV, batch(tenant, kv.Put, "n"), true},
+			{"incr", command.KindKV, batch(tenant, kv.Incr, "n"), true},
+			{"delete of a key", command.KindKV, batch(tenant, kv.Delete, "n"), false},
+			{"put of the sink", command.KindKV, batch(tenant, kv.Put, state.SinkNamespace), false},
+			{"put of the control plane", command.KindKV, batch(state.RegistrationTenant, kv.Put, "n"), false},
+			{"pop of a new queue", command.KindPop, pop("new", "g"), true},
+			{"pop of a new group", command.KindPop, pop("q", "new"), true},
+			{"pop", command.KindPop, pop("q", "g"), false},
+			{"configure of a new queue", command.KindConfigure, configure("new"), true},
+			{"configure", command.KindConfigure, configure("q"), false},
+			{"completed", command.KindAck, ack(consume.Ack{Status: consume.Completed}), false},
+			{"retry", command.KindAck, ack(consume.Ack{Status: consume.Retry}), false},
+			{"failed", command.KindAck, ack(consume.Ack{Status: consume.Failed}), true},
+			{"dlq", command.KindAck, ack(consume.Ack{Status: consume.DeadLetter}), true},
+			{"failed without a dead letter", command.KindAck,
+				ack(consume.Ack{Status: consume.Failed, NoDeadLetter: true}), false},
+			{"transaction with a put", command.KindTransaction,
+				transaction(command.Transaction{KV: batch(tenant, kv.Put, "n")}), true},
+			{"transaction with a dlq", command.KindTransaction,
+				transaction(command.Transaction{Acks: ackCursors(consume.Ack{Status: consume.DeadLetter})}), true},
+			{"delete of a dead letter", command.KindTransaction,
+				transaction(command.Transaction{DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 1}}}), false},
+			{"delete of a queue", command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil), false},
+		} {
+			_, err := b.Propose(t.Context(), c.kind, c.body)
+			if errors.Is(err, raftlog.ErrDiskFull) != c.stores || (err != nil && !c.stores) {
+				t.Errorf("%s: %v", c.name, err)
+			}
+		}
+	})
+}
+
+func TestAckWithoutDeadLetterNeedsItsClusterVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts, _ := reportingOptions(t)
+		opts.UpgradeInterval = 0
+		b := startBroker(t, opts)
+		for version := 2; version < command.BoundedWorkVersion; version++ {
+			must(t, b.node.RaiseClusterVersion(t.Context(), version))
+		}
+		body := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.Failed, NoDeadLetter: true})}.Append(nil)
+		if _, err := b.Propose(t.Context(), command.KindAck, body); !errors.Is(err, raftnode.ErrUnknownCommand) {
+			t.Error(err)
+		}
+	})
+}
+
+func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts, disk := reportingOptions(t)
+		b := startBroker(t, opts)
+		awaitUpgrade(t, b)
+		disk.setFree(b, testReserve+100<<20)
+		ack := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.DeadLetter})}.Append(nil)
+		admitted := make(chan func(), 10)
+		refused := make(chan error, 10)
+		for range 10 {
+			go func() {
+				if release, err := b.admit(t.Context(), command.KindAck, ack); err != nil {
+					refused <- err
+				} else {
+					admitted <- release
+				}
+			}()
+		}
+		if synctest.Wait(); len(admitted) != 2 {
+			t.Fatalf("%d acks of 64 MiB were admitted to 100 MiB, want 2", len(admitted))
+		}
+		(<-admitted)()
+		if synctest.Wait(); len(admitted) != 2 {
+			t.Fatalf("%d acks are in flight after one has ended, want 2", len(admitted))
+		}
+		disk.setFree(b, testReserve-1)
+		for range 7 {
+			if err := <-refused; !errors.Is(err, raftlog.ErrDiskFull) {
+				t.Error(err)
+			}
+		}
+	})
+}
+
+func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
+	s := diskSpace{logRoom: -1}
+	sealed := true
+	waits := func(class diskClass) bool {
+		changed, err := s.tryClaim(diskUse{class: class, bytes: minLogRoom}, func() bool { return sealed })
+		must(t, err)
+		return changed != nil
+	}
+	if !waits(growsLog) {
+		t.Error("a command was admitted although the log has a full file")
+	}
+	sealed = false
+	if waits(growsLog) || waits(growsLog) || !waits(growsLog) {
+		t.Error("after the truncation, minLogRoom and one more command must be admitted")
+	}
+	sealed = true
+	if waits(essential) {
+		t.Error("an essential command has to wait")
+	}
+}
+
+func TestBallastIsReleasedOnlyToStartOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts, disk := reportingOptions(t)
+		expectBallast := func(want bool, when string) {
+			t.Helper()
+			time.Sleep(2 * flushInterval)
+			info, err := disk.Stat(filepath.Join(opts.Dir, ballastFile))
+			if (err == nil && info.Size() == testDiskBytes/8) != want {
+				t.Fatalf("%s: the ballast is %v, %v", when, info, err)
+			}
+		}
+		b := startBroker(t, opts)
+		expectBallast(true, "on a new disk")
+		disk.setFree(b, 0)
+		expectBallast(true, "while the node runs")
+		must(t, b.Close())
+
+		b = startBroker(t, opts)
+		expectBallast(false, "after a start on a full disk")
+		disk.setFree(b, testReserve)
+		if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); !errors.Is(err, raftlog.ErrDiskFull) {
+			t.Errorf("a push may use the space of the ballast: %v", err)
+		}
+		expectBallast(false, "without room above the reserve")
+		disk.setFree(b, roomyDisk)
+		expectBallast(true, "after space was freed")
+	})
+}
+
+func TestRestoreIgnoresTheBallast(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(filepath.Join(dir, ballastFile), nil, 0o600))
+	must(t, checkEmpty(dir))
+}
+
+func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
+	if testing.Short() {
+		t.Skip("applies five minutes of ticks")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		opts, _ := reportingOptions(t)
+		b := startBroker(t, opts)
+		_, err := push(context.Background(), b, "q", "p", 0, 8, lowSpaceSnapshotBytes/7)
+		must(t, err)
+		must(t, b.takeSnapshot())
+		newest := func() uint64 {
+			b.snapshots.mu.Lock()
+			defer b.snapshots.mu.Unlock()
+			return b.snapshots.newest.Applied
+		}
+		before := newest()
+		tenant, _ := parseTenantID(record.DefaultTenant)
+		_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil))
+		must(t, err)
+		if time.Sleep((maxPinnedTicks + 3) * flushInterval); newest() == before {
+			t.Error("the snapshot still holds the segments of the deleted queue")
+		}
+	})
+}

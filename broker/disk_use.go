@@ -1,0 +1,131 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/state"
+)
+
+// diskClass says how far a command may go on a disk that fills up (see diskSpace).
+type diskClass uint8
+
+const (
+	// storesData commands add something that stays. They are rejected below the reserve.
+	storesData diskClass = iota
+	// growsLog commands read, make progress or delete, but a client can send any number of them.
+	growsLog
+	// essential commands are never held back: the cluster, the sink or the operator needs them to
+	// free space, and no client can send many.
+	essential
+)
+
+// diskUse is what a command needs of the disk.
+type diskUse struct {
+	class diskClass
+	bytes int64 // about the most that it writes
+}
+
+// maxCopiedBytes is about the most that a command copies from stored data: the dead letters of an
+// ack, or the messages of timers.
+const maxCopiedBytes = 64 << 20
+
+// diskUseOf classifies a command. A new kind that stores data needs a case here.
+func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err error) {
+	// A body is written twice at most: to the raft log, and to the segments or pebble.
+	use = diskUse{class: growsLog, bytes: 2 * int64(command.HeaderSize+len(body))}
+	switch kind {
+	case command.KindPush:
+		use.class = storesData
+	case command.KindFire:
+		use = diskUse{class: storesData, bytes: maxCopiedBytes}
+	case command.KindKV:
+		use.class, err = kvClass(body)
+	case command.KindAck:
+		var ack command.Ack
+		if ack, err = command.DecodeAck(body); err == nil {
+			err = b.addDeadLetters(&use, ack.Cursors)
+		}
+	case command.KindTransaction:
+		err = b.classifyTransaction(&use, body)
+	case command.KindPop, command.KindConfigure, command.KindDelete:
+		if b.space.full.Load() { // these write little, so the state is only consulted when it matters
+			use.class, err = b.queueCommandClass(kind, body)
+		}
+	case command.KindTick, command.KindRetain, command.KindBootstrap, command.KindUpgrade, command.KindRecover:
+		use.class = essential
+	default:
+	}
+	return use, err
+}
+
+// kvClass classifies a KV batch. Only the broker writes the entries of sinks and of the control
+// plane, which checks the disk itself before it adds any.
+func kvClass(body []byte) (diskClass, error) {
+	batch, err := command.DecodeKV(body)
+	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }
+	switch {
+	case batch.Tenant == state.RegistrationTenant, slices.ContainsFunc(batch.Ops, writesSinkEntry):
+		return essential, err
+	case slices.ContainsFunc(batch.Ops, func(op kv.Op) bool { return op.Kind.Stores() }):
+		return storesData, err
+	}
+	return growsLog, err
+}
+
+func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
+	t, err := command.DecodeTransaction(body)
+	if err == nil && len(t.KV) > 0 {
+		use.class, err = kvClass(t.KV)
+	}
+	if err != nil {
+		return err
+	}
+	if len(t.Push)+len(t.Scheduled) > 0 {
+		use.class = storesData
+	}
+	return b.addDeadLetters(use, t.Acks)
+}
+
+// addDeadLetters adds to use the dead letters that acks may store.
+func (b *Broker) addDeadLetters(use *diskUse, cursors []command.CursorAcks) error {
+	if command.MayStoreDeadLetters(cursors) {
+		use.class = storesData
+		use.bytes += maxCopiedBytes
+	}
+	if have := b.state.ClusterVersion(); have < command.BoundedWorkVersion && command.ForbidsDeadLetters(cursors) {
+		return fmt.Errorf("an ack that must not store a dead letter needs cluster version %d, the cluster has %d",
+			command.BoundedWorkVersion, have)
+	}
+	return nil
+}
+
+// queueCommandClass classifies a pop, a configure or a delete, which depends on what exists.
+func (b *Broker) queueCommandClass(kind command.Kind, body []byte) (class diskClass, err error) {
+	class = growsLog
+	err = b.state.Read(func(r *state.Reader) error {
+		switch kind {
+		case command.KindPop:
+			pop, err := command.DecodePop(body)
+			if q, ok := r.Queue(pop.Tenant, pop.Queue); !ok || r.Consumers(q.ID).Group(pop.Group) == nil {
+				class = storesData
+			}
+			return err
+		case command.KindConfigure:
+			configure, err := command.DecodeConfigure(body)
+			if _, ok := r.Queue(configure.Tenant, configure.Queue); !ok {
+				class = storesData
+			}
+			return err
+		default:
+			del, err := command.DecodeDelete(body)
+			if _, ok := r.Queue(del.Tenant, del.Queue); ok {
+				class = essential
+			}
+			return err
+		}
+	})
+	return class, err
+}

@@ -1,0 +1,26 @@
+package node
+
+import "testing"
+
+func TestControlPlaneAddsNothingOnAFullDisk(t *testing.T) {
+	dir := t.TempDir()
+	f := openProxy(t, dir)
+	f.provision("acme")
+	f.provision("globex")
+	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+	var keys struct{ Keys []struct{ ID string } }
+	f.control("GET", "clusters/acme/keys", "").expect("200").decode(&keys)
+	f.close()
+
+	f = openProxy(t, dir, "QUEEN_DISK_RESERVE_MB=2000000000")
+	const full = "507 storage_full"
+	f.control("POST", "provision", `{"tenant_slug":"new"}`).expect(full)
+	f.control("POST", "tenants", `{"slug":"new"}`).expect(full)
+	f.control("POST", "clusters/acme/configure", `{"queue":"new"}`).expect(full)
+	f.control("PUT", "clusters/globex/s3", sinkBody(withSecret)).expect(full)
+
+	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+	f.control("DELETE", "keys/"+keys.Keys[0].ID, "").expect("200")
+	f.setStatus("tenants/globex", "deleting")
+	f.control("POST", "tenants/globex/purge", "").expect("200")
+}
