@@ -19,9 +19,9 @@ const maxBallastBytes = 256 << 20
 //
 // The reserve does not stop another program from filling the disk. A node cannot start without any
 // free space, and so could not be told to delete anything. Such a node removes its ballast when it
-// starts. A running node never does: the program that is filling the disk would take that space too.
+// starts. A running node never does: the program that fills the disk would take that space too.
 //
-// While the file is missing, its size is added to the reserve, so that clients cannot use the space.
+// While the file is missing, its size is added to the reserve, so clients cannot use the space.
 type ballast struct {
 	missing atomic.Int64 // size of the file that is still to be created; 0 if there is none to create
 }
@@ -31,7 +31,7 @@ type ballast struct {
 func (b *Broker) releaseBallastIfNeeded() error {
 	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
 	if err != nil {
-		return nil //nolint:nilerr // a file system that does not report its free space needs no ballast
+		return nil // a file system that does not report its free space needs no ballast
 	}
 	size := int64(min(maxBallastBytes, usage.TotalBytes/8))
 	path := filepath.Join(b.opts.Dir, ballastFile)

@@ -67,7 +67,8 @@ func TestFullDiskRejectsExactlyWhatStoresData(t *testing.T) {
 	tenant, err := parseTenantID(record.DefaultTenant)
 	must(t, err)
 	pop := func(queue, group string) []byte {
-		return command.Pop{Tenant: tenant, Queue: queue, Pop: consume.Pop{Group: group, Batch: 1, Partitions: 1}}.Append(nil)
+		claim := consume.Pop{Group: group, Batch: 1, Partitions: 1}
+		return command.Pop{Tenant: tenant, Queue: queue, Pop: claim}.Append(nil)
 	}
 	ack := func(a consume.Ack) []byte { return command.Ack{Tenant: tenant, Cursors: ackCursors(a)}.Append(nil) }
 	batch := func(tenant [16]byte, kind kv.Kind, ns string) []byte {

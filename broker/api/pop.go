@@ -237,8 +237,8 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 	}
 }
 
-// isQueueRejection reports whether p.cmd failed for a reason that the other queues of a namespace or
-// task may not have. For example, a full disk rejects only the queues that the group has not joined.
+// isQueueRejection reports whether p.cmd failed for a reason that the other queues of a namespace
+// or task may not have. A full disk, for example, rejects only those that the group has not joined.
 func (p *popRequest) isQueueRejection(err error) bool {
 	return asError(err).Status == http.StatusConflict || (p.creates && !isTransient(err))
 }

@@ -82,7 +82,8 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 				segments, err := segment.Open(segment.Options{FS: f, Dir: "segments", Generation: 1})
 				f.must(err)
 				defer segments.Close()
-				f.state, err = Open(Options{FS: f, Dir: "state", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+				fatal := func(err error) { t.Error(err) }
+				f.state, err = Open(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
 				f.must(err)
 				defer f.state.Close()
 

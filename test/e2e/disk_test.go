@@ -111,7 +111,8 @@ func randomString(size int) string {
 // makes it a dead letter.
 func (n *smallDiskNode) popForDeadLetter(group int) []byte {
 	n.t.Helper()
-	status, text, err := n.Do("GET", fmt.Sprintf("/api/v1/pop/queue/q?subscriptionMode=all&consumerGroup=g%d", group), nil)
+	path := fmt.Sprintf("/api/v1/pop/queue/q?subscriptionMode=all&consumerGroup=g%d", group)
+	status, text, err := n.Do("GET", path, nil)
 	var head struct{ PartitionID, LeaseID string }
 	before, _, _ := bytes.Cut(text, []byte(`,"messages"`))
 	if err != nil || status != 200 || json.Unmarshal(append(before, '}'), &head) != nil {
@@ -228,7 +229,8 @@ func TestStoringRequestsEndIn507(t *testing.T) {
 		},
 		"timers": func(i int64) (string, string, []byte) {
 			return "POST", "/api/v1/timers", fmt.Appendf(nil,
-				`{"operations":[{"op":"schedule","queue":"q","timerKey":"%d","txn":"%[1]d","delayMs":3600000,"payload":%q}]}`,
+				`{"operations":[{"op":"schedule","queue":"q","timerKey":"%d","txn":"%[1]d",`+
+					`"delayMs":3600000,"payload":%q}]}`,
 				i, base64.StdEncoding.EncodeToString([]byte(randomString(600_000))))
 		},
 		"kv": func(i int64) (string, string, []byte) { return kvBatch(i, `"op":"put","forever":true,"value":`+value) },

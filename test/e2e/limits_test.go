@@ -348,7 +348,8 @@ func TestDeleteReclaimsFullDisk(t *testing.T) {
 				err := syscall.Statfs(fmt.Sprintf("/proc/%d/root%s", b.Pid(), dir), &disk)
 				used := int64(disk.Blocks-disk.Bfree) * int64(disk.Bsize) >> 20
 				err = errors.Join(err, b.Push(itemOfSize(1)))
-				return err == nil && used < 152, fmt.Sprintf("%d MiB used, one raft log file has 64, the ballast 72; %v", used, err)
+				return err == nil && used < 152,
+					fmt.Sprintf("%d MiB used, one raft log file has 64, the ballast 72; %v", used, err)
 			})
 			expectReply(t, b, "GET", "/health", nil, 200, `"status":"healthy"`)
 		})
