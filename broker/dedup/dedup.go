@@ -4,8 +4,9 @@
 //
 // The package is deterministic and reaches storage only through Tx. Its caller,
 // broker/state/push.go, looks up each record and inserts the new ones. Read this file first, then
-// recent.go (in-memory IDs), store.go (writing them to storage), filter.go (Bloom filters), load.go
-// (startup) and rebuild.go (rebuilding filters in the background).
+// search.go (lookups), recent.go (in-memory IDs), store.go (writing them to storage), copies.go
+// (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters in
+// the background).
 //
 // One storage entry per ID would dominate the cost of a record. The newest few thousand IDs are
 // therefore buffered in memory, recovered from the segments at startup, and periodically stored
@@ -56,6 +57,9 @@ type Tx interface {
 	Get(key []byte, read func(value []byte) error) error
 	// Append appends value to the value of key, creating the key if necessary.
 	Append(key, value []byte) error
+	// Rewrite replaces the value that Get has just read with an equivalent one. It takes effect at
+	// once, outside of the raft entry.
+	Rewrite(key, value []byte) error
 	// DeleteRange removes the entries with lower <= key < upper.
 	DeleteRange(lower, upper []byte) error
 }
@@ -109,60 +113,6 @@ type level struct {
 // NewIndex returns an empty index for a queue.
 func NewIndex(queue record.QueueID, shared *Shared) *Index {
 	return &Index{queue: queue, shared: shared}
-}
-
-// Find searches for an ID that was stored less than window ago; a record exactly as old as the
-// window does not count. If an ID has several records, the newest counts.
-func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
-	mixed := x.shared.mixHash(p, h)
-	if r, found := x.recent.find(idKey{mixed: mixed, partition: p, hash: h}); found {
-		kept := BucketOf(r.TS) >= x.buckets[0].number // false if this raft entry has just dropped the bucket
-		return r, kept && now-r.TS < window, nil
-	}
-	oldest := BucketOf(max(now-window, 0))
-	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= oldest; i-- {
-		r, found, err := x.findInBucket(tx, &x.buckets[i], mixed, p, h)
-		if err != nil || found {
-			return r, found && now-r.TS < window, err // older entries only hold older records
-		}
-	}
-	return Record{}, false, nil
-}
-
-// findInBucket searches for an ID in the entries of a bucket. In most cases the filters rule it out
-// without a read.
-func (x *Index) findInBucket(tx Tx, b *bucket, mixed mixedHash, p record.PartitionID, h Hash) (Record, bool, error) {
-	for i := len(b.levels) - 1; i >= 0; i-- {
-		l := &b.levels[i]
-		if l.filter != nil && !l.filter.has(mixed) {
-			continue
-		}
-		key := groupKey(x.queue, b.number, l.number, mixed.group(l.number))
-		if r, found, err := findInEntry(tx, key, p, h); found || err != nil {
-			return r, found, err
-		}
-	}
-	if b.legacy == nil || b.legacy.filter != nil && !b.legacy.filter.has(mixed) {
-		return Record{}, false, nil
-	}
-	return findInEntry(tx, legacyKey(x.queue, b.number, p, h), p, h)
-}
-
-// findInEntry searches for an ID in an entry of table I or D.
-func findInEntry(tx Tx, key []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
-	err = tx.Get(key, func(value []byte) (err error) {
-		if key[0] == tableGroup {
-			r, found, err = findNewest(value, p, h)
-			return err
-		}
-		r, err = decodeLegacy(value)
-		found = err == nil
-		return err
-	})
-	if err != nil {
-		return Record{}, false, fmt.Errorf("dedup entry %x: %w", key, err)
-	}
-	return r, found, nil
 }
 
 // Reserve preallocates space for the given number of inserts, which lowers the peak memory of a

@@ -31,13 +31,12 @@ func FuzzEntry(f *testing.F) {
 		}
 		for i := 0; bad == nil && i < len(value); i += recordSize {
 			p, h := recordAt(value[i:])
-			r, found, err := findNewest(value[:i+recordSize], p, h)
+			r, found := findNewest(value[:i+recordSize], p, h)
 			again := appendRecord(nil, &idRecord{idKey: idKey{partition: p, hash: h}, record: r})
-			if err != nil || !found || !bytes.Equal(again, value[i:i+recordSize]) {
-				t.Fatalf("record %d of %x is read as %+v %v, %v, and written as %x",
-					i/recordSize, value, r, found, err, again)
+			if !found || !bytes.Equal(again, value[i:i+recordSize]) {
+				t.Fatalf("record %d of %x is read as %+v %v, and written as %x", i/recordSize, value, r, found, again)
 			}
-			if _, found, _ := findNewest(value[i:i+recordSize], p+1, h); found {
+			if _, found := findNewest(value[i:i+recordSize], p+1, h); found {
 				t.Fatalf("record %d of %x is found in another partition", i/recordSize, value)
 			}
 		}
@@ -51,6 +50,14 @@ func FuzzEntry(f *testing.F) {
 			t.Fatalf("%x is read as %+v", value, single)
 		}
 	})
+}
+
+// findNewest searches one entry for one ID.
+func findNewest(value []byte, p record.PartitionID, h Hash) (Record, bool) {
+	s := NewIndex(1, &Shared{}).NewSearch(0, 0)
+	key := idKey{mixed: s.index.shared.mixHash(p, h), partition: p, hash: h}
+	s.searchGroup(value, []candidate{{idKey: key}})
+	return s.stored.find(key)
 }
 
 // isWellFormed reports whether an entry of many IDs is as docs/reference/formats.md says: records

@@ -38,6 +38,11 @@ func (m *memTx) Append(key, value []byte) error {
 	return nil
 }
 
+func (m *memTx) Rewrite(key, value []byte) error {
+	m.n[string(key)] = string(value)
+	return nil
+}
+
 func (m *memTx) DeleteRange(lower, upper []byte) error {
 	maps.DeleteFunc(m.n, func(k, _ string) bool { return k >= string(lower) && k < string(upper) })
 	return nil

@@ -64,10 +64,23 @@ func (t *recentIDs) findSlot(key *idKey) uint64 {
 func (t *recentIDs) add(e idRecord) {
 	t.records = append(t.records, e)
 	if 2*len(t.records) <= len(t.slots) {
-		t.slots[t.findSlot(&e.idKey)] = slotOf(e.mixed, len(t.records))
+		t.place(len(t.records) - 1)
 		return
 	}
 	t.rehash(len(t.records))
+}
+
+// place puts the record with this index into its slot.
+func (t *recentIDs) place(index int) {
+	e := &t.records[index]
+	s := &t.slots[t.findSlot(&e.idKey)]
+	if *s != 0 {
+		older := &t.records[s.index()].record
+		if BucketOf(older.TS) == BucketOf(e.record.TS) {
+			older.Offset = supersededOffset
+		}
+	}
+	*s = slotOf(e.mixed, index+1)
 }
 
 // reserve preallocates space for more records.
@@ -82,7 +95,7 @@ func (t *recentIDs) reserve(more int) {
 func (t *recentIDs) rehash(records int) {
 	t.slots = make([]slot, max(minSlots, 1<<bits.Len(uint(2*records-1))))
 	for i := range t.records {
-		t.slots[t.findSlot(&t.records[i].idKey)] = slotOf(t.records[i].mixed, i+1)
+		t.place(i)
 	}
 }
 

@@ -116,14 +116,17 @@ func compareBucket(e idRecord, number int64) int {
 	return cmp.Compare(int64(BucketOf(e.record.TS)), number)
 }
 
-// storeInBucket writes IDs to the entries of their bucket.
+// storeInBucket writes IDs to the entries of their bucket. Superseded copies are not written, but
+// count towards the level as they do in older versions, so all nodes choose the same level.
 func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
 	l := x.levelFor(b, uint64(len(records)))
 	var value []byte
 	order := sortByGroup(records, l.number)
 	for i, o := range order {
 		e := &records[uint32(o)]
-		value = appendRecord(value, e)
+		if e.record.Offset != supersededOffset { // its newest copy follows, so no value is empty
+			value = appendRecord(value, e)
+		}
 		if l.filter != nil {
 			l.filter.add(e.mixed)
 		}
@@ -210,24 +213,12 @@ func checkGroup(value []byte) error {
 	return nil
 }
 
-// findNewest returns the last record of an ID in an entry. It is the newest, because entries grow
-// at their end.
-func findNewest(value []byte, p record.PartitionID, h Hash) (r Record, found bool, err error) {
-	if err := checkGroup(value); err != nil {
-		return r, false, err
+func decodeRecord(b []byte) Record {
+	return Record{
+		Offset: int64(binary.BigEndian.Uint64(b[25:])),
+		TS:     record.Micros(binary.BigEndian.Uint64(b[33:])),
+		ID:     [16]byte(b[41:]),
 	}
-	for i := len(value) - recordSize; i >= 0; i -= recordSize {
-		b := value[i : i+recordSize]
-		if q, g := recordAt(b); q != p || g != h {
-			continue
-		}
-		return Record{
-			Offset: int64(binary.BigEndian.Uint64(b[25:])),
-			TS:     record.Micros(binary.BigEndian.Uint64(b[33:])),
-			ID:     [16]byte(b[41:]),
-		}, true, nil
-	}
-	return r, false, nil
 }
 
 // decodeLegacy decodes an entry with a single ID.

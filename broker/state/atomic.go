@@ -163,17 +163,20 @@ func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionRe
 }
 
 func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionResult) error {
+	if err := t.push.searchIDs(tx); err != nil {
+		return err
+	}
 	for i, a := range t.push.appends {
 		q := tx.s.findQueue(t.Tenant, t.push.Queues[a.Queue].Name)
 		if q == nil || q.byName[a.Partition] == nil || q.dedupTimes().window == 0 {
 			continue
 		}
-		partition := q.byName[a.Partition].ID
+		partition := q.byName[a.Partition]
 		for j, r := range a.records {
 			if !r.hasTxID {
 				continue
 			}
-			_, found, err := q.ids.Find(dedupTx{transaction: tx}, partition, r.hash, tx.now(), q.dedupTimes().window)
+			_, found, err := a.findID(tx, q, partition, r.hash)
 			if found || err != nil {
 				out.Rollback = RollbackDuplicate
 				out.DuplicateAppend = i

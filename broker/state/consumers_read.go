@@ -43,7 +43,7 @@ func (r *Reader) PartitionAt(id record.QueueID, index int) Partition {
 // deduplication index still has it. Retention may have removed the message.
 func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, error) {
 	q := r.s.queues[at.Queue.ID]
-	ids := dedupTx{transaction: &transaction{s: r.s}} // Find only reads
+	ids := dedupTx{transaction: &transaction{s: r.s}} // Find needs no batch
 	return q.ids.Find(ids, at.Partition.ID, dedup.HashOf(txID), r.s.meta.now, q.config.dedupHorizon())
 }
 

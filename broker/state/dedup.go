@@ -67,6 +67,10 @@ func (t dedupTx) Get(key []byte, read func(value []byte) error) error {
 // Append relies on the merger, which concatenates values (concat.go).
 func (t dedupTx) Append(key, value []byte) error { return t.batch.Merge(key, value, nil) }
 
+// Rewrite bypasses the batch, so readers can call it too. Even the read lock keeps Apply from
+// appending to the entry between Get and Rewrite.
+func (t dedupTx) Rewrite(key, value []byte) error { return t.s.db.Set(key, value, pebble.NoSync) }
+
 func (t dedupTx) DeleteRange(lower, upper []byte) error {
 	return t.batch.DeleteRange(lower, upper, nil)
 }

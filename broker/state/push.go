@@ -3,6 +3,7 @@ package state
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 
 	"queen/broker/command"
@@ -39,13 +40,15 @@ type Duplicate struct {
 // pushEffect is a decoded push.
 type pushEffect struct {
 	command.Push
-	appends []preparedAppend
+	appends  []preparedAppend
+	searched bool // searchIDs has run
 }
 
 // preparedAppend holds everything about an append that can be computed before the lock is taken.
 type preparedAppend struct {
 	*command.PushAppend
 	records []preparedRecord
+	search  *dedup.Search // set by searchIDs if the queue exists and deduplicates
 }
 
 type preparedRecord struct {
@@ -134,6 +137,9 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		result.Stale = true
 		return result, nil
 	}
+	if err := p.searchIDs(tx); err != nil {
+		return nil, err
+	}
 	result.Appends = make([]AppendResult, len(p.appends))
 	queues := make([]*queue, len(p.Queues))
 	for i := range p.appends {
@@ -154,9 +160,60 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		if result.Appends[i], err = tx.storeAppend(queues[a.Queue], a); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
-		a.records = nil // free early: there may be a million, and storing their IDs needs memory too
+		a.records = nil // free early: there may be 100,000, and storing their IDs needs memory too
 	}
 	return result, nil
+}
+
+// searchIDs looks up the transaction IDs of all appends together, with one search per queue.
+func (p *pushEffect) searchIDs(tx *transaction) error {
+	if p.searched {
+		return nil
+	}
+	p.searched = true
+	type queueSearch struct {
+		queue *queue // nil if there is nothing to search for
+		dedup.Search
+	}
+	searches := make([]queueSearch, len(p.Queues))
+	for i, named := range p.Queues {
+		q := tx.s.findQueue(p.Tenant, named.Name)
+		if q != nil && q.dedupTimes().window > 0 {
+			searches[i] = queueSearch{queue: q, Search: q.ids.NewSearch(tx.now(), q.dedupTimes().window)}
+		}
+	}
+	for i := range p.appends {
+		a := &p.appends[i]
+		s := &searches[a.Queue]
+		if s.queue == nil || !slices.ContainsFunc(a.records, func(r preparedRecord) bool { return r.hasTxID }) {
+			continue
+		}
+		a.search = &s.Search
+		partition := s.queue.byName[a.Partition]
+		for j := 0; j < len(a.records) && partition != nil; j++ {
+			if a.records[j].hasTxID {
+				s.Add(partition.ID, a.records[j].hash)
+			}
+		}
+	}
+	for i := range searches {
+		if searches[i].queue == nil {
+			continue
+		}
+		if err := searches[i].Run(dedupTx{transaction: tx}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findID returns the message that has the transaction ID of a record, within the window of q.
+func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup.Hash) (dedup.Record, bool, error) {
+	if a.search == nil { // a timer, or a push that creates the queue
+		return q.ids.Find(dedupTx{transaction: tx}, p.ID, h, tx.now(), q.dedupTimes().window)
+	}
+	first, found := a.search.Find(p.ID, h)
+	return first, found, nil
 }
 
 // isStale reports whether the push was prepared for different encryption settings. That is the case
@@ -235,7 +292,7 @@ func (tx *transaction) deduplicate(
 	next := p.Next
 	for i, r := range a.records {
 		if r.hasTxID && times.window > 0 {
-			first, found, err := q.ids.Find(ids, p.ID, r.hash, now, times.window)
+			first, found, err := a.findID(tx, q, p, r.hash)
 			if err != nil {
 				return nil, 0, err
 			}

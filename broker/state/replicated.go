@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+
+	"queen/broker/dedup"
 )
 
 // ScanReplicated calls fn, in key order, for each pebble entry that depends only on the raft log,
@@ -11,7 +13,8 @@ import (
 // consistent state. fn must not retain its arguments.
 //
 // Node-local data is omitted: the dropped segments, the frame positions in tails and dedup markers,
-// and the heads markers. Partition entries are reported as they would be after a flush.
+// the heads markers, and superseded copies of transaction IDs. Partition entries are reported as
+// they would be after a flush.
 func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err error) {
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
@@ -26,7 +29,7 @@ func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err 
 			case tableTail, tableIDs:
 				fn(key, value[positionBytes:])
 			default:
-				fn(key, value)
+				fn(key, dedup.Canonical(key, value))
 			}
 			return true
 		})

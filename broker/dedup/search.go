@@ -1,0 +1,191 @@
+package dedup
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sort"
+
+	"queen/internal/record"
+)
+
+// Search looks up many IDs of one queue. An entry holds up to a thousand IDs, so reading one for
+// each record of a repeated push would cost several times as much as storing the push. A Search
+// reads each entry at most once: 256 reads for a repeated push of 100,000 records.
+//
+// Call Add for each ID, then Run, then Find. IDs may be inserted between the calls of Find, but the
+// Search must not be used after Index.Store.
+type Search struct {
+	index       *Index
+	now, window record.Micros
+	oldest      uint32      // the oldest bucket within the window
+	candidates  []candidate // IDs that no filter rules out
+	stored      recentIDs   // the candidates that Run has found
+}
+
+type candidate struct {
+	idKey
+	found bool
+}
+
+// NewSearch begins a search for IDs that were stored less than window ago; a record exactly as old
+// as the window does not count.
+func (x *Index) NewSearch(now, window record.Micros) Search {
+	return Search{index: x, now: now, window: window, oldest: BucketOf(max(now-window, 0))}
+}
+
+// Find is a Search for one ID.
+func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
+	s := x.NewSearch(now, window)
+	s.Add(p, h)
+	if err := s.Run(tx); err != nil {
+		return Record{}, false, err
+	}
+	r, found := s.Find(p, h)
+	return r, found, nil
+}
+
+// Add adds an ID to the search. In most cases the filters rule it out, and it costs nothing more.
+func (s *Search) Add(p record.PartitionID, h Hash) {
+	x := s.index
+	key := idKey{mixed: x.shared.mixHash(p, h), partition: p, hash: h}
+	for i := len(x.buckets) - 1; i >= 0 && x.buckets[i].number >= s.oldest; i-- {
+		if !x.buckets[i].mayHave(key.mixed) {
+			continue
+		}
+		_, isRecent := x.recent.find(key)
+		if !isRecent {
+			s.candidates = append(s.candidates, candidate{idKey: key})
+		}
+		return
+	}
+}
+
+func (b *bucket) mayHave(mixed mixedHash) bool {
+	for i := range b.levels {
+		if b.levels[i].mayHave(mixed) {
+			return true
+		}
+	}
+	return b.legacy != nil && b.legacy.mayHave(mixed)
+}
+
+func (l *level) mayHave(mixed mixedHash) bool { return l.filter == nil || l.filter.has(mixed) }
+
+// Run reads the entries that may have the IDs, newest first.
+func (s *Search) Run(tx Tx) error {
+	// A group is a prefix of mixed.high, so this sorts by group in every level.
+	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.mixed.high, b.mixed.high) })
+	s.candidates = slices.Compact(s.candidates)
+	buckets := s.index.buckets
+	for i := len(buckets) - 1; i >= 0 && buckets[i].number >= s.oldest && len(s.candidates) > 0; i-- {
+		b := &buckets[i]
+		for k := len(b.levels) - 1; k >= 0; k-- {
+			if err := s.searchLevel(tx, b.number, &b.levels[k]); err != nil {
+				return err
+			}
+		}
+		if err := s.searchLegacy(tx, b); err != nil {
+			return err
+		}
+		s.candidates = slices.DeleteFunc(s.candidates, func(c candidate) bool { return c.found })
+	}
+	s.candidates = nil
+	return nil
+}
+
+// Find returns the newest record of an ID that was passed to Add, or inserted since.
+func (s *Search) Find(p record.PartitionID, h Hash) (Record, bool) {
+	x := s.index
+	key := idKey{mixed: x.shared.mixHash(p, h), partition: p, hash: h}
+	r, found := x.recent.find(key)
+	if found {
+		kept := BucketOf(r.TS) >= x.buckets[0].number // false if this raft entry has just dropped the bucket
+		return r, kept && s.now-r.TS < s.window
+	}
+	r, found = s.stored.find(key)
+	return r, found && s.now-r.TS < s.window
+}
+
+func (s *Search) searchLevel(tx Tx, bucket uint32, l *level) error {
+	for rest := s.candidates; len(rest) > 0; {
+		if rest[0].found || !l.mayHave(rest[0].mixed) {
+			rest = rest[1:]
+			continue
+		}
+		group := rest[0].mixed.group(l.number)
+		n := sort.Search(len(rest), func(i int) bool { return rest[i].mixed.group(l.number) > group })
+		key := groupKey(s.index.queue, bucket, l.number, group)
+		err := tx.Get(key, func(value []byte) error {
+			if err := checkGroup(value); err != nil {
+				return err
+			}
+			s.searchGroup(value, rest[:n])
+			if len(value) <= maxGroupBytes {
+				return nil
+			}
+			shorter := withoutCopies(value)
+			if len(shorter) == len(value) {
+				return nil
+			}
+			return tx.Rewrite(key, shorter)
+		})
+		if err != nil {
+			return fmt.Errorf("dedup entry %x: %w", key, err)
+		}
+		rest = rest[n:]
+	}
+	return nil
+}
+
+// searchGroup finds candidates in an entry. It reads backwards, because entries grow at their end.
+func (s *Search) searchGroup(value []byte, candidates []candidate) {
+	lowest := candidates[0].mixed.high
+	span := candidates[len(candidates)-1].mixed.high - lowest
+	missing := len(candidates)
+	for end := len(value); end > 0 && missing > 0; end -= recordSize {
+		b := value[end-recordSize : end]
+		p, h := recordAt(b)
+		high := s.index.shared.mixHash(p, h).high
+		if high-lowest > span { // also if high < lowest; with one candidate, this is all the work
+			continue
+		}
+		i := sort.Search(len(candidates), func(i int) bool { return candidates[i].mixed.high >= high })
+		for ; i < len(candidates) && candidates[i].mixed.high == high; i++ {
+			c := &candidates[i]
+			if !c.found && c.partition == p && c.hash == h {
+				s.markFound(c, decodeRecord(b))
+				missing--
+			}
+		}
+	}
+}
+
+func (s *Search) searchLegacy(tx Tx, b *bucket) error {
+	for i := 0; i < len(s.candidates) && b.legacy != nil; i++ {
+		c := &s.candidates[i]
+		if c.found || !b.legacy.mayHave(c.mixed) {
+			continue
+		}
+		key := legacyKey(s.index.queue, b.number, c.partition, c.hash)
+		err := tx.Get(key, func(value []byte) error {
+			r, err := decodeLegacy(value)
+			if err == nil {
+				s.markFound(c, r)
+			}
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("dedup entry %x: %w", key, err)
+		}
+	}
+	return nil
+}
+
+func (s *Search) markFound(c *candidate, r Record) {
+	if len(s.stored.records) == 0 { // most likely the others are duplicates too
+		s.stored.reserve(len(s.candidates))
+	}
+	c.found = true
+	s.stored.add(idRecord{idKey: c.idKey, record: r})
+}
