@@ -288,8 +288,8 @@ func TestPushTooLargeAfterEncryption(t *testing.T) {
 	f.setEncryption(t, "q", true)
 	var body strings.Builder
 	body.WriteString(`{"items":[{"queue":"q","payload":1}`)
-	for range 500_000 {
-		body.WriteString(`,{"queue":"q","payload":1}`)
+	for range maxPushRecords - 1 {
+		body.WriteString(`,{"queue":"q","payload":"` + strings.Repeat("x", 300) + `"}`)
 	}
 	body.WriteString(`]}`)
 	before := f.proposed

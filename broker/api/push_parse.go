@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/internal/jsontext"
 	"queen/internal/record"
@@ -18,10 +17,17 @@ const (
 	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
 )
 
+// Limits of a push, during which all other writes wait. A new partition costs as much as five
+// records, so a push at either limit takes about the same time (BenchmarkLargestPush).
+const (
+	maxPushRecords    = 100_000
+	maxPushPartitions = 20_000
+)
+
 const defaultPartition = "Default"
 
-// pushItem is one message of a push, in input order. A push may have more than a million items. So
-// an item stores positions, not pointers, which the garbage collector would have to follow.
+// pushItem is one message of a push, in input order. A push may have 100,000 items. So an item
+// stores positions, not pointers, which the garbage collector would have to follow.
 type pushItem struct {
 	payload span
 	tx      span   // empty: not sent
@@ -100,7 +106,7 @@ func (p *pushRequest) storeExtra(b []byte) span {
 // Every error is an *Error.
 func (p *pushRequest) parse(body []byte) error {
 	p.body = body
-	p.items = slices.Grow(p.items, len(body)/estimatedItemSize+1)
+	p.items = slices.Grow(p.items, min(len(body)/estimatedItemSize+1, maxPushRecords))
 	c := &p.cursor
 	c.Reset(body)
 	seen := false
@@ -179,6 +185,10 @@ func (f *itemFields) lookup(name jsontext.Name) *jsontext.Value {
 }
 
 func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
+	if len(p.items) == maxPushRecords {
+		return newError(codeTooLarge,
+			fmt.Sprintf("a push may have at most %d records: split it into several", maxPushRecords))
+	}
 	var f itemFields
 	_, start := c.Peek()
 	err := c.Object(func(name jsontext.Name) error {
@@ -230,7 +240,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 	p.partitionText = f.partition.Text
 	// Grow to the estimated total: repeated doubling would allocate several times as much.
 	if done := c.Offset(); len(p.items) == cap(p.items) {
-		p.items = slices.Grow(p.items, len(p.items)*(len(p.body)-done)/done+1)
+		p.items = slices.Grow(p.items, min(len(p.items)*(len(p.body)-done)/done+1, maxPushRecords-len(p.items)))
 	}
 	p.addItem(&it, f.payload.HasLineBreaks)
 	return nil
@@ -296,8 +306,9 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 	if err := CheckNames(string(queue), string(partition)); err != nil {
 		return 0, err
 	}
-	if len(p.groups) == command.MaxAppends {
-		return 0, newError(codeTooLarge, fmt.Sprintf("a push may go to at most %d partitions", command.MaxAppends))
+	if len(p.groups) == maxPushPartitions {
+		return 0, newError(codeTooLarge,
+			fmt.Sprintf("a push may go to at most %d partitions: split it into several", maxPushPartitions))
 	}
 	if !known {
 		if len(p.queues) == maxPushQueues {

@@ -152,7 +152,8 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 // memory than its body (twice that with the race detector, where slices.Grow makes two lists). It
 // once took 18 times as much.
 func TestParsePushMemoryIsBounded(t *testing.T) {
-	body := []byte(`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"q","payload":1},`, 1<<17), ",") + `]}`)
+	items := strings.Repeat(`{"queue":"q","payload":1},`, maxPushRecords)
+	body := []byte(`{"items":[` + strings.TrimSuffix(items, ",") + `]}`)
 	hostile.Bounded(t, 5*len(body)/2, 1, func() {
 		if _, err := parsePush(body); err != nil {
 			t.Error(err)
