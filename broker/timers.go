@@ -15,17 +15,24 @@ const (
 	maxTimerSleep = time.Second
 )
 
-// timerLoop proposes fire commands while this node leads. The wall clock only decides when to
-// propose: which timers fire is decided when the command is applied.
+// timerLoop proposes fire commands while this node leads, one after the other while timers are due.
+// The wall clock only decides when to propose: the log clock decides whether a timer fires.
 func (b *Broker) timerLoop(ctx context.Context) {
+	var clock logClockEstimate
 	for ctx.Err() == nil {
-		next := b.state.NextTimer()
-		delay := min(next.Sub(max(record.MicrosOf(b.opts.Now()), b.state.Now())), maxTimerSleep)
+		wall := record.MicrosOf(b.opts.Now())
+		now := clock.at(wall, b.state.Now())
+		delay := min(b.state.NextTimer().Sub(now), maxTimerSleep)
 		if delay <= 0 {
-			if b.node.IsLeader() && b.fireTimers(ctx, next) {
+			fire, due, err := b.state.PrepareFire(now)
+			if err == nil && !due {
 				continue
 			}
-			delay = timerRetryDelay
+			if err == nil && b.proposeIfLeader(ctx, command.KindFire, fire.Append(nil)) {
+				clock.observe(wall, b.state.Now(), record.MicrosOf(b.opts.Now()))
+				continue
+			}
+			delay = timerRetryDelay // after an error, such as a full disk, the timers stay due
 		}
 		select {
 		case <-time.After(delay):
@@ -35,9 +42,28 @@ func (b *Broker) timerLoop(ctx context.Context) {
 	}
 }
 
-// fireTimers proposes one fire command and reports whether the log clock had reached due. After an
-// error, such as a full disk, the timers stay due.
-func (b *Broker) fireTimers(ctx context.Context, due record.Micros) bool {
-	_, err := b.Propose(ctx, command.KindFire, nil)
-	return err == nil && b.state.Now() >= due
+// proposeIfLeader reports whether this node leads and the command was applied.
+func (b *Broker) proposeIfLeader(ctx context.Context, kind command.Kind, body []byte) bool {
+	if !b.node.IsLeader() {
+		return false
+	}
+	_, err := b.Propose(ctx, kind, body)
+	return err == nil
+}
+
+// logClockEstimate predicts the timestamp of the next command. That is the wall clock, except while
+// the leader refuses to follow a jump (raftnode.Clock). Timers then look due although they are not,
+// until one fire command has shown by how much the wall clock is ahead.
+type logClockEstimate struct{ ahead record.Micros }
+
+func (c *logClockEstimate) at(wall, logNow record.Micros) record.Micros {
+	return max(wall-c.ahead, logNow)
+}
+
+// observe takes the log clock after a command, and the wall clock before and after the command.
+func (c *logClockEstimate) observe(wallBefore, logNow, wallAfter record.Micros) {
+	c.ahead = 0
+	if logNow < wallBefore {
+		c.ahead = max(wallAfter-logNow, 0)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"strconv"
@@ -98,8 +99,11 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), kvTimeout)
 	defer cancel()
 	cmd := command.KV{Tenant: callerOf(ctx).tenantID, Ops: ops}
+	scan := s.opts.Broker.State().StartLocalScan(&cmd, rand.Uint64())
+	defer scan.Close()
 	out, err := propose[*kv.Outcome](ctx, s, command.KindKV, cmd.Append(nil))
 	if err == nil {
+		scan.Complete(out)
 		s.responses.shrink(r, s.responseShare(outcomeMemory(out)))
 	}
 	return out, err

@@ -205,6 +205,9 @@ func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.
 	if err := s.admitKV(r, t.kv); err != nil {
 		return nil, err
 	}
+	if err := s.checkReplacedTimers(t); err != nil {
+		return nil, err
+	}
 	if t.ids, err = s.ids.generate(len(t.push.items)); err != nil {
 		return nil, err
 	}

@@ -36,7 +36,8 @@ const (
 	KindLease       Kind = 12 // body: Lease
 	KindGroup       Kind = 13 // body: Group
 	KindTransaction Kind = 14 // body: Transaction
-	KindFire        Kind = 15 // no body: pushes the messages of timers that are due
+	KindFire        Kind = 15 // body: Fire
+	KindExpire      Kind = 16 // body: Expire
 )
 
 // Sizes, in bytes.
@@ -100,6 +101,8 @@ func (k Kind) String() string {
 		return "transaction"
 	case KindFire:
 		return "fire"
+	case KindExpire:
+		return "expire"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

@@ -90,6 +90,9 @@ func FuzzBodies(f *testing.F) {
 		Leases:      []consume.LeaseID{{1}},
 		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
 	}.Append(nil))
+	f.Add(byte(1), command.KV{Ops: exampleKV().Ops, Scan: 7}.Append(nil))
+	f.Add(byte(10), []byte("\x01\x09\x01k"))
+	f.Add(byte(11), []byte("\x02id"))
 	f.Fuzz(func(t *testing.T, kind byte, body []byte) {
 		again := body
 		hostile.Bounded(t, len(body), 64, func() {
@@ -97,8 +100,8 @@ func FuzzBodies(f *testing.F) {
 				reencode(command.DecodePush), reencode(command.DecodeKV), reencode(command.DecodeConfigure),
 				reencode(command.DecodeRetain), reencode(command.DecodeDelete), reencode(command.DecodePop),
 				reencode(command.DecodeAck), reencode(command.DecodeLease), reencode(command.DecodeGroup),
-				reencode(command.DecodeTransaction),
-			}[kind%10](body)
+				reencode(command.DecodeTransaction), reencode(command.DecodeFire), reencode(command.DecodeExpire),
+			}[kind%12](body)
 		})
 		if !bytes.Equal(again, body) {
 			t.Fatalf("accepted %x, which encodes back to %x", body, again)

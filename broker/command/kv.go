@@ -26,6 +26,9 @@ const (
 type KV struct {
 	Tenant [16]byte
 	Ops    []kv.Op
+	// Scan, unless it is 0, leaves the getMany and getPrefix operations to the node that waits for
+	// this ID (state.LocalScan). It needs BoundedWorkVersion.
+	Scan uint64
 }
 
 // Append appends the encoded body. The operations must be valid (kv.Validate).
@@ -35,6 +38,9 @@ func (k KV) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(k.Ops)))
 	for i := range k.Ops {
 		dst = appendOp(dst, &k.Ops[i])
+	}
+	if k.Scan != 0 {
+		dst = binary.BigEndian.AppendUint64(dst, k.Scan)
 	}
 	return dst
 }
@@ -131,6 +137,12 @@ func DecodeKV(body []byte) (KV, error) {
 	k.Ops = make([]kv.Op, 0, min(n, kv.MaxOps))
 	for range n {
 		k.Ops = append(k.Ops, decodeOp(r))
+	}
+	if r.Len() > 0 {
+		k.Scan = r.U64()
+		if k.Scan == 0 {
+			r.Failf("scan ID 0")
+		}
 	}
 	if err := r.End(); err != nil {
 		return KV{}, fmt.Errorf("kv body: %w", err)

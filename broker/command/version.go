@@ -35,6 +35,8 @@ func (k Kind) ClusterVersion() int {
 		return 2
 	case KindPop, KindAck, KindLease, KindGroup, KindTransaction, KindFire:
 		return 3
+	case KindExpire:
+		return BoundedWorkVersion
 	}
 	return 0
 }

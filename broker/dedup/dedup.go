@@ -5,8 +5,8 @@
 // The package is deterministic and reaches storage only through Tx. Its caller,
 // broker/state/push.go, looks up each record and inserts the new ones. Read this file first, then
 // search.go (lookups), recent.go (in-memory IDs), store.go (writing them to storage), copies.go
-// (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters in
-// the background).
+// (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters
+// in the background).
 //
 // One storage entry per ID would dominate the cost of a record. The newest few thousand IDs are
 // therefore buffered in memory, recovered from the segments at startup, and periodically stored

@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -23,6 +24,14 @@ type Reader interface {
 	// false. fn must copy what it keeps, and must not change entries.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
+
+// ScanLimitError is returned by the Scan of a Reader that limits its work, including that for
+// deleted entries. Nodes differ in the deleted entries that they still hold, so a Tx has no limit.
+type ScanLimitError struct {
+	Last []byte // the scan is complete up to this key, which may be deleted; nil if it has not begun
+}
+
+func (*ScanLimitError) Error() string { return "scan limit reached" }
 
 // Tx is the part of the state that Apply needs: ordered entries, in which reads see earlier writes,
 // and the version counter.
@@ -57,6 +66,7 @@ type batch struct {
 	nextVersion uint64             // version of the next write
 	order       []string           // keys of staged, in the order of evaluation
 	staged      map[string]*change // decided writes, by document key
+	absent      map[string]bool    // document keys that are not stored
 	readBudget  int                // bytes that multi-key reads may still return
 	returnedAny bool               // some multi-key read has returned an entry
 }
@@ -93,15 +103,17 @@ func Apply(tx Tx, tenant [16]byte, now, ttlNow record.Micros, ops []Op) (Outcome
 	if err := b.writeStaged(); err != nil {
 		return Outcome{}, err
 	}
-	for i := range ops {
-		if !ops[i].Kind.MultiKey() {
-			continue
-		}
-		if err := b.evalMultiKey(i, &ops[i]); err != nil {
-			return Outcome{}, fmt.Errorf("operation %d: %w", i, err)
-		}
+	if err := b.evalMultiKey(tx, ops); err != nil {
+		return Outcome{}, err
 	}
 	return Outcome{Results: b.results}, nil
+}
+
+// ReadMultiKey runs only the getMany and getPrefix operations of a batch, as the last step of Apply
+// does. The results of the other operations are empty.
+func ReadMultiKey(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ops []Op) ([]Result, error) {
+	b := batch{tenant: tenant, now: now, ttlNow: ttlNow, readBudget: MaxRead, results: make([]Result, len(ops))}
+	return b.results, b.evalMultiKey(tx, ops)
 }
 
 // evaluationOrder returns the indexes of the single-key operations, sorted by (namespace, key,
@@ -239,7 +251,23 @@ func (b *batch) lookup(key string) (*document, error) {
 	if c := b.staged[key]; c != nil {
 		return c.next, nil
 	}
-	return loadDocument(b.tx, []byte(key))
+	return b.load(b.tx, key)
+}
+
+// load returns a stored document, or nil. It remembers the misses: to find that a key was deleted,
+// pebble steps over all its versions in memory, and a batch may name that key a thousand times.
+func (b *batch) load(tx Reader, key string) (*document, error) {
+	if b.absent[key] {
+		return nil, nil
+	}
+	d, err := loadDocument(tx, []byte(key))
+	if d == nil {
+		if b.absent == nil {
+			b.absent = make(map[string]bool)
+		}
+		b.absent[key] = true
+	}
+	return d, err
 }
 
 // stage records a write that replaces stored, the result of lookup. A nil next deletes the
@@ -266,14 +294,26 @@ func (b *batch) writeStaged() error {
 	return nil
 }
 
-// evalMultiKey runs an operation that reads several documents.
-func (b *batch) evalMultiKey(i int, op *Op) error {
-	r := &b.results[i]
-	r.Kind = op.Kind
-	if op.Kind == GetMany {
-		return b.getMany(op, r)
+// evalMultiKey runs the operations that read several documents.
+func (b *batch) evalMultiKey(tx Reader, ops []Op) (err error) {
+	clear(b.absent) // the batch may have created some
+	for i := range ops {
+		op := &ops[i]
+		r := &b.results[i]
+		switch op.Kind {
+		case GetMany:
+			err = b.getMany(tx, op, r)
+		case GetPrefix:
+			err = b.getPrefix(tx, op, r)
+		default:
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("operation %d: %w", i, err)
+		}
+		r.Kind = op.Kind
 	}
-	return b.getPrefix(b.tx, op, r)
+	return nil
 }
 
 // getPrefix runs a getPrefix.
@@ -297,7 +337,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 		if !d.isLive(b.ttlNow) { // expired but not swept yet: it must be skipped, and there may be millions of these
 			if b.readBudget -= len(key) + len(value); b.readBudget <= 0 {
 				r.Truncated = true
-				r.lastExpired = string(key[keyStart:])
+				r.lastScanned = string(key[keyStart:])
 			}
 			return !r.Truncated
 		}
@@ -309,18 +349,25 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 		}
 		return !r.Truncated
 	})
-	if err == nil {
-		err = decodeErr
+	var limit *ScanLimitError
+	if !errors.As(err, &limit) {
+		return cmp.Or(err, decodeErr)
 	}
-	return err
+	r.Truncated = true
+	if limit.Last != nil {
+		r.lastScanned = string(limit.Last[keyStart:])
+	} else if op.After != nil {
+		r.lastScanned = *op.After
+	}
+	return nil
 }
 
 // getMany runs a getMany. It returns each key once, in byte order.
-func (b *batch) getMany(op *Op, r *Result) error {
+func (b *batch) getMany(tx Reader, op *Op, r *Result) error {
 	keys := slices.Clone(op.Keys)
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		d, err := loadDocument(b.tx, documentKey(b.tenant, op.NS, key))
+		d, err := b.load(tx, string(documentKey(b.tenant, op.NS, key)))
 		if err != nil {
 			return err
 		}

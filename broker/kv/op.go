@@ -113,14 +113,14 @@ type Result struct {
 
 	Entries     []Entry  // getMany, getPrefix: in byte order of their keys
 	Missing     []string // getMany: keys without a live document, in byte order
-	Truncated   bool     // getMany, getPrefix: there are more entries than were returned
-	lastExpired string   // getPrefix: the expired document at which the scan stopped; "" means it stopped at a live one
+	Truncated   bool     // getMany, getPrefix: there may be more entries than were returned
+	lastScanned string   // getPrefix: the key at which the scan stopped; "" means the last of Entries
 }
 
 // NextAfter returns the cursor for the page after a truncated getPrefix result.
 func (r Result) NextAfter() (after string, ok bool) {
-	if r.lastExpired != "" {
-		return r.lastExpired, true
+	if r.lastScanned != "" {
+		return r.lastScanned, true
 	}
 	if r.Kind != GetPrefix || !r.Truncated || len(r.Entries) == 0 {
 		return "", false

@@ -149,7 +149,11 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindTick:
 		return tickEffect{}, checkNoBody(c)
 	case command.KindFire:
-		return fireEffect{}, checkNoBody(c)
+		body, err := command.DecodeFire(c.Body)
+		return fireEffect{Fire: body}, err
+	case command.KindExpire:
+		body, err := command.DecodeExpire(c.Body)
+		return expireEffect{Expire: body}, err
 	case command.KindPush:
 		return decodePush(c.Body)
 	case command.KindKV:

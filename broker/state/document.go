@@ -21,11 +21,14 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	}
 	docs := tx.documents()
 	docs.ordered = true
-	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, d.Ops)
+	out, err := kv.Apply(docs, d.Tenant, m.now, m.ttlNow, replicatedOps(d.KV))
 	if err := errors.Join(err, docs.closeIter()); err != nil {
 		return nil, err
 	}
 	if out.Conflict == nil {
+		if err := tx.runLocalScan(d.KV); err != nil {
+			return nil, err
+		}
 		if err := tx.handleCommits(d.Tenant, d.Ops); err != nil {
 			return nil, err
 		}
@@ -44,10 +47,11 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	return &out, nil
 }
 
-// sweepExpired removes expired documents. It does nothing before State.nextExpiry.
+// sweepExpired removes expired documents in clusters below command.BoundedWorkVersion; later ones
+// have a command for that (expiry.go). It does nothing before State.nextExpiry.
 func (tx *transaction) sweepExpired() error {
 	s := tx.s
-	if s.meta.ttlNow < s.nextExpiry {
+	if s.meta.ttlNow < s.nextExpiry || s.meta.clusterVersion >= command.BoundedWorkVersion {
 		return nil
 	}
 	if err := kv.Sweep(tx.documents(), s.meta.ttlNow); err != nil {

@@ -8,6 +8,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/retention"
 	"queen/broker/segment"
+	"queen/broker/timer"
 	"queen/broker/watch"
 	"queen/internal/record"
 )
@@ -45,7 +46,11 @@ type queue struct {
 	recentBytes int64        // bytes of the frames whose IDs are only in memory
 
 	consumers *consume.Queue
-	nextTimer record.Micros // due time of its earliest timer; 0 if it has none
+
+	// firstTimer is its earliest timer; Due is 0 if it has none. From command.BoundedWorkVersion on
+	// it is only a lower bound that differs between nodes, so no effect may depend on it.
+	firstTimer timer.Position
+	timerTurn  uint64 // rises when its timers had their turn (fire.go); local to this node
 }
 
 // dedupTimes caches the deduplication window and horizon of one queue configuration.

@@ -52,8 +52,8 @@ type Options struct {
 //  2. Decode all commands and their records, before taking the lock.
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
-//  4. Remove documents that have expired on the TTL clock, and end leases and delays that are over, at
-//     most 512 of each.
+//  4. End leases and delays that are over, at most 512 of each. Below cluster version 5, also
+//     remove that many expired documents.
 //  5. Append the frames to the segments, queue by queue, and put each new tail into the batch.
 //  6. Move transaction IDs from memory to pebble where that is due (dedup.go).
 //  7. Put the meta entry into the batch and commit it without a sync: the raft log is the
@@ -83,7 +83,10 @@ type State struct {
 	turns      *turns         // of long reads (scan.go)
 	entryReads sync.WaitGroup // calls of ReadEntries; Close waits for them
 
-	timerQueues    map[*queue]struct{} // queues that have timers
+	localScans sync.Map // ID to *LocalScan
+
+	timerQueues    map[*queue]struct{} // queues that may have timers
+	timerTurns     uint64              // the highest queue.timerTurn
 	nextTimer      atomic.Int64        // see NextTimer
 	timerScheduled chan struct{}
 

@@ -16,12 +16,6 @@ import (
 	"queen/internal/record"
 )
 
-// Limits of one fire command. It always fires at least one timer that is due.
-const (
-	maxFiredTimers = 1024
-	maxFiredBytes  = 8 << 20
-)
-
 // TimerResult is the result of one command.TimerOp.
 type TimerResult struct {
 	Existed bool          // a timer with this key was replaced or cancelled
@@ -101,72 +95,88 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 		return TimerResult{}, err
 	}
 	result := TimerResult{Existed: old != nil, Due: shown.Due, TxID: string(segment.TxText(m, nil)), ID: m.ID}
-	return result, tx.s.findNextTimer(docs, q, min(cmp.Or(q.nextTimer, shown.Due), shown.Due))
+	from := min(cmp.Or(q.firstTimer.Due, shown.Due), shown.Due)
+	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
+		return result, tx.s.findNextTimer(docs, q, from)
+	}
+	if next != nil && next.Due == from {
+		tx.s.setFirstTimer(q, timer.Position{Due: from})
+	}
+	return result, nil
 }
 
 // findNextTimer updates when the earliest timer of a queue is due. from is a lower bound for that.
-func (s *State) findNextTimer(store kv.Reader, q *queue, from record.Micros) (err error) {
-	if _, q.nextTimer, err = timer.Next(store, q.config.ID, from); q.nextTimer == 0 {
+func (s *State) findNextTimer(store kv.Reader, q *queue, from record.Micros) error {
+	key, due, err := timer.Next(store, q.config.ID, from)
+	s.setFirstTimer(q, timer.Position{Due: due, Key: key})
+	return err
+}
+
+func (s *State) setFirstTimer(q *queue, first timer.Position) {
+	q.firstTimer = first
+	if first.Due == 0 {
 		delete(s.timerQueues, q)
-		return err
+		return
 	}
 	s.timerQueues[q] = struct{}{}
-	if q.nextTimer < s.NextTimer() {
-		s.nextTimer.Store(int64(q.nextTimer))
+	if first.Due < s.NextTimer() {
+		s.nextTimer.Store(int64(first.Due))
 		select {
 		case s.timerScheduled <- struct{}{}:
 		default:
 		}
 	}
-	return err
+}
+
+// updateNextTimer makes NextTimer as late as the queues allow.
+func (s *State) updateNextTimer() {
+	next := record.Micros(math.MaxInt64)
+	for q := range s.timerQueues {
+		next = min(next, q.firstTimer.Due)
+	}
+	s.nextTimer.Store(int64(next))
 }
 
 // NextTimer returns a time on the log clock before which no timer is due. Once it has passed, the
-// leader should propose command.KindFire.
+// leader should call PrepareFire.
 func (s *State) NextTimer() record.Micros { return record.Micros(s.nextTimer.Load()) }
 
 // TimerScheduled returns a channel for one receiver, which gets a value when NextTimer has moved
 // closer.
 func (s *State) TimerScheduled() <-chan struct{} { return s.timerScheduled }
 
-// fireEffect pushes the messages of timers that are due, the queue that is furthest behind first.
-type fireEffect struct{}
-
-func (fireEffect) apply(tx *transaction) (any, error) {
+// fireOldest is the effect of a fire command below command.BoundedWorkVersion. It pushes the
+// messages of timers that are due, the queue that is furthest behind first.
+func (tx *transaction) fireOldest() error {
 	s := tx.s
 	now := tx.now()
+	isDue := func(q *queue) bool { return q.firstTimer.Due != 0 && q.firstTimer.Due <= now }
 	queues := slices.Collect(maps.Keys(s.timerQueues))
-	queues = slices.DeleteFunc(queues, func(q *queue) bool { return q.nextTimer > now })
+	queues = slices.DeleteFunc(queues, func(q *queue) bool { return !isDue(q) })
 	slices.SortFunc(queues, func(a, b *queue) int {
-		return cmp.Or(cmp.Compare(a.nextTimer, b.nextTimer), cmp.Compare(a.config.ID, b.config.ID))
+		return cmp.Or(cmp.Compare(a.firstTimer.Due, b.firstTimer.Due), cmp.Compare(a.config.ID, b.config.ID))
 	})
 	fired, bytes := 0, 0
 	for _, q := range queues {
-		for ; q.nextTimer != 0 && q.nextTimer <= now && fired < maxFiredTimers && bytes < maxFiredBytes; fired++ {
-			size, err := tx.fireNextTimer(q)
+		for ; isDue(q) && fired < command.MaxFiredTimers && bytes < maxFiredBytes; fired++ {
+			size, err := tx.fireTimer(q, q.firstTimer.Key)
+			if err == nil {
+				err = s.findNextTimer(tx.documents(), q, q.firstTimer.Due)
+			}
 			if err != nil {
-				return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
+				return fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
 			}
 			bytes += size
 		}
 	}
-	next := record.Micros(math.MaxInt64)
-	for q := range s.timerQueues {
-		next = min(next, q.nextTimer)
-	}
-	s.nextTimer.Store(int64(next))
-	return nil, nil
+	s.updateNextTimer()
+	return nil
 }
 
-// fireNextTimer removes the earliest timer of a queue and pushes its message, unless that is a
-// duplicate. It returns the size of the message in bytes.
-func (tx *transaction) fireNextTimer(q *queue) (int, error) {
-	docs := tx.documents()
-	key, _, err := timer.Next(docs, q.config.ID, q.nextTimer)
-	if err != nil {
-		return 0, err
-	}
-	t, err := timer.Take(docs, q.config.ID, key)
+// fireTimer removes a timer, which must exist, and pushes its message unless that is a duplicate.
+// It returns the size of the message in bytes.
+func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
+	t, err := timer.Take(tx.documents(), q.config.ID, key)
 	if t == nil {
 		return 0, cmp.Or(err, fmt.Errorf("timer %q is only in the index: %w", key, record.ErrCorrupt))
 	}
@@ -178,15 +188,14 @@ func (tx *transaction) fireNextTimer(q *queue) (int, error) {
 	if _, err := tx.storeAppend(q, &a); err != nil {
 		return 0, err
 	}
-	return len(t.Block), tx.s.findNextTimer(docs, q, q.nextTimer)
+	return len(t.Block), nil
 }
 
 // dropTimers removes the timers of a queue that is being deleted.
 func (tx *transaction) dropTimers(q *queue) error {
-	if q.nextTimer == 0 {
+	if q.firstTimer.Due == 0 {
 		return nil
 	}
-	q.nextTimer = 0
-	delete(tx.s.timerQueues, q)
+	tx.s.setFirstTimer(q, timer.Position{})
 	return timer.DeleteAll(tx.consumers().DeleteRange, q.config.ID)
 }

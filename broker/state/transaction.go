@@ -1,7 +1,6 @@
 package state
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 
@@ -157,7 +156,7 @@ func (t *documentTx) Get(key []byte) (value []byte, err error) {
 			return nil, wrapCorruption(err)
 		}
 	}
-	if !t.iter.SeekGE(key) || !bytes.Equal(t.iter.Key(), key) {
+	if !t.iter.SeekPrefixGE(key) { // the whole key is the prefix; SeekGE would go on over deleted keys
 		return nil, wrapCorruption(t.iter.Error())
 	}
 	v, err := t.iter.ValueAndErr()

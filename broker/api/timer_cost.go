@@ -1,0 +1,43 @@
+package api
+
+import (
+	"fmt"
+
+	"queen/broker/state"
+	"queen/broker/timer"
+)
+
+// maxReplacedTimerBytes limits the messages of the timers that one call replaces or cancels. Apply
+// has to read them, and 1,024 of the largest would be a gigabyte.
+const maxReplacedTimerBytes = 32 * maxTimerPayload
+
+// checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. Commands are
+// applied between its lookups.
+func (s *server) checkReplacedTimers(t *transaction) error {
+	if len(t.timers) <= maxReplacedTimerBytes/maxTimerPayload {
+		return nil
+	}
+	size := 0
+	for _, op := range t.timers {
+		var old *timer.Timer
+		err := s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+			queue, ok := rd.Queue(t.push.tenant, op.Queue)
+			if ok {
+				old, err = timer.Find(rd.Entries(), queue.ID, op.Key)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if old != nil {
+			size += len(old.Block)
+		}
+		if size > maxReplacedTimerBytes {
+			return newError(codeTooLarge, fmt.Sprintf(
+				"the timers that this call replaces or cancels have more than %d bytes: split it into calls of %d",
+				maxReplacedTimerBytes, maxReplacedTimerBytes/maxTimerPayload))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,65 @@
+package command
+
+import (
+	"encoding/binary"
+	"math"
+
+	"queen/broker/command/wire"
+	"queen/broker/kv"
+	"queen/broker/timer"
+	"queen/internal/record"
+)
+
+// MaxFiredTimers limits the timers of one fire command.
+const MaxFiredTimers = 1024
+
+// Fire pushes the messages of timers that are due. Below BoundedWorkVersion it names no timers,
+// which is an empty body, and every node searches for them.
+type Fire struct{ Timers []DueTimer }
+
+// DueTimer names a timer. It does not fire if it was cancelled or has another due time by now.
+type DueTimer struct {
+	Queue record.QueueID
+	timer.Position
+}
+
+// Append appends the encoded body.
+func (f Fire) Append(dst []byte) []byte {
+	for _, t := range f.Timers {
+		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(t.Queue)), uint64(t.Due))
+		dst = wire.AppendString(dst, t.Key)
+	}
+	return dst
+}
+
+// DecodeFire decodes a body.
+func DecodeFire(body []byte) (f Fire, err error) {
+	r := wire.NewReader(body)
+	for r.Len() > 0 && r.Err() == nil && len(f.Timers) < MaxFiredTimers {
+		f.Timers = append(f.Timers, DueTimer{
+			Queue:    record.QueueID(r.Uvarint()),
+			Position: timer.Position{Due: record.Micros(r.Bounded(1, math.MaxInt64)), Key: r.String()},
+		})
+	}
+	return f, endBody(r, KindFire)
+}
+
+// Expire removes documents, unless they are live.
+type Expire struct{ Documents []kv.DocumentID }
+
+// Append appends the encoded body.
+func (e Expire) Append(dst []byte) []byte {
+	for _, id := range e.Documents {
+		dst = wire.AppendBytes(dst, id)
+	}
+	return dst
+}
+
+// DecodeExpire decodes a body.
+func DecodeExpire(body []byte) (e Expire, err error) {
+	r := wire.NewReader(body)
+	for r.Len() > 0 && r.Err() == nil && len(e.Documents) < kv.MaxSweep {
+		e.Documents = append(e.Documents, r.Bytes())
+	}
+	return e, endBody(r, KindExpire)
+}

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/kv"
+	"queen/broker/state"
+)
+
+// startUpgradedNode starts a cluster of one node, whose wall clock is ahead by the value of offset.
+func startUpgradedNode(t *testing.T, offset *atomic.Int64) (*testCluster, *Broker) {
+	c := newCluster(t, 1)
+	start := time.Now()
+	c.configure = func(_ int, opts *Options) {
+		opts.UpgradeInterval = time.Second
+		opts.Elapsed = func() time.Duration { return time.Since(start) }
+		opts.Now = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
+	}
+	c.start(1, false)
+	c.waitReady(1)
+	b := c.nodes[1]
+	must(t, b.awaitState(t.Context(), func() bool { return b.state.ClusterVersion() == command.MaxClusterVersion }))
+	return c, b
+}
+
+func TestPendingClockJumpCausesNoStreamOfFireCommands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var offset atomic.Int64
+		c, b := startUpgradedNode(t, &offset)
+		defer c.stopAll()
+		c.propose(1, command.KindTransaction, scheduleBody(t, 10e6))
+		before := b.state.Applied()
+		offset.Store(int64(time.Hour)) // the leader follows a jump after a minute
+		time.Sleep(9900 * time.Millisecond)
+		if entries := b.state.Applied() - before; entries > 22 || len(c.appends(1, "orders")) > 0 { // 20 are ticks
+			t.Errorf("%d entries and %d appends before the timer is due", entries, len(c.appends(1, "orders")))
+		}
+		time.Sleep(200 * time.Millisecond)
+		if len(c.appends(1, "orders")) != 1 {
+			t.Error("the timer is late")
+		}
+	})
+}
+
+func TestExpiredDocumentsAreRemovedWithoutPauses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, b := startUpgradedNode(t, new(atomic.Int64))
+		defer c.stopAll()
+		var batch command.KV
+		for i := range 10 * kv.MaxSweep {
+			batch.Ops = append(batch.Ops, kv.Op{Kind: kv.Put, NS: "n", Key: fmt.Sprint(i), Value: []byte("1"), TTL: 1})
+		}
+		c.propose(1, command.KindKV, batch.Append(nil))
+		time.Sleep(2 * expiryInterval)
+		must(t, b.state.Read(func(r *state.Reader) error {
+			names, err := r.DocumentNames(batch.Tenant, 1)
+			if len(names) > 0 {
+				t.Errorf("%v is left", names)
+			}
+			return err
+		}))
+	})
+}

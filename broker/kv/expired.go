@@ -1,0 +1,59 @@
+package kv
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+
+	"queen/internal/record"
+)
+
+// DocumentID names a document of any tenant. It is the key of its entry without the table byte.
+type DocumentID []byte
+
+// Expired is a page of the documents that have expired, earliest expiry first.
+type Expired struct {
+	Documents []DocumentID // at most MaxSweep
+	More      bool         // there may be more
+	// Cursor is where the next search may begin. It lies before Documents, which may not get
+	// removed. No later write can go below it, because a write expires in the future.
+	Cursor []byte
+}
+
+// FindExpired searches for documents that have expired at this time of the TTL clock. cursor is nil
+// or that of the previous page, and spares the search the entries that were deleted below it.
+func FindExpired(store Reader, cursor []byte, ttlNow record.Micros) (Expired, error) {
+	if cursor == nil {
+		cursor = []byte{tableExpiry}
+	}
+	end := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
+	page := Expired{Cursor: end}
+	err := store.Scan(cursor, end, func(key, _ []byte) bool {
+		key = bytes.Clone(key)
+		if len(page.Documents) == 0 {
+			page.Cursor = key
+		}
+		page.Documents = append(page.Documents, key[len(end):])
+		page.More = len(page.Documents) == MaxSweep
+		return !page.More
+	})
+	var limit *ScanLimitError
+	if !errors.As(err, &limit) {
+		return page, err
+	}
+	page.More = true
+	if len(page.Documents) == 0 {
+		page.Cursor = limit.Last
+	}
+	return page, nil
+}
+
+// RemoveExpired removes a document if it exists and has expired at this time of the TTL clock.
+func RemoveExpired(tx Tx, id DocumentID, ttlNow record.Micros) error {
+	key := append([]byte{tableDocument}, id...)
+	d, err := loadDocument(tx, key)
+	if d == nil || d.isLive(ttlNow) {
+		return err
+	}
+	return writeChange(tx, key, change{old: d})
+}

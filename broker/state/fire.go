@@ -1,0 +1,122 @@
+package state
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/timer"
+	"queen/internal/record"
+)
+
+// Limits of one fire command, besides command.MaxFiredTimers. It always fires at least one timer
+// that is due.
+const (
+	maxFiredBytes   = 8 << 20
+	maxFiredCursors = 8 << 10 // timers times the consumer groups of their queues
+	maxFiredQueues  = 64      // each costs a write to its segment, and perhaps a new file
+)
+
+// PrepareFire searches for timers that are due at now, with limited work (limitedReader). If due is
+// false there is nothing to propose, and NextTimer says when to call it again.
+//
+// Queues take turns: the 64 that have waited longest get equal shares, and the command names the
+// first timer of each before any second one. So a backlog of a million timers delays the timer of
+// another queue by one command.
+func (s *State) PrepareFire(now record.Micros) (fire command.Fire, due bool, err error) {
+	if s.ClusterVersion() < command.BoundedWorkVersion {
+		return fire, true, nil
+	}
+	fire.Timers, err = s.findDueTimers(now)
+	if err != nil {
+		return fire, false, s.abortUnlessFailed(err)
+	}
+	return fire, len(fire.Timers) > 0, nil
+}
+
+func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failed != nil {
+		return nil, s.failed
+	}
+	queues := s.nextTimerQueues(now)
+	shares := make([][]timer.Position, len(queues))
+	rounds := 0
+	for i, q := range queues {
+		store := &limitedReader{from: s.db, steps: maxDueSteps / len(queues)}
+		due, first, err := timer.FindDue(store, q.config.ID, q.firstTimer, now, command.MaxFiredTimers/len(queues))
+		if err != nil {
+			return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
+		}
+		s.setFirstTimer(q, first)
+		if len(due) == 0 { // passing its cancelled timers was its turn
+			s.endTimerTurn(q)
+		}
+		shares[i] = due
+		rounds = max(rounds, len(due))
+	}
+	s.updateNextTimer()
+	var timers []command.DueTimer
+	for round := range rounds {
+		for i, share := range shares {
+			if round < len(share) {
+				timers = append(timers, command.DueTimer{Queue: queues[i].config.ID, Position: share[round]})
+			}
+		}
+	}
+	return timers, nil
+}
+
+// nextTimerQueues returns queues that may have a timer that is due, those that have waited longest
+// for their turn first.
+func (s *State) nextTimerQueues(now record.Micros) (queues []*queue) {
+	for q := range s.timerQueues {
+		if q.firstTimer.Due <= now {
+			queues = append(queues, q)
+		}
+	}
+	slices.SortFunc(queues, func(a, b *queue) int {
+		return cmp.Or(cmp.Compare(a.timerTurn, b.timerTurn), cmp.Compare(a.config.ID, b.config.ID))
+	})
+	return queues[:min(len(queues), maxFiredQueues)]
+}
+
+func (s *State) endTimerTurn(q *queue) {
+	s.timerTurns++
+	q.timerTurn = s.timerTurns
+}
+
+// fireEffect pushes the messages of the timers that it names, until it reaches a limit. Timers that
+// are left over stay due.
+type fireEffect struct{ command.Fire }
+
+func (f fireEffect) apply(tx *transaction) (any, error) {
+	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
+		return nil, tx.fireOldest()
+	}
+	now := tx.now() // firing advances the clock, which must not let a timer overtake an earlier one
+	bytes, cursors := 0, 0
+	for _, t := range f.Timers {
+		if bytes >= maxFiredBytes || cursors >= maxFiredCursors {
+			break
+		}
+		q := tx.s.queues[t.Queue]
+		if q == nil || t.Due > now {
+			continue
+		}
+		tx.s.endTimerTurn(q)
+		exists, err := timer.Exists(tx.documents(), t.Queue, t.Position)
+		if exists {
+			var size int
+			size, err = tx.fireTimer(q, t.Key)
+			bytes += size
+			cursors += len(q.consumers.Groups())
+		}
+		if err != nil {
+			return nil, fmt.Errorf("timers of queue %d: %w", t.Queue, err)
+		}
+	}
+	return nil, nil
+}

@@ -1,0 +1,79 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"queen/broker/kv"
+)
+
+// Limits of scans, in steps. A step is one version of a key, and takes 0.1 to 0.5 µs.
+const (
+	maxScanSteps = 50_000  // all getPrefix operations of a batch
+	maxDueSteps  = 8 << 10 // one search for timers that are due, or for documents that have expired
+)
+
+// limitedReader is a kv.Reader whose scans together take a limited number of steps, and then end
+// with a *kv.ScanLimitError.
+//
+// pebble keeps a deleted key until a compaction removes it, and a scan steps over each one. So a
+// scan that returns nothing can take any time. The deleted keys that are left differ between nodes,
+// and with them the point at which a limitedReader stops: no effect of a command may depend on it.
+type limitedReader struct {
+	from  pebble.Reader
+	steps int // that are left
+}
+
+func (r *limitedReader) Get(key []byte) ([]byte, error) { return get(r.from, key) }
+
+// Scan exceeds the limit by the versions of at most two keys.
+func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
+	if r.steps <= 0 {
+		return &kv.ScanLimitError{}
+	}
+	var it *pebble.Iterator
+	stepsTaken := func() int { return it.Stats().ForwardStepCount[pebble.InternalIterCall] }
+	// pebble has no limit on steps. But it shows each key to SkipPoint, deleted or not, and
+	// compares each with a limit key. Lowering that key stops the iterator before the next one.
+	limit := []byte{0xff} // above all tables
+	var last []byte
+	it, err := r.from.NewIter(&pebble.IterOptions{
+		LowerBound: lower,
+		UpperBound: upper,
+		SkipPoint: func(key []byte) bool {
+			if stepsTaken() >= r.steps {
+				last = bytes.Clone(key)
+				limit[0] = 0
+			}
+			return false
+		},
+	})
+	if err != nil {
+		return wrapCorruption(err)
+	}
+	at := it.SeekGEWithLimit(lower, limit)
+	for at == pebble.IterValid && fn(it.Key(), it.Value()) {
+		at = it.NextWithLimit(limit)
+	}
+	r.steps -= stepsTaken()
+	err = it.Error()
+	if err := cmp.Or(err, it.Close()); err != nil {
+		return wrapCorruption(err)
+	}
+	if at == pebble.IterAtLimit {
+		return &kv.ScanLimitError{Last: last}
+	}
+	return nil
+}
+
+// abortUnlessFailed stops the state after a read error in the background, which no client would
+// see. The caller must not hold the lock.
+func (s *State) abortUnlessFailed(err error) error {
+	if errors.Is(err, ErrFailed) {
+		return err
+	}
+	return s.abort(err)
+}
