@@ -53,7 +53,7 @@ paths:
               type: object
               required: [items]
               properties:
-                items: {type: array, items: {$ref: '#/components/schemas/PushItem'}}
+                items: {type: array, maxItems: 100000, items: {$ref: '#/components/schemas/PushItem'}}
             example:
               items:
                 - {queue: orders, partition: cust-1, payload: {order: 1, total: 42.5}, transactionId: o-1}
