@@ -251,7 +251,7 @@ func TestDeletedKeysDoNotSlowDownALargeBatch(t *testing.T) {
 	}
 	before := n.BlocksRead()
 	n.apply(10, kvCmd(gets...))
-	if blocks := n.BlocksRead() - before; blocks > 300 {
+	if blocks := n.BlocksRead() - before; blocks > 10 {
 		t.Errorf("%d blocks read for %d keys", blocks, len(gets))
 	}
 }
