@@ -66,3 +66,18 @@ func TestExpiredDocumentsAreRemovedWithoutPauses(t *testing.T) {
 		}))
 	})
 }
+
+func TestPurgeDoesNotWaitForExpiredDocuments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, b := startUpgradedNode(t, new(atomic.Int64))
+		defer c.stopAll()
+		batch := command.KV{Tenant: [16]byte{9}, Ops: []kv.Op{
+			{Kind: kv.Put, NS: "n", Key: "expired", Value: []byte("1"), TTL: 1},
+			{Kind: kv.Put, NS: "n", Key: "live", Value: []byte("1"), Forever: true},
+		}}
+		c.propose(1, command.KindKV, batch.Append(nil))
+		if done, err := b.PurgeTenant(t.Context(), batch.Tenant); !done || err != nil {
+			t.Errorf("done %v, %v", done, err)
+		}
+	})
+}

@@ -67,6 +67,10 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body
 		return 0, nil, err
 	}
 	if len(names) > 0 {
+		expire, err := r.ExpireAmong(tenant, names) // a delete ignores expired documents
+		if err != nil || len(expire.Documents) > 0 {
+			return command.KindExpire, expire.Append(nil), err
+		}
 		ops := make([]kv.Op, len(names))
 		for i, name := range names {
 			ops[i] = kv.Op{Kind: kv.Delete, NS: name.NS, Key: name.Key}

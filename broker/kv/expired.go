@@ -11,6 +11,9 @@ import (
 // DocumentID names a document of any tenant. It is the key of its entry without the table byte.
 type DocumentID []byte
 
+// IDOf returns the ID of a tenant's document.
+func IDOf(tenant [16]byte, name Name) DocumentID { return documentKey(tenant, name.NS, name.Key)[1:] }
+
 // Expired is a page of the documents that have expired, earliest expiry first.
 type Expired struct {
 	Documents []DocumentID // at most MaxSweep

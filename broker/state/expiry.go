@@ -27,6 +27,24 @@ func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more
 	return command.Expire{Documents: page.Documents}, page.More, nil
 }
 
+// ExpireAmong returns a command that removes the expired ones of up to kv.MaxSweep documents. It is
+// empty below command.BoundedWorkVersion, where every raft entry removes expired documents.
+func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.Expire, err error) {
+	if r.s.meta.clusterVersion < command.BoundedWorkVersion {
+		return expire, nil
+	}
+	for _, name := range names {
+		_, live, err := r.Document(tenant, name.NS, name.Key)
+		if err != nil {
+			return expire, err
+		}
+		if !live {
+			expire.Documents = append(expire.Documents, kv.IDOf(tenant, name))
+		}
+	}
+	return expire, nil
+}
+
 // expireEffect removes the documents that it names, unless they were written again.
 type expireEffect struct{ command.Expire }
 
