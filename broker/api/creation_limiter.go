@@ -26,8 +26,34 @@ type creationLimiter struct {
 	limit  state.Counts
 
 	mu       sync.Mutex
-	pending  state.Counts  // what the commands in flight may create
-	released chan struct{} // closed and replaced when pending decreases
+	pending  map[[16]byte]creation // what the commands in flight may create, by tenant
+	released chan struct{}         // closed and replaced when pending decreases
+}
+
+// creation is what some requests create.
+type creation struct {
+	state.Counts     // what they add to the totals if no other request is in flight
+	groups       int // consumer groups
+	partitions   int // at least the number of new partitions; those that groups add do not count
+	// surplus is what they may add to Partitions besides. The first group of a queue with 100
+	// partitions adds nothing, but it adds 100 if another group gets there first.
+	surplus int
+}
+
+// plus returns c with n times other added.
+func (c creation) plus(n int, other creation) creation {
+	c.Queues += n * other.Queues
+	c.Partitions += n * other.Partitions
+	c.groups += n * other.groups
+	c.partitions += n * other.partitions
+	c.surplus += n * other.surplus
+	return c
+}
+
+// worstCase returns the most that the requests can add together: every new group may meet every
+// new partition.
+func (c creation) worstCase() state.Counts {
+	return state.Counts{Queues: c.Queues, Partitions: c.Partitions + c.surplus + c.groups*c.partitions}
 }
 
 func newCreationLimiter(opts Options) *creationLimiter {
@@ -37,6 +63,7 @@ func newCreationLimiter(opts Options) *creationLimiter {
 			Queues:     cmp.Or(opts.MaxQueues, math.MaxInt),
 			Partitions: cmp.Or(opts.MaxPartitions, math.MaxInt),
 		},
+		pending:  make(map[[16]byte]creation),
 		released: make(chan struct{}),
 	}
 }
@@ -47,17 +74,27 @@ func newCreationLimiter(opts Options) *creationLimiter {
 func (l *creationLimiter) admit(
 	ctx context.Context, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
 ) error {
+	return l.admitCreation(ctx, func(rd *state.Reader) creation {
+		counts := missing(rd)
+		return creation{Counts: counts, partitions: counts.Partitions}
+	}, propose)
+}
+
+// admitCreation is admit for a request that may create a consumer group.
+func (l *creationLimiter) admitCreation(
+	ctx context.Context, missing func(*state.Reader) creation, propose func(context.Context) error,
+) error {
 	need, _, err := l.count(callerOf(ctx), missing)
 	if err != nil {
 		return err
 	}
-	if need == (state.Counts{}) {
+	if need == (creation{}) {
 		return propose(ctx)
 	}
 	if need, err = l.reserve(ctx, missing); err != nil {
 		return err
 	}
-	defer l.release(need)
+	defer l.release(callerOf(ctx), need)
 	// The command is applied even if its client disconnects, so the reservation has to outlast
 	// that.
 	return propose(context.WithoutCancel(ctx))
@@ -81,10 +118,10 @@ func (u usage) queuesNoun() string {
 
 // count returns what a request would create and what exists, from one view of the state.
 func (l *creationLimiter) count(
-	c *caller, missing func(*state.Reader) state.Counts,
-) (need state.Counts, have usage, err error) {
+	c *caller, missing func(*state.Reader) creation,
+) (need creation, have usage, err error) {
 	err = l.broker.State().Read(func(rd *state.Reader) error {
-		if need = missing(rd); need == (state.Counts{}) {
+		if need = missing(rd); need == (creation{}) {
 			return nil
 		}
 		have.total = rd.Counts()
@@ -100,7 +137,7 @@ func (l *creationLimiter) count(
 }
 
 // reserve adds what a request would create to pending, and returns it.
-func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reader) state.Counts) (state.Counts, error) {
+func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reader) creation) (creation, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
 	for {
@@ -119,33 +156,40 @@ func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reade
 // tryReserve is one attempt of reserve. If retry is not nil, the caller waits for it and tries
 // again.
 func (l *creationLimiter) tryReserve(
-	c *caller, missing func(*state.Reader) state.Counts,
-) (need state.Counts, retry <-chan struct{}, err error) {
+	c *caller, missing func(*state.Reader) creation,
+) (need creation, retry <-chan struct{}, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	need, have, err := l.count(c, missing)
 	if err == nil {
-		err = l.check(have, need)
+		err = l.check(have, need.Counts)
 	}
 	if err != nil {
 		return need, nil, err
 	}
-	worst := need // all of pending may be the caller's
-	worst.Queues += l.pending.Queues
-	worst.Partitions += l.pending.Partitions
+	own := l.pending[c.tenantID].plus(1, need)
+	worst := own.worstCase()
+	worst.Partitions -= need.surplus // one group of a queue is the first
+	for tenant, other := range l.pending {
+		if tenant != c.tenantID {
+			worst.Queues += other.Queues
+			worst.Partitions += other.worstCase().Partitions
+		}
+	}
 	if l.check(have, worst) != nil || worst.Queues > maxPushQueues {
 		return need, l.released, nil
 	}
-	l.pending.Queues += need.Queues
-	l.pending.Partitions += need.Partitions
+	l.pending[c.tenantID] = own
 	return need, nil, nil
 }
 
-func (l *creationLimiter) release(reserved state.Counts) {
+func (l *creationLimiter) release(c *caller, reserved creation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pending.Queues -= reserved.Queues
-	l.pending.Partitions -= reserved.Partitions
+	l.pending[c.tenantID] = l.pending[c.tenantID].plus(-1, reserved)
+	if l.pending[c.tenantID] == (creation{}) {
+		delete(l.pending, c.tenantID)
+	}
 	close(l.released)
 	l.released = make(chan struct{})
 }
@@ -154,8 +198,8 @@ func (l *creationLimiter) check(have usage, need state.Counts) error {
 	counted, limit := have.total, l.limit
 	if own := have.own; own != nil {
 		counted = *own
-		limit.Queues = (limit.Queues - have.total.Queues + own.Queues) / 2
-		limit.Partitions = (limit.Partitions - have.total.Partitions + own.Partitions) / 2
+		limit.Queues = max(limit.Queues-have.total.Queues+own.Queues, 0) / 2
+		limit.Partitions = max(limit.Partitions-have.total.Partitions+own.Partitions, 0) / 2
 	}
 	return cmp.Or(
 		checkLimit(have.queuesNoun(), "QUEEN_MAX_QUEUES", counted.Queues, need.Queues, limit.Queues),

@@ -379,7 +379,7 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 			}
 		}()
 	}
-	err = s.creations.admit(ctx, p.countMissing, func(context.Context) (err error) {
+	err = s.creations.admitCreation(ctx, p.countMissing, func(context.Context) (err error) {
 		result, err = propose[*state.PopResult](ctx, s, command.KindPop, p.cmd.Append(nil))
 		return err
 	})
@@ -400,14 +400,24 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 }
 
 // countMissing returns what p.cmd would create.
-func (p *popRequest) countMissing(rd *state.Reader) (missing state.Counts) {
+func (p *popRequest) countMissing(rd *state.Reader) creation {
 	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
 	if !ok {
-		missing.Queues = rd.NewNames(p.cmd.Tenant, p.cmd.Queue)
-	} else if consumers := rd.Consumers(queue.ID); consumers.Group(p.cmd.Group) == nil && len(consumers.Groups()) > 0 {
-		missing.Partitions = rd.PartitionCount(queue.ID)
+		queues := rd.NewNames(p.cmd.Tenant, p.cmd.Queue)
+		return creation{Counts: state.Counts{Queues: queues, Partitions: state.CountPartitions(0, 1)}, groups: 1}
 	}
-	return missing
+	consumers := rd.Consumers(queue.ID)
+	if consumers.Group(p.cmd.Group) != nil {
+		return creation{}
+	}
+	partitions := rd.PartitionCount(queue.ID)
+	groups := len(consumers.Groups())
+	added := state.CountPartitions(partitions, groups+1) - state.CountPartitions(partitions, groups)
+	return creation{
+		Counts:  state.Counts{Partitions: added},
+		groups:  1,
+		surplus: state.CountPartitions(partitions, 1) - added,
+	}
 }
 
 // release gives up the lease of a pop whose messages the client has not received. If that fails,

@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -25,13 +26,17 @@ func (r *Reader) ClusterID() [16]byte { return r.s.meta.clusterID }
 // TTLClock returns the TTL clock of the view.
 func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 
-// Counts is a number of queues and of partitions. A partition counts once for each consumer group
-// of its queue, and at least once, because each group may keep a cursor for it.
+// Counts is a number of queues and of partitions. The partitions are counted by CountPartitions.
 type Counts struct{ Queues, Partitions int }
+
+// CountPartitions returns what a queue counts against the limit on partitions. A partition counts
+// once for each consumer group, and at least once, because each group may keep a cursor for it. A
+// group needs memory even if the queue has no partition, so it then counts as one.
+func CountPartitions(partitions, groups int) int { return max(partitions*groups, partitions, groups) }
 
 func (c *Counts) add(q *queue) {
 	c.Queues++
-	c.Partitions += len(q.partitions) * max(len(q.consumers.Groups()), 1)
+	c.Partitions += CountPartitions(len(q.partitions), len(q.consumers.Groups()))
 }
 
 // Counts returns the totals of all tenants. A deleted queue counts for as long as a sink needs it

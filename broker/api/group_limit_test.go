@@ -1,0 +1,89 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+
+	"queen/broker/command"
+	"queen/broker/state"
+)
+
+// heldBroker keeps proposals in flight while hold is open.
+type heldBroker struct {
+	Broker
+	hold chan struct{}
+}
+
+func (b *heldBroker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
+	if b.hold != nil {
+		<-b.hold
+	}
+	return b.Broker.Propose(ctx, kind, body)
+}
+
+// Each case sends 200 first pops, none of which is applied before all have been admitted or wait.
+func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
+	partitions := func(n int) string {
+		var targets []string
+		for i := range n {
+			targets = append(targets, fmt.Sprint("q/", i))
+		}
+		return pushTo(targets...)
+	}
+	for _, tc := range []struct {
+		name           string
+		before, during string // pushes
+		route          string
+	}{
+		{name: "20 groups of 5 partitions", before: partitions(5), route: "/queue/q?"},
+		{name: "by namespace", before: partitions(5), route: "?namespace=q&"},
+		{name: "no queue", route: "/queue/q?"},
+		{name: "partitions in flight", during: partitions(5), route: "/queue/q?"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				broker := &heldBroker{}
+				f := newFixture(t, func(o *Options) {
+					o.MaxPartitions = 100
+					broker.Broker = o.Broker
+					o.Broker = broker
+				})
+				if tc.before != "" {
+					f.expect(t, http.StatusCreated, "POST", "/api/v1/push", tc.before)
+				}
+				broker.hold = make(chan struct{})
+				var clients sync.WaitGroup
+				if tc.during != "" {
+					clients.Go(func() { f.do("POST", "/api/v1/push", []byte(tc.during)) })
+					synctest.Wait()
+				}
+				for i := range 200 {
+					clients.Go(func() { f.do("GET", fmt.Sprint("/api/v1/pop", tc.route, "consumerGroup=", i), nil) })
+				}
+				synctest.Wait()
+				close(broker.hold)
+				clients.Wait()
+				_ = f.st.Read(func(rd *state.Reader) error {
+					if got := rd.Counts().Partitions; got != 100 {
+						t.Errorf("%d partitions are counted, want the limit of 100", got)
+					}
+					return nil
+				})
+			})
+		})
+	}
+}
+
+func TestLimitOfATenantIsNeverNegative(t *testing.T) {
+	l := &creationLimiter{limit: state.Counts{Queues: 10, Partitions: 10}}
+	have := usage{total: state.Counts{Queues: 1, Partitions: 50}, own: &state.Counts{}}
+	err := l.check(have, state.Counts{Partitions: 1})
+	if err == nil || !strings.Contains(err.Error(), "the limit is 0:") {
+		t.Errorf("got %v, want a limit of 0", err)
+	}
+}
