@@ -204,6 +204,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.loops.Go(func() { b.flushLoop(loopCtx) })
 	b.loops.Go(func() { b.compactLoop(loopCtx) })
 	b.loops.Go(func() { b.retentionLoop(loopCtx) })
+	b.loops.Go(func() { b.sweepLoop(loopCtx) })
 	b.loops.Go(func() { b.timerLoop(loopCtx) })
 	b.loops.Go(func() { b.expiryLoop(loopCtx) })
 	if b.opts.UpgradeInterval > 0 {

@@ -142,23 +142,22 @@ func (l *tenantLog) listWindow(
 	var view segment.View
 	var start, end record.Micros
 	var live []retention.Span
-	var lost []record.Range
-	err := l.state.Read(func(r *state.Reader) error {
+	var lost state.LostListing
+	err := l.readPages(ctx, func(r *state.Reader) (more bool, _ error) {
 		name, err := l.queueName(r, queue, sink)
 		if err != nil {
-			return err
+			return false, err
 		}
 		start, end, err = bounds(r, name)
 		if err == nil {
 			err = l.checkListable(r, queue, sink, name)
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		view = r.Segments(queue)
 		live = r.Removed(queue).Live(start, end)
-		lost, err = r.LostRanges(l.tenant, sink, name, lostFrom, end)
-		return err
+		return lost.ReadPage(r, l.tenant, sink, name, lostFrom, end)
 	})
 	if err != nil {
 		return record.Listing{}, err
@@ -170,8 +169,33 @@ func (l *tenantLog) listWindow(
 	list.K = k
 	list.Start = start
 	list.End = end
-	list.Lost = lost
+	list.Lost = lost.Ranges()
 	return list, l.fillPartitionNames(queue, list.Partitions)
+}
+
+// readPages calls read with a new view each time until it reports that there is no more. While the
+// lost ranges are not final, it waits for the next raft entry.
+func (l *tenantLog) readPages(ctx context.Context, read func(*state.Reader) (more bool, err error)) error {
+	for {
+		var more bool
+		var changed <-chan struct{}
+		err := l.state.Read(func(r *state.Reader) (err error) {
+			if more, err = read(r); errors.Is(err, state.ErrLossesPending) {
+				changed = l.state.Changed()
+			}
+			return err
+		})
+		switch {
+		case changed != nil:
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		case err != nil || !more:
+			return err
+		}
+	}
 }
 
 // queueName returns the name of a queue, or the name that a placeholder stands for.

@@ -81,7 +81,8 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body
 		return command.KindDelete, command.Delete{Tenant: tenant, Queue: queues[0].Name}.Append(nil), nil
 	}
 	if hidden := r.HiddenQueueIDs(tenant); len(hidden) > 0 {
-		return command.KindRetain, command.Retain{MaxAppends: retentionMaxAppends, Queues: hidden[:1]}.Append(nil), nil
+		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
+		return command.KindRetain, retain.Append(nil), nil
 	}
 	// Only the commit of a window removes lost ranges. The next command deletes its intent and its
 	// pointer again.

@@ -14,15 +14,11 @@ import (
 	"queen/internal/sinkapi"
 )
 
-const (
-	retentionInterval   = 5 * time.Second
-	retentionMaxAppends = 20_000 // appends examined per command: a few milliseconds
-	retentionMaxSteps   = 1000   // commands or lookups per round; the rest waits
-)
+const retentionInterval = 5 * time.Second
 
-// retentionLoop proposes retention commands every 5 s. It only finds the queues with expired
-// records. What is removed is decided when the command is applied, from the log clock and the state
-// at that point.
+// retentionLoop proposes retention commands every 5 s, and at once for a delete that has to be
+// continued. It only finds the queues with expired records. What is removed is decided when the
+// command is applied, from the log clock and the state at that point.
 func (b *Broker) retentionLoop(ctx context.Context) {
 	tick := time.NewTicker(retentionInterval)
 	defer tick.Stop()
@@ -31,6 +27,7 @@ func (b *Broker) retentionLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+		case <-b.state.DeleteDue():
 		}
 		if b.failure.Load() != nil {
 			return
@@ -45,34 +42,117 @@ func (b *Broker) retentionLoop(ctx context.Context) {
 	}
 }
 
-// enforceRetention removes everything that is due. If this node is not the leader, its disk is full
-// or the outcome of a command is unknown, it leaves the rest to the next round.
+// enforceRetention removes everything that is due, with one command after the other. If that takes
+// long, it looks for more due queues every 5 s. If this node is not the leader, its disk is full or
+// the outcome of a command is unknown, it leaves the rest to the next round.
 func (b *Broker) enforceRetention(ctx context.Context) error {
-	var from record.QueueID
-	for range retentionMaxSteps {
-		var due []record.QueueID
-		var next record.QueueID
-		err := b.state.Read(func(r *state.Reader) (err error) {
-			due, next, err = r.DueForRetention(from, command.MaxRetainQueues)
-			return err
+	var line retentionLine
+	var searched time.Time
+	for {
+		if b.opts.Now().Sub(searched).Abs() >= retentionInterval {
+			if err := b.findDueQueues(&line); err != nil {
+				return err
+			}
+			searched = b.opts.Now()
+		}
+		err := b.state.Read(func(r *state.Reader) error {
+			line.add(r.UnfinishedDeletes()...)
+			return nil
 		})
-		if err != nil || len(due) == 0 && next == 0 {
+		if err != nil || len(line.queues) == 0 {
 			return err
 		}
-		from = next // partially processed queues are revisited after all others
-		if len(due) == 0 {
-			continue
-		}
-		_, err = b.Propose(ctx, command.KindRetain,
-			command.Retain{MaxAppends: retentionMaxAppends, Queues: due}.Append(nil))
+		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: line.front()}
+		response, err := b.Propose(ctx, command.KindRetain, retain.Append(nil))
 		if err != nil && (isRetriable(err) || ctx.Err() != nil) {
 			return nil
 		}
 		if err != nil {
 			return err
 		}
+		result, _ := response.(state.RetainResult)
+		line.advance(retain.Queues, result)
+	}
+}
+
+// findDueQueues adds the queues that have something to remove to the line.
+func (b *Broker) findDueQueues(line *retentionLine) error {
+	for from := record.QueueID(1); from != 0; {
+		err := b.state.Read(func(r *state.Reader) (err error) {
+			var due []record.QueueID
+			due, from, err = r.DueForRetention(from, command.MaxRetainQueues)
+			line.add(due...)
+			return err
+		})
+		if err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+// retentionLine makes queues take turns. A queue that uses up the limit of a command goes to the
+// end of the line, so a backlog of any size delays another queue by one command.
+type retentionLine struct {
+	queues  []record.QueueID
+	waiting map[record.QueueID]bool // the same queues
+}
+
+// retentionMaxQueues limits the queues of one command. Each needs a few lookups of sink entries.
+const retentionMaxQueues = 64
+
+// add puts the queues that are not in the line yet at its end.
+func (l *retentionLine) add(queues ...record.QueueID) {
+	if l.waiting == nil {
+		l.waiting = make(map[record.QueueID]bool)
+	}
+	for _, id := range queues {
+		if !l.waiting[id] {
+			l.waiting[id] = true
+			l.queues = append(l.queues, id)
+		}
+	}
+}
+
+// front returns the queues for the next command, which takes them only in ascending order. The
+// line must not be empty.
+func (l *retentionLine) front() []record.QueueID {
+	n := 1
+	for n < min(len(l.queues), retentionMaxQueues) && l.queues[n-1] < l.queues[n] {
+		n++
+	}
+	return l.queues[:n]
+}
+
+// advance takes out the queues that have had their turn in a command for front.
+func (l *retentionLine) advance(front []record.QueueID, result state.RetainResult) {
+	var stoppedAt record.QueueID
+	for _, removal := range result {
+		stoppedAt = max(stoppedAt, removal.StoppedAt)
+	}
+	for _, id := range front {
+		l.queues = l.queues[1:]
+		delete(l.waiting, id)
+		if id == stoppedAt {
+			l.add(id)
+			return
+		}
+	}
+}
+
+// sweepLoop proposes sweep commands while this node leads and the state has work for them. Each
+// command that leaves some asks for the next one. After an error, the next raft entry does.
+func (b *Broker) sweepLoop(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-b.state.SweepDue():
+		}
+		if b.node.IsLeader() {
+			_, _ = b.Propose(ctx, command.KindSweep, nil)
+		}
+	}
 }
 
 // isRetriable reports whether a background proposal that failed with err should be retried later.
@@ -86,15 +166,19 @@ func isRetriable(err error) bool {
 // window that reports them has to wait for the bucket.
 func (b *Broker) logLostRecords(response any) {
 	var removed state.RetainResult
-	cause := "retention"
+	isDelete := false
 	switch a := response.(type) {
 	case state.RetainResult:
 		removed = a
 	case *state.DeleteResult:
 		removed = a.RetainResult
-		cause = "delete"
+		isDelete = true
 	}
 	for _, q := range removed {
+		cause := "retention"
+		if isDelete || q.Deleted {
+			cause = "delete"
+		}
 		for _, l := range q.Lost {
 			b.opts.Log.Warn().Str("queue", q.Queue).Str("sink", l.Sink).Int64("records", l.Records).Str("by", cause).
 				Msg("records were removed before the sink read them")

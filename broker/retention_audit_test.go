@@ -40,6 +40,8 @@ type retentionAudit struct {
 	sinks         []*modelSink
 	pushed        map[*modelSink]map[recordKey]int // the records that each sink must account for
 	lost, objects int
+	deleteLimit   uint64 // MaxAppends of deletes
+	postponed     int    // listings that had to wait for a delete
 }
 
 func newRetentionAudit(t *testing.T, seed uint64) *retentionAudit {
@@ -174,7 +176,7 @@ func (a *retentionAudit) step() {
 		a.retain()
 	case 5:
 		if a.rng.IntN(3) == 0 {
-			a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: a.randomQueue()}.Append(nil))
+			a.delete(a.randomQueue())
 		}
 	case 6:
 		if err := a.run.Flush(); err != nil {
@@ -190,6 +192,10 @@ func (a *retentionAudit) step() {
 	default:
 		a.push(a.randomQueue())
 	}
+}
+
+func (a *retentionAudit) delete(queue string) {
+	a.apply(command.KindDelete, command.Delete{Tenant: a.tenant(), Queue: queue, MaxAppends: a.deleteLimit}.Append(nil))
 }
 
 func (a *retentionAudit) configure() {
@@ -322,6 +328,10 @@ func (a *retentionAudit) listWindow(l *modelSink) {
 	info, ok := a.find(l.sink, l.queue)
 	if !ok {
 		return // it waits until there is a queue of this name
+	}
+	if a.mustWait(l) {
+		a.postponed++
+		return
 	}
 	list, err := a.log().Listing(a.t.Context(), info.ID, l.sink, l.k+1)
 	if err != nil {

@@ -228,6 +228,9 @@ func newPartitionInfo(
 // and the public clients give up after 30 s.
 const deleteWait = 20 * time.Second
 
+// lossWait is how much longer a delete may take because it waits for the number of lost records.
+const lossWait = 5 * time.Second
+
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not
 // an error, so that a delete can be repeated.
 func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, params []string) error {
@@ -243,13 +246,14 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
 	defer cancel()
+	respondBy := time.After(deleteWait + lossWait)
 	gone, err := s.prepareDelete(ctx, tenant, name, wait)
 	if err != nil {
 		return err
 	}
 	out := &state.DeleteResult{}
 	if !gone {
-		body := command.Delete{Tenant: tenant, Queue: name}.Append(nil)
+		body := s.opts.Broker.State().NewDelete(tenant, name).Append(nil)
 		if out, err = propose[*state.DeleteResult](ctx, s, command.KindDelete, body); err != nil {
 			s.logIfOutcomeUnknown(r, err, name, "queue may have been deleted")
 			return err
@@ -269,7 +273,19 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	if out.Existed && len(kept) > 0 {
 		resp.Message = "Some records are not in the lake yet: they are kept until their window is committed"
 	}
-	for _, removal := range out.RetainResult {
+	removed := out.RetainResult
+	if out.Rest != nil {
+		select {
+		case removed = <-out.Rest:
+		case <-respondBy:
+		case <-ctx.Done():
+		case <-s.opts.Stop:
+		}
+		if removed == nil {
+			resp.Message = "Records that were not mirrored are still being counted: the lake will list them as lost"
+		}
+	}
+	for _, removal := range removed {
 		for _, l := range removal.Lost {
 			resp.Lost = append(resp.Lost, SinkRecords{Sink: l.Sink, Records: l.Records})
 			resp.Message = "Some records were not mirrored: the lake will list them as lost"

@@ -38,6 +38,7 @@ const (
 	KindTransaction Kind = 14 // body: Transaction
 	KindFire        Kind = 15 // body: Fire
 	KindExpire      Kind = 16 // body: Expire
+	KindSweep       Kind = 17 // no body: continues work that was too much for the command that caused it
 )
 
 // Sizes, in bytes.
@@ -103,6 +104,8 @@ func (k Kind) String() string {
 		return "fire"
 	case KindExpire:
 		return "expire"
+	case KindSweep:
+		return "sweep"
 	}
 	return fmt.Sprintf("kind %d", uint8(k))
 }

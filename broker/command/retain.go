@@ -3,6 +3,7 @@ package command
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"queen/broker/command/wire"
 	"queen/internal/record"
@@ -10,6 +11,10 @@ import (
 
 // MaxRetainQueues is how many queues one retain command may name.
 const MaxRetainQueues = 256
+
+// DefaultMaxAppends is the MaxAppends of the commands that the broker proposes. It takes a
+// millisecond, or about 40 ms if a sink loses a range with every append.
+const DefaultMaxAppends = 10_000
 
 // Retain asks to remove what the retention rules of some queues allow. The state decides what that
 // is when the command is applied.
@@ -55,17 +60,27 @@ func DecodeRetain(body []byte) (Retain, error) {
 type Delete struct {
 	Tenant [16]byte
 	Queue  string
+	// MaxAppends limits the work of listing what sinks lose, as in Retain. Retain commands do the
+	// rest. 0 means no limit; any other value needs BoundedWorkVersion.
+	MaxAppends uint64
 }
 
 // Append appends the encoded body.
 func (d Delete) Append(dst []byte) []byte {
-	return wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
+	dst = wire.AppendString(append(dst, d.Tenant[:]...), d.Queue)
+	if d.MaxAppends > 0 {
+		dst = binary.AppendUvarint(dst, d.MaxAppends)
+	}
+	return dst
 }
 
 // DecodeDelete decodes a body.
 func DecodeDelete(body []byte) (Delete, error) {
 	in := wire.NewReader(body)
 	d := Delete{Tenant: in.ID(), Queue: in.String()}
+	if in.Len() > 0 {
+		d.MaxAppends = uint64(in.Bounded(1, math.MaxInt64))
+	}
 	if err := in.End(); err != nil {
 		return d, fmt.Errorf("delete: %w", err)
 	}

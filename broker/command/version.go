@@ -35,7 +35,7 @@ func (k Kind) ClusterVersion() int {
 		return 2
 	case KindPop, KindAck, KindLease, KindGroup, KindTransaction, KindFire:
 		return 3
-	case KindExpire:
+	case KindExpire, KindSweep:
 		return BoundedWorkVersion
 	}
 	return 0

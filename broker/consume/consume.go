@@ -58,8 +58,12 @@ type Source interface {
 	NumPartitions() int
 	PartitionAt(index int) Partition
 	PartitionIndex(id record.PartitionID) (index int, ok bool)
+	// LastAppends returns Partition.Last of all partitions. The caller must not modify the slice.
+	LastAppends() []record.Micros
 	// NotifyReady is called when a group can claim a partition that it could not claim before.
 	NotifyReady(group string, partition int)
+	// NotifyAllReady is NotifyReady for any number of partitions.
+	NotifyAllReady(group string)
 }
 
 // Record is a copy of a record as it is stored, still encrypted if it was.
@@ -91,19 +95,19 @@ type Tx interface {
 
 // Coordinator holds what spans all queues: the leases by ID, and the deadlines.
 type Coordinator struct {
-	leases   map[LeaseID][]*cursor
-	expiries cursorHeap // leased cursors, by deadline
-	delays   cursorHeap // delayed cursors, by wake time
+	leases   map[LeaseID][]*cursor // may include dropped cursors
+	expiries deadlineHeap          // leased cursors, by deadline
+	delays   deadlineHeap          // delayed cursors, by wake time
+
+	// dropped has the leased cursors that a seek or a delete has dropped, until Expire has taken them
+	// out of leases. They are in no other index, and have no effect on any result.
+	dropped [][]*cursor
+	waking  map[*Group]bool // the groups whose wakeBelow is not 0
 }
 
 // NewCoordinator returns a Coordinator without queues.
 func NewCoordinator() *Coordinator {
-	slot := func(c *cursor) *int32 { return &c.deadlineSlot } // a cursor is in one of the two at most
-	return &Coordinator{
-		leases:   make(map[LeaseID][]*cursor),
-		expiries: cursorHeap{key: func(c *cursor) record.Micros { return c.lease.deadline }, slot: slot},
-		delays:   cursorHeap{key: func(c *cursor) record.Micros { return c.wakeAt }, slot: slot},
-	}
+	return &Coordinator{leases: make(map[LeaseID][]*cursor), waking: make(map[*Group]bool)}
 }
 
 // maxExpiries limits the leases, and the delays, that one call of Expire ends.
@@ -111,11 +115,12 @@ const maxExpiries = 512
 
 // HasExpired reports whether Expire has anything to do.
 func (co *Coordinator) HasExpired(now, ttlNow record.Micros) bool {
-	return co.expiries.due(ttlNow) != nil || co.delays.due(now) != nil
+	return co.expiries.due(ttlNow) != nil || co.delays.due(now) != nil || len(co.dropped) > 0
 }
 
 // Expire ends the leases and delays that are over. An expired lease does not count as a failure.
 func (co *Coordinator) Expire(tx Tx) error {
+	co.forgetDropped()
 	for range maxExpiries {
 		c := co.expiries.due(tx.TTLNow())
 		if c == nil {
@@ -139,10 +144,31 @@ func (co *Coordinator) Expire(tx Tx) error {
 	return nil
 }
 
+// forgetDropped takes up to maxExpiries dropped cursors out of their leases.
+func (co *Coordinator) forgetDropped() {
+	for n := 0; n < maxExpiries && len(co.dropped) > 0; n++ {
+		cursors := co.dropped[0]
+		co.removeFromLease(cursors[0])
+		co.dropped[0] = cursors[1:]
+		if len(cursors) == 1 {
+			co.dropped[0] = nil
+			co.dropped = co.dropped[1:]
+		}
+	}
+}
+
+func (co *Coordinator) removeFromLease(c *cursor) {
+	id := c.lease.id
+	co.leases[id] = slices.DeleteFunc(co.leases[id], func(other *cursor) bool { return other == c })
+	if len(co.leases[id]) == 0 {
+		delete(co.leases, id)
+	}
+}
+
 // liveLeases returns the cursors that a tenant holds under a lease.
 func (co *Coordinator) liveLeases(tenant [16]byte, id LeaseID, ttlNow record.Micros) (held []*cursor) {
 	for _, c := range co.leases[id] {
-		if c.group.queue.tenant == tenant && c.lease.deadline > ttlNow {
+		if c.group.queue.tenant == tenant && c.lease.deadline > ttlNow && !c.isDropped() {
 			held = append(held, c)
 		}
 	}
@@ -242,19 +268,6 @@ func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
 			err = g.cursorAt(index).update(tx, cursorState{next: base, head: now})
 		}
 		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// EndDelays makes all delayed partitions ready, so that the next pop applies changed Rules to them.
-func (q *Queue) EndDelays(tx Tx) error {
-	for _, c := range slices.Clone(q.coordinator.delays.cursors) {
-		if c.group.queue != q {
-			continue
-		}
-		if err := c.endDelay(tx); err != nil {
 			return err
 		}
 	}

@@ -56,7 +56,11 @@ func newReader(value []byte) *wire.Reader {
 
 func (g *Group) append(dst []byte) []byte {
 	dst = wire.AppendBool(append(dst, formatVersion), g.Conflation)
-	return appendNumbers(dst, int64(g.Created), int64(g.Start), int64(g.position), int64(g.roundEnd))
+	dst = appendNumbers(dst, int64(g.Created), int64(g.Start), int64(g.position), int64(g.roundEnd))
+	if g.wakeBelow > 0 {
+		dst = appendNumbers(dst, int64(g.wakeBelow))
+	}
+	return dst
 }
 
 func (s *cursorState) append(dst []byte) []byte {
@@ -97,6 +101,10 @@ func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 		})
 		g.position = int(r.Uvarint())
 		g.roundEnd = int(r.Uvarint())
+		if r.Len() > 0 {
+			g.setWakeBelow(int(r.Uvarint()))
+		}
+		g.findUnclaimed() // loading a cursor corrects this for its partition
 		groups[g.Created] = g
 		return r.End()
 	}
@@ -116,17 +124,11 @@ func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 		q.deadLetters = int64(r.Uvarint())
 		return r.End()
 	}
-	if err := errors.Join(
+	return errors.Join(
 		loadTable(store, tableGroup, find, loadGroup),
 		loadTable(store, tableCursor, find, loadCursor),
 		loadTable(store, tableDeadLetterCount, find, loadCount),
-	); err != nil {
-		return err
-	}
-	for _, g := range groups {
-		g.findUnclaimed()
-	}
-	return nil
+	)
 }
 
 // loadTable calls load for each entry of a table, with its queue and the rest of its key.

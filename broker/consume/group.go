@@ -28,11 +28,15 @@ type Group struct {
 	// Pops visit the partitions in rounds. A round ends with the partitions that existed when it
 	// began, so that new ones cannot starve old ones.
 	position, roundEnd int
+	// The partitions with an index below wakeBelow may still be delayed by earlier Rules (delays.go).
+	wakeBelow int
 
 	cursors   map[int32]*cursor // by partition index
 	unclaimed bitset            // partitions that have records for the group, but no cursor
 	backlog   cursorHeap        // cursors that have records, by head
 	ready     bitset            // partitions of both kinds that are neither leased nor delayed
+	expiries  deadlines         // leased cursors
+	delays    deadlines         // delayed cursors
 }
 
 // cursor is the position of a group in a partition.
@@ -75,17 +79,20 @@ func (q *Queue) addGroup(s Subscription) *Group {
 	g := &Group{Subscription: s, queue: q, cursors: make(map[int32]*cursor)}
 	g.backlog.key = func(c *cursor) record.Micros { return c.head }
 	g.backlog.slot = func(c *cursor) *int32 { return &c.backlogSlot }
+	g.expiries = newDeadlines(&q.coordinator.expiries, func(c *cursor) record.Micros { return c.lease.deadline })
+	g.delays = newDeadlines(&q.coordinator.delays, func(c *cursor) record.Micros { return c.wakeAt })
 	i, _ := q.searchGroup(s.Name)
 	q.groups = slices.Insert(q.groups, i, g)
 	return g
 }
 
-// findUnclaimed marks all partitions that have records for the group, but no cursor.
+// findUnclaimed marks all partitions that have records for the group. The group must have no
+// cursors. A million partitions take about a millisecond.
 func (g *Group) findUnclaimed() {
-	for i := range g.queue.source.NumPartitions() {
-		if last := g.queue.source.PartitionAt(i).Last; last != 0 && last >= g.Start && g.cursors[int32(i)] == nil {
-			g.markUnclaimed(i)
-		}
+	g.unclaimed = atLeast(g.queue.source.LastAppends(), max(g.Start, 1))
+	g.ready = bitset{words: slices.Clone(g.unclaimed.words), count: g.unclaimed.count}
+	if g.ready.count > 0 {
+		g.queue.source.NotifyAllReady(g.Name)
 	}
 }
 
@@ -126,14 +133,11 @@ func (c *cursor) set(next cursorState) {
 	if c.head != 0 {
 		heap.Remove(&g.backlog, int(c.backlogSlot))
 	}
-	if id := c.lease.id; c.lease.deadline != 0 {
-		heap.Remove(&co.expiries, int(c.deadlineSlot))
-		co.leases[id] = slices.DeleteFunc(co.leases[id], func(other *cursor) bool { return other == c })
-		if len(co.leases[id]) == 0 {
-			delete(co.leases, id)
-		}
+	if c.lease.deadline != 0 {
+		g.expiries.remove(c)
+		co.removeFromLease(c)
 	} else if c.wakeAt != 0 {
-		heap.Remove(&co.delays, int(c.deadlineSlot))
+		g.delays.remove(c)
 	}
 
 	c.cursorState = next
@@ -141,13 +145,16 @@ func (c *cursor) set(next cursorState) {
 		heap.Push(&g.backlog, c)
 	}
 	if c.lease.deadline != 0 {
-		heap.Push(&co.expiries, c)
+		g.expiries.add(c)
 		co.leases[c.lease.id] = append(co.leases[c.lease.id], c)
 	} else if c.wakeAt != 0 {
-		heap.Push(&co.delays, c)
+		g.delays.add(c)
 	}
 	g.setReady(int(c.partition), c.head != 0 && c.lease.deadline == 0 && c.wakeAt == 0)
 }
+
+// isDropped reports whether a seek or a delete has dropped the cursor from its group.
+func (c *cursor) isDropped() bool { return c.group.cursors[c.partition] != c }
 
 func (c *cursor) endDelay(tx Tx) error {
 	next := c.cursorState
@@ -217,11 +224,17 @@ func (g *Group) Delete(tx Tx) error {
 	return tx.Delete(g.key())
 }
 
+// deleteCursors drops the indexes as a whole, so its cost does not depend on the number of cursors.
 func (g *Group) deleteCursors(tx Tx) error {
 	stored := len(g.cursors) > 0
-	for _, c := range g.cursors {
-		c.set(cursorState{})
+	co := g.queue.coordinator
+	if len(g.expiries.cursors) > 0 {
+		co.dropped = append(co.dropped, g.expiries.cursors)
 	}
+	g.expiries.clear()
+	g.delays.clear()
+	g.setWakeBelow(0)
+	g.backlog.cursors = nil
 	g.cursors = make(map[int32]*cursor)
 	g.unclaimed = bitset{}
 	g.ready = bitset{}

@@ -13,6 +13,20 @@ type bitset struct {
 	count int
 }
 
+// atLeast returns the indexes of the timestamps that are at or after from. None may be negative.
+func atLeast(timestamps []record.Micros, from record.Micros) bitset {
+	b := bitset{words: make([]uint64, (len(timestamps)+63)/64)}
+	for w := range b.words {
+		var word uint64
+		for i, ts := range timestamps[w*64 : min(w*64+64, len(timestamps))] {
+			word |= (^uint64(ts-from) >> 63) << (i % 64) // no branch: it would often be mispredicted
+		}
+		b.words[w] = word
+		b.count += bits.OnesCount64(word)
+	}
+	return b
+}
+
 func (b *bitset) has(i int) bool { return i/64 < len(b.words) && b.words[i/64]>>(i%64)&1 != 0 }
 
 // set adds or removes i.
@@ -53,8 +67,9 @@ type cursorHeap struct {
 
 func (h *cursorHeap) Len() int { return len(h.cursors) }
 
-func (h *cursorHeap) Less(i, j int) bool {
-	a, b := h.cursors[i], h.cursors[j]
+func (h *cursorHeap) Less(i, j int) bool { return h.before(h.cursors[i], h.cursors[j]) }
+
+func (h *cursorHeap) before(a, b *cursor) bool {
 	if x, y := h.key(a), h.key(b); x != y {
 		return x < y
 	}
@@ -79,12 +94,4 @@ func (h *cursorHeap) Pop() any {
 	h.cursors[last] = nil
 	h.cursors = h.cursors[:last]
 	return c
-}
-
-// due returns the cursor with the lowest key if that is at or before now, and otherwise nil.
-func (h *cursorHeap) due(now record.Micros) *cursor {
-	if len(h.cursors) == 0 || h.key(h.cursors[0]) > now {
-		return nil
-	}
-	return h.cursors[0]
 }

@@ -103,7 +103,7 @@ func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 	held := slices.Clone(g.queue.coordinator.leases[pop.Lease])
 	slices.SortFunc(held, func(a, b *cursor) int { return cmp.Compare(a.partition, b.partition) })
 	for _, c := range held {
-		if c.group != g {
+		if c.group != g || c.isDropped() {
 			continue
 		}
 		next := c.cursorState

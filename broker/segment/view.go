@@ -212,7 +212,8 @@ const searchCost = 1000
 // Each of them must have one.
 //
 // Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
-// order. It switches to First for the remaining partitions as soon as that is cheaper.
+// order. It switches to First for the remaining partitions as soon as that is cheaper, and at the
+// latest after searchCost entries for each partition, so that its cost does not grow with the log.
 func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
@@ -221,7 +222,10 @@ func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	found := make([]bool, len(parts))
 	remaining := len(parts)
 	unscanned := v.estimateCount(from, math.MaxInt64)
-	scanIsCheaper := func() bool { return remaining > 0 && unscanned < remaining*(len(v.sealed)+1)*searchCost }
+	stopAt := unscanned - len(parts)*searchCost
+	scanIsCheaper := func() bool {
+		return remaining > 0 && unscanned > stopAt && unscanned < remaining*(len(v.sealed)+1)*searchCost
+	}
 	if scanIsCheaper() {
 		err := v.scanRange(from, math.MaxInt64, func(_ uint32, entries []byte) (bool, error) {
 			unscanned -= len(entries) / entryLen

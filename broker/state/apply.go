@@ -72,6 +72,7 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 		return nil, s.fail(fmt.Errorf("apply raft entry %d: %w", index, err))
 	}
 	s.publish(len(entry))
+	s.announceWork()
 	return results, nil
 }
 
@@ -154,6 +155,8 @@ func decodeEffect(c command.Command) (effect, error) {
 	case command.KindExpire:
 		body, err := command.DecodeExpire(c.Body)
 		return expireEffect{Expire: body}, err
+	case command.KindSweep:
+		return sweepEffect{}, checkNoBody(c)
 	case command.KindPush:
 		return decodePush(c.Body)
 	case command.KindKV:

@@ -32,7 +32,7 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	tx.s.watches.NotifyAll(watch.Key{Tenant: c.Tenant})
 	changed := func(option uint64) bool { return old.Int(option) != config.Int(option) }
 	if changed(command.OptDelayedProcessing) || changed(command.OptWindowBuffer) {
-		if err := q.consumers.EndDelays(tx.consumers()); err != nil {
+		if err := q.consumers.EndDelays(tx.consumers(), tx.sweepLimit()); err != nil {
 			return nil, err
 		}
 	}

@@ -49,6 +49,13 @@ func (q consumerSource) PartitionIndex(id record.PartitionID) (int, bool) {
 	return i, i < len(q.partitions) && q.partitions[i].ID == id
 }
 
+func (q consumerSource) LastAppends() []record.Micros { return q.lastAppends }
+
+func (q consumerSource) NotifyAllReady(group string) {
+	q.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Group: group})
+	q.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name})
+}
+
 func (q consumerSource) NotifyReady(group string, partition int) {
 	key := watch.Key{Tenant: q.config.Tenant, Group: group}
 	q.watches.NotifyAll(key)
@@ -61,7 +68,7 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 // Watches returns the registry for long polls. The state notifies these keys:
 //
 //	tenant                           all: a queue was created or configured
-//	tenant, queue                    all: the queue or one of its groups was deleted
+//	tenant, queue                    all: it was deleted, or a group was created, moved or deleted
 //	tenant, queue, partition         all: records were appended
 //	tenant, group                    all: a partition of any queue became ready, or it was deleted
 //	tenant, queue, group             one: a partition became ready
@@ -105,6 +112,10 @@ func (t consumerTx) First(
 // them its time and memory. The record that exceeds it is still copied.
 const maxEntryRead = 64 << 20
 
+// minLetterRead is what a dead letter counts at least, from BoundedWorkVersion on. A small one still
+// costs a search and three writes, so a raft entry makes at most 4,096.
+const minLetterRead = maxEntryRead / 4096
+
 // copiedFrame is the frame that a raft entry has read last.
 type copiedFrame struct {
 	header  record.Header
@@ -117,6 +128,7 @@ func (t consumerTx) Record(
 	if t.readBytes >= maxEntryRead {
 		return consume.Record{}, consume.ErrReadLimit
 	}
+	readBefore := t.readBytes
 	f := &t.lastFrame
 	if f.header.Partition != p || offset < f.header.Base || offset >= f.header.Base+int64(f.header.Count) {
 		h, ok, err := t.First(q, p, from, offset)
@@ -142,6 +154,9 @@ func (t consumerTx) Record(
 	}
 	data := f.records[offset-f.header.Base]
 	t.readBytes += len(data)
+	if t.s.meta.clusterVersion >= command.BoundedWorkVersion {
+		t.readBytes = max(t.readBytes, readBefore+minLetterRead)
+	}
 	return consume.Record{TS: f.header.TS, Flags: f.header.Flags, Data: data}, nil
 }
 

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -13,11 +14,24 @@ import (
 type DeleteResult struct {
 	Existed bool
 	RetainResult
+	// Rest is nil unless later commands have to record the losses. RetainResult is then empty, and
+	// arrives here once this node has applied the last of them.
+	Rest <-chan RetainResult
+}
+
+// NewDelete returns the command that deletes a queue, with a limit if the cluster supports one.
+func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
+	d := command.Delete{Tenant: tenant, Queue: queue}
+	if s.ClusterVersion() >= command.BoundedWorkVersion {
+		d.MaxAppends = command.DefaultMaxAppends
+	}
+	return d
 }
 
 // deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
-// Records that a sink had not read are lost, and its next window lists them. Records in an open
-// window stay readable under the queue's ID until the window is committed (design invariant 2).
+// Records that a sink had not read are lost, and its next window lists them (deletion.go).
+// Records in an open window stay readable under the queue's ID until the window is committed (design
+// invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -44,18 +58,6 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	budget := Unbounded
-	r := tx.newRemover(q, removalPlan{before: tx.now() + 1, sinks: sinks, frozen: retention.Frozen(sinks)}, &budget)
-	defer r.close()
-	r.deleting = true
-	for _, span := range q.removed.Kept {
-		if err := r.walk(r.unreadPart(span), false); err != nil {
-			return nil, err
-		}
-	}
-	if err := r.removeFrom(q.removed.Below); err != nil {
-		return nil, err
-	}
 	if err := tx.batch.Delete(queueNameKey(d.Tenant, d.Queue), nil); err != nil {
 		return nil, err
 	}
@@ -65,18 +67,19 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		}
 	}
 	tx.s.hideQueue(q)
-	result, err := r.finish()
-	if err != nil {
+	if err := tx.set(queueKey(tableHidden, q.config.ID), appendHidden(tx.now(), q.holds)); err != nil {
 		return nil, err
 	}
-	if result.Records > 0 {
+	q.deletion = newDeletion(tx.now(), sinks)
+	budget := cmp.Or(d.MaxAppends, Unbounded)
+	result, err := tx.continueDeletion(q, &budget)
+	if q.deletion != nil {
+		q.deletion.done = make(chan RetainResult, 1)
+		out.Rest = q.deletion.done
+	} else if result.Records > 0 {
 		out.RetainResult = RetainResult{result}
 	}
-	if tx.s.queues[q.config.ID] == nil {
-		return out, nil
-	}
-	tx.s.advanceStartsToEnd(q)
-	return out, tx.set(queueKey(tableHidden, q.config.ID), appendHidden(tx.now(), q.holds))
+	return out, err
 }
 
 // hideQueue frees the name of a deleted queue. The queue remains reachable by ID.

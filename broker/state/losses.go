@@ -16,6 +16,8 @@ type Losses struct {
 	// Placeholder is the ID by which the sink addresses the name while no queue has it. It is local
 	// to this process, and ends with the last lost range.
 	Placeholder record.QueueID
+
+	newest record.Micros // timestamp at which the newest range begins
 }
 
 // firstPlaceholder is above the ID of every real queue.
@@ -35,10 +37,12 @@ type lossIndex struct {
 	bySink        map[sinkID]map[string]*Losses
 	byPlaceholder map[record.QueueID]*Losses
 	placeholders  record.QueueID // how many were given out
+	sweeps        map[lossKey]*lostSweep
 }
 
-// add counts lost records, the oldest of which has the timestamp first.
-func (x *lossIndex) add(sink sinkID, queue string, records int64, first record.Micros) {
+// add counts lost records, the oldest of which has the timestamp first. newest is where the newest of
+// their ranges begins, or 0 if they only extend ranges.
+func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest record.Micros) {
 	if x.bySink == nil {
 		x.bySink = map[sinkID]map[string]*Losses{}
 		x.byPlaceholder = map[record.QueueID]*Losses{}
@@ -55,6 +59,10 @@ func (x *lossIndex) add(sink sinkID, queue string, records int64, first record.M
 	}
 	l.Records += records
 	l.First = min(l.First, first)
+	l.newest = max(l.newest, newest)
+	if sweep := x.sweeps[lossKey{sink: sink, queue: queue}]; sweep != nil && first >= sweep.below {
+		sweep.oldestKept = min(sweep.oldestKept, first)
+	}
 }
 
 // subtract takes away lost records. first is the timestamp of the oldest one that remains.
@@ -79,18 +87,24 @@ func (s *State) loadLost(key, value []byte) error {
 		return errors.New("bad key")
 	}
 	queueAt := sinkAt + int(key[sinkAt-1]) + 2
-	if len(key) < queueAt || len(key) != queueAt+int(binary.BigEndian.Uint16(key[queueAt-2:]))+16 {
+	if len(key) < queueAt {
 		return errors.New("bad key")
 	}
-	prefix := key[:len(key)-16]
-	queue, err := url.PathUnescape(string(prefix[queueAt:]))
+	prefixLen := queueAt + int(binary.BigEndian.Uint16(key[queueAt-2:]))
+	if len(key) < prefixLen {
+		return errors.New("bad key")
+	}
+	sink := sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}
+	queue, err := url.PathUnescape(string(key[queueAt:prefixLen]))
 	if err != nil {
 		return err
 	}
-	l, err := decodeLost(prefix, key, value)
+	if len(key) == prefixLen {
+		return s.losses.loadSweep(lossKey{sink: sink, queue: queue}, value)
+	}
+	l, err := decodeLost(key[:prefixLen], key, value)
 	if err == nil {
-		sink := sinkID{tenant: [16]byte(key[1:]), name: string(key[sinkAt : queueAt-2])}
-		s.losses.add(sink, queue, l.records(), l.first)
+		s.losses.add(sink, queue, l.records(), l.first, l.first)
 	}
 	return err
 }

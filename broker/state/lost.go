@@ -12,7 +12,6 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/broker/retention"
 	"queen/internal/record"
 )
 
@@ -79,17 +78,29 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 	return l, nil
 }
 
-// scanLost calls fn for each lost range with this prefix.
-func scanLost(tx kv.Reader, prefix []byte, fn func(l lostRange)) error {
+// lostPosition is the part of a lost range's key after the prefix. Zero is below all ranges.
+type lostPosition [16]byte
+
+// scanLost calls fn for up to limit lost ranges with this prefix, beginning at a position. It returns
+// the position of the next range, or zero if there is none.
+func scanLost(
+	tx kv.Reader, prefix []byte, from lostPosition, limit int, fn func(l lostRange),
+) (next lostPosition, _ error) {
 	var decodeErr error
-	err := tx.Scan(prefix, prefixEnd(prefix), func(key, value []byte) bool {
+	err := tx.Scan(slices.Concat(prefix, from[:]), prefixEnd(prefix), func(key, value []byte) bool {
 		var l lostRange
-		if l, decodeErr = decodeLost(prefix, key, value); decodeErr == nil {
-			fn(l)
+		if l, decodeErr = decodeLost(prefix, key, value); decodeErr != nil {
+			return false
 		}
-		return decodeErr == nil
+		if limit == 0 {
+			next = lostPosition(key[len(prefix):])
+			return false
+		}
+		limit--
+		fn(l)
+		return true
 	})
-	return cmp.Or(err, decodeErr)
+	return next, cmp.Or(err, decodeErr)
 }
 
 // prefixEnd returns the first key above all keys with this prefix. The prefix needs one byte below
@@ -103,31 +114,6 @@ func prefixEnd(prefix []byte) []byte {
 	}
 }
 
-// deleteLostRanges removes the lost ranges whose windows lie below a timestamp.
-func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.Micros) error {
-	if tx.s.losses.bySink[sink][queue] == nil {
-		return nil
-	}
-	prefix := lostPrefix(sink, queue)
-	docs := tx.documents()
-	var keys [][]byte
-	var records int64
-	oldestKept := retention.Forever
-	err := scanLost(docs, prefix, func(l lostRange) {
-		if l.first < below {
-			keys = append(keys, l.key(prefix))
-			records += l.records()
-		} else {
-			oldestKept = min(oldestKept, l.first)
-		}
-	})
-	tx.s.losses.subtract(sink, queue, records, oldestKept)
-	for _, key := range keys {
-		err = cmp.Or(err, docs.Delete(key))
-	}
-	return err
-}
-
 // lossRecorder collects the lost ranges of one sink that a command adds or extends.
 type lossRecorder struct {
 	tx          *transaction
@@ -139,11 +125,17 @@ type lossRecorder struct {
 	iter        *pebble.Iterator // sees storage as of the first lookup; later changes are in ranges
 	count       int64
 	oldest      record.Micros // of the records in count
+	newestRange record.Micros // highest first of the ranges that were started, or 0
 }
 
 // add records the loss of a range of offsets of a partition, from one append or several. at is the
 // timestamp of the first record.
 func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error {
+	if l.count == 0 {
+		if err := l.tx.completeSweep(lossKey{sink: l.sink, queue: l.queue}, l.mutableFrom); err != nil {
+			return err
+		}
+	}
 	l.count += to - from + 1
 	l.oldest = min(l.oldest, at)
 	lost, err := l.newest(p.ID)
@@ -159,6 +151,7 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 			return err
 		}
 	}
+	l.newestRange = max(l.newestRange, at)
 	l.ranges[p.ID] = &lostRange{id: p.ID, first: at, name: p.Name, from: from, to: to}
 	return nil
 }
@@ -211,7 +204,7 @@ func (l *lossRecorder) put(lost *lostRange) error {
 // store writes the entries that have changed or may have changed.
 func (l *lossRecorder) store() error {
 	if l.count > 0 {
-		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest)
+		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
 	}
 	// There may be thousands, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
@@ -86,6 +87,9 @@ func Load(opts Options) (*State, error) {
 		turns:          newTurns(processors.Count()),
 		timerQueues:    make(map[*queue]struct{}),
 		timerScheduled: make(chan struct{}, 1),
+		deleting:       make(map[record.QueueID]*queue),
+		deleteDue:      make(chan struct{}, 1),
+		sweepDue:       make(chan struct{}, 1),
 	}
 	s.nextTimer.Store(math.MaxInt64)
 	if err := s.openDB(true); err != nil {
@@ -358,7 +362,7 @@ func (s *State) recoverHeads(q *queue) error {
 // recoverStartOffsets moves the start offsets of a queue past what was removed since its heads
 // marker was written.
 func (s *State) recoverStartOffsets(q *queue, view segment.View) error {
-	if q.hidden {
+	if q.hidden && q.deletion == nil {
 		s.advanceStartsToEnd(q)
 		return nil
 	}
@@ -395,6 +399,11 @@ func (s *State) loadDropped(key, value []byte) error {
 
 func (s *State) loadHidden(key, value []byte) error {
 	q, err := s.queueForKey(key)
+	if err == nil && bytes.Equal(key, deletionKey(q.config.ID)) {
+		s.deleting[q.config.ID] = q
+		q.deletion, err = decodeDeletion(value)
+		return err
+	}
 	if err == nil {
 		_, q.holds, err = decodeHidden(value)
 	}

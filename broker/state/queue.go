@@ -35,6 +35,7 @@ type queue struct {
 	dropped       segment.DroppedSet // segments that are removed or about to be
 	hidden        bool               // deleted, but kept for open windows
 	holds         []windowHold       // the sinks that have these windows open
+	deletion      *deletion          // nil unless it is hidden and the losses of its sinks are not all recorded
 	inReclaimList bool               // in State.reclaim
 	times         dedupTimes
 
@@ -44,6 +45,10 @@ type queue struct {
 	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
 	unstored    bool         // in State.unstored
 	recentBytes int64        // bytes of the frames whose IDs are only in memory
+
+	// lastAppends repeats Last of each partition. A seek compares them all, which is ten times as
+	// fast in one array.
+	lastAppends []record.Micros
 
 	consumers *consume.Queue
 
@@ -75,14 +80,16 @@ func (q *queue) dedupTimes() dedupTimes {
 // partition is the part of a partition that is held in memory.
 type partition struct {
 	Partition
-	dirty bool // its partition entry is out of date
+	index int32 // in queue.partitions
+	dirty bool  // its partition entry is out of date
 }
 
 // addPartition adds a partition to memory. Partitions of a queue must be added in ID order.
 func (s *State) addPartition(q *queue, info Partition) *partition {
-	p := &partition{Partition: info}
+	p := &partition{Partition: info, index: int32(len(q.partitions))}
 	q.byName[info.Name] = p
 	q.partitions = append(q.partitions, p)
+	q.lastAppends = append(q.lastAppends, info.Last)
 	if missing := int(info.ID) + 1 - len(s.owners); missing > 0 {
 		s.owners = append(s.owners, make([]*queue, missing)...)
 	}
@@ -191,6 +198,7 @@ func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros
 	q.pushed += next - p.Next
 	p.Next = next
 	p.Last = ts
+	q.lastAppends[p.index] = ts
 	s.markPartitionDirty(q, p)
 }
 

@@ -271,23 +271,61 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 // LostRanges returns the records of a queue that a sink has lost and not reported yet, as ranges
 // that begin at from <= timestamp < before. They are sorted by partition name, then by time.
 func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
-	if r.Losses(tenant, sink, queue).Records == 0 {
-		return nil, nil
+	var list LostListing
+	for {
+		if more, err := list.ReadPage(r, tenant, sink, queue, from, before); !more {
+			return list.Ranges(), err
+		}
 	}
-	var ranges []lostRange
-	err := scanLost(dbReader{s: r.s}, lostPrefix(sinkID{tenant: tenant, name: sink}, queue), func(l lostRange) {
+}
+
+// ErrLossesPending means that the lost ranges of a window are not final yet, because a delete or a
+// commit is being continued. The caller should wait for later raft entries.
+var ErrLossesPending = errors.New("lost ranges are still being recorded")
+
+// LostListing is LostRanges with one lock of the state for each page, since there may be a million
+// ranges. The pages fit together if the window is open in each view: its ranges do not change.
+type LostListing struct {
+	ranges []lostRange
+	next   lostPosition
+	// The listing starts again if one of these changes.
+	before      record.Micros
+	placeholder record.QueueID
+}
+
+// ReadPage reads the next ranges, and reports whether there are more.
+func (p *LostListing) ReadPage(
+	r *Reader, tenant [16]byte, sink, queue string, from, before record.Micros,
+) (more bool, err error) {
+	id := sinkID{tenant: tenant, name: sink}
+	if r.s.lossesPending(id, queue, before) {
+		*p = LostListing{}
+		return false, ErrLossesPending
+	}
+	losses := r.Losses(tenant, sink, queue)
+	if before != p.before || losses.Placeholder != p.placeholder {
+		*p = LostListing{before: before, placeholder: losses.Placeholder}
+	}
+	if losses.Records == 0 || losses.First >= before {
+		return false, nil
+	}
+	p.next, err = scanLost(dbReader{s: r.s}, lostPrefix(id, queue), p.next, maxSweep, func(l lostRange) {
 		if l.first >= from && l.first < before {
-			ranges = append(ranges, l)
+			p.ranges = append(p.ranges, l)
 		}
 	})
-	slices.SortFunc(ranges, func(a, b lostRange) int {
+	return err == nil && p.next != lostPosition{}, err
+}
+
+// Ranges returns what was read, in the order of LostRanges. It needs no lock.
+func (p *LostListing) Ranges() (lost []record.Range) {
+	slices.SortFunc(p.ranges, func(a, b lostRange) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))
 	})
-	var lost []record.Range
-	for _, l := range ranges {
+	for _, l := range p.ranges {
 		lost = append(lost, record.Range{Partition: l.name, From: l.from, To: l.to})
 	}
-	return lost, err
+	return lost
 }
 
 // Removed returns what was removed from a queue. Such records must not be served, even if the
@@ -303,6 +341,10 @@ func (r *Reader) Removed(id record.QueueID) retention.Removed {
 // sink documents while blocking Apply.
 const maxDueChecks = 64
 
+// maxDuePrechecks limits the queues that one DueForRetention call looks at. Each may need a read of
+// an index file.
+const maxDuePrechecks = 1024
+
 // DueForRetention returns up to limit queues from which a retain command would remove something
 // now, with IDs at or above from, in ascending order. next is the ID to continue with; 0 means all
 // queues were examined.
@@ -310,9 +352,11 @@ func (r *Reader) DueForRetention(
 	from record.QueueID, limit int,
 ) (due []record.QueueID, next record.QueueID, err error) {
 	checked := 0
-	for _, id := range r.QueueIDs() {
-		if id < from {
-			continue
+	ids := r.QueueIDs()
+	first, _ := slices.BinarySearch(ids, from)
+	for i, id := range ids[first:] {
+		if i == maxDuePrechecks {
+			return due, id, nil
 		}
 		q := r.s.queues[id]
 		maybe, err := r.mayBeDue(q)
@@ -350,6 +394,9 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 }
 
 func (r *Reader) isDue(q *queue) (bool, error) {
+	if q.deletion != nil {
+		return true, nil
+	}
 	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))
 	if err != nil {
 		return false, err

@@ -16,8 +16,6 @@ type remover struct {
 	view   segment.View
 	budget *uint64
 
-	deleting bool // the queue is being deleted: a frozen window protects records only for the sink that has it open
-
 	exhausted bool           // the budget ran out
 	last      record.Micros  // timestamp of the last append visited
 	lost      []lossRecorder // one per sink
@@ -34,12 +32,15 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 			queue:       q.config.Name,
 			prefix:      lostPrefix(sink, q.config.Name),
 			oldest:      retention.Forever,
-			mutableFrom: max(s.Position, s.Open.To),
+			mutableFrom: firstUnread(s),
 			ranges:      make(map[record.PartitionID]*lostRange),
 		})
 	}
 	return r
 }
+
+// firstUnread returns the lowest timestamp that is neither in a sink's lake nor in its open window.
+func firstUnread(s retention.Sink) record.Micros { return max(s.Position, s.Open.To) }
 
 // close releases the iterators. It must always be called, after the last removal.
 func (r *remover) close() {
@@ -87,7 +88,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 		if advanceStart {
 			r.tx.s.advanceStart(r.q, p, h)
 		}
-		if frozen.IsLive(h.TS) && !r.deleting {
+		if frozen.IsLive(h.TS) {
 			continue
 		}
 		if err := r.recordRemoval(p, h); err != nil {
@@ -112,8 +113,7 @@ func (r *remover) recordRemoval(p *partition, h record.Header) error {
 	return nil
 }
 
-// finish writes the result. If nothing of a deleted queue is kept any more, it removes the rest of
-// it.
+// finish writes the result.
 func (r *remover) finish() (QueueRemoval, error) {
 	q := r.q
 	out := QueueRemoval{Queue: q.config.Name, Records: r.records}
@@ -125,61 +125,79 @@ func (r *remover) finish() (QueueRemoval, error) {
 			out.Lost = append(out.Lost, LostCount{Sink: r.plan.sinks[i].Name, Records: n})
 		}
 	}
-	q.removed = q.removed.Remove(r.plan.before, r.plan.frozen)
+	return out, r.tx.removeRecords(q, r.plan)
+}
+
+// removeRecords removes the records of a plan. If nothing of a deleted queue is kept any more, it
+// removes the rest of it.
+func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
+	q.removed = q.removed.Remove(plan.before, plan.frozen)
 	if q.hidden && len(q.removed.Kept) == 0 {
-		return out, r.tx.purgeQueue(q)
+		return tx.purgeQueue(q)
 	}
-	r.tx.s.markQueueDirty(q)
-	r.tx.s.markReclaimable(q)
-	r.tx.touched = append(r.tx.touched, q)
-	return out, r.tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed))
+	tx.s.markQueueDirty(q)
+	tx.s.markReclaimable(q)
+	tx.touched = append(tx.touched, q)
+	return tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed))
 }
 
-// unreadPart returns the part of span that some sink has not read. The rest of a deleted queue need
-// not be scanned.
-func (r *remover) unreadPart(span retention.Span) retention.Span {
-	from := span.To
+// recordDeleted records what the sinks lose of a deleted queue, until the budget runs out. The plan
+// has no frozen spans: an open window protects records only for the sink that has it open.
+func (r *remover) recordDeleted(d *deletion) error {
+	unread := retention.Forever // the rest need not be scanned
 	for _, s := range r.plan.sinks {
-		from = min(from, s.Position)
+		unread = min(unread, firstUnread(s))
 	}
-	span.From = max(span.From, from)
-	return span
-}
-
-// removeFrom removes all records with a timestamp at or after from. A sink then loses a suffix of
-// each partition, so only the first append of that suffix is looked up. There may be a hundred
-// million others, and pushes are blocked meanwhile.
-func (r *remover) removeFrom(from record.Micros) error {
-	for i := range r.lost {
-		s := &r.plan.sinks[i]
-		l := &r.lost[i]
-		parts, firsts, err := r.firstAppends(max(from, s.Position, s.Open.To))
-		if err != nil {
+	for _, span := range r.q.removed.Live(max(unread, d.walked), r.q.removed.Below) {
+		if err := r.walk(span, false); err != nil {
 			return err
 		}
-		before := l.count
-		for i, p := range parts {
-			if err := l.add(p, firsts[i].TS, firsts[i].Base, p.Next-1); err != nil {
-				return err
-			}
+	}
+	if r.exhausted {
+		d.walked = r.plan.before
+		return nil
+	}
+	d.walked = r.q.removed.Below
+	for i := 0; i < len(d.sinks) && !r.exhausted; i++ {
+		if err := r.recordSuffixes(&d.sinks[i], &r.lost[i]); err != nil {
+			return err
 		}
-		r.records = max(r.records, l.count-before)
 	}
 	return nil
 }
 
-// firstAppends returns the partitions that have an append with a timestamp at or after from, in ID
-// order, with the first such append of each.
-func (r *remover) firstAppends(from record.Micros) (parts []*partition, firsts []segment.FirstAppend, err error) {
-	var older []int // indexes into parts: partitions that were created before from
-	for _, p := range r.q.partitions {
-		switch {
-		case p.Last < from || p.Last == 0:
+// recordSuffixes records the loss of everything that a sink has not read and retention has not
+// passed. That is a suffix of each partition, so only its first append is looked up. There may be a
+// hundred million others, and pushes are blocked meanwhile.
+func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
+	from := max(r.q.removed.Below, firstUnread(s.Sink))
+	var parts []*partition
+	for ; s.next < len(r.q.partitions); s.next++ {
+		if r.q.lastAppends[s.next] < max(from, 1) {
 			continue
-		case p.Created < from:
-			older = append(older, len(parts))
 		}
-		parts = append(parts, p)
+		if *r.budget == 0 {
+			r.exhausted = true
+			break
+		}
+		*r.budget -= min(*r.budget, partitionCost)
+		parts = append(parts, r.q.partitions[s.next])
+	}
+	firsts, err := r.firstAppends(parts, from)
+	for i := 0; i < len(parts) && err == nil; i++ {
+		err = l.add(parts[i], firsts[i].TS, firsts[i].Base, parts[i].Next-1)
+	}
+	return err
+}
+
+// firstAppends returns, for each of some partitions, its first append with a timestamp at or after
+// from. Each must have one.
+func (r *remover) firstAppends(parts []*partition, from record.Micros) (firsts []segment.FirstAppend, err error) {
+	var older []int // indexes into parts: partitions that were created before from
+	for i, p := range parts {
+		if p.Created < from {
+			older = append(older, i)
+		}
 		// A partition's first record has the timestamp of the partition's creation.
 		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
 	}
@@ -191,5 +209,5 @@ func (r *remover) firstAppends(from record.Micros) (parts []*partition, firsts [
 	for i, at := range older {
 		firsts[at] = wanted[i]
 	}
-	return parts, firsts, err
+	return firsts, err
 }

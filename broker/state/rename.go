@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 
@@ -128,18 +129,22 @@ func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Mic
 // replaceLostRanges gives a renamed sink the losses of its old name from a timestamp on, in place of
 // its own. It must have no open window.
 func (tx *transaction) replaceLostRanges(sink sinkID, oldName, queue string, from record.Micros) error {
+	old := lossKey{sink: sinkID{tenant: sink.tenant, name: oldName}, queue: queue}
+	if err := cmp.Or(tx.completeDeletions(sink.tenant, queue), tx.completeSweep(old, record.Beginning)); err != nil {
+		return err
+	}
 	var inherited []lostRange
-	err := scanLost(tx.documents(), lostPrefix(sinkID{tenant: sink.tenant, name: oldName}, queue), func(l lostRange) {
+	_, err := scanLost(tx.documents(), lostPrefix(old.sink, queue), lostPosition{}, math.MaxInt, func(l lostRange) {
 		if l.first >= from {
 			inherited = append(inherited, l)
 		}
 	})
-	abandoned, abandonedErr := tx.abandonedRanges(sinkID{tenant: sink.tenant, name: oldName}, queue, from)
+	abandoned, abandonedErr := tx.abandonedRanges(old.sink, queue, from)
 	err = cmp.Or(err, abandonedErr, tx.deleteLostRanges(sink, queue, retention.Forever))
 	prefix := lostPrefix(sink, queue)
 	for _, l := range append(inherited, abandoned...) {
 		err = cmp.Or(err, tx.documents().Set(l.key(prefix), l.append()))
-		tx.s.losses.add(sink, queue, l.records(), l.first)
+		tx.s.losses.add(sink, queue, l.records(), l.first, l.first)
 	}
 	return err
 }

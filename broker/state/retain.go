@@ -14,7 +14,8 @@ import (
 // Unbounded puts no limit on the number of appends.
 const Unbounded = uint64(math.MaxUint64)
 
-// RetainResult is the result of a retain command: one element for each queue that lost records.
+// RetainResult is the result of a retain command: one element for each queue that lost records,
+// and one for the queue at which the command reached its limit.
 type RetainResult []QueueRemoval
 
 // QueueRemoval describes how much was removed from a queue.
@@ -22,6 +23,11 @@ type QueueRemoval struct {
 	Queue   string
 	Records int64       // for a deleted queue, only records that a sink had not read
 	Lost    []LostCount // one for each sink that covers the queue and had not read all of it
+
+	// StoppedAt is the ID of the queue if the command reached its limit there, and otherwise 0. More
+	// may be due in this queue, and the queues after it have not had their turn.
+	StoppedAt record.QueueID
+	Deleted   bool // the command has completed a delete, and these are all losses of that delete
 }
 
 // LostCount is the number of removed records that a sink had not read.
@@ -44,11 +50,15 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if q == nil {
 			continue
 		}
+		hadBudget := budget > 0
 		result, err := tx.applyRetention(q, &budget)
 		if err != nil {
 			return nil, fmt.Errorf("retention of queue %d: %w", id, err)
 		}
-		if result.Records > 0 {
+		if hadBudget && budget == 0 {
+			result.StoppedAt = id
+		}
+		if result.Records > 0 || result.StoppedAt != 0 {
 			out = append(out, result)
 		}
 	}
@@ -126,6 +136,11 @@ func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 // applyRetention removes expired records from a queue until budget, a number of appends, is
 // exhausted.
 func (tx *transaction) applyRetention(q *queue, budget *uint64) (out QueueRemoval, err error) {
+	if q.deletion != nil {
+		out, err = tx.continueDeletion(q, budget)
+		out.Deleted = q.deletion == nil
+		return out, err
+	}
 	p, err := q.planRemoval(tx.sinkReader(q.config.Tenant))
 	if err != nil || len(q.removed.Removable(p.before, p.frozen)) == 0 {
 		return out, err

@@ -251,7 +251,7 @@ func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 	}
 	var same []*queue
 	for _, q := range t.hidden {
-		if q.config.Name == name {
+		if q.config.Name == name && q.deletion == nil { // a deletion does this when it is complete
 			same = append(same, q)
 		}
 	}

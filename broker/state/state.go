@@ -104,6 +104,10 @@ type State struct {
 	applying atomic.Pointer[Activity] // see Applying
 	storage  storageIndex
 
+	deleting  map[record.QueueID]*queue // queues whose deletion is not nil
+	deleteDue chan struct{}             // see DeleteDue
+	sweepDue  chan struct{}             // see SweepDue
+
 	losses        lossIndex
 	registrations sync.Map // cache: tenant to registrationEntry
 

@@ -197,20 +197,22 @@ func (s *Store) RunSweeper(ctx context.Context) {
 	}
 }
 
-// Sweep is one round of RunSweeper. It skips tenants whose sinks have not stopped yet.
+// Sweep is one round of RunSweeper. Tenants take turns, so that a large one does not hold up the
+// others. It skips tenants whose sinks have not stopped yet.
 func (s *Store) Sweep(ctx context.Context) error {
 	purged, err := tombstones.all(s)
 	if err != nil {
 		return err
 	}
-	for _, t := range purged {
-		for done := false; !done; {
-			if done, err = s.opts.Broker.PurgeTenant(ctx, t.BrokerTenant); errors.Is(err, broker.ErrSinkActive) {
-				break
-			}
-			if err != nil {
-				return err
-			}
+	for len(purged) > 0 {
+		t := purged[0]
+		purged = purged[1:]
+		switch done, err := s.opts.Broker.PurgeTenant(ctx, t.BrokerTenant); {
+		case errors.Is(err, broker.ErrSinkActive):
+		case err != nil:
+			return err
+		case !done:
+			purged = append(purged, t)
 		}
 	}
 	return nil

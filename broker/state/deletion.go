@@ -1,0 +1,173 @@
+package state
+
+import (
+	"encoding/binary"
+	"maps"
+	"slices"
+
+	"queen/broker/command/wire"
+	"queen/broker/retention"
+	"queen/internal/record"
+)
+
+// A sink that is behind loses a range of every partition of a deleted queue. A million ranges take
+// seconds to write, so the delete command writes only the first ones, and retain commands continue.
+//
+// Invariants:
+//   - The ranges are the same as if one command had written them all. They depend only on the log
+//     of the queue, which no longer changes, and on where the sinks were at the delete.
+//   - No record is removed from the queue before the last range is written.
+//   - Until then, no window that could have one of the ranges is listed (lossesPending), so none is
+//     committed. A window that was open at the delete has none of them.
+
+// deletion is the progress of recording the losses of a deleted queue.
+type deletion struct {
+	at     record.Micros // timestamp of the delete
+	walked record.Micros // the spans of removed.Kept come first, and are done below this timestamp
+	sinks  []sinkDeletion
+
+	done chan RetainResult // see DeleteResult.Rest; not stored, and may be nil
+}
+
+// sinkDeletion is the part of a deletion that concerns one sink.
+type sinkDeletion struct {
+	retention.Sink       // as of the delete
+	next           int   // index of the first partition that is not done
+	lost           int64 // records so far
+}
+
+// partitionCost is how many appends of a command's budget one lost partition takes, because it may
+// need a search in the index files.
+const partitionCost = 10
+
+func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
+	d := &deletion{at: at}
+	for _, s := range sinks {
+		d.sinks = append(d.sinks, sinkDeletion{Sink: s})
+	}
+	return d
+}
+
+// continueDeletion records losses until budget is exhausted. With the last of them it removes the
+// records, sets q.deletion to nil, and returns all losses of the delete.
+func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
+	d := q.deletion
+	plan := removalPlan{before: d.at + 1}
+	for _, s := range d.sinks {
+		plan.sinks = append(plan.sinks, s.Sink)
+	}
+	r := tx.newRemover(q, plan, budget)
+	defer r.close()
+	if err := r.recordDeleted(d); err != nil {
+		return QueueRemoval{}, err
+	}
+	out := QueueRemoval{Queue: q.config.Name}
+	for i := range d.sinks {
+		if err := r.lost[i].store(); err != nil {
+			return out, err
+		}
+		s := &d.sinks[i]
+		s.lost += r.lost[i].count
+		out.Records = max(out.Records, s.lost)
+		if s.lost > 0 && !s.Retired {
+			out.Lost = append(out.Lost, LostCount{Sink: s.Name, Records: s.lost})
+		}
+	}
+	if r.exhausted {
+		tx.s.deleting[q.config.ID] = q
+		return QueueRemoval{Queue: q.config.Name}, tx.set(deletionKey(q.config.ID), d.append())
+	}
+	if d.done != nil {
+		d.done <- RetainResult{out}
+	}
+	return out, tx.finishDeletion(q)
+}
+
+// finishDeletion removes all records of a deleted queue, except those of windows that are still open.
+func (tx *transaction) finishDeletion(q *queue) error {
+	plan, err := q.planHidden(tx.sinkReader(q.config.Tenant))
+	if err != nil {
+		return err
+	}
+	plan.before = q.deletion.at + 1
+	q.deletion = nil
+	delete(tx.s.deleting, q.config.ID)
+	if err := tx.batch.Delete(deletionKey(q.config.ID), nil); err != nil {
+		return err
+	}
+	if err := tx.removeRecords(q, plan); err != nil {
+		return err
+	}
+	if tx.s.queues[q.config.ID] != nil {
+		tx.s.advanceStartsToEnd(q)
+	}
+	return nil
+}
+
+// completeDeletions records all remaining losses of the deleted queues with this name, at any cost.
+func (tx *transaction) completeDeletions(tenant [16]byte, name string) error {
+	for _, id := range (&Reader{s: tx.s}).UnfinishedDeletes() {
+		q := tx.s.deleting[id]
+		if q.config.Tenant != tenant || q.config.Name != name {
+			continue
+		}
+		budget := Unbounded
+		if _, err := tx.continueDeletion(q, &budget); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// UnfinishedDeletes returns the deleted queues that need retain commands to record their losses, in
+// ascending order.
+func (r *Reader) UnfinishedDeletes() []record.QueueID { return slices.Sorted(maps.Keys(r.s.deleting)) }
+
+// lossesPending reports whether later commands will add or remove lost ranges of a sink that begin
+// before a timestamp.
+func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) bool {
+	if s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
+		return true
+	}
+	isAffected := func(d sinkDeletion) bool { return d.Name == sink.name && firstUnread(d.Sink) < before }
+	for _, q := range s.deleting {
+		if q.config.Tenant == sink.tenant && q.config.Name == queue && slices.ContainsFunc(q.deletion.sinks, isAffected) {
+			return true
+		}
+	}
+	return false
+}
+
+// deletionKey sorts right after the queue's own entry in tableHidden.
+func deletionKey(id record.QueueID) []byte { return append(queueKey(tableHidden, id), 1) }
+
+func (d *deletion) append() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(d.at))
+	b = binary.BigEndian.AppendUint64(b, uint64(d.walked))
+	b = binary.AppendUvarint(b, uint64(len(d.sinks)))
+	for _, s := range d.sinks {
+		b = wire.AppendBool(wire.AppendString(b, s.Name), s.Retired)
+		for _, n := range []int64{int64(s.Position), int64(s.Open.From), int64(s.Open.To), int64(s.next), s.lost} {
+			b = binary.BigEndian.AppendUint64(b, uint64(n))
+		}
+	}
+	return b
+}
+
+func decodeDeletion(value []byte) (*deletion, error) {
+	r, err := newValueReader(value)
+	if err != nil {
+		return nil, err
+	}
+	d := &deletion{at: record.Micros(r.I64()), walked: record.Micros(r.I64())}
+	for range r.Count(42) {
+		sink := retention.Sink{
+			Name:     r.String(),
+			Retired:  r.Bool(),
+			Position: record.Micros(r.I64()),
+			Open:     retention.Span{From: record.Micros(r.I64()), To: record.Micros(r.I64())},
+		}
+		d.sinks = append(d.sinks, sinkDeletion{Sink: sink, next: int(r.I64()), lost: r.I64()})
+	}
+	return d, r.End()
+}

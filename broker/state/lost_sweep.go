@@ -1,0 +1,129 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"math"
+
+	"queen/broker/retention"
+	"queen/internal/record"
+)
+
+// A commit deletes the lost ranges that its window has listed. Usually those are all of them, and
+// one range deletion does it. Otherwise they lie between newer ones, because keys are in partition
+// order, and have to be deleted one by one. If there are more than maxSweep, sweep commands
+// continue. The next window is not listed until they are done (lossesPending), and Losses still
+// includes the ranges that are left.
+
+// lossKey names the lost ranges of one sink and one queue name.
+type lossKey struct {
+	sink  sinkID
+	queue string
+}
+
+// lostSweep is the progress of deleting listed ranges. It is stored under their prefix.
+type lostSweep struct {
+	lossKey
+	below record.Micros // ranges that begin before this timestamp are deleted
+	next  lostPosition
+	steps uint64 // commands so far
+
+	oldestKept record.Micros // becomes Losses.First; not stored
+}
+
+// deleteLostRanges removes the lost ranges whose windows lie below a timestamp.
+func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.Micros) error {
+	x := &tx.s.losses
+	key := lossKey{sink: sink, queue: queue}
+	losses := x.bySink[sink][queue]
+	switch sweep := x.sweeps[key]; {
+	case losses == nil:
+		return nil
+	case losses.newest < below:
+		delete(x.sweeps, key)
+		x.subtract(sink, queue, losses.Records, retention.Forever)
+		prefix := lostPrefix(sink, queue)
+		return tx.consumers().DeleteRange(prefix, prefixEnd(prefix))
+	case sweep == nil && below <= losses.First, sweep != nil && below <= sweep.below:
+		return nil
+	}
+	return tx.sweepLost(x.startSweep(key, below), tx.sweepLimit())
+}
+
+func (x *lossIndex) startSweep(key lossKey, below record.Micros) *lostSweep {
+	if x.sweeps == nil {
+		x.sweeps = make(map[lossKey]*lostSweep)
+	}
+	x.sweeps[key] = &lostSweep{lossKey: key, below: below, oldestKept: retention.Forever}
+	return x.sweeps[key]
+}
+
+// sweepLost visits up to limit ranges of a sweep. The newest range always stays.
+func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
+	x := &tx.s.losses
+	prefix := lostPrefix(sweep.sink, sweep.queue)
+	docs := tx.documents()
+	var keys [][]byte
+	var records int64
+	sweep.next, err = scanLost(docs, prefix, sweep.next, limit, func(l lostRange) {
+		if l.first < sweep.below {
+			keys = append(keys, l.key(prefix))
+			records += l.records()
+		} else {
+			sweep.oldestKept = min(sweep.oldestKept, l.first)
+		}
+	})
+	for _, key := range keys {
+		err = cmp.Or(err, docs.Delete(key))
+	}
+	if sweep.next == (lostPosition{}) {
+		delete(x.sweeps, sweep.lossKey)
+		x.subtract(sweep.sink, sweep.queue, records, sweep.oldestKept)
+		return cmp.Or(err, docs.Delete(prefix))
+	}
+	x.subtract(sweep.sink, sweep.queue, records, min(sweep.below, sweep.oldestKept))
+	sweep.steps++
+	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(sweep.below))
+	value = binary.AppendUvarint(append(value, sweep.next[:]...), sweep.steps)
+	return cmp.Or(err, docs.Set(prefix, value))
+}
+
+// completeSweep ends a sweep, at any cost, if it would delete new ranges that begin at from. That
+// takes a pointer that has moved backwards.
+func (tx *transaction) completeSweep(key lossKey, from record.Micros) error {
+	if sweep := tx.s.losses.sweeps[key]; sweep != nil && from < sweep.below {
+		return tx.sweepLost(sweep, math.MaxInt)
+	}
+	return nil
+}
+
+// nextSweep returns the sweep that has had the fewest commands, or nil if there is none.
+func (x *lossIndex) nextSweep() (next *lostSweep) {
+	for _, s := range x.sweeps {
+		if next == nil || s.compare(next) < 0 {
+			next = s
+		}
+	}
+	return next
+}
+
+func (s *lostSweep) compare(other *lostSweep) int {
+	return cmp.Or(
+		cmp.Compare(s.steps, other.steps),
+		bytes.Compare(s.sink.tenant[:], other.sink.tenant[:]),
+		cmp.Compare(s.sink.name, other.sink.name),
+		cmp.Compare(s.queue, other.queue))
+}
+
+// loadSweep adds a stored sweep. Its ranges are loaded after it, which restores oldestKept.
+func (x *lossIndex) loadSweep(key lossKey, value []byte) error {
+	r, err := newValueReader(value)
+	if err != nil {
+		return err
+	}
+	sweep := x.startSweep(key, record.Micros(r.I64()))
+	sweep.next = r.ID()
+	sweep.steps = r.Uvarint()
+	return r.End()
+}

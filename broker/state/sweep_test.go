@@ -1,0 +1,231 @@
+package state_test
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/google/go-cmp/cmp"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/retention"
+	"queen/broker/segment"
+	"queen/broker/state"
+	"queen/internal/record"
+	"queen/internal/testutil/crashdisk"
+)
+
+// manyPartitions is more than one sweep command visits.
+const manyPartitions = 5000
+
+// openLargeNode is openNode with segments of the usual size.
+func openLargeNode(t testing.TB, fs *crashdisk.FS) *node {
+	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	n := &node{t: t, fs: fs, segments: segments, State: s}
+	t.Cleanup(n.close)
+	return n
+}
+
+func newBoundedNode(t *testing.T) *node {
+	t.Parallel()
+	n := openLargeNode(t, crashdisk.New())
+	n.apply(1, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.BoundedWorkVersion)})
+	return n
+}
+
+// pushToEach returns a push of one record to each of the partitions from to to-1 of the queue q.
+func pushToEach(next *uint32, from, to int) command.Command {
+	var items []item
+	for p := from; p < to; p++ {
+		items = append(items, item{queue: "q", partition: fmt.Sprint(p), messages: []string{"=x"}})
+	}
+	return pushCmd(next, 0, items...)
+}
+
+// restarted returns a second node that starts from the flushed state of n.
+func (n *node) restarted() *node {
+	n.t.Helper()
+	if err := n.Flush(); err != nil {
+		n.t.Fatal(err)
+	}
+	return openLargeNode(n.t, n.fs.CrashClone(vfs.CrashCloneCfg{}))
+}
+
+// sweep applies sweep commands for as long as the state asks for them, and returns how many.
+func (n *node) sweep(at record.Micros) (commands int) {
+	select {
+	case <-n.SweepDue():
+	default:
+	}
+	for n.apply(at, tickCmd()); len(n.SweepDue()) > 0; commands++ {
+		<-n.SweepDue()
+		n.apply(at, command.Command{Kind: command.KindSweep})
+	}
+	return commands
+}
+
+func requireSameEntries(t *testing.T, a, b *node) {
+	t.Helper()
+	x, xErr := a.DumpReplicated()
+	y, yErr := b.DumpReplicated()
+	if err := errors.Join(xErr, yErr); err != nil || x != y {
+		t.Fatalf("the nodes differ (%v)", err)
+	}
+}
+
+func (n *node) lostRanges() (lost []record.Range, err error) {
+	n.read(func(r *state.Reader) {
+		lost, err = r.LostRanges(tenantOne, "s", "q", record.Beginning, retention.Forever)
+	})
+	return lost, err
+}
+
+func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
+	n, next := newBoundedNode(t), uint32(0)
+	delay := func(seconds int64) command.Command {
+		return configureCmd(command.Configure{Queue: "q", Options: []command.Option{
+			{Number: command.OptDelayedProcessing, Type: command.TypeInt, Int: seconds},
+		}})
+	}
+	ready := func(n *node) (count int) {
+		n.read(func(r *state.Reader) { count = r.Consumers(1).Group("g").NumReady() })
+		return count
+	}
+	n.apply(1, delay(3600), pushToEach(&next, 0, manyPartitions), popCmd("q", consume.Pop{Group: "g", Batch: 1}))
+	for ready(n) > 0 {
+		n.apply(1, popCmd("q", consume.Pop{Group: "g", Batch: 1}))
+	}
+	n.apply(1, delay(0), command.Command{Kind: command.KindSweep})
+	if got := ready(n); got != 4096 {
+		t.Errorf("%d delays have ended after one sweep command", got)
+	}
+	other := n.restarted()
+	for _, n := range []*node{n, other} {
+		if commands := n.sweep(1); commands != 1 || ready(n) != manyPartitions {
+			t.Errorf("%d partitions are ready after %d more commands", ready(n), commands)
+		}
+	}
+	requireSameEntries(t, n, other)
+}
+
+func TestExpiredLeasesAskForMoreEntries(t *testing.T) {
+	n, next := newBoundedNode(t), uint32(0)
+	n.apply(1, pushToEach(&next, 0, 2048))
+	for i := range uint32(2048 / consume.MaxPartitions) {
+		pop := consume.Pop{Group: "g", Batch: 100, Partitions: 64, Lease: messageID(i + 1), LeaseTime: 1000}
+		n.apply(1, popCmd("q", pop))
+	}
+	if commands := n.sweep(1_000_000); commands != 3 {
+		t.Errorf("%d sweep commands after the first 512 of 2,048 leases, want 3", commands)
+	}
+}
+
+func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
+	const hour = record.Micros(3600_000_000)
+	n, next := newBoundedNode(t), uint32(0)
+	n.apply(1, mirroredQueueCmds()...)
+	n.apply(hour, pushToEach(&next, 0, manyPartitions))
+	n.apply(3*hour, retainFirstQueueCmd(), intentCmd(1, 2*hour), pushToEach(&next, 10, 12))
+	n.apply(4*hour, retainFirstQueueCmd(), pointerCmd(1, 2*hour))
+	if _, err := n.lostRanges(); !errors.Is(err, state.ErrLossesPending) {
+		t.Fatalf("listing after the commit: %v", err)
+	}
+	n.apply(4*hour, pushToEach(&next, 0, 1)) // the sweep has passed this partition
+	n.apply(5*hour, retainFirstQueueCmd())
+
+	other := n.restarted()
+	for _, n := range []*node{n, other} {
+		commands := n.sweep(5 * hour)
+		lost, err := n.lostRanges()
+		want := []record.Range{
+			{Partition: "0", From: 1, To: 1}, {Partition: "10", From: 1, To: 1}, {Partition: "11", From: 1, To: 1},
+		}
+		if diff := cmp.Diff(want, lost); commands != 1 || err != nil || diff != "" {
+			t.Errorf("after %d sweep commands: %v %s", commands, err, diff)
+		}
+		n.read(func(r *state.Reader) {
+			if l := r.Losses(tenantOne, "s", "q"); l.Records != 3 || l.First != 3*hour+2 {
+				t.Errorf("losses: %+v", l)
+			}
+		})
+	}
+	requireSameEntries(t, n, other)
+}
+
+func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
+	const partitions = 2500
+	n, next := newBoundedNode(t), uint32(0)
+	n.apply(1, pushToEach(&next, 0, partitions))
+	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), intentCmd(1, n.Now()+1))
+	n.apply(1, pushToEach(&next, 0, partitions))
+	atOnce := n.restarted()
+	atOnce.apply(1, deleteCmd("q"))
+
+	limited := command.Command{Kind: command.KindDelete, Body: n.NewDelete(tenantOne, "q").Append(nil)}
+	result := n.apply(1, limited)[0].(*state.DeleteResult)
+	other := n.restarted()
+	retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: []record.QueueID{1}}
+	for _, want := range []int64{1000, 2000} {
+		n.read(func(r *state.Reader) {
+			if got := r.Losses(tenantOne, "s", "q").Records; got != want || len(r.UnfinishedDeletes()) != 1 {
+				t.Errorf("%d losses are recorded, want %d", got, want)
+			}
+		})
+		requireSameEntries(t, n, other)
+		for _, n := range []*node{n, other} {
+			n.apply(1, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
+		}
+		atOnce.apply(1, tickCmd())
+	}
+	requireSameEntries(t, n, other)
+	requireSameEntries(t, n, atOnce)
+	if len(result.Rest) != 1 || (<-result.Rest)[0].Records != partitions {
+		t.Error("the result of the delete does not have all losses")
+	}
+}
+
+func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
+	n, next := newBoundedNode(t), uint32(0)
+	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), pointerCmd(1, 2))
+	n.apply(10, pushToEach(&next, 0, 3))
+	limited := command.Delete{Tenant: tenantOne, Queue: "q", MaxAppends: 1}
+	n.apply(10, command.Command{Kind: command.KindDelete, Body: limited.Append(nil)})
+	resume := put("s3:renamed:q:committed", `{"k":1,"tEnd":2}`, 0)
+	resume.NS = state.SinkNamespace
+	n.apply(10, kvCmd(resume))
+	n.read(func(r *state.Reader) {
+		if got := r.Losses(tenantOne, "renamed", "q").Records; got != 3 {
+			t.Errorf("the new name has %d lost records, want 3", got)
+		}
+	})
+}
+
+func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
+	const count = 4100
+	n, next := newBoundedNode(t), uint32(0)
+	messages := make([]string, count)
+	acks := command.CursorAcks{Group: "g", Partition: 1}
+	for i := range messages {
+		messages[i] = "=x"
+		acks.Acks = append(acks.Acks, consume.Ack{Offset: int64(i), Status: consume.DeadLetter})
+	}
+	n.apply(1, pushCmd(&next, 0, item{queue: "q", partition: "p", messages: messages}))
+	n.apply(1, popCmd("q", consume.Pop{Group: "g", Batch: count, Lease: messageID(1)}))
+	results := n.apply(1, ackCmd(acks))[0].(state.AckResults)[0]
+	made := 0
+	for results[made].DeadLettered && made < count-1 {
+		made++
+	}
+	if made < 4000 || made > 4096 || results[made].Rejection != consume.Overloaded {
+		t.Errorf("%d dead letters, then %+v", made, results[made])
+	}
+}
