@@ -99,8 +99,8 @@ type Coordinator struct {
 	expiries deadlineHeap          // leased cursors, by deadline
 	delays   deadlineHeap          // delayed cursors, by wake time
 
-	// dropped has the leased cursors that a seek or a delete has dropped, until Expire has taken them
-	// out of leases. They are in no other index, and have no effect on any result.
+	// dropped has the leased cursors that a seek or a delete has dropped, until Expire has taken
+	// them out of leases. They are in no other index, and have no effect on any result.
 	dropped [][]*cursor
 	waking  map[*Group]bool // the groups whose wakeBelow is not 0
 }

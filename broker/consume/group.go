@@ -28,7 +28,8 @@ type Group struct {
 	// Pops visit the partitions in rounds. A round ends with the partitions that existed when it
 	// began, so that new ones cannot starve old ones.
 	position, roundEnd int
-	// The partitions with an index below wakeBelow may still be delayed by earlier Rules (delays.go).
+	// The partitions with an index below wakeBelow may still be delayed by earlier Rules
+	// (delays.go).
 	wakeBelow int
 
 	cursors   map[int32]*cursor // by partition index

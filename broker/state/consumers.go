@@ -112,8 +112,8 @@ func (t consumerTx) First(
 // them its time and memory. The record that exceeds it is still copied.
 const maxEntryRead = 64 << 20
 
-// minLetterRead is what a dead letter counts at least, from BoundedWorkVersion on. A small one still
-// costs a search and three writes, so a raft entry makes at most 4,096.
+// minLetterRead is what a dead letter counts at least, from BoundedWorkVersion on. A small one
+// still costs a search and three writes, so a raft entry makes at most 4,096.
 const minLetterRead = maxEntryRead / 4096
 
 // copiedFrame is the frame that a raft entry has read last.

@@ -30,8 +30,8 @@ func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
 
 // deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
 // Records that a sink had not read are lost, and its next window lists them (deletion.go).
-// Records in an open window stay readable under the queue's ID until the window is committed (design
-// invariant 2).
+// Records in an open window stay readable under the queue's ID until the window is committed
+// (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.

@@ -83,7 +83,8 @@ func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval,
 	return out, tx.finishDeletion(q)
 }
 
-// finishDeletion removes all records of a deleted queue, except those of windows that are still open.
+// finishDeletion removes all records of a deleted queue, except those of windows that are still
+// open.
 func (tx *transaction) finishDeletion(q *queue) error {
 	plan, err := q.planHidden(tx.sinkReader(q.config.Tenant))
 	if err != nil {
@@ -131,7 +132,8 @@ func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) b
 	}
 	isAffected := func(d sinkDeletion) bool { return d.Name == sink.name && firstUnread(d.Sink) < before }
 	for _, q := range s.deleting {
-		if q.config.Tenant == sink.tenant && q.config.Name == queue && slices.ContainsFunc(q.deletion.sinks, isAffected) {
+		sameName := q.config.Tenant == sink.tenant && q.config.Name == queue
+		if sameName && slices.ContainsFunc(q.deletion.sinks, isAffected) {
 			return true
 		}
 	}

@@ -40,8 +40,8 @@ type lossIndex struct {
 	sweeps        map[lossKey]*lostSweep
 }
 
-// add counts lost records, the oldest of which has the timestamp first. newest is where the newest of
-// their ranges begins, or 0 if they only extend ranges.
+// add counts lost records, the oldest of which has the timestamp first. newest is where the newest
+// of their ranges begins, or 0 if they only extend ranges.
 func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest record.Micros) {
 	if x.bySink == nil {
 		x.bySink = map[sinkID]map[string]*Losses{}

@@ -81,8 +81,8 @@ func decodeLost(prefix, key, value []byte) (l lostRange, err error) {
 // lostPosition is the part of a lost range's key after the prefix. Zero is below all ranges.
 type lostPosition [16]byte
 
-// scanLost calls fn for up to limit lost ranges with this prefix, beginning at a position. It returns
-// the position of the next range, or zero if there is none.
+// scanLost calls fn for up to limit lost ranges with this prefix, beginning at a position. It
+// returns the position of the next range, or zero if there is none.
 func scanLost(
 	tx kv.Reader, prefix []byte, from lostPosition, limit int, fn func(l lostRange),
 ) (next lostPosition, _ error) {

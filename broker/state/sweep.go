@@ -7,8 +7,8 @@ import (
 )
 
 // Some commands cause more work than one raft entry may do: a million leases expire together, a
-// configure ends a million delays, or a commit makes a million lost ranges obsolete. What is left of
-// such work is part of the state, and the leader proposes sweep commands until there is none.
+// configure ends a million delays, or a commit makes a million lost ranges obsolete. What is left
+// of such work is part of the state, and the leader proposes sweep commands until there is none.
 
 // maxSweep is how many cursors, and how many lost ranges, one command visits: about 10 ms each.
 const maxSweep = 4096

@@ -26,7 +26,8 @@ func openLargeNode(t testing.TB, fs *crashdisk.FS) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) { t.Error(err) }})
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments,
+		Fatal: func(err error) { t.Error(err) }})
 	if err != nil {
 		t.Fatal(err)
 	}
