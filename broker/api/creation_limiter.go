@@ -38,6 +38,9 @@ type creation struct {
 	// surplus is what they may add to Partitions besides. The first group of a queue with 100
 	// partitions adds nothing, but it adds 100 if another group gets there first.
 	surplus int
+	// A push that was admitted for a queue with 2 groups may be applied after a third was created.
+	// So finished groups count while partitions are in flight, and the other way round.
+	finishedGroups, finishedPartitions int
 }
 
 // plus returns c with n times other added.
@@ -53,7 +56,22 @@ func (c creation) plus(n int, other creation) creation {
 // worstCase returns the most that the requests can add together: every new group may meet every
 // new partition.
 func (c creation) worstCase() state.Counts {
-	return state.Counts{Queues: c.Queues, Partitions: c.Partitions + c.surplus + c.groups*c.partitions}
+	pairs := (c.groups+c.finishedGroups)*c.partitions + c.groups*c.finishedPartitions
+	return state.Counts{Queues: c.Queues, Partitions: c.Partitions + c.surplus + pairs}
+}
+
+// finish returns c without one of its requests.
+func (c creation) finish(request creation) creation {
+	c = c.plus(-1, request)
+	c.finishedGroups += request.groups
+	c.finishedPartitions += request.partitions
+	if c.partitions == 0 {
+		c.finishedGroups = 0
+	}
+	if c.groups == 0 {
+		c.finishedPartitions = 0
+	}
+	return c
 }
 
 func newCreationLimiter(opts Options) *creationLimiter {
@@ -186,7 +204,7 @@ func (l *creationLimiter) tryReserve(
 func (l *creationLimiter) release(c *caller, reserved creation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pending[c.tenantID] = l.pending[c.tenantID].plus(-1, reserved)
+	l.pending[c.tenantID] = l.pending[c.tenantID].finish(reserved)
 	if l.pending[c.tenantID] == (creation{}) {
 		delete(l.pending, c.tenantID)
 	}

@@ -13,15 +13,15 @@ import (
 	"queen/broker/state"
 )
 
-// heldBroker keeps proposals in flight while hold is open.
+// heldBroker keeps the commands of a kind in flight while its channel is open.
 type heldBroker struct {
 	Broker
-	hold chan struct{}
+	hold map[command.Kind]chan struct{}
 }
 
 func (b *heldBroker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	if b.hold != nil {
-		<-b.hold
+	if b.hold[kind] != nil {
+		<-b.hold[kind]
 	}
 	return b.Broker.Propose(ctx, kind, body)
 }
@@ -56,7 +56,10 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 				if tc.before != "" {
 					f.expect(t, http.StatusCreated, "POST", "/api/v1/push", tc.before)
 				}
-				broker.hold = make(chan struct{})
+				broker.hold = map[command.Kind]chan struct{}{
+					command.KindPop:  make(chan struct{}),
+					command.KindPush: make(chan struct{}),
+				}
 				var clients sync.WaitGroup
 				if tc.during != "" {
 					clients.Go(func() { f.do("POST", "/api/v1/push", []byte(tc.during)) })
@@ -66,7 +69,9 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 					clients.Go(func() { f.do("GET", fmt.Sprint("/api/v1/pop", tc.route, "consumerGroup=", i), nil) })
 				}
 				synctest.Wait()
-				close(broker.hold)
+				close(broker.hold[command.KindPop])
+				synctest.Wait()
+				close(broker.hold[command.KindPush])
 				clients.Wait()
 				_ = f.st.Read(func(rd *state.Reader) error {
 					if got := rd.Counts().Partitions; got != 100 {
