@@ -33,7 +33,10 @@ const (
 // mirroredQueue belongs to the default tenant, and has an Iceberg table.
 const mirroredQueue = "mirrored"
 
+const abuseBodyMiB = 128
+
 var abuseSettings = settings{
+	"QUEEN_BODY_MEMORY_MB":   fmt.Sprint(abuseBodyMiB),
 	"QUEEN_MAX_PARTITIONS":   "40000000",
 	"QUEEN_MAX_QUEUES":       "100000",
 	"QUEEN_S3_FORMAT":        "parquet",
@@ -43,7 +46,14 @@ var abuseSettings = settings{
 
 // memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
 func (b *bench) memoryBoundMiB(scale float64) float64 {
-	return 4096
+	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has an
+	// append in its queue's newest segment, and those of the queue wide have three cursors.
+	partitions := 500_000 + scale*widePartitions
+	cursors := 300_000 + 3*scale*widePartitions
+	machineMiB := parseFloat(strings.TrimSuffix(procValue("/proc/meminfo", "MemTotal"), " kB")) / 1024
+	filters := min(max(machineMiB/8, 64), 4096)
+	budgets := 373 + 14.5*abuseBodyMiB + filters + float64(b.MemoryMB) + 64
+	return budgets + 0.2*abuseClients + (partitions+cursors)/2000 + partitions/20_000
 }
 
 func (a *abuser) scaled(n int) int { return max(abuseClients, int(a.scale*float64(n))) }
@@ -66,10 +76,10 @@ func array(name string, first, n int, element string) string {
 	return `{"` + name + `":[` + list(first, n, element) + `]}`
 }
 
-// largestPush has as many records and as many bytes as a push may have.
+// largestPush has as many records, partitions and bytes as a push may have.
 func largestPush() string {
-	payload := strings.Repeat("x", maxBody/maxPushRecords-len(`{"queue":"bulk","payload":""},`))
-	return array("items", 0, maxPushRecords, `{"queue":"bulk","payload":"`+payload+`"}`)
+	payload := strings.Repeat("x", maxBody/maxPushRecords-len(`{"queue":"bulk","partition":"p99999","payload":""},`))
+	return array("items", 0, maxPushRecords, `{"queue":"bulk","partition":"p{n}","payload":"`+payload+`"}`)
 }
 
 // sendAll sends n elements to a route, in arrays of the given size.
@@ -188,7 +198,7 @@ func (a *abuser) fillRecords(ctx context.Context) error {
 const copyItem = `{"queue":"copies","transactionId":"same","payload":1}`
 
 func (a *abuser) fillDeadLetters(ctx context.Context) error {
-	const batch = 10_000
+	const batch = 4000 // one call stores at most 4,096
 	n := a.scaled(deadLetters)
 	if err := a.pushAll(ctx, n, batch, `{"queue":"dead","transactionId":"d{n}","payload":1}`); err != nil {
 		return err

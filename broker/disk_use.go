@@ -54,7 +54,8 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 		if b.space.full.Load() { // these write little, so the state is only consulted when it matters
 			use.class, err = b.queueCommandClass(kind, body)
 		}
-	case command.KindTick, command.KindRetain, command.KindBootstrap, command.KindUpgrade, command.KindRecover:
+	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
+		command.KindBootstrap, command.KindUpgrade, command.KindRecover:
 		use.class = essential
 	default:
 	}

@@ -179,7 +179,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	b.node, err = raftnode.Open(ctx, raftnode.Options{
 		Cluster:   cluster,
 		Admit:     b.admit,
-		Check:     state.Check,
+		Check:     b.state.Check,
 		Snapshots: snapshotTransfer{broker: b},
 		Base:      b.base,
 		Restart:   b.requestRestart,

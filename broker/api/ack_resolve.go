@@ -68,7 +68,7 @@ func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.Cursor
 			cursors = append(cursors, c)
 		}
 	}
-	return cursors, quotaOf(r.Context()).awaitDeadLetterTurn(r.Context(), items)
+	return cursors, nil
 }
 
 const unresolvable = "unresolvable transaction: no such message is leased or was pushed to this partition recently"

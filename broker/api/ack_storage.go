@@ -23,6 +23,11 @@ func (s *server) proposeAcks(
 	if !command.MayStoreDeadLetters(cursors) {
 		return nil, propose(ctx)
 	}
+	endTurn, err := s.awaitDeadLetterTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer endTurn()
 	if refusal = s.checkStorage(ctx); refusal == nil {
 		// The broker checks the disk, also that of the leader. It holds space for the dead letters
 		// until the proposal ends, so that must not happen early because the client disconnects.
@@ -43,6 +48,19 @@ func (s *server) proposeAcks(
 		}
 	}
 	return refusal, propose(ctx)
+}
+
+// awaitDeadLetterTurn limits how many requests of a tenant may store dead letters at once. An ack of
+// 100 bytes can copy 64 MiB. A thousand of them would overrun the tenant's storage quota, and claim
+// all free disk space while the pushes of other tenants wait for it.
+func (s *server) awaitDeadLetterTurn(ctx context.Context) (endTurn func(), err error) {
+	if s.opts.Quotas == nil {
+		return func() {}, nil
+	}
+	tenant := s.opts.Quotas.Tenant(callerOf(ctx).tenantID)
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	return tenant.EndCopy, tenant.BeginCopy(ctx)
 }
 
 // refusedDeadLetter reports whether an ack was rejected because it could not store its dead letter.

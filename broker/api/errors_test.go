@@ -79,8 +79,8 @@ func pushRejections() []rejectionCase {
 			`{"error":"queue is too long: 405 bytes; queue and partition may have 411 together","code":"name_too_long"}`},
 		{"POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1,"partition":"` + longName(411) + `"}]}`, 413,
 			`{"error":"partition is too long: 411 bytes; queue and partition may have 411 together","code":"name_too_long"}`},
-		{"POST", "/api/v1/push", manyPartitions(20_001), 413,
-			`{"error":"a push may go to at most 20000 partitions: split it into several","code":"payload_too_large"}`},
+		{"POST", "/api/v1/push", manyPartitions(100_001), 413,
+			`{"error":"a push may have at most 100000 records: split it into several","code":"payload_too_large"}`},
 	}
 }
 

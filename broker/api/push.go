@@ -220,7 +220,7 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 
 // maxPushCursors limits the cursors that one push may have to update while all other writes wait.
 // A cursor costs as much as three records.
-const maxPushCursors = 50_000
+const maxPushCursors = 100_000
 
 // checkCursors rejects a push to too many partitions, given the consumer groups of each queue.
 func (p *pushRequest) checkCursors(consumerGroups []int) error {

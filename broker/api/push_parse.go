@@ -17,12 +17,9 @@ const (
 	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
 )
 
-// Limits of a push, during which all other writes wait. A new partition costs as much as five
-// records, so a push at either limit takes about the same time (BenchmarkLargestPush).
-const (
-	maxPushRecords    = 100_000
-	maxPushPartitions = 20_000
-)
+// maxPushRecords limits a push, during which all other writes wait. It also keeps its partitions
+// within command.MaxAppends.
+const maxPushRecords = 100_000
 
 const defaultPartition = "Default"
 
@@ -305,10 +302,6 @@ func (p *pushRequest) groupOf(queue, partition []byte) (uint32, error) {
 	}
 	if err := CheckNames(string(queue), string(partition)); err != nil {
 		return 0, err
-	}
-	if len(p.groups) == maxPushPartitions {
-		return 0, newError(codeTooLarge,
-			fmt.Sprintf("a push may go to at most %d partitions: split it into several", maxPushPartitions))
 	}
 	if !known {
 		if len(p.queues) == maxPushQueues {

@@ -42,7 +42,7 @@ func TestPushEncodedLimit(t *testing.T) {
 // A push may have the maximum number of partitions, and more items than fit one write of the
 // response.
 func TestPushLarge(t *testing.T) {
-	f, n := newFixture(t, nil), rounds.Of(maxPushPartitions, 10_000)
+	f, n := newFixture(t, nil), rounds.Of(maxPushRecords, 10_000)
 	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
 	var all []pushResult
 	if err := json.Unmarshal([]byte(resp), &all); err != nil || len(all) != n {

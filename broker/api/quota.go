@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"slices"
 	"time"
 
-	"queen/broker/consume"
 	"queen/broker/quota"
 )
 
@@ -29,7 +27,6 @@ type quotaUse struct {
 	bodyRead      bool  // the body was read completely
 
 	reserved int64 // bytes of the storage quota
-	copying  bool  // see awaitDeadLetterTurn
 }
 
 // quotaOf returns what a request uses of its tenant's quotas, or nil.
@@ -107,20 +104,6 @@ func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	return nil
 }
 
-// awaitDeadLetterTurn waits until a request may propose these acks. An ack of 100 bytes can copy a
-// message of 8 MB, so its reservation says nothing. Only a few such requests run at once instead.
-func (u *quotaUse) awaitDeadLetterTurn(ctx context.Context, items []ackItem) error {
-	fails := func(it ackItem) bool { return it.ack.Status >= consume.Failed }
-	if u == nil || u.limits.StoredBytes == 0 || u.copying || !slices.ContainsFunc(items, fails) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
-	defer cancel()
-	err := u.tenant.BeginCopy(ctx)
-	u.copying = err == nil
-	return err
-}
-
 // finish ends the reservations, and counts a body that broke off or decompressed to too much.
 func (u *quotaUse) finish(ctx context.Context) {
 	if u == nil {
@@ -130,7 +113,7 @@ func (u *quotaUse) finish(ctx context.Context) {
 		u.tenant.ChargeBytes(u.limits, u.bodyBytes)
 	}
 	switch {
-	case u.reserved == 0 && !u.copying:
+	case u.reserved == 0:
 	case ctx.Err() != nil && u.bodyBytes >= u.declaredBytes:
 		time.AfterFunc(abandonedHold, u.release)
 	default:
@@ -138,12 +121,7 @@ func (u *quotaUse) finish(ctx context.Context) {
 	}
 }
 
-func (u *quotaUse) release() {
-	u.tenant.Release(u.reserved)
-	if u.copying {
-		u.tenant.EndCopy()
-	}
-}
+func (u *quotaUse) release() { u.tenant.Release(u.reserved) }
 
 // rejectsLargeBody reports whether e comes from a quota, and the request's body may be too large
 // for net/http to discard.

@@ -72,8 +72,6 @@ func (s *server) keptRecords(
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(names)
-	names = slices.Compact(names)
 	for _, sink := range registered {
 		for _, name := range names {
 			k := sinkapi.DeletedQueue{Sink: sink.Name, Queue: name, Kept: true}

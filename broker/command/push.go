@@ -9,7 +9,7 @@ import (
 	"queen/internal/record"
 )
 
-// MaxAppends is the maximum number of appends in one push command. The API allows fewer.
+// MaxAppends is the maximum number of appends in one push (contract R6).
 const MaxAppends = 100_000
 
 const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted

@@ -6,62 +6,90 @@ import (
 	"queen/broker/kv"
 )
 
-// Estimates of work, in the unit of command.Load.Cost. They use only the command, so they assume a
-// large state, and need not be exact: they decide whose turn it is, not what is accepted.
+// Estimates of work, in the unit of command.Load.Cost. They need not be exact: they decide whose
+// turn it is, not what is accepted.
 const (
-	bytesPerCost  = 512
-	costCommand   = 20
-	costAppend    = 10
-	costNewQueue  = 200
-	costKey       = 10  // of a KV operation, a timer or a dead letter
-	costCursor    = 20  // may search a segment
-	costScan      = 500 // seeks, and may skip deleted keys
-	costFailure   = 500 // may copy a message into a dead letter
-	costWholeTurn = 1 << 20
+	bytesPerCost      = 512
+	partitionsPerCost = 256 // that a new group compares with its start
+	costCommand       = 20
+	costAppend        = 5
+	costGroup         = 3 // of an append, for each group of its queue
+	costNewQueue      = 200
+	costKey           = 10  // of a KV operation, a timer or a dead letter
+	costCursor        = 20  // may search a segment
+	costScan          = 500 // seeks, and may skip deleted keys
+	costFailure       = 500 // may copy a message into a dead letter
+	costWholeTurn     = 1 << 20
 )
 
 // Check returns the load of a command, or an error if the command cannot be applied. Committing
 // such a command would stop every node.
-func Check(kind command.Kind, body []byte) (command.Load, error) {
-	cost, err := checkCost(kind, body)
-	tenant, _ := command.TenantOf(kind, body)
-	return command.Load{Tenant: tenant, Cost: costCommand + len(body)/bytesPerCost + cost}, err
-}
-
-func checkCost(kind command.Kind, body []byte) (int, error) {
+func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err error) {
+	var decoded effect
 	if kind == command.KindPush {
-		p, err := checkPush(body)
-		return pushCost(&p), err
+		push := &pushEffect{}
+		push.Push, err = checkPush(body)
+		decoded = push
+	} else {
+		decoded, err = decodeEffect(command.Command{Kind: kind, Body: body})
 	}
-	decoded, err := decodeEffect(command.Command{Kind: kind, Body: body})
 	if err != nil {
-		return 0, err
+		return load, err
 	}
-	switch e := decoded.(type) {
-	case kvEffect:
-		return kvCost(e.Ops), nil
-	case configureEffect:
-		return costNewQueue, nil
-	case popEffect:
-		return e.Partitions * costCursor, nil
-	case ackEffect:
-		return acksCost(e.Cursors), nil
-	case leaseEffect:
-		return costCursor, nil
-	case *transactionEffect:
-		return e.cost(), nil
-	}
-	return costWholeTurn, nil // a seek, a delete or retention: the state decides how much they do
+	load.Tenant, _ = command.TenantOf(kind, body)
+	load.Cost = costCommand + len(body)/bytesPerCost + s.costOf(decoded)
+	return load, nil
 }
 
-func pushCost(p *command.Push) (cost int) {
-	for _, q := range p.Queues {
-		if q.Config == 0 {
+func (s *State) costOf(e effect) int {
+	switch e := e.(type) {
+	case *pushEffect:
+		return s.pushCost(e)
+	case kvEffect:
+		return kvCost(e.Ops)
+	case popEffect:
+		return s.popCost(e)
+	case ackEffect:
+		return acksCost(e.Cursors)
+	case leaseEffect:
+		return costCursor
+	case *transactionEffect:
+		return s.transactionCost(e)
+	}
+	return costWholeTurn // such as a seek, a delete or retention, which may do as much as they are allowed
+}
+
+func (s *State) pushCost(p *pushEffect) (cost int) {
+	if p == nil {
+		return 0
+	}
+	groups := make([]int, len(p.Queues))
+	s.mu.RLock()
+	for i, named := range p.Queues {
+		q := s.findQueue(p.Tenant, named.Name)
+		if q == nil {
 			cost += costNewQueue
+		} else {
+			groups[i] = len(q.consumers.Groups())
 		}
 	}
+	s.mu.RUnlock()
 	for i := range p.Appends {
-		cost += costAppend + p.Appends[i].Count
+		a := &p.Appends[i]
+		cost += a.Count + costAppend + costGroup*groups[a.Queue]
+	}
+	return cost
+}
+
+func (s *State) popCost(p popEffect) int {
+	cost := p.Partitions * costCursor
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	switch q := s.findQueue(p.Tenant, p.Queue); {
+	case q == nil:
+		cost += costNewQueue
+	case q.consumers.Group(p.Group) == nil:
+		cost += len(q.partitions) / partitionsPerCost
 	}
 	return cost
 }
@@ -88,13 +116,9 @@ func acksCost(cursors []command.CursorAcks) (cost int) {
 	return cost
 }
 
-func (t *transactionEffect) cost() int {
-	cost := acksCost(t.Acks) + costKey*(len(t.Timers)+len(t.DeadLetters)+len(t.Leases))
-	for _, p := range []*pushEffect{t.push, t.scheduled} {
-		if p != nil {
-			cost += pushCost(&p.Push)
-		}
-	}
+func (s *State) transactionCost(t *transactionEffect) int {
+	cost := s.pushCost(t.push) + s.pushCost(t.scheduled) + acksCost(t.Acks)
+	cost += costKey * (len(t.Timers) + len(t.DeadLetters) + len(t.Leases))
 	if t.documents != nil {
 		cost += kvCost(t.documents.Ops)
 	}

@@ -30,19 +30,19 @@ func TestCheckAgreesWithDecode(t *testing.T) {
 	for bit := range uint32(8 * len(push)) {
 		changed := hostile.Flip(push, bit)
 		_, want := decodePush(changed)
-		if _, got := Check(command.KindPush, changed); (got == nil) != (want == nil) {
+		if _, got := new(State).Check(command.KindPush, changed); (got == nil) != (want == nil) {
 			t.Errorf("bit %d changed: checked %v, decoded %v", bit, got, want)
 		}
 		if want != nil {
 			rejected++
 		}
 	}
-	if _, err := Check(command.KindPush, push); rejected == 0 || err != nil {
+	if _, err := new(State).Check(command.KindPush, push); rejected == 0 || err != nil {
 		t.Errorf("%d corrupted pushes rejected; Check of the intact push: %v", rejected, err)
 	}
 	push = pushOfRecords(1 << 16)
 	hostile.Bounded(t, 0, 1, func() {
-		if _, err := Check(command.KindPush, push); err != nil {
+		if _, err := new(State).Check(command.KindPush, push); err != nil {
 			t.Error(err)
 		}
 	})

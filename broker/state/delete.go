@@ -90,6 +90,10 @@ func (s *State) hideQueue(q *queue) {
 	}
 	t.queues = slices.DeleteFunc(t.queues, func(x *queue) bool { return x == q })
 	t.hidden = append(t.hidden, q)
+	if t.hiddenByName == nil {
+		t.hiddenByName = make(map[string][]*queue)
+	}
+	t.hiddenByName[q.config.Name] = append(t.hiddenByName[q.config.Name], q)
 	q.hidden = true
 }
 
@@ -125,6 +129,10 @@ func (tx *transaction) purgeQueue(q *queue) error {
 	t := s.tenants[q.config.Tenant]
 	isPurged := func(x *queue) bool { return x == q }
 	t.hidden = slices.DeleteFunc(t.hidden, isPurged)
+	t.hiddenByName[q.config.Name] = slices.DeleteFunc(t.hiddenByName[q.config.Name], isPurged)
+	if len(t.hiddenByName[q.config.Name]) == 0 {
+		delete(t.hiddenByName, q.config.Name)
+	}
 	s.dirty = slices.DeleteFunc(s.dirty, isPurged)
 	s.unstored = slices.DeleteFunc(s.unstored, isPurged)
 	s.recentBytes -= q.recentBytes

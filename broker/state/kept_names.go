@@ -33,8 +33,8 @@ func (r *Reader) countKeptNames(selected func(tenant [16]byte) bool) int {
 		}
 	}
 	for id, t := range r.s.tenants {
-		for _, q := range t.hidden {
-			add(id, q.config.Name)
+		for name := range t.hiddenByName {
+			add(id, name)
 		}
 	}
 	return len(kept)
@@ -57,9 +57,7 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 	}
 	t := r.s.tenants[tenant]
 	if t != nil {
-		for _, q := range t.hidden {
-			delete(added, q.config.Name)
-		}
+		maps.DeleteFunc(added, func(name string, _ struct{}) bool { return t.hiddenByName[name] != nil })
 	}
 	return len(added)
 }

@@ -18,6 +18,8 @@ type tenant struct {
 	byName map[string]*queue
 	queues []*queue // in creation order
 	hidden []*queue // deleted, but kept for open windows (delete.go)
+
+	hiddenByName map[string][]*queue // the same queues
 }
 
 // queue is the part of a queue that is held in memory.

@@ -229,15 +229,15 @@ func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) err
 // was open when the queue was deleted, and its records exist nowhere else.
 func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
 	t := r.s.tenants[tenant]
-	if t == nil || len(t.hidden) == 0 {
+	if t == nil || len(t.hiddenByName[name]) == 0 {
 		return nil, false, nil
 	}
 	s, _, err := r.sinkReader(tenant).readSink(sink, name)
 	if err != nil {
 		return nil, false, err
 	}
-	for _, q := range t.hidden {
-		if q.config.Name == name && slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
+	for _, q := range t.hiddenByName[name] {
+		if slices.Contains(q.holds, windowHold{sink: sink, window: s.Open}) {
 			return q.config, true, nil
 		}
 	}

@@ -157,8 +157,8 @@ func (tx *transaction) abandonedRanges(sink sinkID, queue string, from record.Mi
 	if t == nil || err != nil {
 		return nil, err
 	}
-	for _, q := range t.hidden {
-		if q.config.Name != queue || !slices.Contains(q.holds, windowHold{sink: sink.name, window: progress.Open}) {
+	for _, q := range t.hiddenByName[queue] {
+		if !slices.Contains(q.holds, windowHold{sink: sink.name, window: progress.Open}) {
 			continue
 		}
 		last := map[record.PartitionID]int{} // index in ranges

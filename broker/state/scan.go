@@ -2,6 +2,8 @@ package state
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 
 	"queen/broker/kv"
@@ -134,13 +136,11 @@ func (r *Reader) QueueCount(tenant [16]byte) int {
 	return 0
 }
 
-// HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept. A
-// name may occur more than once.
+// HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept,
+// in order.
 func (r *Reader) HiddenQueueNames(tenant [16]byte) (names []string) {
 	if t := r.s.tenants[tenant]; t != nil {
-		for _, q := range t.hidden {
-			names = append(names, q.config.Name)
-		}
+		names = slices.Sorted(maps.Keys(t.hiddenByName))
 	}
 	return names
 }

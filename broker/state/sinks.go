@@ -246,16 +246,13 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 // window still needs it.
 func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 	t := tx.s.tenants[tenant]
-	if t == nil || len(t.hidden) == 0 {
+	if t == nil {
 		return nil
 	}
-	var same []*queue
-	for _, q := range t.hidden {
-		if q.config.Name == name && q.deletion == nil { // a deletion does this when it is complete
-			same = append(same, q)
+	for _, q := range slices.Clone(t.hiddenByName[name]) {
+		if q.deletion != nil { // a deletion does this when it is complete
+			continue
 		}
-	}
-	for _, q := range same {
 		budget := Unbounded
 		if _, err := tx.applyRetention(q, &budget); err != nil {
 			return err

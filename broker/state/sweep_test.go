@@ -36,7 +36,7 @@ func openLargeNode(t testing.TB, fs *crashdisk.FS) *node {
 	return n
 }
 
-func newBoundedNode(t *testing.T) *node {
+func newLargeBoundedNode(t *testing.T) *node {
 	t.Parallel()
 	n := openLargeNode(t, crashdisk.New())
 	n.apply(1, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, command.BoundedWorkVersion)})
@@ -91,7 +91,7 @@ func (n *node) lostRanges() (lost []record.Range, err error) {
 }
 
 func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	delay := func(seconds int64) command.Command {
 		return configureCmd(command.Configure{Queue: "q", Options: []command.Option{
 			{Number: command.OptDelayedProcessing, Type: command.TypeInt, Int: seconds},
@@ -119,7 +119,7 @@ func TestConfigureEndsManyDelaysInLaterEntries(t *testing.T) {
 }
 
 func TestExpiredLeasesAskForMoreEntries(t *testing.T) {
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, 2048))
 	for i := range uint32(2048 / consume.MaxPartitions) {
 		pop := consume.Pop{Group: "g", Batch: 100, Partitions: 64, Lease: messageID(i + 1), LeaseTime: 1000}
@@ -132,7 +132,7 @@ func TestExpiredLeasesAskForMoreEntries(t *testing.T) {
 
 func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 	const hour = record.Micros(3600_000_000)
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, mirroredQueueCmds()...)
 	n.apply(hour, pushToEach(&next, 0, manyPartitions))
 	n.apply(3*hour, retainFirstQueueCmd(), intentCmd(1, 2*hour), pushToEach(&next, 10, 12))
@@ -164,7 +164,7 @@ func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 
 func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 	const partitions = 2500
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, partitions))
 	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), intentCmd(1, n.Now()+1))
 	n.apply(1, pushToEach(&next, 0, partitions))
@@ -195,7 +195,7 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 }
 
 func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), pointerCmd(1, 2))
 	n.apply(10, pushToEach(&next, 0, 3))
 	limited := command.Delete{Tenant: tenantOne, Queue: "q", MaxAppends: 1}
@@ -212,7 +212,7 @@ func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
 
 func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 	const count = 4100
-	n, next := newBoundedNode(t), uint32(0)
+	n, next := newLargeBoundedNode(t), uint32(0)
 	messages := make([]string, count)
 	acks := command.CursorAcks{Group: "g", Partition: 1}
 	for i := range messages {
