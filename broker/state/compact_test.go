@@ -87,7 +87,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 				f.must(err)
 				defer f.state.Close()
 
-				key := func(i int) []byte { return fmt.Appendf(nil, "%c%d", c.table, i) }
+				key := func(i int) []byte { return fmt.Appendf(nil, "%c%016d", c.table, i) }
 				f.write(func(tx consumerTx) {
 					value := make([]byte, valueBytes)
 					for i := range values {
@@ -95,7 +95,7 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 						f.must(tx.Set(key(i), value))
 					}
 					for i := range 1000 { // small entries hide the large ones in pebble's averages
-						f.must(tx.Set(fmt.Appendf(nil, "%c2-%d", c.table, i), nil))
+						f.must(tx.Set(fmt.Appendf(nil, "%c%016d-%d", c.table, 2, i), nil))
 					}
 				})
 				f.must(f.state.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
