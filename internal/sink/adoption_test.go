@@ -18,10 +18,12 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 		bottleneck string
 		memory     int64
 		conns      int
+		busy       bool // the running queue's next window is due before its last one is committed
 		wantAtMost int
 	}{
 		// The window of a new queue takes 3 s, and 16 are written at a time.
 		{bottleneck: "connections", memory: 1 << 30, conns: 20, wantAtMost: 48},
+		{bottleneck: "connections, never idle", memory: 1 << 30, conns: 20, busy: true, wantAtMost: 64},
 		// Only one window fits.
 		{bottleneck: "memory", memory: 1 << 20, wantAtMost: maxNewWaiters + 2},
 	} {
@@ -29,6 +31,10 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				w.maxConns = c.conns
 				w.broker.push("orders", "p", 1)
+				if c.busy {
+					w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Delay: 5 * time.Second})
+				}
+				stop := w.pushSteadily("orders")
 				l := w.start(func(cfg *config.Sink) {
 					cfg.All = true
 					cfg.Queues = nil
@@ -36,9 +42,8 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 					cfg.MaxWindow = 3 * time.Second
 					cfg.MemoryBytes = c.memory
 				})
-				w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
+				w.waitFor(time.Minute, "window 3", func() bool { return l.k("orders") >= 3 })
 				w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=new*/*/*/*", Delay: 3 * time.Second})
-				stop := w.pushSteadily("orders")
 				for i := range newQueues {
 					w.broker.push(fmt.Sprint("new", i), "p", 1)
 				}

@@ -284,7 +284,24 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 		q.status.PipelineEnded()
 		q.pipeline = nil
 	}()
-	return p.run(ctx)
+	if err := p.run(ctx); err != nil {
+		return err
+	}
+	select {
+	case <-p.readingDone: // some of the backlog may be left
+	default: // a busy queue has caught up too, although its next window is already due
+		q.mu.Lock()
+		q.markEstablishedLocked(cur)
+		q.mu.Unlock()
+	}
+	return nil
+}
+
+// markEstablishedLocked is called when the queue has caught up with the log.
+func (q *queueRunner) markEstablishedLocked(cur *cursor) {
+	if q.ownership.isOwner() && cur.committed().K > 0 {
+		q.out.established.Store(true)
+	}
 }
 
 // markIdle returns the queue to discovery. It returns false if there is new work.
@@ -294,9 +311,7 @@ func (q *queueRunner) markIdle(cur *cursor) bool {
 	if (q.task.Notified() || !cur.valid()) && !q.lifecycle.isStopping() {
 		return false
 	}
-	if q.ownership.isOwner() && cur.committed().K > 0 {
-		q.out.established.Store(true)
-	}
+	q.markEstablishedLocked(cur)
 	cur.feed.Done()
 	q.task.Idle()
 	q.reportDrainedLocked()
