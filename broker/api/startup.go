@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"queen/broker/command"
 )
 
@@ -15,17 +17,25 @@ const startupWait = 5 * time.Second
 // before it is done.
 //
 // Until Finish is called, /livez returns 200 and /health returns 503. Other requests wait for up to
-// 5 s, and then get 503 no_leader.
+// 5 s, and then get 503 no_leader. If too many are waiting, they get it at once: each occupies a
+// connection, and the probes need one too.
 type Startup struct {
 	version  string
 	stop     <-chan struct{}
+	waiting  *semaphore.Weighted
 	finished chan struct{}
 	handler  http.Handler // valid once finished is closed
 }
 
-// NewStartup returns the handler of a node that is starting. version and stop are as in Options.
-func NewStartup(version string, stop <-chan struct{}) *Startup {
-	return &Startup{version: version, stop: stop, finished: make(chan struct{})}
+// NewStartup returns the handler of a node that is starting, in which at most maxWaiting requests
+// wait. version and stop are as in Options.
+func NewStartup(version string, stop <-chan struct{}, maxWaiting int) *Startup {
+	return &Startup{
+		version:  version,
+		stop:     stop,
+		waiting:  semaphore.NewWeighted(int64(maxWaiting)),
+		finished: make(chan struct{}),
+	}
 }
 
 // Finish passes all waiting and future requests to handler. It must be called at most once.
@@ -62,13 +72,25 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 		})
 		return
 	}
-	select {
-	case <-s.finished:
+	if s.wait(r) {
 		s.handler.ServeHTTP(w, r)
 		return
+	}
+	formatStandard.write(w, r, newError(codeNoLeader, "the node is still opening its data directory: try again"))
+}
+
+// wait reports whether Finish is called while the request may wait.
+func (s *Startup) wait(r *http.Request) bool {
+	if !s.waiting.TryAcquire(1) {
+		return false
+	}
+	defer s.waiting.Release(1)
+	select {
+	case <-s.finished:
+		return true
 	case <-time.After(startupWait):
 	case <-s.stop:
 	case <-r.Context().Done():
 	}
-	formatStandard.write(w, r, newError(codeNoLeader, "the node is still opening its data directory: try again"))
+	return false
 }

@@ -10,7 +10,7 @@ import (
 
 func TestStartingNodeAnswersProbesAndHoldsOtherRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		startup := NewStartup("1", nil)
+		startup := NewStartup("1", nil, 1)
 		expect := func(path string, status int, text string) {
 			w := httptest.NewRecorder()
 			startup.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
@@ -24,6 +24,8 @@ func TestStartingNodeAnswersProbesAndHoldsOtherRequests(t *testing.T) {
 
 		go expect("/api/v1/dlq", http.StatusTeapot, "")
 		synctest.Wait()
+		// The next request must not occupy a connection, or the first one would time out meanwhile.
+		expect("/api/v1/dlq", http.StatusServiceUnavailable, "no_leader")
 		startup.Finish(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusTeapot)
 		}))

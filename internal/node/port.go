@@ -40,7 +40,11 @@ func (n *Node) listen(host string, port int, setting string, maxConns int) (*htt
 		return nil, listenError(address, setting, err)
 	}
 	log := logline.Named(n.opts.Log, "http")
-	p := &httpPort{listener: newLimitListener(tcp, maxConns, log), tls: n.tls, startup: api.NewStartup(Version, n.stopping)}
+	p := &httpPort{
+		listener: newLimitListener(tcp, maxConns, log),
+		tls:      n.tls,
+		startup:  api.NewStartup(Version, n.stopping, maxConns/2),
+	}
 	p.server = newServer(p.startup, log)
 	n.ports = append(n.ports, p)
 	var l net.Listener = p.listener
