@@ -71,7 +71,7 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
 // It names tenants and queues, so anonymous callers do not get it.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	anonymous := s.opts.Security.isAnonymous(r)
+	anonymous := s.opts.Security.isAnonymous(w, r)
 	body, err := loadReserved(s, r, func() (body []byte, size int, err error) {
 		err = s.inTurn(r.Context(), func() (err error) { // it lists every mirrored queue
 			body, err = s.encodeStatus(callerOf(r.Context()), anonymous)

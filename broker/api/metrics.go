@@ -127,7 +127,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 // handlePrometheus serves GET /metrics/prometheus. It always uses text format 0.0.4, whatever the
 // scraper prefers.
 func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	anonymous := s.opts.Security.isAnonymous(r)
+	anonymous := s.opts.Security.isAnonymous(w, r)
 	text, err := loadReserved(s, r, func() ([]byte, int, error) {
 		text, err := s.scraper.scrape(anonymous)
 		return text, cap(text), err

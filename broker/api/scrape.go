@@ -94,8 +94,9 @@ func withoutNames(g prometheus.Gatherer) prometheus.Gatherer {
 }
 
 // isAnonymous reports whether a request for a read-only route was only admitted because its path
-// needs no token.
-func (sec *Security) isAnonymous(r *http.Request) bool {
+// needs no token. The response shows whether a token is valid, so an invalid one is a failed
+// authentication as on any other path.
+func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request) bool {
 	inProcess := r.Context().Value(principalKey{}) != nil
 	if sec.Verify == nil || inProcess || !slices.Contains(sec.SkipPaths, rawPath(r.URL)) {
 		return false
@@ -105,5 +106,11 @@ func (sec *Security) isAnonymous(r *http.Request) bool {
 		return true
 	}
 	principal, err := sec.Verify(token)
-	return err != nil || !principal.Allows(AccessReadOnly)
+	if err != nil {
+		if sec.Failures.Fail(r.Context(), r.RemoteAddr, err.Error()) {
+			w.Header().Set("Connection", "close")
+		}
+		return true
+	}
+	return !principal.Allows(AccessReadOnly)
 }

@@ -9,11 +9,13 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
 	"queen/broker/consume"
+	"queen/internal/authfail"
 	"queen/internal/record"
 )
 
@@ -54,7 +56,9 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 			Name: "queen_s3_by_" + label, ConstLabels: prometheus.Labels{label: "secret"},
 		}))
 	}
+	failures := authfail.New(authfail.Options{Now: time.Now})
 	f := newFixture(t, func(o *Options) {
+		o.Security.Failures = failures
 		o.Gatherers = []prometheus.Gatherer{sink}
 		o.Status = func(string) any { return "secret" }
 		o.Security.SkipPaths = []string{"/metrics", "/metrics/prometheus", "/status"}
@@ -83,6 +87,9 @@ func TestAnonymousCallersSeeNoNames(t *testing.T) {
 			!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
 			t.Errorf("with %q:\n%s", token, text)
 		}
+	}
+	if failures.Failures() != 2 { // /metrics ignores tokens
+		t.Errorf("%d failed authentications, want 2: otherwise tokens can be guessed unnoticed", failures.Failures())
 	}
 	text := get("/metrics/prometheus", "read-only") + get("/status", "read-only")
 	for _, want := range []string{

@@ -26,13 +26,17 @@ func (n *Node) ownAddresses() (addresses []string) {
 	for _, p := range n.ports {
 		addresses = append(addresses, p.addr().String())
 	}
+	addListener := func(address string) {
+		if host, port, err := net.SplitHostPort(address); err == nil {
+			addresses = append(addresses, net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
+		}
+	}
+	addListener(n.opts.Config.PprofAddr)
 	c := n.opts.Config.Cluster
 	if c == nil {
 		return addresses
 	}
-	if host, port, err := net.SplitHostPort(c.Listen); err == nil {
-		addresses = append(addresses, net.JoinHostPort(cmp.Or(host, "0.0.0.0"), port))
-	}
+	addListener(c.Listen)
 	for _, server := range n.broker.Node().Members() {
 		member := peer.ParseMember(string(server.ID), string(server.Address))
 		addresses = append(addresses, member.Raft, member.HTTP)

@@ -12,11 +12,12 @@ func (f *proxyFixture) putEndpoint(endpoint, more string) proxyResponse {
 }
 
 func TestTenantsSinkMayNotUseADeniedEndpoint(t *testing.T) {
-	f := openProxy(t, t.TempDir(), "QUEEN_PROXY_S3_ALLOW=127.0.0.0/8,::1,169.254.0.0/16")
+	f := openProxy(t, t.TempDir(), "QUEEN_PROXY_S3_ALLOW=127.0.0.0/8,::1,169.254.0.0/16", "QUEEN_PPROF_ADDR=:6060")
 	key, _ := f.provision("acme")
 	for endpoint, reason := range map[string]string{
 		"http://169.254.169.254": "link-local",
 		"http://10.0.0.1:9000":   "QUEEN_PROXY_S3_ALLOW",
+		"http://127.0.0.1:6060":  "belongs to Queen",
 		f.node.URL():             "belongs to Queen",
 		f.node.ProxyURL():        "belongs to Queen",
 	} {
