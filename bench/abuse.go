@@ -87,10 +87,15 @@ func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
 	if err := a.fill(ctx, b.logf); err != nil {
 		return nil, err
 	}
-	largest, err := a.timeLargestPush(ctx)
+	onePartition, err := a.timePush(ctx, fullPush("single"))
 	if err != nil {
 		return nil, err
 	}
+	largest, err := a.timePush(ctx, largestPush())
+	if err != nil {
+		return nil, err
+	}
+	b.report.notef("The largest push has 100,000 partitions. To a single one, it takes %.0f ms.", onePartition)
 
 	var rows []row
 	var errs []error
@@ -163,9 +168,8 @@ func (a *abuser) send(ctx context.Context, req, body string) ([]byte, error) {
 	return request(ctx, method, url, header, []byte(body))
 }
 
-// timeLargestPush returns the median time of the largest legal push on an idle broker, in ms.
-func (a *abuser) timeLargestPush(ctx context.Context) (float64, error) {
-	body := largestPush()
+// timePush returns the median time of a push on an idle broker, in ms.
+func (a *abuser) timePush(ctx context.Context, body string) (float64, error) {
 	var times []float64
 	for range 5 {
 		begin := time.Now()

@@ -47,9 +47,9 @@ var abuseSettings = settings{
 // memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
 func (b *bench) memoryBoundMiB(scale float64) float64 {
 	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has an
-	// append in its queue's newest segment, and those of the queue wide have three cursors.
+	// append in its queue's newest segment, and those of the queue wide have two cursors.
 	partitions := 500_000 + scale*widePartitions
-	cursors := 300_000 + 3*scale*widePartitions
+	cursors := 300_000 + 2*scale*widePartitions
 	machineMiB := parseFloat(strings.TrimSuffix(procValue("/proc/meminfo", "MemTotal"), " kB")) / 1024
 	filters := min(max(machineMiB/8, 64), 4096)
 	budgets := 373 + 14.5*abuseBodyMiB + filters + float64(b.MemoryMB) + 64
@@ -77,9 +77,12 @@ func array(name string, first, n int, element string) string {
 }
 
 // largestPush has as many records, partitions and bytes as a push may have.
-func largestPush() string {
+func largestPush() string { return fullPush("p{n}") }
+
+// fullPush has as many records and bytes as a push may have. partition has at most six bytes.
+func fullPush(partition string) string {
 	payload := strings.Repeat("x", maxBody/maxPushRecords-len(`{"queue":"bulk","partition":"p99999","payload":""},`))
-	return array("items", 0, maxPushRecords, `{"queue":"bulk","partition":"p{n}","payload":"`+payload+`"}`)
+	return array("items", 0, maxPushRecords, `{"queue":"bulk","partition":"`+partition+`","payload":"`+payload+`"}`)
 }
 
 // sendAll sends n elements to a route, in arrays of the given size.
@@ -151,16 +154,14 @@ func (a *abuser) fillSinks(ctx context.Context) error {
 	})
 }
 
-// fillWide gives two groups a cursor in every partition of the queue wide.
+// fillWide gives the group g a cursor in every partition of the queue wide.
 func (a *abuser) fillWide(ctx context.Context) error {
 	n := a.scaled(widePartitions)
-	err := a.pushAll(ctx, n, maxPushRecords/2, `{"queue":"wide","partition":"p{n}","transactionId":"t","payload":1}`)
-	for _, group := range []string{"g", "doomed"} {
-		if err == nil {
-			err = a.repeat(ctx, n/64, popRequest("wide", group, "partitions=64&batch=64&autoAck=true"))
-		}
+	err := a.pushAll(ctx, n, maxPushRecords, `{"queue":"wide","partition":"p{n}","transactionId":"t","payload":1}`)
+	if err != nil {
+		return err
 	}
-	return err
+	return a.repeat(ctx, n/64, popRequest("wide", "g", "partitions=64&batch=64&autoAck=true"))
 }
 
 func (a *abuser) fillGroups(ctx context.Context) error {
