@@ -62,8 +62,9 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		return nil, err
 	}
 	for _, sink := range sinks {
-		if !sink.Open.Empty() {
-			q.holds = append(q.holds, windowHold{sink: sink.Name, window: sink.Open})
+		hold := windowHold{sink: sink.Name, window: sink.Open}
+		if !sink.Open.Empty() && !tx.s.isHeldByOlderQueue(q, hold) {
+			q.holds = append(q.holds, hold)
 		}
 	}
 	tx.s.hideQueue(q)
@@ -80,6 +81,17 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 		out.RetainResult = RetainResult{result}
 	}
 	return out, err
+}
+
+// isHeldByOlderQueue reports whether a deleted queue with the name of q is already kept for a
+// window. q was then created after the end of the window, and has none of its records. Keeping q
+// too would let a tenant with a dead bucket pile up queues that count as one (kept_names.go).
+func (s *State) isHeldByOlderQueue(q *queue, hold windowHold) bool {
+	if s.meta.clusterVersion < command.BoundedWorkVersion {
+		return false
+	}
+	older := s.tenants[q.config.Tenant].hiddenByName[q.config.Name]
+	return slices.ContainsFunc(older, func(x *queue) bool { return slices.Contains(x.holds, hold) })
 }
 
 // hideQueue frees the name of a deleted queue. The queue remains reachable by ID.

@@ -230,3 +230,22 @@ func TestEntryMakesAtMost4096DeadLetters(t *testing.T) {
 		t.Errorf("%d dead letters, then %+v", made, results[made])
 	}
 }
+
+func TestOpenWindowKeepsOneDeletedQueueOfAName(t *testing.T) {
+	for version, want := range map[int]int{command.RegistrationVersion: 10, command.BoundedWorkVersion: 1} {
+		n, next := openLargeNode(t, crashdisk.New()), uint32(0)
+		n.apply(1, command.Command{Kind: command.KindUpgrade, Body: command.AppendUpgrade(nil, version)})
+		n.apply(1, pushToEach(&next, 0, 1))
+		n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), intentCmd(1, n.Now()+1))
+		for range 10 {
+			n.apply(1, deleteCmd("q"), pushToEach(&next, 0, 1))
+		}
+		n.read(func(r *state.Reader) {
+			kept := r.HiddenQueueIDs(tenantOne)
+			lost := r.Losses(tenantOne, "s", "q").Records
+			if len(kept) != want || kept[0] != 1 || lost != 9 {
+				t.Errorf("version %d: the queues %v are kept, and %d records are lost", version, kept, lost)
+			}
+		})
+	}
+}
