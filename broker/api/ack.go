@@ -203,7 +203,8 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 	case consume.Superseded:
 		failure = "an earlier message of the partition failed in the same call, so this one will be delivered again"
 	case consume.Overloaded:
-		failure = "too many dead letters, or too many bytes of them, at once: the message will be delivered again"
+		failure = "too many dead letters, or too many bytes of them, at once: the message will be delivered again; " +
+			"send fewer per call"
 	case consume.DeadLetterRefused:
 		failure = "no dead letter can be stored, because the disk is full or the cluster may not store more: " +
 			"the message will be delivered again"

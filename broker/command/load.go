@@ -7,6 +7,9 @@ type Load struct {
 	// Cost estimates the work of storing and applying the command. The unit is one small record of
 	// a push, which takes about a microsecond.
 	Cost int
+	// DeadLetters means that it may store some. The commands of a raft entry share one limit for
+	// that, so the proposer does not join such commands of different tenants.
+	DeadLetters bool
 }
 
 // TenantOf returns the tenant of a command. ok is false for the broker's own commands, such as

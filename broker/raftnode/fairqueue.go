@@ -64,13 +64,23 @@ func (q *fairQueue) nextTurn() int {
 
 // take removes the commands of the next entry: up to maxBytes of them, or a single larger one. They
 // count as in flight until finish is called.
+//
+// Only one tenant may store dead letters in an entry. Otherwise it could use up the entry's limit,
+// and the acks of the others would fail.
 func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
+	var letterTenant *[16]byte
 	for i := q.nextTurn(); i >= 0; i = q.nextTurn() {
 		l := q.turns[i]
 		c := l.commands[0]
 		more := command.HeaderSize + len(c.body)
 		if len(group) > 0 && size+more > maxBytes {
 			break
+		}
+		if c.load.DeadLetters {
+			if letterTenant != nil && *letterTenant != c.load.Tenant {
+				break
+			}
+			letterTenant = &c.load.Tenant
 		}
 		group = append(group, c)
 		size += more

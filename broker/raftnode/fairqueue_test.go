@@ -64,6 +64,23 @@ type submission struct {
 	cost   int
 }
 
+func TestTenantsDoNotShareTheDeadLettersOfAnEntry(t *testing.T) {
+	var q fairQueue
+	for _, load := range []command.Load{
+		{Tenant: [16]byte{1}, DeadLetters: true},
+		{Tenant: [16]byte{1}, DeadLetters: true},
+		{Tenant: [16]byte{2}},
+		{Tenant: [16]byte{2}, DeadLetters: true},
+	} {
+		q.add(&proposal{kind: command.KindAck, load: load})
+	}
+	first, _ := q.take(maxGroupBytes)
+	second, _ := q.take(maxGroupBytes)
+	if len(first) != 3 || len(second) != 1 {
+		t.Errorf("entries of %d and %d commands, want 3 and 1", len(first), len(second))
+	}
+}
+
 // applyOrder proposes commands while nothing is applied, and returns the order in which they then are.
 func applyOrder(t *testing.T, submissions ...submission) []string {
 	t.Helper()

@@ -38,6 +38,12 @@ func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err er
 	}
 	load.Tenant, _ = command.TenantOf(kind, body)
 	load.Cost = costCommand + len(body)/bytesPerCost + s.costOf(decoded)
+	switch e := decoded.(type) {
+	case ackEffect:
+		load.DeadLetters = command.MayStoreDeadLetters(e.Cursors)
+	case *transactionEffect:
+		load.DeadLetters = command.MayStoreDeadLetters(e.Acks)
+	}
 	return load, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
+	"queen/broker/consume"
 	"queen/broker/segment"
 	"queen/internal/testutil/hostile"
 )
@@ -20,6 +21,20 @@ func pushOfRecords(counts ...int) []byte {
 		p.Appends = append(p.Appends, command.PushAppend{Partition: string(rune('a' + i)), Count: n, Block: block})
 	}
 	return p.Append(nil)
+}
+
+func TestCheckReportsAcksThatMayStoreDeadLetters(t *testing.T) {
+	for status, want := range map[consume.Status]bool{consume.Completed: false, consume.Failed: true} {
+		acks := []command.CursorAcks{{Group: "g", Partition: 1, Acks: []consume.Ack{{Status: status}}}}
+		for kind, body := range map[command.Kind][]byte{
+			command.KindAck:         command.Ack{Cursors: acks}.Append(nil),
+			command.KindTransaction: command.Transaction{Acks: acks}.Append(nil),
+		} {
+			if load, err := new(State).Check(kind, body); err != nil || load.DeadLetters != want {
+				t.Errorf("%v with status %d: %+v, %v", kind, status, load, err)
+			}
+		}
+	}
 }
 
 // TestCheckAgreesWithDecode checks that the leader accepts a push exactly if every node
