@@ -9,7 +9,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/broker/state"
 )
 
 // startUpgradedNode starts a cluster of one node, whose wall clock is ahead by the value of offset.
@@ -57,13 +56,9 @@ func TestExpiredDocumentsAreRemovedWithoutPauses(t *testing.T) {
 		}
 		c.propose(1, command.KindKV, batch.Append(nil))
 		time.Sleep(2 * expiryInterval)
-		must(t, b.state.Read(func(r *state.Reader) error {
-			names, err := r.DocumentNames(batch.Tenant, 1)
-			if len(names) > 0 {
-				t.Errorf("%v is left", names)
-			}
-			return err
-		}))
+		if names, err := b.state.DocumentNames(t.Context(), batch.Tenant, 1); len(names) > 0 || err != nil {
+			t.Errorf("%v is left: %v", names, err)
+		}
 	})
 }
 

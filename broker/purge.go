@@ -35,10 +35,14 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 		return false, err
 	}
 	for range purgeMaxCommands {
+		names, err := b.state.DocumentNames(ctx, tenant, kv.MaxOps)
+		if err != nil {
+			return false, err
+		}
 		var kind command.Kind
 		var body []byte
-		err := b.state.Read(func(r *state.Reader) (err error) {
-			kind, body, err = nextPurgeCommand(r, tenant)
+		err = b.state.Read(func(r *state.Reader) (err error) {
+			kind, body, err = nextPurgeCommand(r, tenant, names)
 			return err
 		})
 		if err != nil || body == nil {
@@ -53,18 +57,14 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 
 // nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if there is
 // none. Registrations and KV entries go first: without those of the sinks, deleting a queue neither
-// keeps an open window nor records lost ranges.
-func nextPurgeCommand(r *state.Reader, tenant [16]byte) (kind command.Kind, body []byte, err error) {
+// keeps an open window nor records lost ranges. names are the tenant's first KV entries.
+func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind command.Kind, body []byte, err error) {
 	unregister, err := r.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 	if err != nil {
 		return 0, nil, err
 	}
 	if len(unregister) > 0 {
 		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: unregister}.Append(nil), nil
-	}
-	names, err := r.DocumentNames(tenant, kv.MaxOps)
-	if err != nil {
-		return 0, nil, err
 	}
 	if len(names) > 0 {
 		expire, err := r.ExpireAmong(tenant, names) // a delete ignores expired documents

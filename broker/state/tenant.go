@@ -1,6 +1,8 @@
 package state
 
 import (
+	"context"
+
 	"queen/broker/kv"
 	"queen/internal/record"
 )
@@ -39,9 +41,14 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
-// DocumentNames returns the names of up to limit documents of a tenant, live or expired.
-func (r *Reader) DocumentNames(tenant [16]byte, limit int) ([]kv.Name, error) {
-	return kv.Names(dbReader{s: r.s}, tenant, limit)
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired. It
+// holds no lock, because a purge has deleted all keys before them, and there may be millions.
+func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
+	err = s.ReadEntries(ctx, tenant, func(entries kv.Reader) (err error) {
+		names, err = kv.Names(entries, tenant, limit)
+		return err
+	})
+	return names, err
 }
 
 // HiddenQueueIDs returns the queues of a tenant that were deleted but are still kept.

@@ -38,16 +38,19 @@ func (f *proxyFixture) sinks() []controlplane.Sink {
 func (f *proxyFixture) stored(tenant string) (lines []string) {
 	f.t.Helper()
 	id := uuid.MustParse(tenant)
-	err := f.node.broker.State().Read(func(r *state.Reader) error {
+	names, err := f.node.broker.State().DocumentNames(f.t.Context(), id, 1000)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	err = f.node.broker.State().Read(func(r *state.Reader) error {
 		for _, q := range r.Queues(id) {
 			lines = append(lines, q.Name)
 		}
-		names, err := r.DocumentNames(id, 1000)
 		for _, name := range names {
 			entry, _, _ := r.Document(id, name.NS, name.Key)
 			lines = append(lines, fmt.Sprint(name, entry.Version, string(entry.Value)))
 		}
-		return err
+		return nil
 	})
 	if err != nil {
 		f.t.Fatal(err)
