@@ -110,9 +110,9 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 }
 
 func TestOversizedCommandIsRejected(t *testing.T) {
+	body := make([]byte, command.MaxEntry-command.HeaderSize) // first: it may take as long as a tick
 	n := openNode(t, &fakeState{}, withStore(newMemStore()))
 	last := n.raft.LastIndex()
-	body := make([]byte, command.MaxEntry-command.HeaderSize)
 	if _, err := n.Propose(t.Context(), command.KindPush, body); !errors.Is(err, ErrTooLarge) {
 		t.Errorf("one byte too many: %v", err)
 	}
