@@ -84,7 +84,7 @@ func (s *Shared) RecentCount() int { return s.recent }
 //   - Between raft entries, all recent IDs belong to the newest bucket. They are the IDs of the
 //     frames after the queue's dedup marker (table U): broker/state calls Store in the raft entry
 //     that starts a new bucket.
-//   - Only an insert starts or drops a bucket, so the buckets can be derived from storage.
+//   - Only an insert starts a bucket, so the buckets can be derived from storage.
 //   - Filters are only an optimization: the same IDs are found without them.
 type Index struct {
 	queue     record.QueueID
@@ -151,6 +151,25 @@ func (x *Index) advanceBucket(tx Tx, now, horizon record.Micros) error {
 	if n := len(x.buckets); n > 0 && x.buckets[n-1].number == current {
 		return nil
 	}
+	if err := x.DropExpired(tx, now, horizon); err != nil {
+		return err
+	}
+	x.buckets = append(x.buckets, bucket{number: current})
+	x.newBucket = true
+	return nil
+}
+
+// HasExpired reports whether DropExpired would drop a bucket.
+func (x *Index) HasExpired(now, horizon record.Micros) bool {
+	return len(x.buckets) > 0 && x.buckets[0].number < BucketOf(max(now-horizon, 0))
+}
+
+// Empty reports whether the index has no bucket.
+func (x *Index) Empty() bool { return len(x.buckets) == 0 }
+
+// DropExpired drops the buckets that ended at least a horizon ago. If that leaves the index empty,
+// the caller must call Store, which discards the recent IDs.
+func (x *Index) DropExpired(tx Tx, now, horizon record.Micros) error {
 	keep := BucketOf(max(now-horizon, 0))
 	expired := 0
 	for expired < len(x.buckets) && x.buckets[expired].number < keep {
@@ -164,8 +183,7 @@ func (x *Index) advanceBucket(tx Tx, now, horizon record.Micros) error {
 			}
 		}
 	}
-	x.buckets = append(slices.Clone(x.buckets[expired:]), bucket{number: current})
-	x.newBucket = true
+	x.buckets = slices.Clone(x.buckets[expired:])
 	return nil
 }
 

@@ -9,11 +9,10 @@ import (
 // Size is about how many bytes the IDs of a queue take.
 type Size struct {
 	Bytes   int64
-	Expired int64 // the part of Bytes that the next insert drops
 	Buckets int
 }
 
-// Size returns the size of the index.
+// Size returns the size of the IDs that have not expired.
 func (x *Index) Size(now, horizon record.Micros) Size {
 	size := Size{Buckets: len(x.buckets)}
 	keep := BucketOf(max(now-horizon, 0))
@@ -23,9 +22,8 @@ func (x *Index) Size(now, horizon record.Micros) Size {
 		if i == len(x.buckets)-1 {
 			bytes += int64(len(x.recent.records)) * recordSize
 		}
-		size.Bytes += bytes
-		if b.number < keep {
-			size.Expired += bytes
+		if b.number >= keep {
+			size.Bytes += bytes
 		}
 	}
 	return size

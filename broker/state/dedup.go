@@ -8,6 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/internal/record"
@@ -20,6 +21,7 @@ import (
 //
 //   - The IDs of one queue are moved at the end of a raft entry that begins a new bucket for it, or
 //     that removes its last record: the frames that hold the IDs may then be deleted (reclaim.go).
+//   - The IDs of one queue are discarded by a retain command that finds them all expired.
 //   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
 //     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
 
@@ -131,6 +133,25 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	q.recentBytes = 0
 	q.dedupMarker = &dedupMarker{below: q.tail, stored: q.ids.StoredCount()}
 	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
+}
+
+// hasExpiredIDs reports whether a retain command would drop transaction IDs of a queue. A push drops
+// them too, but an idle queue gets none, and neither does any queue on a full disk.
+func (s *State) hasExpiredIDs(q *queue) bool {
+	return s.meta.clusterVersion >= command.BoundedWorkVersion && q.ids.HasExpired(s.meta.now, q.config.dedupHorizon())
+}
+
+func (tx *transaction) dropExpiredIDs(q *queue) error {
+	if !tx.s.hasExpiredIDs(q) {
+		return nil
+	}
+	err := q.ids.DropExpired(dedupTx{transaction: tx}, tx.s.meta.now, q.config.dedupHorizon())
+	if err != nil || !q.ids.Empty() {
+		return err
+	}
+	// Move the dedup marker, or startup would restore IDs of a bucket that is gone. This raft entry
+	// has no frames for the queue yet: they would have started a bucket.
+	return tx.storeQueueIDs(q)
 }
 
 func (s *State) loadDedupMarker(key, value []byte) error {

@@ -381,7 +381,7 @@ func (r *Reader) DueForRetention(
 // mayBeDue is a cheap precheck that ignores sinks, which can only lower the cutoff. It runs for
 // every queue every few seconds.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
-	if q.hidden || len(q.removed.Kept) > 0 {
+	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) {
 		return true, nil
 	}
 	rules := q.retentionRules()
@@ -394,7 +394,7 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 }
 
 func (r *Reader) isDue(q *queue) (bool, error) {
-	if q.deletion != nil {
+	if q.deletion != nil || r.s.hasExpiredIDs(q) {
 		return true, nil
 	}
 	p, err := q.planRemoval(r.sinkReader(q.config.Tenant))

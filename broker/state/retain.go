@@ -50,6 +50,9 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 		if q == nil {
 			continue
 		}
+		if err := tx.dropExpiredIDs(q); err != nil {
+			return nil, err
+		}
 		hadBudget := budget > 0
 		result, err := tx.applyRetention(q, &budget)
 		if err != nil {

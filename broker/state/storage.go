@@ -24,7 +24,7 @@ const maxCountedTenants = 1 << 15
 // Storage is what a tenant stores on this node, in bytes.
 type Storage struct {
 	Records     int64 // segment files and their indexes, also of deleted queues that are still kept
-	Dedup       int64 // transaction IDs
+	Dedup       int64 // transaction IDs that have not expired; retention removes the others
 	DeadLetters int64
 	Timers      int64
 	KV          int64
@@ -98,22 +98,17 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			Documents:  kv.UsageOf(t.documents.entries, t.documents.bytes),
 		}
 		exact := t.documents.exact && t.lost.exact
-		mostExpired := int64(0)
 		s.forEachQueue(tenant, func(q *queue) {
 			view := s.segments.View(q.config.ID)
 			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
 			c := &q.counters
 			storage.Records += view.Size() + view.IndexSize()
 			storage.Dedup += ids.Bytes
-			mostExpired = max(mostExpired, ids.Expired)
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
 			storage.Parts += 1 + view.NumSegments() + ids.Buckets
 			exact = exact && c.letters.exact && c.letterRecords.exact && c.timers.exact
 		})
-		// Only a push drops the expired IDs of its queue. If they all counted, a tenant whose IDs
-		// fill its quota could never make that push. So those of one queue are free.
-		storage.Dedup -= mostExpired
 		if !exact && t.scanDone == nil {
 			s.startScan(tenant, t)
 		}

@@ -188,16 +188,37 @@ func TestMeasuringAgainReadsNothing(t *testing.T) {
 	}
 }
 
-func TestExpiredIDsCountInAllQueuesButOne(t *testing.T) {
+func TestRetentionDropsExpiredIDsOfIdleQueues(t *testing.T) {
 	const hour = record.Micros(3600_000_000)
-	n := newNode(t)
+	n := newLargeBoundedNode(t)
 	next := uint32(0)
-	n.apply(hour, pushCmd(&next, 0,
-		item{queue: "a", partition: "p", messages: []string{"1=x", "2=x", "3=x"}},
-		item{queue: "b", partition: "p", messages: []string{"1=x", "2=x"}}))
+	push := func(n *node, at record.Micros, queue, message string) {
+		n.apply(at, pushCmd(&next, 0, item{queue: queue, partition: "p", messages: []string{message}}))
+	}
+	due := func() (queues []record.QueueID) {
+		n.read(func(r *state.Reader) { queues, _, _ = r.DueForRetention(1, 10) })
+		return queues
+	}
+	push(n, hour, "a", "1=x")
+	push(n, hour, "b", "1=x")
+	n.apply(hour, pushCmd(&next, 1, item{queue: "a", partition: "p", messages: []string{"2=x"}})) // only in memory
+	if n.storage().Dedup != 3*57 || len(due()) != 0 {
+		t.Fatalf("before the IDs expire: %+v, due %v", n.storage(), due())
+	}
 	n.apply(5*hour, tickCmd())
-	got := n.storage().Dedup
-	if got != 2*57 {
-		t.Errorf("the IDs count as %d bytes, want those of the smaller queue", got)
+	if n.storage().Dedup != 0 || len(due()) != 2 {
+		t.Fatalf("after they have expired: %+v, due %v", n.storage(), due())
+	}
+	retain := command.Retain{MaxAppends: 1, Queues: due()}
+	n.apply(5*hour, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
+	if n.entryBytes("I") != 0 || len(due()) != 0 {
+		t.Errorf("after retention: %d bytes of IDs, due %v", n.entryBytes("I"), due())
+	}
+	restarted := n.restarted()
+	again := pushCmd(&next, 1, item{queue: "a", partition: "p", messages: []string{"2=x"}})
+	n.apply(6*hour, again)
+	restarted.apply(6*hour, again)
+	if n.dump() != restarted.dump() || n.entryBytes("IU") != restarted.entryBytes("IU") || n.storage().Dedup != 57 {
+		t.Errorf("a restarted node has\n%s\nwant\n%s", restarted.dump(), n.dump())
 	}
 }
