@@ -131,7 +131,7 @@ func (u usage) queuesNoun() string {
 		return "queues"
 	}
 	return fmt.Sprintf("queues (including %d deleted, which count until the S3 sink has written their last window: "+
-		"see /status, and get the sink to work)", u.kept)
+		"see /status, and get the sink to work or remove it)", u.kept)
 }
 
 // count returns what a request would create and what exists, from one view of the state.

@@ -22,4 +22,12 @@ func TestDeletedQueuesCountWhileASinkNeedsThem(t *testing.T) {
 	f.withKey(key, "POST", "/api/v1/configure", `{"queue":"b"}`).expect("200")
 	push("c").expect("409 limit_exceeded", "2 exist", "1 deleted")
 	f.push(other).expect("201")
+
+	// Without the sink, the names are free. Their losses stay, in case it comes back.
+	f.control("DELETE", "clusters/acme/s3", "").expect("200")
+	f.withKey(key, "DELETE", "/api/v1/resources/queues/b", "").expect("200")
+	push("c").expect("201")
+	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret)).expect("200")
+	f.withKey(key, "GET", "/api/v1/sinks", "").expect("200", `"queue":"a"`, `"queue":"b"`)
+	push("d").expect("409 limit_exceeded", "2 deleted")
 }
