@@ -35,6 +35,9 @@ const (
 // claims the most that it can write, until it is applied, and waits while earlier claims exceed the
 // room that is left. The reserve is then overdrawn by one command at most.
 //
+// A tenant's own claims count twice against it, so it takes about half of the room that the others
+// leave. Its commands may wait in the proposer for seconds, and must not hold up those of others.
+//
 // Commands that store nothing, such as pops, may use half of the reserve, because they only make
 // the raft log grow. Beyond that they wait until a snapshot has truncated the log.
 type diskSpace struct {
@@ -43,10 +46,11 @@ type diskSpace struct {
 	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
 
 	mu       sync.Mutex
-	dataRoom int64         // free bytes above the reserve
-	logRoom  int64         // free bytes above what is kept from the raft log; may be negative
-	claimed  int64         // by the commands in flight
-	changed  chan struct{} // closed when one of the three changes; nil if nobody waits
+	dataRoom int64              // free bytes above the reserve
+	logRoom  int64              // free bytes above what is kept from the raft log; may be negative
+	claimed  int64              // by the commands in flight
+	byTenant map[[16]byte]int64 // the same claims
+	changed  chan struct{}      // closed when the room or the claims change; nil if nobody waits
 }
 
 // DiskReserve returns the free bytes below which nothing new is stored, for a value of
@@ -98,7 +102,7 @@ func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), e
 			return nil, err
 		}
 		if changed == nil {
-			return func() { b.space.release(use.bytes) }, nil
+			return func() { b.space.release(use) }, nil
 		}
 		if timeout == nil {
 			timeout = time.After(maxSpaceWait)
@@ -130,18 +134,23 @@ func (s *diskSpace) tryClaim(use diskUse, hasSealedLog func() bool) (changed <-c
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fits := true
+	counted := s.claimed + s.byTenant[use.tenant]
 	switch use.class {
 	case storesData:
 		if s.full.Load() {
 			return nil, raftlog.ErrDiskFull
 		}
-		fits = s.claimed <= s.dataRoom
+		fits = counted <= s.dataRoom
 	case growsLog:
-		fits = s.claimed <= max(s.logRoom, minLogRoom) && (s.logRoom >= 0 || !hasSealedLog())
+		fits = counted <= max(s.logRoom, minLogRoom) && (s.logRoom >= 0 || !hasSealedLog())
 	case essential:
 	}
 	if fits {
+		if s.byTenant == nil {
+			s.byTenant = make(map[[16]byte]int64)
+		}
 		s.claimed += use.bytes
+		s.byTenant[use.tenant] += use.bytes
 		return nil, nil
 	}
 	if s.changed == nil {
@@ -150,10 +159,14 @@ func (s *diskSpace) tryClaim(use diskUse, hasSealedLog func() bool) (changed <-c
 	return s.changed, nil
 }
 
-func (s *diskSpace) release(bytes int64) {
+func (s *diskSpace) release(use diskUse) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.claimed -= bytes
+	s.claimed -= use.bytes
+	s.byTenant[use.tenant] -= use.bytes
+	if s.byTenant[use.tenant] == 0 {
+		delete(s.byTenant, use.tenant)
+	}
 	s.wakeWaiters()
 }
 

@@ -148,7 +148,7 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 		opts, disk := reportingOptions(t)
 		b := startBroker(t, opts)
 		awaitUpgrade(t, b)
-		disk.setFree(b, testReserve+100<<20)
+		disk.setFree(b, testReserve+200<<20)
 		ack := command.Ack{Cursors: ackCursors(consume.Ack{Status: consume.DeadLetter})}.Append(nil)
 		admitted := make(chan func(), 10)
 		refused := make(chan error, 10)
@@ -162,7 +162,7 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 			}()
 		}
 		if synctest.Wait(); len(admitted) != 2 {
-			t.Fatalf("%d acks of 64 MiB were admitted to 100 MiB, want 2", len(admitted))
+			t.Fatalf("%d acks of 64 MiB were admitted to half of 200 MiB, want 2", len(admitted))
 		}
 		(<-admitted)()
 		if synctest.Wait(); len(admitted) != 2 {
@@ -181,7 +181,7 @@ func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
 	s := diskSpace{logRoom: -1}
 	sealed := true
 	waits := func(class diskClass) bool {
-		changed, err := s.tryClaim(diskUse{class: class, bytes: minLogRoom}, func() bool { return sealed })
+		changed, err := s.tryClaim(diskUse{class: class, bytes: minLogRoom / 2}, func() bool { return sealed })
 		must(t, err)
 		return changed != nil
 	}
@@ -190,7 +190,7 @@ func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
 	}
 	sealed = false
 	if waits(growsLog) || waits(growsLog) || !waits(growsLog) {
-		t.Error("after the truncation, minLogRoom and one more command must be admitted")
+		t.Error("after the truncation, half of minLogRoom and one more command must be admitted")
 	}
 	sealed = true
 	if waits(essential) {
@@ -254,6 +254,24 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 		must(t, err)
 		if time.Sleep((maxPinnedTicks + 3) * flushInterval); newest() == before {
 			t.Error("the snapshot still holds the segments of the deleted queue")
+		}
+	})
+}
+
+// An ack may wait for seconds behind other commands of its tenant, and holds its claim meanwhile.
+func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		opts, disk := reportingOptions(t)
+		b := startBroker(t, opts)
+		awaitUpgrade(t, b)
+		disk.setFree(b, testReserve+300<<20)
+		ack := command.Ack{Tenant: [16]byte{7}, Cursors: ackCursors(consume.Ack{Status: consume.Failed})}.Append(nil)
+		for range 8 {
+			go func() { _, _ = b.admit(t.Context(), command.KindAck, ack) }()
+		}
+		synctest.Wait()
+		if _, err := push(t.Context(), b, "q", "p", 0, 1, 10); err != nil {
+			t.Errorf("the push of another tenant, with 300 MiB above the reserve: %v", err)
 		}
 	})
 }

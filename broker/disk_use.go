@@ -24,8 +24,9 @@ const (
 
 // diskUse is what a command needs of the disk.
 type diskUse struct {
-	class diskClass
-	bytes int64 // about the most that it writes
+	tenant [16]byte // zero for the broker's own commands
+	class  diskClass
+	bytes  int64 // about the most that it writes
 }
 
 // maxCopiedBytes is about the most that a command copies from stored data: the dead letters of an
@@ -36,6 +37,7 @@ const maxCopiedBytes = 64 << 20
 func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err error) {
 	// A body is written twice at most: to the raft log, and to the segments or pebble.
 	use = diskUse{class: growsLog, bytes: 2 * int64(command.HeaderSize+len(body))}
+	use.tenant, _ = command.TenantOf(kind, body)
 	switch kind {
 	case command.KindPush:
 		use.class = storesData
