@@ -275,3 +275,15 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 		}
 	})
 }
+
+func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
+	b := &Broker{}
+	b.snapshots.delayTicks = snapshotRetryTicks // as compactLog leaves it, while the disk has room
+	b.snapshots.logHeld = true
+	b.space.low.Store(true)
+	_, err := b.snapshotDue(true)
+	must(t, err)
+	if b.snapshots.delayTicks != 0 {
+		t.Errorf("the next snapshot waits for %d more ticks", b.snapshots.delayTicks)
+	}
+}

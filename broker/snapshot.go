@@ -33,6 +33,7 @@ type snapshotState struct {
 	newest     *snapshot.Manifest // complete and durable; nil: none
 	forced     bool               // the current snapshot is corrupt or missing
 	delayTicks int                // ticks until the next attempt
+	logHeld    bool               // the delay is for a lagging follower, not after a failure
 
 	pinnedTicks int // ticks for which newest has kept lowSpaceSnapshotBytes of obsolete files
 
@@ -51,6 +52,9 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	defer b.snapshots.mu.Unlock()
 	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 {
 		return false, nil
+	}
+	if b.snapshots.logHeld && b.space.low.Load() { // or a minute of raft log would fill the disk
+		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
 	}
 	if b.snapshots.delayTicks > 0 {
 		if tick {
@@ -87,6 +91,7 @@ func (b *Broker) trySnapshot(tick bool) {
 	if err != nil && b.failure.Load() == nil {
 		b.snapshots.mu.Lock()
 		b.snapshots.delayTicks = snapshotRetryTicks
+		b.snapshots.logHeld = false
 		b.snapshots.mu.Unlock()
 		b.opts.Log.Error().Err(err).Dur("again_in", snapshotRetryTicks*flushInterval).Str("dir", b.opts.Dir).
 			Msg("snapshot failed, retrying; no data lost, but the raft log grows until a snapshot succeeds")
@@ -146,9 +151,7 @@ func (b *Broker) compactLog(index uint64) error {
 	complete, err := b.node.Truncate(index)
 	if err == nil && !complete { // a lagging follower still needs the rest: retry later
 		b.snapshots.delayTicks = snapshotRetryTicks
-		if b.space.full.Load() {
-			b.snapshots.delayTicks = 1
-		}
+		b.snapshots.logHeld = true
 	}
 	return err
 }
