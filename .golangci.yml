@@ -129,6 +129,7 @@ linters:
             - queen/internal/authfail
             - queen/internal/durable
             - queen/internal/exposition
+            - queen/internal/processors
             - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry

@@ -34,10 +34,10 @@ func (a *abuser) readCases() []abuseCase {
 			body: arrayOf("entries", maxQueues, `{"queue":"wide","partition":"p{n}","offset":0}`)},
 		{request: "POST /api/v1/fetch", note: "large messages",
 			body: arrayOf("entries", maxQueues, `{"queue":"large","offset":0,"maxBytes":8388608}`)},
-		{request: "POST /api/v1/fetch", note: "the end of a large append",
-			body: arrayOf("entries", maxQueues, fmt.Sprintf(`{"queue":"copies","offset":%d}`, a.scaled(copiesOfOneID)-1))},
-		{request: "POST /api/v1/fetch", note: "waiting", body: text(
-			`{"maxWaitMs":1000,"entries":[` + list(0, maxQueues, `{"queue":"wide","partition":"p{n}","offset":1}`) + `]}`)},
+		{request: "POST /api/v1/fetch", note: "the end of a large append", body: arrayOf("entries", maxQueues,
+			fmt.Sprintf(`{"queue":"copies","offset":%d}`, a.scaled(copiesOfOneID)-1))},
+		{request: "POST /api/v1/fetch", note: "waiting", body: text(`{"maxWaitMs":1000,"entries":[` +
+			list(0, maxQueues, `{"queue":"wide","partition":"p{n}","offset":1}`) + `]}`)},
 		{request: "POST /api/v1/fetch/offsets",
 			body: arrayOf("entries", maxQueues, `{"queue":"wide","partition":"p{n}","timestamp":"`+epoch+`"}`)},
 		{request: "POST /api/v1/partitions/changed", note: "none has",
@@ -181,12 +181,13 @@ func (a *abuser) writeCases() []abuseCase {
 	return []abuseCase{
 		{request: "POST /api/v1/configure", body: text(`{"queue":"crowded","options":{"delayedProcessing":{i}}}`)},
 		{request: "PUT /api/v1/kv/big/k{i}", body: text(`{"forever":true,"value":` + value + `}`)},
-		{request: "POST /api/v1/kv", note: "large values",
-			body: arrayOf("operations", maxKVOps, `{"op":"put","ns":"big","key":"k{n}","ttlSeconds":1,"value":`+value+`}`)},
-		{request: "POST /api/v1/locks", note: "large semaphores",
-			body: arrayOf("operations", 64, `{"op":"acquire","name":"s{n}","owner":"o{i}","limit":1024,"ttlSeconds":60}`)},
+		{request: "POST /api/v1/kv", note: "large values", body: arrayOf("operations", maxKVOps,
+			`{"op":"put","ns":"big","key":"k{n}","ttlSeconds":1,"value":`+value+`}`)},
+		{request: "POST /api/v1/locks", note: "large semaphores", body: arrayOf("operations", 64,
+			`{"op":"acquire","name":"s{n}","owner":"o{i}","limit":1024,"ttlSeconds":60}`)},
 		{request: "POST /api/v1/timers", note: "due at once", body: arrayOf("operations", maxQueues,
-			`{"op":"schedule","queue":"due","partition":"p{n}","timerKey":"{i}-{n}","delayMs":0,"txn":"{i}","payload":"MQ=="}`)},
+			`{"op":"schedule","queue":"due","partition":"p{n}","timerKey":"{i}-{n}",`+
+				`"delayMs":0,"txn":"{i}","payload":"MQ=="}`)},
 		{request: "POST /api/v1/push", note: "the largest", body: largestPush},
 		{request: "POST /api/v1/push", note: "new queues",
 			body: arrayOf("items", maxQueues, `{"queue":"new-{id}.{n}","payload":1}`), prepare: numbers(4)},

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -298,7 +299,8 @@ func (a *abuser) lookUp(path, array, member string) func(context.Context) ([]str
 		}
 		var members map[string]json.RawMessage
 		var objects []map[string]any
-		if json.Unmarshal(body, &members) != nil || json.Unmarshal(members[array], &objects) != nil || len(objects) == 0 {
+		err = errors.Join(json.Unmarshal(body, &members), json.Unmarshal(members[array], &objects))
+		if err != nil || len(objects) == 0 {
 			return nil, fmt.Errorf("%s lists no %s: %.300s", path, array, body)
 		}
 		for _, object := range objects {

@@ -81,7 +81,7 @@ func parseOptions(args []string) (options, error) {
 		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
-	f.StringVar(&o.match, "match", "", "with -only abuse: run only the cases whose name matches this regular expression")
+	f.StringVar(&o.match, "match", "", "with -only abuse: a regular expression that selects cases by name")
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")

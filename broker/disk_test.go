@@ -189,7 +189,8 @@ func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
 		t.Error("a command was admitted although the log has a full file")
 	}
 	sealed = false
-	if waits(growsLog) || waits(growsLog) || !waits(growsLog) {
+	first, second, third := waits(growsLog), waits(growsLog), waits(growsLog)
+	if first || second || !third {
 		t.Error("after the truncation, half of minLogRoom and one more command must be admitted")
 	}
 	sealed = true

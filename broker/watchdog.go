@@ -46,7 +46,8 @@ func (w *watchdog) end(took time.Duration) {
 	defer w.mu.Unlock()
 	w.timer.Stop()
 	if w.stalled.Swap(false) {
-		w.log.Warn().Uint64("index", w.index).Dur("took", took).Msg("stalled raft entry applied, serving requests again")
+		w.log.Warn().Uint64("index", w.index).Dur("took", took).
+			Msg("stalled raft entry applied, serving requests again")
 	}
 	w.index = 0
 }

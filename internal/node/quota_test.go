@@ -32,7 +32,7 @@ func pushBody(n int) string {
 func gzipped(text string) string {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
-	io.WriteString(w, text)
+	_, _ = io.WriteString(w, text) // a buffer cannot fail
 	w.Close()
 	return b.String()
 }
