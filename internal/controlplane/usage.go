@@ -1,16 +1,12 @@
 package controlplane
 
 import (
-	"cmp"
+	"context"
 	"net/http"
 
 	"queen/broker/quota"
 	"queen/broker/state"
-	"queen/internal/record"
 )
-
-// usagePageSize is how many partitions are counted per view.
-const usagePageSize = 4096
 
 // Usage is the response to GET clusters/{slug}/usage. It covers the queues and KV entries that
 // exist now.
@@ -72,7 +68,7 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 		return err
 	}
 	for _, q := range queues {
-		if err := cmp.Or(r.Context().Err(), h.store.addUsage(&usage, q.ID)); err != nil {
+		if err := h.store.addUsage(r.Context(), &usage, q); err != nil {
 			return err
 		}
 	}
@@ -99,25 +95,18 @@ func (h *handler) handleUsage(w http.ResponseWriter, r *request) error {
 	return writeJSON(w, http.StatusOK, usage)
 }
 
-func (s *Store) addUsage(usage *Usage, queue record.QueueID) error {
-	after := record.PartitionID(0)
-	for more := true; more; {
-		var page []state.Partition
-		err := s.view(func(tx *transaction) error {
-			if page, more = tx.reader.Partitions(queue, after, record.Beginning, usagePageSize); !more {
-				usage.Bytes += tx.reader.Segments(queue).Size()
-			}
-			return nil
-		})
-		if err != nil {
-			return err
-		}
-		for _, p := range page {
-			usage.Partitions++
-			usage.Messages += p.Next - p.Start
-			usage.MessagesPushed += p.Next
-			after = p.ID
-		}
+func (s *Store) addUsage(ctx context.Context, usage *Usage, queue *state.QueueConfig) error {
+	err := s.opts.Broker.State().ScanPartitions(ctx, queue.Tenant, queue.ID, 0, func(p *state.Partition) bool {
+		usage.Partitions++
+		usage.Messages += p.Next - p.Start
+		usage.MessagesPushed += p.Next
+		return true
+	})
+	if err != nil {
+		return err
 	}
-	return nil
+	return s.view(func(tx *transaction) error {
+		usage.Bytes += tx.reader.Segments(queue.ID).Size()
+		return nil
+	})
 }
