@@ -46,6 +46,10 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 // lets them mirror the pushes with an unknown outcome, and write any window that they should not.
 const settleTime = 15 * time.Second
 
+// hintRepairTime is how long a table's hint may name an older version. A delayed PUT of a former
+// owner can set it back, and the owner checks it two minutes after its last version.
+const hintRepairTime = 2*time.Minute + settleTime
+
 // check waits until the nodes agree and everything is in the lake, and reports what is wrong.
 func (sim *simulation) check() {
 	sim.waitForConvergence()
@@ -64,8 +68,9 @@ func (sim *simulation) check() {
 		}
 	}
 	heads := sim.checkTables()
-	if sim.hasTables() && sim.recreateQueuesOfLaggingTables(heads) {
-		time.Sleep(settleTime)
+	if lagging := sim.laggingTables(heads); len(lagging) > 0 {
+		sim.recreateDeleted(lagging)
+		time.Sleep(hintRepairTime)
 		heads = sim.checkTables()
 	}
 	sim.checkFinalStates()
@@ -137,27 +142,36 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	return heads
 }
 
-// recreateQueuesOfLaggingTables creates each deleted queue again whose table lacks records of its
-// lake, and reports whether there was any. If the last owner of a deleted queue stops before it has
-// published its windows, they wait until the queue exists again (docs/DESIGN.md, "Iceberg tables").
-func (sim *simulation) recreateQueuesOfLaggingTables(heads map[string]tabletest.Head) (found bool) {
+// laggingTables returns the queues whose table, by its hint, lacks records of the lake.
+func (sim *simulation) laggingTables(heads map[string]tabletest.Head) (queues []string) {
+	if !sim.hasTables() {
+		return nil
+	}
 	for _, queue := range sim.history.pushedQueues() {
-		if !sim.isDeleted(sim.machines[0].running(), queue) {
-			continue
-		}
 		partitions, _ := sim.readLake(queue) // checkBalances reports the error
 		records := 0
 		for _, p := range partitions {
 			records += len(p.records)
 		}
 		if int(heads[queue].Records) < records {
+			sim.t.Logf("the hint of %s names %+v, but the lake has %d records", queue, heads[queue], records)
+			queues = append(queues, queue)
+		}
+	}
+	return queues
+}
+
+// recreateDeleted creates those of the queues again that were deleted. If the last owner of a
+// deleted queue stops before it has published its windows, they wait until the queue exists again
+// (docs/DESIGN.md, "Iceberg tables").
+func (sim *simulation) recreateDeleted(queues []string) {
+	for _, queue := range queues {
+		if sim.isDeleted(sim.machines[0].running(), queue) {
 			sim.faultLog.printf("the table of %s lags, so the queue is created again", queue)
 			sim.history.configure(queue, noRetention)
 			sim.count("table of a deleted queue left behind")
-			found = true
 		}
 	}
-	return found
 }
 
 // isDeleted reports whether a client has deleted a queue, and the node has none of that name now.
