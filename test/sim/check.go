@@ -68,6 +68,7 @@ func (sim *simulation) check() {
 		}
 	}
 	heads := sim.checkTables()
+	// The status misses a stale hint, and a table that is behind while its queue is handed off.
 	if lagging := sim.laggingTables(heads); len(lagging) > 0 {
 		sim.recreateDeleted(lagging)
 		time.Sleep(hintRepairTime)
