@@ -186,8 +186,8 @@ func (a *abuser) timePush(ctx context.Context, body string) (float64, error) {
 
 // attack runs one case. The row has the longest wait of the victim, and statuses counts the
 // attacker's responses.
-func (a *abuser) attack(ctx context.Context, c abuseCase) (r row, statuses map[int]int, err error) {
-	r = row{Name: c.name(), Unit: "ms"}
+func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, error) {
+	r := row{Name: c.name(), Unit: "ms"}
 	clients, err := a.clients(ctx, c)
 	if err != nil {
 		return r, nil, err
@@ -201,7 +201,7 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (r row, statuses map[i
 		return err
 	})
 	var mu sync.Mutex
-	statuses = map[int]int{}
+	statuses := map[int]int{}
 	for _, send := range clients {
 		attackers.Go(func() error {
 			for {
