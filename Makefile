@@ -30,7 +30,8 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
 MODULES    := . cmd/demo test test/sim
-CONCURRENT := ./stages ./source ./upload/... ./commit ./internal/sink ./internal/sink/scheduler \
+# The slowest package comes first, so that the others run beside it.
+CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal/sink/scheduler \
 	./internal/sink/status ./internal/node ./broker ./broker/raftnode ./broker/raftlog
 # These tests repeat sequential work many times, which takes minutes under the race detector.
 # `make test` runs them without it, and `make race` with it.
