@@ -14,9 +14,9 @@ import (
 // stallTimeout is how long one raft entry may be applied before the node counts as stalled.
 const stallTimeout = 10 * time.Second
 
-// watchdog reports a raft entry that is not applied within stallTimeout. Every command has a
-// bounded cost, so the cause is a bug or a disk that hangs. Meanwhile the node can serve no request
-// that reads the state, and without the watchdog it would still look healthy.
+// watchdog reports a raft entry that is not applied within stallTimeout. The cause is a disk that
+// hangs, or a command that is too expensive. Meanwhile the node can serve no request that reads the
+// state, and without the watchdog it would still look healthy.
 type watchdog struct {
 	timeout time.Duration // stallTimeout; lower in tests
 	log     zerolog.Logger
