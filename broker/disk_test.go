@@ -235,9 +235,6 @@ func TestRestoreIgnoresTheBallast(t *testing.T) {
 }
 
 func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
-	if testing.Short() {
-		t.Skip("applies five minutes of ticks")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		opts, _ := reportingOptions(t)
 		b := startBroker(t, opts)

@@ -114,9 +114,6 @@ func TestChangedLimitsThePartitionsThatItVisits(t *testing.T) {
 }
 
 func TestSearchForMessagesGivesUp(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes a million steps")
-	}
 	f := newFixture(t, nil)
 	f.pushPartitions(t, maxMessageSteps/consume.MaxGroups+2)
 	f.addGroups(t, record.DefaultTenant, "q", consume.MaxGroups)
