@@ -102,7 +102,8 @@ func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	}
 	if e.enabled {
 		for i := range p.items {
-			if it := &p.items[i]; e.flag(p.groups[it.group].queue) != 0 {
+			it := &p.items[i]
+			if e.flag(p.groups[it.group].queue) != 0 && !p.isOmitted(i) {
 				sizes[it.group] += p.recordSize(it, encryption.EnvelopeLen(int(it.payload.size)))
 			}
 		}

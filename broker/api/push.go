@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
@@ -67,7 +68,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 }
 
 func (s *server) countPushed(p *pushRequest, result *state.PushResult) {
-	stored := len(p.items)
+	stored := len(p.items) - len(p.omitted)
 	for _, a := range result.Appends {
 		stored -= len(a.Duplicates)
 	}
@@ -96,18 +97,61 @@ func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	return missing
 }
 
-// proposePush stores a push.
+// proposePush stores a push. If it repeats very many transaction IDs, that takes several commands:
+// each finds some of the duplicates, and only the last one stores anything.
 func (s *server) proposePush(
 	ctx, request context.Context, p *pushRequest, ids idBatch,
 ) (result *state.PushResult, err error) {
-	err = s.retryStale(ctx, request, func(ctx context.Context) (stale bool, err error) {
+	attempt := func(ctx context.Context) (stale bool, err error) {
 		cmd, err := s.pushCommand(p, ids)
 		if err == nil {
 			result, err = s.submitPush(ctx, cmd)
 		}
 		return err == nil && result.Stale, err
-	})
-	return result, err
+	}
+	for len(p.omitted) < len(p.items) {
+		if err := s.retryStale(ctx, request, attempt); err != nil || !result.Unfinished {
+			return result, err
+		}
+		// IDs that have just left the window cost as much as duplicates, but cannot be omitted.
+		if p.omitDuplicates(ids, result) < dedup.MaxEntries/2 {
+			return nil, errTooManyRepeats()
+		}
+		if err := request.Err(); err != nil {
+			return nil, err
+		}
+	}
+	return &state.PushResult{}, nil
+}
+
+func errTooManyRepeats() error {
+	return newError(codeTooLarge, fmt.Sprintf(
+		"this request repeats too many transaction ids that have just left the deduplication window: "+
+			"send fewer than %d at a time", dedup.MaxEntries))
+}
+
+// omitDuplicates leaves the duplicates of an unfinished push out of later commands, and returns
+// their number.
+func (p *pushRequest) omitDuplicates(ids idBatch, result *state.PushResult) int {
+	if p.omitted == nil {
+		p.omitted = make(map[int]state.Duplicate)
+	}
+	before := len(p.omitted)
+	outcomes := newPushOutcomes(p, ids, result)
+	for i := range p.items {
+		it, id, offset, duplicate := outcomes.next()
+		if duplicate && !p.isOmitted(i) {
+			p.omitted[i] = state.Duplicate{Offset: offset, ID: id}
+			p.groups[it.group].count--
+			p.groups[it.group].size -= p.recordSize(it, int(it.payload.size))
+		}
+	}
+	return len(p.omitted) - before
+}
+
+func (p *pushRequest) isOmitted(item int) bool {
+	_, omitted := p.omitted[item]
+	return omitted
 }
 
 // retryStale calls attempt to prepare and propose a command with messages. If that is stale,
@@ -151,15 +195,15 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	for _, g := range p.groups {
 		overhead += len(g.partition) + 32
 	}
-	cmd := command.Push{Tenant: p.tenant, Appends: make([]command.PushAppend, len(p.groups))}
+	cmd := command.Push{Tenant: p.tenant, Appends: make([]command.PushAppend, 0, len(p.groups))}
 	var enc pushEncryptor
-	consumerGroups := make([]int, len(p.queues))
+	costs := make([]queueCost, len(p.queues))
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for i, name := range p.queues {
 			q := command.PushQueue{Name: name}
 			if meta, ok := rd.Queue(p.tenant, name); ok {
 				q.Config = meta.Version
-				consumerGroups[i] = len(rd.Consumers(meta.ID).Groups())
+				costs[i] = queueCost{groups: len(rd.Consumers(meta.ID).Groups()), buckets: rd.DedupBuckets(meta.ID)}
 				if meta.EncryptionEnabled() {
 					enc.addQueue(i, len(p.queues), meta)
 				}
@@ -170,21 +214,28 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		return nil
 	})
 	if err == nil {
-		err = cmp.Or(p.checkCursors(consumerGroups), s.prepareEncryption(&enc, p))
+		err = cmp.Or(p.checkCost(costs), s.prepareEncryption(&enc, p))
 	}
 	if err != nil {
 		return nil, err
 	}
 	cmd.Key = uint64(enc.key.Fingerprint())
-	sizes := enc.blockSizes(p)
-	for i, g := range p.groups {
-		total += sizes[i]
-		cmd.Appends[i] = command.PushAppend{
+	groupSizes := enc.blockSizes(p)
+	sizes := groupSizes[:0] // of the appends
+	for i := range p.groups {
+		g := &p.groups[i]
+		if g.count == 0 {
+			continue
+		}
+		g.position = len(cmd.Appends)
+		total += groupSizes[i]
+		sizes = append(sizes, groupSizes[i])
+		cmd.Appends = append(cmd.Appends, command.PushAppend{
 			Queue:     g.queue,
 			Partition: g.partition,
 			Flags:     g.flags | enc.flag(g.queue),
 			Count:     g.count,
-		}
+		})
 	}
 	if total > command.MaxEntry {
 		return nil, pushTooLarge(total)
@@ -194,7 +245,11 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		return nil, pushTooLarge(len(out))
 	}
 	for i := range p.items {
+		if p.isOmitted(i) {
+			continue
+		}
 		it := &p.items[i]
+		g := &p.groups[it.group]
 		m := segment.Message{
 			ID:       ids.at(i),
 			TxID:     p.bytes(it.tx),
@@ -203,37 +258,56 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 			Payload:  p.bytes(it.payload),
 		}
 		if enc.enabled {
-			enc.encrypt(&m, p.groups[it.group].queue, i)
+			enc.encrypt(&m, g.queue, i)
 		}
-		blocks[it.group] = segment.AppendMessage(blocks[it.group], m)
+		blocks[g.position] = segment.AppendMessage(blocks[g.position], m)
 	}
-	for i, g := range p.groups {
+	for i, a := range cmd.Appends {
 		// A block that outgrew its space was reallocated, and out may hold bytes of another push in
 		// its place.
 		if len(blocks[i]) != sizes[i] {
 			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected",
-				g.partition, len(blocks[i]), sizes[i])
+				a.Partition, len(blocks[i]), sizes[i])
 		}
 	}
 	return out, nil
 }
 
-// maxPushCursors limits the cursors that one push may have to update while all other writes wait.
-// A cursor costs as much as three records.
-const maxPushCursors = 100_000
+// Limits on the work of one push, during which all other writes wait.
+const (
+	maxPushCursors = 100_000   // cursors to update; each costs as much as three records
+	maxPushLookups = 2_500_000 // transaction IDs times buckets: the largest push, with a window of a day
+)
 
-// checkCursors rejects a push to too many partitions, given the consumer groups of each queue.
-func (p *pushRequest) checkCursors(consumerGroups []int) error {
+// queueCost has what multiplies the work of a push to a queue.
+type queueCost struct {
+	groups  int // consumer groups, each with a cursor in every partition
+	buckets int // hours of the deduplication window in which the queue received records
+}
+
+// checkCost rejects a push that would take too long, given the cost of each of its queues.
+func (p *pushRequest) checkCost(costs []queueCost) error {
 	cursors := 0
 	for _, g := range p.groups {
-		cursors += consumerGroups[g.queue]
+		cursors += costs[g.queue].groups
 	}
-	if cursors <= maxPushCursors {
-		return nil
+	if cursors > maxPushCursors {
+		return newError(codeTooLarge, fmt.Sprintf(
+			"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
+			cursors, maxPushCursors))
 	}
-	return newError(codeTooLarge, fmt.Sprintf(
-		"the partitions of this push times their consumer groups are %d, at most %d are allowed: split it",
-		cursors, maxPushCursors))
+	lookups := 0
+	for _, it := range p.items {
+		if it.tx.size > 0 {
+			lookups += costs[p.groups[it.group].queue].buckets
+		}
+	}
+	if lookups > maxPushLookups {
+		return newError(codeTooLarge, fmt.Sprintf(
+			"the transaction ids of this push times the hours in their deduplication window are %d, "+
+				"at most %d are allowed: split it", lookups, maxPushLookups))
+	}
+	return nil
 }
 
 func pushTooLarge(n int) error {
@@ -258,8 +332,11 @@ type pushOutcomes struct {
 
 func newPushOutcomes(p *pushRequest, ids idBatch, result *state.PushResult) *pushOutcomes {
 	o := &pushOutcomes{request: p, ids: ids, progress: make([]appendProgress, len(p.groups))}
-	for i, a := range result.Appends {
-		o.progress[i] = appendProgress{dups: a.Duplicates, next: a.Base}
+	for i, g := range p.groups {
+		if g.count > 0 {
+			a := &result.Appends[g.position]
+			o.progress[i] = appendProgress{dups: a.Duplicates, next: a.Base}
+		}
 	}
 	return o
 }
@@ -268,8 +345,14 @@ func newPushOutcomes(p *pushRequest, ids idBatch, result *state.PushResult) *pus
 // first.
 func (o *pushOutcomes) next() (it *pushItem, id [16]byte, offset int64, duplicate bool) {
 	it = &o.request.items[o.index]
+	first, omitted := o.request.omitted[o.index]
+	if omitted {
+		o.index++
+		return it, first.ID, first.Offset, true
+	}
 	t := &o.progress[it.group]
-	if duplicate = len(t.dups) > 0 && t.dups[0].Index == t.index; duplicate {
+	duplicate = len(t.dups) > 0 && t.dups[0].Index == t.index
+	if duplicate {
 		id = t.dups[0].ID
 		offset = t.dups[0].Offset
 		t.dups = t.dups[1:]

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"queen/broker/segment"
+	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/internal/record"
 )
@@ -45,6 +46,7 @@ type pushGroup struct {
 	flags     uint32
 	count     int
 	size      int // length of its record block, in bytes
+	position  int // index of its append in the command; set by pushCommand unless count is 0
 }
 
 // pushRequest is a validated push.
@@ -55,6 +57,9 @@ type pushRequest struct {
 	queues []string    // in order of first appearance
 	groups []pushGroup // likewise
 	items  []pushItem
+	// omitted has the items, by index, that an earlier command found to be duplicates. Their groups
+	// no longer count them. It is nil except after a state.PushResult.Unfinished.
+	omitted map[int]state.Duplicate
 
 	body []byte
 	// extra holds decoded values that differ from their text in the body. Their spans start at
@@ -146,6 +151,7 @@ func (p *pushRequest) reset() bool {
 	p.queues = p.queues[:0]
 	p.groups = p.groups[:0]
 	p.items = p.items[:0]
+	p.omitted = nil
 	p.tenant = [16]byte{}
 	p.producer = nil
 	p.body = nil

@@ -234,6 +234,9 @@ func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.
 	if err == nil && refusedDeadLetter(result.Acks) {
 		return nil, refusal
 	}
+	if err == nil && result.Rollback == state.RollbackUnfinished {
+		return nil, errTooManyRepeats()
+	}
 	if err == nil && result.Push != nil {
 		s.countPushed(t.push, result.Push)
 	}

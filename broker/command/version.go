@@ -15,7 +15,7 @@ const (
 	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 5
+	MaxClusterVersion = 6
 
 	// RegistrationVersion added no command. From this version on, retention and deletes respect the
 	// registrations of sinks, and a window may exist only to list lost records.
@@ -23,6 +23,8 @@ const (
 	// BoundedWorkVersion limits the work that one command may cause, and what a tenant may store
 	// (docs/reference/costs.md).
 	BoundedWorkVersion = 5
+	// ContinuedWorkVersion bounds the search for duplicates.
+	ContinuedWorkVersion = 6
 )
 
 // ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not

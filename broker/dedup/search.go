@@ -2,12 +2,22 @@ package dedup
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sort"
 
 	"queen/internal/record"
 )
+
+// MaxEntries is the number of entries with matches that one push may read: up to 460 MB, or about a
+// third of a second. Only a push that repeats more IDs than that, to an index of several million,
+// can reach it.
+const MaxEntries = 8192
+
+// ErrLimit means that a search has used up its entries. Find then knows only some of the IDs.
+var ErrLimit = errors.New("dedup search reached its limit")
 
 // Search looks up many IDs of one queue. An entry holds up to a thousand IDs, so reading one for
 // each record of a repeated push would cost several times as much as storing the push. A Search
@@ -34,11 +44,18 @@ func (x *Index) NewSearch(now, window record.Micros) Search {
 	return Search{index: x, now: now, window: window, oldest: BucketOf(max(now-window, 0))}
 }
 
+// Buckets returns the number of buckets that a search has to check for each ID.
+func (x *Index) Buckets(now, window record.Micros) int {
+	oldest := BucketOf(max(now-window, 0))
+	return len(x.buckets) - sort.Search(len(x.buckets), func(i int) bool { return x.buckets[i].number >= oldest })
+}
+
 // Find is a Search for one ID.
 func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
 	s := x.NewSearch(now, window)
 	s.Add(p, h)
-	if err := s.Run(tx); err != nil {
+	unlimited := math.MaxInt
+	if err := s.Run(tx, &unlimited); err != nil {
 		return Record{}, false, err
 	}
 	r, found := s.Find(p, h)
@@ -72,8 +89,10 @@ func (b *bucket) mayHave(mixed mixedHash) bool {
 
 func (l *level) mayHave(mixed mixedHash) bool { return l.filter == nil || l.filter.has(mixed) }
 
-// Run reads the entries that may have the IDs, newest first.
-func (s *Search) Run(tx Tx) error {
+// Run reads the entries that may have the IDs, newest first. It subtracts one from *entries for each
+// entry in which it finds an ID, and returns ErrLimit when that reaches 0. Entries without a match
+// are not counted: they depend on the filters, and all nodes must stop at the same point.
+func (s *Search) Run(tx Tx, entries *int) error {
 	// A group is a prefix of mixed.high, so this sorts by group in every level.
 	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.mixed.high, b.mixed.high) })
 	s.candidates = slices.Compact(s.candidates)
@@ -81,7 +100,7 @@ func (s *Search) Run(tx Tx) error {
 	for i := len(buckets) - 1; i >= 0 && buckets[i].number >= s.oldest && len(s.candidates) > 0; i-- {
 		b := &buckets[i]
 		for k := len(b.levels) - 1; k >= 0; k-- {
-			if err := s.searchLevel(tx, b.number, &b.levels[k]); err != nil {
+			if err := s.searchLevel(tx, b.number, &b.levels[k], entries); err != nil {
 				return err
 			}
 		}
@@ -107,7 +126,7 @@ func (s *Search) Find(p record.PartitionID, h Hash) (Record, bool) {
 	return r, found && s.now-r.TS < s.window
 }
 
-func (s *Search) searchLevel(tx Tx, bucket uint32, l *level) error {
+func (s *Search) searchLevel(tx Tx, bucket uint32, l *level, entries *int) error {
 	for rest := s.candidates; len(rest) > 0; {
 		if rest[0].found || !l.mayHave(rest[0].mixed) {
 			rest = rest[1:]
@@ -116,6 +135,7 @@ func (s *Search) searchLevel(tx Tx, bucket uint32, l *level) error {
 		group := rest[0].mixed.group(l.number)
 		n := sort.Search(len(rest), func(i int) bool { return rest[i].mixed.group(l.number) > group })
 		key := groupKey(s.index.queue, bucket, l.number, group)
+		foundBefore := len(s.stored.records)
 		err := tx.Get(key, func(value []byte) error {
 			if err := checkGroup(value); err != nil {
 				return err
@@ -132,6 +152,12 @@ func (s *Search) searchLevel(tx Tx, bucket uint32, l *level) error {
 		})
 		if err != nil {
 			return fmt.Errorf("dedup entry %x: %w", key, err)
+		}
+		if len(s.stored.records) > foundBefore {
+			*entries--
+		}
+		if *entries == 0 {
+			return ErrLimit
 		}
 		rest = rest[n:]
 	}

@@ -1,6 +1,8 @@
 package dedup_test
 
 import (
+	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,7 +40,8 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 		search.Add(f.p, nthHash(i))
 		search.Add(f.p, nthHash(i))
 	}
-	if err := search.Run(f.tx); err != nil {
+	entries := dedup.MaxEntries
+	if err := search.Run(f.tx, &entries); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 * ids {
@@ -49,6 +52,43 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 	}
 	if f.tx.gets > len(f.tx.n) {
 		t.Errorf("%d reads of %d entries", f.tx.gets, len(f.tx.n))
+	}
+}
+
+// A search that reaches its limit stores nothing, so all nodes must agree on whether it does.
+func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
+	const ids, limit = 60_000, 40
+	f := newFixture(t, inMemory, newTx(), 1)
+	for offset := range ids {
+		f.insertHash(nthHash(offset), offset, hour)
+		if offset%1000 == 999 {
+			f.store()
+		}
+	}
+	foundIDs := func(filterBytes int64) (found []int) {
+		search := f.load(1, 0, filterBytes, ids).NewSearch(hour, hour)
+		for i := 0; i < 2*ids; i += 500 { // half of them are new
+			search.Add(f.p, nthHash(i))
+		}
+		entries := limit
+		if err := search.Run(f.tx, &entries); !errors.Is(err, dedup.ErrLimit) {
+			t.Fatalf("with %d bytes for filters: %v", filterBytes, err)
+		}
+		for i := 0; i < 2*ids; i += 500 {
+			_, ok := search.Find(f.p, nthHash(i))
+			if ok {
+				found = append(found, i)
+			}
+		}
+		return found
+	}
+	with := foundIDs(1 << 20)
+	if f.tx.gets > limit+5 || len(with) < limit {
+		t.Errorf("%d reads found %d IDs, with a limit of %d", f.tx.gets, len(with), limit)
+	}
+	without := foundIDs(0)
+	if !slices.Equal(with, without) {
+		t.Errorf("found %v with filters, and %v without", with, without)
 	}
 }
 

@@ -23,6 +23,7 @@ const (
 	RollbackDeadLetter                     // a dead letter to replay does not exist
 	RollbackKV                             // a required KV operation failed; see KV.Conflict
 	RollbackTimerOwner                     // a timer belongs to another producer; see TimerOp.OwnOnly
+	RollbackUnfinished                     // as PushResult.Unfinished, before any duplicate was found
 )
 
 // TransactionResult is the result of a transaction. Parts that it did not have, or did not reach,
@@ -166,23 +167,16 @@ func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionRes
 	if err := t.push.searchIDs(tx); err != nil {
 		return err
 	}
-	for i, a := range t.push.appends {
-		q := tx.s.findQueue(t.Tenant, t.push.Queues[a.Queue].Name)
-		if q == nil || q.byName[a.Partition] == nil || q.dedupTimes().window == 0 {
-			continue
-		}
-		partition := q.byName[a.Partition]
-		for j, r := range a.records {
-			if !r.hasTxID {
-				continue
-			}
-			_, found, err := a.findID(tx, q, partition, r.hash)
-			if found || err != nil {
-				out.Rollback = RollbackDuplicate
-				out.DuplicateAppend = i
-				out.DuplicateRecord = j
-				return err
-			}
+	if t.push.unfinished {
+		out.Rollback = RollbackUnfinished
+	}
+	for i := range t.push.appends {
+		dups := t.push.foundDuplicates(tx.s, &t.push.appends[i])
+		if len(dups) > 0 {
+			out.Rollback = RollbackDuplicate
+			out.DuplicateAppend = i
+			out.DuplicateRecord = dups[0].Index
+			break
 		}
 	}
 	return nil

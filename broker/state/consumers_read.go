@@ -47,6 +47,12 @@ func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, erro
 	return q.ids.Find(ids, at.Partition.ID, dedup.HashOf(txID), r.s.meta.now, q.config.dedupHorizon())
 }
 
+// DedupBuckets returns in how many one-hour buckets a push to a queue looks for each transaction ID.
+func (r *Reader) DedupBuckets(id record.QueueID) int {
+	q := r.s.queues[id]
+	return q.ids.Buckets(r.s.meta.now, q.dedupTimes().window)
+}
+
 // progressPageSize is how many partitions ScanProgress reads per lock of the state.
 const progressPageSize = 256
 

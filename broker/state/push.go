@@ -1,6 +1,7 @@
 package state
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -19,8 +20,12 @@ type PushResult struct {
 	TS record.Micros // of all records that were stored
 	// Stale means that nothing was stored and the push must be prepared again: one of its queues
 	// has since enabled encryption, or uses a different key.
-	Stale   bool
-	Appends []AppendResult // one per append of the push; nil when Stale
+	Stale bool
+	// Unfinished means that nothing was stored, because the push repeats too many transaction IDs to
+	// look them all up in one command (dedup.MaxEntries). Appends has the duplicates found so far.
+	// The caller proposes the push again without them.
+	Unfinished bool
+	Appends    []AppendResult // one per append of the push; nil when Stale
 }
 
 // AppendResult is the result of one append of a push. Records that are not duplicates get the
@@ -40,8 +45,9 @@ type Duplicate struct {
 // pushEffect is a decoded push.
 type pushEffect struct {
 	command.Push
-	appends  []preparedAppend
-	searched bool // searchIDs has run
+	appends    []preparedAppend
+	searched   bool // searchIDs has run
+	unfinished bool // searchIDs has stopped at its limit
 }
 
 // preparedAppend holds everything about an append that can be computed before the lock is taken.
@@ -141,6 +147,13 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		return nil, err
 	}
 	result.Appends = make([]AppendResult, len(p.appends))
+	if p.unfinished {
+		result.Unfinished = true
+		for i := range p.appends {
+			result.Appends[i] = AppendResult{Base: -1, Duplicates: p.foundDuplicates(tx.s, &p.appends[i])}
+		}
+		return result, nil
+	}
 	queues := make([]*queue, len(p.Queues))
 	for i := range p.appends {
 		a := &p.appends[i]
@@ -196,15 +209,42 @@ func (p *pushEffect) searchIDs(tx *transaction) error {
 			}
 		}
 	}
+	entries := dedup.MaxEntries
+	if tx.s.meta.clusterVersion < command.ContinuedWorkVersion {
+		entries = math.MaxInt
+	}
 	for i := range searches {
 		if searches[i].queue == nil {
 			continue
 		}
-		if err := searches[i].Run(dedupTx{transaction: tx}); err != nil {
+		err := searches[i].Run(dedupTx{transaction: tx}, &entries)
+		if errors.Is(err, dedup.ErrLimit) {
+			p.unfinished = true
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// foundDuplicates returns the records of an append that searchIDs has found in the index.
+func (p *pushEffect) foundDuplicates(s *State, a *preparedAppend) (dups []Duplicate) {
+	if a.search == nil {
+		return nil
+	}
+	partition := s.findQueue(p.Tenant, p.Queues[a.Queue].Name).byName[a.Partition]
+	for i, r := range a.records {
+		if !r.hasTxID || partition == nil {
+			continue
+		}
+		first, found := a.search.Find(partition.ID, r.hash)
+		if found {
+			dups = append(dups, Duplicate{Index: i, Offset: first.Offset, ID: first.ID})
+		}
+	}
+	return dups
 }
 
 // findID returns the message that has the transaction ID of a record, within the window of q.

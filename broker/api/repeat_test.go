@@ -1,0 +1,117 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"queen/broker/command"
+	"queen/broker/dedup"
+	"queen/internal/record"
+)
+
+const oneHour = record.Micros(3600_000_000)
+
+type pushedItem struct {
+	MessageID string `json:"message_id"`
+	Status    string `json:"status"`
+	Offset    int64  `json:"offset"`
+}
+
+func (f *fixture) pushItems(t *testing.T, items []string) (results []pushedItem) {
+	t.Helper()
+	body := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
+	if err := json.Unmarshal([]byte(body), &results); err != nil {
+		t.Fatal(err)
+	}
+	return results
+}
+
+func itemWithID(queue int, id string) string {
+	return fmt.Sprintf(`{"queue":"q%d","transactionId":%q,"payload":1}`, queue, id)
+}
+
+// spreadIDs returns a fixture in which more than dedup.MaxEntries index entries hold one ID each:
+// one per queue and hour. Real queues need millions of IDs for that many entries.
+func spreadIDs(t *testing.T, version int) (f *fixture, items []string, results []pushedItem) {
+	const queues = 512
+	f = newFixture(t, nil)
+	if _, err := f.apply(command.KindUpgrade, command.AppendUpgrade(nil, version)); err != nil {
+		t.Fatal(err)
+	}
+	for q := range queues {
+		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
+			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":86400}}`, q))
+	}
+	for hour := range dedup.MaxEntries/queues + 1 {
+		f.clock += oneHour
+		for q := range queues {
+			items = append(items, itemWithID(q, fmt.Sprint("hour ", hour)))
+		}
+		results = append(results, f.pushItems(t, items[len(results):])...)
+	}
+	f.proposed = 0
+	return f, items, results
+}
+
+func TestRepeatedPushIsLookedUpInSeveralCommands(t *testing.T) {
+	for version, commands := range map[int]int{command.BoundedWorkVersion: 1, command.ContinuedWorkVersion: 2} {
+		f, items, first := spreadIDs(t, version)
+		// The first command finds all duplicates of q0, and none of q511.
+		items = append(items, itemWithID(0, "new"), itemWithID(511, "new"), itemWithID(511, "new"))
+		again := f.pushItems(t, items)
+		if f.proposed != commands {
+			t.Errorf("version %d: %d commands, want %d", version, f.proposed, commands)
+		}
+		for i, want := range first {
+			want.Status = "duplicate"
+			if again[i] != want {
+				t.Fatalf("version %d: item %d is %+v, want %+v", version, i, again[i], want)
+			}
+		}
+		added := again[len(first):]
+		next := first[len(first)-1].Offset + 1
+		for i, status := range []string{"queued", "queued", "duplicate"} {
+			if added[i].Status != status || added[i].Offset != next {
+				t.Errorf("version %d: new item %d is %+v, want %s at offset %d", version, i, added[i], status, next)
+			}
+		}
+
+		// These end exactly at the limit, so nothing is left for a second command.
+		for i, got := range f.pushItems(t, items[:dedup.MaxEntries]) {
+			if got != again[i] {
+				t.Fatalf("version %d: item %d is %+v, want %+v", version, i, got, again[i])
+			}
+		}
+	}
+}
+
+func TestTransactionWithTooManyRepeatsNamesADuplicate(t *testing.T) {
+	f, items, _ := spreadIDs(t, command.ContinuedWorkVersion)
+	body := f.expect(t, http.StatusOK, "POST", "/api/v1/transaction",
+		`{"operations":[{"type":"push","items":[`+strings.Join(items, ",")+`]}]}`)
+	if !strings.Contains(body, `"reason":"duplicate"`) {
+		t.Error(body)
+	}
+}
+
+func TestPushIsLimitedByItsIDsTimesTheHoursOfTheWindow(t *testing.T) {
+	const hours = 2500
+	f := newFixture(t, nil)
+	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q0","options":{"dedupWindowSeconds":31536000}}`)
+	for range hours {
+		f.clock += oneHour
+		f.pushItems(t, []string{`{"queue":"q0","payload":1}`})
+	}
+	items := []string{`{"queue":"q0","payload":"has no id, so it is not looked up"}`}
+	for i := range maxPushLookups / hours {
+		items = append(items, itemWithID(0, fmt.Sprint(i)))
+	}
+	f.proposed = 0
+	tooMany := `{"items":[` + strings.Join(items, ",") + "," + itemWithID(0, "one more") + `]}`
+	f.expect(t, http.StatusRequestEntityTooLarge, "POST", "/api/v1/push", tooMany)
+	f.checkNoProposals(t, "a push with too many lookups")
+	f.pushItems(t, items)
+}
