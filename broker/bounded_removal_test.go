@@ -20,7 +20,7 @@ import (
 // window that was listed once never may.
 func (a *retentionAudit) mustWait(l *modelSink) bool {
 	err := a.run.Read(func(r *state.Reader) error {
-		_, err := r.LostRanges(a.tenant(), l.sink, l.queue, record.Beginning, l.end)
+		_, err := readLostRanges(r, a.tenant(), l.sink, l.queue, l.end)
 		return err
 	})
 	pending := errors.Is(err, state.ErrLossesPending)

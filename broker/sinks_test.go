@@ -98,6 +98,19 @@ func (f *sinkFixture) delete() *state.DeleteResult {
 	return f.propose(command.KindDelete, body).(*state.DeleteResult)
 }
 
+// readLostRanges returns all lost ranges of a sink and a queue that begin before a timestamp.
+func readLostRanges(
+	r *state.Reader, tenant [16]byte, sink, queue string, before record.Micros,
+) ([]record.Range, error) {
+	var list state.LostListing
+	for {
+		more, err := list.ReadPage(r, tenant, sink, queue, record.Beginning, before)
+		if !more {
+			return list.Ranges(), err
+		}
+	}
+}
+
 // expect checks how many records the queue has, and the ranges that a sink has to list as lost.
 func (f *sinkFixture) expect(sink string, stored int64, lost string) {
 	f.t.Helper()
@@ -107,7 +120,7 @@ func (f *sinkFixture) expect(sink string, stored int64, lost string) {
 		if q, ok := r.Queue(tenant, "q"); ok {
 			p, _ = r.Partition(q.ID, "p")
 		}
-		ranges, err := r.LostRanges(tenant, sink, "q", record.Beginning, r.SafeTime()+1)
+		ranges, err := readLostRanges(r, tenant, sink, "q", r.SafeTime()+1)
 		if got := fmt.Sprint(ranges); p.Next-p.Start != stored || got != lost {
 			f.t.Errorf("%d records are stored and %s lost, want %d and %s", p.Next-p.Start, got, stored, lost)
 		}

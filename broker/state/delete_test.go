@@ -99,7 +99,7 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 		if total := r.Losses(tenantOne, "s", "q").Records; total != appends+2 {
 			t.Errorf("%d lost records", total)
 		}
-		lost, err := r.LostRanges(tenantOne, "s", "q", record.Beginning, 1<<60)
+		lost, err := readLostRanges(r, tenantOne, "s", "q", 1<<60)
 		want := []record.Range{
 			{Partition: "busy", From: 1, To: appends}, {Partition: "new", From: 0, To: 0},
 			{Partition: "seldom", From: 1, To: 1},

@@ -247,3 +247,16 @@ func (n *node) dump() string {
 	}
 	return b.String()
 }
+
+// readLostRanges returns all lost ranges of a sink and a queue that begin before a timestamp.
+func readLostRanges(
+	r *state.Reader, tenant [16]byte, sink, queue string, before record.Micros,
+) ([]record.Range, error) {
+	var list state.LostListing
+	for {
+		more, err := list.ReadPage(r, tenant, sink, queue, record.Beginning, before)
+		if !more {
+			return list.Ranges(), err
+		}
+	}
+}

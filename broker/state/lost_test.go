@@ -44,7 +44,7 @@ func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 	requireLost := func(when string, want ...record.Range) {
 		t.Helper()
 		n.read(func(r *state.Reader) {
-			got, err := r.LostRanges(tenantOne, "s", "q", record.Beginning, 5*hour)
+			got, err := readLostRanges(r, tenantOne, "s", "q", 5*hour)
 			if err != nil || !slices.Equal(got, want) {
 				t.Errorf("%s: lost %v, want %v (%v)", when, got, want, err)
 			}

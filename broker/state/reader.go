@@ -268,23 +268,13 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 	return q != nil && q.hidden
 }
 
-// LostRanges returns the records of a queue that a sink has lost and not reported yet, as ranges
-// that begin at from <= timestamp < before. They are sorted by partition name, then by time.
-func (r *Reader) LostRanges(tenant [16]byte, sink, queue string, from, before record.Micros) ([]record.Range, error) {
-	var list LostListing
-	for {
-		if more, err := list.ReadPage(r, tenant, sink, queue, from, before); !more {
-			return list.Ranges(), err
-		}
-	}
-}
-
 // ErrLossesPending means that the lost ranges of a window are not final yet, because a delete or a
 // commit is being continued. The caller should wait for later raft entries.
 var ErrLossesPending = errors.New("lost ranges are still being recorded")
 
-// LostListing is LostRanges with one lock of the state for each page, since there may be a million
-// ranges. The pages fit together if the window is open in each view: its ranges do not change.
+// LostListing lists the records of a queue that a sink has lost and not reported yet. It takes one
+// lock of the state for each page, since there may be a million ranges. The pages fit together if
+// the window is open in each view: its ranges do not change.
 type LostListing struct {
 	ranges []lostRange
 	next   lostPosition
@@ -293,7 +283,8 @@ type LostListing struct {
 	placeholder record.QueueID
 }
 
-// ReadPage reads the next ranges, and reports whether there are more.
+// ReadPage reads the next ranges that begin at from <= timestamp < before, and reports whether there
+// are more.
 func (p *LostListing) ReadPage(
 	r *Reader, tenant [16]byte, sink, queue string, from, before record.Micros,
 ) (more bool, err error) {
@@ -317,7 +308,7 @@ func (p *LostListing) ReadPage(
 	return err == nil && p.next != lostPosition{}, err
 }
 
-// Ranges returns what was read, in the order of LostRanges. It needs no lock.
+// Ranges returns what was read, sorted by partition name, then by time. It needs no lock.
 func (p *LostListing) Ranges() (lost []record.Range) {
 	slices.SortFunc(p.ranges, func(a, b lostRange) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.first, b.first), cmp.Compare(a.id, b.id))

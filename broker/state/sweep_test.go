@@ -85,7 +85,7 @@ func requireSameEntries(t *testing.T, a, b *node) {
 
 func (n *node) lostRanges() (lost []record.Range, err error) {
 	n.read(func(r *state.Reader) {
-		lost, err = r.LostRanges(tenantOne, "s", "q", record.Beginning, retention.Forever)
+		lost, err = readLostRanges(r, tenantOne, "s", "q", retention.Forever)
 	})
 	return lost, err
 }
