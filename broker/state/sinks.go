@@ -243,7 +243,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 }
 
 // releaseHidden removes what is left of deleted queues with this name, unless an open
-// window still needs it.
+// window still needs it. It reads no append: the delete has recorded all losses.
 func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 	t := tx.s.tenants[tenant]
 	if t == nil {
@@ -253,8 +253,11 @@ func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 		if q.deletion != nil { // a deletion does this when it is complete
 			continue
 		}
-		budget := Unbounded
-		if _, err := tx.applyRetention(q, &budget); err != nil {
+		plan, err := q.planHidden(tx.sinkReader(tenant))
+		if err == nil && len(q.removed.Removable(plan.before, plan.frozen)) > 0 {
+			err = tx.removeRecords(q, plan)
+		}
+		if err != nil {
 			return err
 		}
 	}
