@@ -50,11 +50,8 @@ func (f countingFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// TestDeleteReportsUnreadRecordsCheaply checks the deletion of a queue of which a sink has read
-// almost nothing. The lost records are reported exactly, without reading most of the index, because
-// every push waits meanwhile.
-func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
-	const appends, inEntry = 40_000, 1000
+// newIndexCountingNode returns a node, and the number of bytes that it has read from index files.
+func newIndexCountingNode(t *testing.T) (*node, *atomic.Int64) {
 	var read atomic.Int64
 	segments, err := segment.Open(segment.Options{
 		FS: countingFS{vfs.NewMem(), &read}, Dir: "segments", SealBytes: 1 << 20, Generation: 1,
@@ -68,8 +65,18 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, next := &node{t: t, segments: segments, State: s}, uint32(0)
-	defer n.close()
+	n := &node{t: t, segments: segments, State: s}
+	t.Cleanup(n.close)
+	return n, &read
+}
+
+// TestDeleteReportsUnreadRecordsCheaply checks the deletion of a queue of which a sink has read
+// almost nothing. The lost records are reported exactly, without reading most of the index, because
+// every push waits meanwhile.
+func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
+	const appends, inEntry = 40_000, 1000
+	n, read := newIndexCountingNode(t)
+	next := uint32(0)
 	push := func(partition string) command.Command {
 		return pushCmd(&next, 1, item{queue: "q", partition: partition, messages: []string{"=x"}})
 	}
@@ -133,4 +140,22 @@ func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 	if got := n.BlocksRead() - before; got > partitions/4 {
 		t.Errorf("%d blocks were read for %d partitions", got, partitions)
 	}
+}
+
+func TestCommitReleasesTheWindowOfADeletedQueueWithoutReadingIt(t *testing.T) {
+	n, read := newIndexCountingNode(t)
+	next := uint32(0)
+	n.apply(1, bootstrapCmd([16]byte{1}), startCmd("s"), startCmd("behind"))
+	for range 20 { // enough to seal a segment, whose index is then in a file
+		n.apply(1, pushToEach(&next, 0, 1000))
+	}
+	end := n.Now() + 1
+	n.apply(1, intentCmd(1, end), deleteCmd("q"))
+	read.Store(0)
+	n.apply(1, pointerCmd(1, end))
+	n.read(func(r *state.Reader) {
+		if kept := r.HiddenQueueIDs(tenantOne); len(kept) > 0 || read.Load() > 0 {
+			t.Errorf("the queues %v are kept, and %d bytes of index files were read", kept, read.Load())
+		}
+	})
 }

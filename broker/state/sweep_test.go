@@ -21,12 +21,14 @@ import (
 const manyPartitions = 5000
 
 // openLargeNode is openNode with segments of the usual size.
-func openLargeNode(t testing.TB, fs *crashdisk.FS) *node {
+func openLargeNode(t testing.TB, fs *crashdisk.FS) *node { return openLargeNodeAt(t, fs, "state") }
+
+func openLargeNodeAt(t testing.TB, fs *crashdisk.FS, stateDir string) *node {
 	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments,
+	s, err := state.Open(state.Options{FS: fs, Dir: stateDir, Segments: segments,
 		Fatal: func(err error) { t.Error(err) }})
 	if err != nil {
 		t.Fatal(err)
@@ -52,6 +54,30 @@ func pushToEach(next *uint32, from, to int) command.Command {
 	return pushCmd(next, 0, items...)
 }
 
+// sinkEntryCmd writes an entry of a sink for the queue q.
+func sinkEntryCmd(sink, name, value string) command.Command {
+	op := put("s3:"+sink+":q:"+name, value, 0)
+	op.NS = state.SinkNamespace
+	return kvCmd(op)
+}
+
+func startCmd(sink string) command.Command {
+	return sinkEntryCmd(sink, "start", `{"start":"earliest","wait":0}`)
+}
+
+func sinkPointerCmd(sink string, k int, end record.Micros) command.Command {
+	return sinkEntryCmd(sink, "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k, end))
+}
+
+func (n *node) limitedDeleteCmd() command.Command {
+	return command.Command{Kind: command.KindDelete, Body: n.NewDelete(tenantOne, "q").Append(nil)}
+}
+
+func limitedRetainCmd(queues ...record.QueueID) command.Command {
+	retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: queues}
+	return command.Command{Kind: command.KindRetain, Body: retain.Append(nil)}
+}
+
 // restarted returns a second node that starts from the flushed state of n.
 func (n *node) restarted() *node {
 	n.t.Helper()
@@ -59,6 +85,17 @@ func (n *node) restarted() *node {
 		n.t.Fatal(err)
 	}
 	return openLargeNode(n.t, n.fs.CrashClone(vfs.CrashCloneCfg{}))
+}
+
+// fromSnapshot returns a second node that starts from a checkpoint of n and its segments, which is
+// what a follower installs.
+func (n *node) fromSnapshot() *node {
+	n.t.Helper()
+	dir := fmt.Sprint("snapshot-", n.Applied())
+	if err := n.Checkpoint(dir); err != nil {
+		n.t.Fatal(err)
+	}
+	return openLargeNodeAt(n.t, n.fs.CrashClone(vfs.CrashCloneCfg{}), dir)
 }
 
 // sweep applies sweep commands for as long as the state asks for them, and returns how many.
@@ -83,9 +120,9 @@ func requireSameEntries(t *testing.T, a, b *node) {
 	}
 }
 
-func (n *node) lostRanges() (lost []record.Range, err error) {
+func (n *node) lostRanges(sink string) (lost []record.Range, err error) {
 	n.read(func(r *state.Reader) {
-		lost, err = readLostRanges(r, tenantOne, "s", "q", retention.Forever)
+		lost, err = readLostRanges(r, tenantOne, sink, "q", retention.Forever)
 	})
 	return lost, err
 }
@@ -137,7 +174,7 @@ func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 	n.apply(hour, pushToEach(&next, 0, manyPartitions))
 	n.apply(3*hour, retainFirstQueueCmd(), intentCmd(1, 2*hour), pushToEach(&next, 10, 12))
 	n.apply(4*hour, retainFirstQueueCmd(), pointerCmd(1, 2*hour))
-	if _, err := n.lostRanges(); !errors.Is(err, state.ErrLossesPending) {
+	if _, err := n.lostRanges("s"); !errors.Is(err, state.ErrLossesPending) {
 		t.Fatalf("listing after the commit: %v", err)
 	}
 	n.apply(4*hour, pushToEach(&next, 0, 1)) // the sweep has passed this partition
@@ -146,7 +183,7 @@ func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 	other := n.restarted()
 	for _, n := range []*node{n, other} {
 		commands := n.sweep(5 * hour)
-		lost, err := n.lostRanges()
+		lost, err := n.lostRanges("s")
 		want := []record.Range{
 			{Partition: "0", From: 1, To: 1}, {Partition: "10", From: 1, To: 1}, {Partition: "11", From: 1, To: 1},
 		}
@@ -171,10 +208,8 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 	atOnce := n.restarted()
 	atOnce.apply(1, deleteCmd("q"))
 
-	limited := command.Command{Kind: command.KindDelete, Body: n.NewDelete(tenantOne, "q").Append(nil)}
-	result := n.apply(1, limited)[0].(*state.DeleteResult)
+	result := n.apply(1, n.limitedDeleteCmd())[0].(*state.DeleteResult)
 	other := n.restarted()
-	retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: []record.QueueID{1}}
 	for _, want := range []int64{1000, 2000} {
 		n.read(func(r *state.Reader) {
 			if got := r.Losses(tenantOne, "s", "q").Records; got != want || len(r.UnfinishedDeletes()) != 1 {
@@ -183,7 +218,7 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 		})
 		requireSameEntries(t, n, other)
 		for _, n := range []*node{n, other} {
-			n.apply(1, command.Command{Kind: command.KindRetain, Body: retain.Append(nil)})
+			n.apply(1, limitedRetainCmd(1))
 		}
 		atOnce.apply(1, tickCmd())
 	}
@@ -194,15 +229,65 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 	}
 }
 
+// startDeleteWithTwoSinks pushes two records to each of 1,200 partitions and applies the first
+// command of their delete. The sink "behind" has read nothing, and "ahead" all first records.
+func startDeleteWithTwoSinks(t *testing.T) (*node, *state.DeleteResult) {
+	n, next := newLargeBoundedNode(t), uint32(0)
+	n.apply(1, pushToEach(&next, 0, 1200))
+	n.apply(1, startCmd("ahead"), startCmd("behind"), sinkPointerCmd("ahead", 1, n.Now()+1))
+	n.apply(1, pushToEach(&next, 0, 1200))
+	return n, n.apply(1, n.limitedDeleteCmd())[0].(*state.DeleteResult)
+}
+
+// finishDeleteWithTwoSinks applies the two retain commands that are left, and checks the losses.
+func (n *node) finishDeleteWithTwoSinks() {
+	n.t.Helper()
+	firstLost := map[string]int64{"behind": 0, "ahead": 1}
+	for range 2 {
+		for sink := range firstLost {
+			if _, err := n.lostRanges(sink); !errors.Is(err, state.ErrLossesPending) {
+				n.t.Errorf("listing of %s during the delete: %v", sink, err)
+			}
+		}
+		n.apply(1, limitedRetainCmd(1))
+	}
+	for sink, from := range firstLost {
+		lost, err := n.lostRanges(sink)
+		if err != nil || len(lost) != 1200 {
+			n.t.Fatalf("%s has %d lost ranges: %v", sink, len(lost), err)
+		}
+		for i, l := range lost {
+			isRepeated := i > 0 && l.Partition == lost[i-1].Partition
+			if l.From != from || l.To != 1 || isRepeated {
+				n.t.Fatalf("%s has lost %v, want the offsets %d to 1 of each partition", sink, l, from)
+			}
+		}
+	}
+}
+
+func TestContinuedDeleteRecordsLossesFromThePositionOfEachSink(t *testing.T) {
+	n, result := startDeleteWithTwoSinks(t)
+	n.finishDeleteWithTwoSinks()
+	if len(result.Rest) != 1 || (<-result.Rest)[0].Records != 2400 {
+		t.Error("the result of the delete does not have the losses of the sink that is behind")
+	}
+}
+
+func TestDeleteContinuesFromASnapshot(t *testing.T) {
+	n, _ := startDeleteWithTwoSinks(t)
+	follower := n.fromSnapshot()
+	n.finishDeleteWithTwoSinks()
+	follower.finishDeleteWithTwoSinks()
+	requireSameEntries(t, n, follower)
+}
+
 func TestResumeInheritsTheLossesOfAnUnfinishedDelete(t *testing.T) {
 	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, putSinkDoc("q", "start", `{"start":"earliest","wait":0}`), pointerCmd(1, 2))
 	n.apply(10, pushToEach(&next, 0, 3))
 	limited := command.Delete{Tenant: tenantOne, Queue: "q", MaxAppends: 1}
 	n.apply(10, command.Command{Kind: command.KindDelete, Body: limited.Append(nil)})
-	resume := put("s3:renamed:q:committed", `{"k":1,"tEnd":2}`, 0)
-	resume.NS = state.SinkNamespace
-	n.apply(10, kvCmd(resume))
+	n.apply(10, sinkPointerCmd("renamed", 1, 2))
 	n.read(func(r *state.Reader) {
 		if got := r.Losses(tenantOne, "renamed", "q").Records; got != 3 {
 			t.Errorf("the new name has %d lost records, want 3", got)
