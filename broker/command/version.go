@@ -23,7 +23,8 @@ const (
 	// BoundedWorkVersion limits the work that one command may cause, and what a tenant may store
 	// (docs/reference/costs.md).
 	BoundedWorkVersion = 5
-	// ContinuedWorkVersion bounds the search for duplicates.
+	// ContinuedWorkVersion added no command. From this version on, later commands continue a push's
+	// search for duplicates, and the copying of a renamed or resumed sink's lost ranges.
 	ContinuedWorkVersion = 6
 )
 

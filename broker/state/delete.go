@@ -109,6 +109,15 @@ func (s *State) hideQueue(q *queue) {
 	q.hidden = true
 }
 
+// hiddenQueues returns the deleted queues of a name that are still kept, oldest first. The caller
+// may purge them while it iterates.
+func (s *State) hiddenQueues(name queueName) []*queue {
+	if t := s.tenants[name.tenant]; t != nil {
+		return slices.Clone(t.hiddenByName[name.name])
+	}
+	return nil
+}
+
 // advanceStartsToEnd moves the start offsets of a hidden queue to its end, because it has no
 // readers.
 func (s *State) advanceStartsToEnd(q *queue) {

@@ -52,6 +52,10 @@ func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
 // records, sets q.deletion to nil, and returns all losses of the delete.
 func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
 	d := q.deletion
+	line := tx.s.inheritances[q.name()]
+	if len(line) > 0 && line[0].at < d.at { // the earlier rename or resume goes first
+		budget = new(uint64)
+	}
 	plan := removalPlan{before: d.at + 1}
 	for _, s := range d.sinks {
 		plan.sinks = append(plan.sinks, s.Sink)
@@ -105,21 +109,6 @@ func (tx *transaction) finishDeletion(q *queue) error {
 	return nil
 }
 
-// completeDeletions records all remaining losses of the deleted queues with this name, at any cost.
-func (tx *transaction) completeDeletions(tenant [16]byte, name string) error {
-	for _, id := range (&Reader{s: tx.s}).UnfinishedDeletes() {
-		q := tx.s.deleting[id]
-		if q.config.Tenant != tenant || q.config.Name != name {
-			continue
-		}
-		budget := Unbounded
-		if _, err := tx.continueDeletion(q, &budget); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // UnfinishedDeletes returns the deleted queues that need retain commands to record their losses, in
 // ascending order.
 func (r *Reader) UnfinishedDeletes() []record.QueueID { return slices.Sorted(maps.Keys(r.s.deleting)) }
@@ -127,7 +116,8 @@ func (r *Reader) UnfinishedDeletes() []record.QueueID { return slices.Sorted(map
 // lossesPending reports whether later commands will add or remove lost ranges of a sink that begin
 // before a timestamp.
 func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) bool {
-	if s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
+	isInheriting := len(s.inheritances[queueName{tenant: sink.tenant, name: queue}]) > 0
+	if isInheriting || s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
 		return true
 	}
 	isAffected := func(d sinkDeletion) bool { return d.Name == sink.name && firstUnread(d.Sink) < before }

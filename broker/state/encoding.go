@@ -32,6 +32,7 @@ const (
 	tableHidden          = 'Z'
 	tableDropped         = 'F'
 	tableLost            = 'L'
+	tableInheritance     = 'A'
 
 	formatVersion = 1
 

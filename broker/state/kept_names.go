@@ -14,6 +14,8 @@ type queueName struct {
 	name   string
 }
 
+func (q *queue) name() queueName { return queueName{tenant: q.config.Tenant, name: q.config.Name} }
+
 // KeptNames returns the number of a tenant's kept names.
 func (r *Reader) KeptNames(tenant [16]byte) int {
 	return len(r.keptNames(func(t [16]byte) bool { return t == tenant }))

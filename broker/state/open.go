@@ -87,6 +87,7 @@ func Load(opts Options) (*State, error) {
 		turns:          newTurns(processors.Count()),
 		timerQueues:    make(map[*queue]struct{}),
 		timerScheduled: make(chan struct{}, 1),
+		inheritances:   make(map[queueName][]*inheritance),
 		deleting:       make(map[record.QueueID]*queue),
 		deleteDue:      make(chan struct{}, 1),
 		sweepDue:       make(chan struct{}, 1),
@@ -222,6 +223,7 @@ func (s *State) load() error {
 		{table: tableDropped, read: s.loadDropped},
 		{table: tableIDs, read: s.loadDedupMarker},
 		{table: tableLost, read: s.loadLost},
+		{table: tableInheritance, read: s.loadInheritance},
 	} {
 		if err := s.loadTable(t.table, t.read); err != nil {
 			return err

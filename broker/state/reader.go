@@ -268,8 +268,8 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 	return q != nil && q.hidden
 }
 
-// ErrLossesPending means that the lost ranges of a window are not final yet, because a delete or a
-// commit is being continued. The caller should wait for later raft entries.
+// ErrLossesPending means that the lost ranges of a window are not final yet, because a delete, a
+// commit, a rename or a resume is being continued. The caller should wait for later raft entries.
 var ErrLossesPending = errors.New("lost ranges are still being recorded")
 
 // LostListing lists the records of a queue that a sink has lost and not reported yet. It takes one
@@ -283,8 +283,8 @@ type LostListing struct {
 	placeholder record.QueueID
 }
 
-// ReadPage reads the next ranges that begin at from <= timestamp < before, and reports whether there
-// are more.
+// ReadPage reads the next ranges that begin at from <= timestamp < before, and reports whether
+// there are more.
 func (p *LostListing) ReadPage(
 	r *Reader, tenant [16]byte, sink, queue string, from, before record.Micros,
 ) (more bool, err error) {

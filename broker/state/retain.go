@@ -96,6 +96,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
+	if len(reader.s.inheritances[q.name()]) > 0 { // no lost range may change while some are copied
+		return p, nil
+	}
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
 		return p, err
 	}
@@ -125,8 +128,15 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 
 // planHidden describes what may be removed from a deleted queue: everything except the windows that
 // were open at the delete and still are. The losses of the other sinks were recorded at the delete.
+// While an inheritance may have to read the windows, they all stay.
 func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 	p.before = q.removed.Below
+	if len(reader.s.inheritances[q.name()]) > 0 {
+		for _, hold := range q.holds {
+			p.frozen = append(p.frozen, hold.window)
+		}
+		return p, nil
+	}
 	sinks, err := reader.sinksOf(q.config.Name)
 	for _, s := range sinks {
 		if slices.Contains(q.holds, windowHold{sink: s.Name, window: s.Open}) {

@@ -245,11 +245,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 // releaseHidden removes what is left of deleted queues with this name, unless an open
 // window still needs it. It reads no append: the delete has recorded all losses.
 func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
-	t := tx.s.tenants[tenant]
-	if t == nil {
-		return nil
-	}
-	for _, q := range slices.Clone(t.hiddenByName[name]) {
+	for _, q := range tx.s.hiddenQueues(queueName{tenant: tenant, name: name}) {
 		if q.deletion != nil { // a deletion does this when it is complete
 			continue
 		}

@@ -109,7 +109,8 @@ type State struct {
 	sweepDue  chan struct{}             // see SweepDue
 
 	losses        lossIndex
-	registrations sync.Map // cache: tenant to registrationEntry
+	inheritances  map[queueName][]*inheritance // unfinished ones, oldest first
+	registrations sync.Map                     // cache: tenant to registrationEntry
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
 	written   int64        // see Written

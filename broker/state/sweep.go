@@ -7,8 +7,9 @@ import (
 )
 
 // Some commands cause more work than one raft entry may do: a million leases expire together, a
-// configure ends a million delays, or a commit makes a million lost ranges obsolete. What is left
-// of such work is part of the state, and the leader proposes sweep commands until there is none.
+// configure ends a million delays, a commit makes a million lost ranges obsolete, or a renamed sink
+// inherits them. What is left of such work is part of the state, and the leader proposes sweep
+// commands until there is none.
 
 // maxSweep is how many cursors, and how many lost ranges, one command visits: about 10 ms each.
 const maxSweep = 4096
@@ -26,6 +27,9 @@ type sweepEffect struct{}
 
 func (sweepEffect) apply(tx *transaction) (any, error) {
 	if err := tx.s.coordinator.Wake(tx.consumers(), maxSweep); err != nil {
+		return nil, err
+	}
+	if err := tx.sweepInheritance(); err != nil {
 		return nil, err
 	}
 	if next := tx.s.losses.nextSweep(); next != nil {
@@ -47,7 +51,8 @@ func (s *State) announceWork() {
 	if len(s.deleting) > 0 {
 		signal(s.deleteDue)
 	}
-	isDue := len(s.losses.sweeps) > 0 || s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
+	isDue := len(s.losses.sweeps) > 0 || len(s.inheritances) > 0 ||
+		s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
 	if isDue && s.meta.clusterVersion >= command.BoundedWorkVersion {
 		signal(s.sweepDue)
 	}

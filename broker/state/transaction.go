@@ -21,7 +21,8 @@ type transaction struct {
 	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
 	order  []*queue                   // keys of frames, in order of first use
 
-	counterReadBytes int // see maxCounterReadBytes
+	counterReadBytes int    // see maxCounterReadBytes
+	inheritBudget    uint64 // lost ranges and appends that renames and resumes may still visit
 
 	touched []*queue // queues whose IDs may have to be moved to pebble
 
@@ -32,7 +33,7 @@ type transaction struct {
 }
 
 func (s *State) begin() *transaction {
-	return &transaction{s: s, batch: s.db.NewBatch()}
+	return &transaction{s: s, batch: s.db.NewBatch(), inheritBudget: maxSweep}
 }
 
 // now returns the timestamp of the current command.

@@ -1,0 +1,225 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+
+	"queen/broker/command"
+	"queen/broker/command/wire"
+	"queen/broker/retention"
+	"queen/internal/record"
+)
+
+// A sink that is renamed or resumed inherits the lost ranges of its old name (rename.go). A million
+// ranges take seconds to copy, so a raft entry copies only maxSweep, and sweep commands continue.
+// Meanwhile, other commands would add ranges under both names, and the sink would list half of
+// them. So the rest of the work on that queue name waits.
+//
+// Invariants, while a queue name has an unfinished inheritance:
+//   - No window of the name is listed (lossesPending).
+//   - Retention removes none of its records (planRemoval), and its deleted queues keep their
+//     windows (planHidden).
+//   - Its inheritances and deletions record losses in the order of their commands. The result is
+//     therefore the same as if each command had done all its work at once.
+//   - Only the commit of a window that was listed earlier can take ranges from the old name. The
+//     manifest of that window reports them.
+
+// inheritance is the progress of replacing the lost ranges of a sink by those of its old name.
+type inheritance struct {
+	lossKey                // of the new name
+	sequence uint64        // orders the unfinished inheritances of a queue name
+	at       record.Micros // timestamp of the rename or resume
+	old      windowHold    // the old name, and the window that it had open at that time
+	from     record.Micros // earlier losses are not inherited
+
+	cleared bool          // the sink's own ranges are deleted
+	walked  record.Micros // the old name's window is recorded as lost below this timestamp
+	next    lostPosition  // of the old name's first range that is not copied
+	steps   uint64        // sweep commands so far
+}
+
+func (h *inheritance) name() queueName { return queueName{tenant: h.sink.tenant, name: h.queue} }
+
+func (h *inheritance) source() lossKey {
+	return lossKey{sink: sinkID{tenant: h.sink.tenant, name: h.old.sink}, queue: h.queue}
+}
+
+// inherit gives a renamed sink the losses of its old name from a timestamp on, in place of its own.
+// The sink must have no open window.
+func (tx *transaction) inherit(sink sinkID, oldName, queue string, from record.Micros) error {
+	old, _, err := tx.sinkReader(sink.tenant).readSink(oldName, queue)
+	if err != nil {
+		return err
+	}
+	h := &inheritance{
+		lossKey: lossKey{sink: sink, queue: queue},
+		at:      tx.now(),
+		old:     windowHold{sink: oldName, window: old.Open},
+		from:    from,
+		walked:  max(from, old.Open.From),
+	}
+	if tx.s.meta.clusterVersion < command.ContinuedWorkVersion {
+		budget := Unbounded
+		_, err := tx.continueInheritance(h, &budget)
+		return cmp.Or(err, tx.completeSweep(h.source(), record.Beginning))
+	}
+	line := tx.s.inheritances[h.name()]
+	if len(line) > 0 {
+		h.sequence = line[len(line)-1].sequence + 1
+	} else {
+		done, err := tx.continueInheritance(h, &tx.inheritBudget)
+		if done || err != nil {
+			return err
+		}
+	}
+	tx.s.inheritances[h.name()] = append(line, h)
+	return tx.set(h.key(), h.append())
+}
+
+// sweepInheritance continues the inheritance that has had the fewest commands, if there is one.
+func (tx *transaction) sweepInheritance() error {
+	var h *inheritance
+	for _, line := range tx.s.inheritances {
+		if h == nil || line[0].compare(h) < 0 {
+			h = line[0]
+		}
+	}
+	if h == nil {
+		return nil
+	}
+	budget := uint64(maxSweep)
+	done, err := tx.continueInheritance(h, &budget)
+	if err != nil {
+		return err
+	}
+	if !done {
+		h.steps++
+		return tx.set(h.key(), h.append())
+	}
+	rest := tx.s.inheritances[h.name()][1:]
+	tx.s.inheritances[h.name()] = rest
+	if len(rest) == 0 {
+		delete(tx.s.inheritances, h.name())
+	}
+	return tx.batch.Delete(h.key(), nil)
+}
+
+func (h *inheritance) compare(other *inheritance) int {
+	return cmp.Or(
+		cmp.Compare(h.steps, other.steps),
+		bytes.Compare(h.sink.tenant[:], other.sink.tenant[:]),
+		cmp.Compare(h.queue, other.queue))
+}
+
+// continueInheritance works until budget, a number of lost ranges and appends, is exhausted.
+func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done bool, err error) {
+	for _, q := range tx.s.hiddenQueues(h.name()) {
+		if q.deletion == nil || q.deletion.at > h.at {
+			continue
+		}
+		if _, err := tx.continueDeletion(q, budget); err != nil || q.deletion != nil {
+			return false, err
+		}
+	}
+	if !h.cleared {
+		h.cleared = true
+		if err := tx.deleteLostRanges(h.sink, h.queue, retention.Forever); err != nil {
+			return false, err
+		}
+	}
+	for _, q := range tx.s.hiddenQueues(h.name()) {
+		if !slices.Contains(q.holds, h.old) {
+			continue
+		}
+		done, err := tx.recordAbandoned(h, q, budget)
+		if err != nil || !done {
+			return false, err
+		}
+	}
+	h.walked = h.old.window.To
+	return tx.copyLostRanges(h, budget)
+}
+
+// recordAbandoned records the loss of what a deleted queue keeps for the old name's open window.
+// Only that name can finish the window.
+func (tx *transaction) recordAbandoned(h *inheritance, q *queue, budget *uint64) (done bool, err error) {
+	plan := removalPlan{sinks: []retention.Sink{{Name: h.sink.name, Position: record.Beginning}}}
+	r := tx.newRemover(q, plan, budget)
+	defer r.close()
+	for _, span := range q.removed.Live(h.walked, h.old.window.To) {
+		if err := r.walk(span, false); err != nil {
+			return false, err
+		}
+	}
+	if r.exhausted {
+		h.walked = r.plan.before
+	}
+	return !r.exhausted, r.lost[0].store()
+}
+
+// copyLostRanges copies the next ranges of the old name, except those that a commit has listed and
+// a sweep has yet to delete.
+func (tx *transaction) copyLostRanges(h *inheritance, budget *uint64) (done bool, err error) {
+	source := h.source()
+	from := h.from
+	if sweep := tx.s.losses.sweeps[source]; sweep != nil {
+		from = max(from, sweep.below)
+	}
+	var inherited []lostRange
+	limit := int(min(*budget, math.MaxInt))
+	h.next, err = scanLost(tx.documents(), lostPrefix(source.sink, h.queue), h.next, limit, func(l lostRange) {
+		*budget--
+		if l.first >= from {
+			inherited = append(inherited, l)
+		}
+	})
+	prefix := lostPrefix(h.sink, h.queue)
+	for _, l := range inherited {
+		err = cmp.Or(err, tx.documents().Set(l.key(prefix), l.append()))
+		tx.s.losses.add(h.sink, h.queue, l.records(), l.first, l.first)
+	}
+	return h.next == lostPosition{}, err
+}
+
+// key sorts the inheritances of a queue name by their sequence.
+func (h *inheritance) key() []byte {
+	b := append([]byte{tableInheritance}, h.sink.tenant[:]...)
+	return append(binary.BigEndian.AppendUint64(b, h.sequence), h.queue...)
+}
+
+func (h *inheritance) append() []byte {
+	b := wire.AppendString([]byte{formatVersion}, h.sink.name)
+	b = wire.AppendString(b, h.old.sink)
+	for _, t := range []record.Micros{h.old.window.From, h.old.window.To, h.at, h.from, h.walked} {
+		b = binary.BigEndian.AppendUint64(b, uint64(t))
+	}
+	b = append(wire.AppendBool(b, h.cleared), h.next[:]...)
+	return binary.AppendUvarint(b, h.steps)
+}
+
+func (s *State) loadInheritance(key, value []byte) error {
+	const sequenceAt, queueAt = 1 + 16, 1 + 16 + 8
+	if len(key) < queueAt {
+		return errors.New("bad key")
+	}
+	r, err := newValueReader(value)
+	if err != nil {
+		return err
+	}
+	h := &inheritance{sequence: binary.BigEndian.Uint64(key[sequenceAt:])}
+	h.queue = string(key[queueAt:])
+	h.sink = sinkID{tenant: [16]byte(key[1:]), name: r.String()}
+	h.old.sink = r.String()
+	for _, t := range []*record.Micros{&h.old.window.From, &h.old.window.To, &h.at, &h.from, &h.walked} {
+		*t = record.Micros(r.I64())
+	}
+	h.cleared = r.Bool()
+	h.next = r.ID()
+	h.steps = r.Uvarint()
+	s.inheritances[h.name()] = append(s.inheritances[h.name()], h)
+	return r.End()
+}
