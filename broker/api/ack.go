@@ -13,6 +13,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/jsontext"
 	"queen/internal/record"
+	"queen/internal/retry"
 )
 
 // Limits of acks and leases.
@@ -159,6 +160,7 @@ func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackIt
 			return err
 		}
 		if refusal != nil && refusedDeadLetter(results) && !anyAccepted(results) {
+			_ = retry.Sleep(r.Context(), refusalDelay) // an error means that the client has gone
 			return refusal
 		}
 	}

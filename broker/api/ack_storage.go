@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/consume"
@@ -11,6 +12,12 @@ import (
 	"queen/broker/state"
 	"queen/internal/sinkapi"
 )
+
+// refusalDelay holds back the response to acks that achieved nothing because a dead letter was
+// refused. The message is delivered again at once, so its consumer would otherwise pop and fail it
+// thousands of times per second. Keeping the lease instead is not safe: the consumer could complete
+// the next message, and the cursor would pass the failed message without a dead letter.
+const refusalDelay = time.Second
 
 // proposeAcks calls propose, which proposes a command with these acks.
 //

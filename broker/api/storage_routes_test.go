@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
@@ -39,29 +41,37 @@ func (f *fixture) expectAs(t *testing.T, p *Principal, status int, request, body
 func TestRefusedDeadLetterKeepsItsMessage(t *testing.T) {
 	for status, code := range map[int]string{403: "push_blocked", 507: "storage_full"} {
 		t.Run(code, func(t *testing.T) {
-			caller := adminPrincipal(status == 403)
-			f := newFixture(t, func(o *Options) {
-				if status == 507 {
-					o.Broker = fullDiskBroker{Broker: o.Broker}
-				}
-			})
-			f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.BoundedWorkVersion))
-			f.setOptions(t, `"retryLimit":1`)
-			f.pushIDs(t, "a", "1", "2")
-			second := func() popped { return f.pop(t, "", "2")[0] }
-
-			both := f.pop(t, "?batch=2", "1 2")
-			f.expectAs(t, caller, 200, "POST ack/batch",
-				toJSON(map[string]any{"acknowledgments": []popped{both[0], both[1].as("dlq")}}), "no dead letter")
-			f.expectAs(t, caller, status, "POST ack", toJSON(second().as("dlq")), code)
-			f.expectAs(t, caller, 200, "POST ack", toJSON(second().as("failed")), `"success":true`)
-			f.expectAs(t, caller, status, "POST ack", toJSON(second().as("failed")), code) // at the retry limit
-			last := second()
-			last.Type = "ack"
-			f.expectAs(t, caller, status, "POST transaction", operations(toJSON(last.as("dlq"))), code)
-			f.contains(t, 200, "GET dlq?queue=q", "", `"messages":[]`)
-			f.expectAs(t, caller, 200, "POST ack", toJSON(last), `"success":true`)
+			synctest.Test(t, func(t *testing.T) { testRefusedDeadLetter(t, status, code) })
 		})
+	}
+}
+
+func testRefusedDeadLetter(t *testing.T, status int, code string) {
+	caller := adminPrincipal(status == 403)
+	f := newFixture(t, func(o *Options) {
+		if status == 507 {
+			o.Broker = fullDiskBroker{Broker: o.Broker}
+		}
+	})
+	f.run(t, 1, command.KindUpgrade, command.AppendUpgrade(nil, command.BoundedWorkVersion))
+	f.setOptions(t, `"retryLimit":1`)
+	f.pushIDs(t, "a", "1", "2")
+	second := func() popped { return f.pop(t, "", "2")[0] }
+
+	start := time.Now()
+	both := f.pop(t, "?batch=2", "1 2")
+	f.expectAs(t, caller, 200, "POST ack/batch",
+		toJSON(map[string]any{"acknowledgments": []popped{both[0], both[1].as("dlq")}}), "no dead letter")
+	f.expectAs(t, caller, status, "POST ack", toJSON(second().as("dlq")), code)
+	f.expectAs(t, caller, 200, "POST ack", toJSON(second().as("failed")), `"success":true`)
+	f.expectAs(t, caller, status, "POST ack", toJSON(second().as("failed")), code) // at the retry limit
+	last := second()
+	last.Type = "ack"
+	f.expectAs(t, caller, status, "POST transaction", operations(toJSON(last.as("dlq"))), code)
+	f.contains(t, 200, "GET dlq?queue=q", "", `"messages":[]`)
+	f.expectAs(t, caller, 200, "POST ack", toJSON(last), `"success":true`)
+	if waited := time.Since(start); waited != 2*time.Second {
+		t.Errorf("the consumer waited %v, want 1 s for each of the two acks that achieved nothing", waited)
 	}
 }
 
