@@ -120,12 +120,13 @@ func (o Options) Validate() error {
 
 // server handles HTTP requests. Its only mutable state is counters, pools and limiters.
 type server struct {
-	opts    Options
-	routes  []compiledRoute
-	ids     *idGenerator
-	buffers bufferPool
-	pushes  sync.Pool // of *pushRequest, cleared
-	scraper *scraper
+	opts     Options
+	routes   []compiledRoute
+	ids      *idGenerator
+	buffers  bufferPool
+	pushes   sync.Pool // of *pushRequest, cleared
+	scraper  *scraper
+	statuses reportBuilder // by tenant
 
 	bodies       *memoryBudget // request bodies
 	responses    *memoryBudget // data that is held while a response is written
@@ -168,6 +169,7 @@ func New(opts Options) (http.Handler, error) {
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),
+		statuses:     reportBuilder{now: opts.Now},
 		started:      opts.Now(),
 	}
 	scraper, err := newScraper(s)

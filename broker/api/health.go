@@ -71,12 +71,15 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
 // It names tenants and queues, so anonymous callers do not get it.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
-	anonymous := s.opts.Security.isAnonymous(w, r)
-	body, err := loadReserved(s, r, func() (body []byte, size int, err error) {
-		err = s.inTurn(r.Context(), func() (err error) { // it lists every mirrored queue
-			body, err = s.encodeStatus(callerOf(r.Context()), anonymous)
-			return err
-		})
+	if s.opts.Security.isAnonymous(w, r) || s.opts.Status == nil {
+		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})
+	}
+	tenant := "" // the operator sees all sinks
+	if c := callerOf(r.Context()); !c.operator {
+		tenant = c.Tenant
+	}
+	body, err := loadReserved(s, r, func() ([]byte, int, error) {
+		body, err := s.statuses.get(tenant, func() ([]byte, error) { return s.encodeStatus(tenant) })
 		return body, cap(body), err
 	})
 	if err != nil {
@@ -86,20 +89,14 @@ func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string
 	return nil
 }
 
-func (s *server) encodeStatus(c *caller, anonymous bool) ([]byte, error) {
+func (s *server) encodeStatus(tenant string) ([]byte, error) {
 	resp := StatusResponse{Status: "ok", Engine: "raft"}
-	if s.opts.Status != nil && !anonymous {
-		tenant := "" // the operator sees all sinks
-		if !c.operator {
-			tenant = c.Tenant
+	if block := s.opts.Status(tenant); block != nil {
+		text, err := json.Marshal(block)
+		if err != nil {
+			return nil, fmt.Errorf("status of the sink: %w", err)
 		}
-		if block := s.opts.Status(tenant); block != nil {
-			text, err := json.Marshal(block)
-			if err != nil {
-				return nil, fmt.Errorf("status of the sink: %w", err)
-			}
-			resp.S3 = text
-		}
+		resp.S3 = text
 	}
 	return appendJSON(nil, resp)
 }

@@ -82,7 +82,6 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 			"GET /api/v1/resources/queues/q":                     "",
 			"GET /api/v1/resources/queues/q/depth":               "",
 			"GET /api/v1/sinks":                                  "",
-			"GET /status":                                        "",
 		} {
 			method, target, _ := strings.Cut(request, " ")
 			ctx, leave := context.WithCancel(t.Context())

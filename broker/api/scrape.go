@@ -10,17 +10,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
-	"golang.org/x/sync/singleflight"
 
 	"queen/internal/exposition"
 )
 
-// scraper produces the text of /metrics/prometheus. With thousands of queues and groups that takes
-// many times the memory of the text, so concurrent scrapes share one result.
+// scraper produces the text of /metrics/prometheus.
 type scraper struct {
 	server      *server
 	first, last prometheus.Gatherer // before and after Options.Gatherers and the groups
-	running     singleflight.Group
+	reports     reportBuilder
 }
 
 func newScraper(s *server) (*scraper, error) {
@@ -29,18 +27,17 @@ func newScraper(s *server) (*scraper, error) {
 	if err := errors.Join(first.Register(s.firstMetrics()), last.Register(s.lastMetrics())); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	return &scraper{server: s, first: first, last: last}, nil
+	return &scraper{server: s, first: first, last: last, reports: reportBuilder{now: s.opts.Now}}, nil
 }
 
 // scrape returns the current metrics, or those that are being gathered. The caller must not modify
 // the text. An anonymous scrape has no series that names a tenant, a queue or a group.
 func (sc *scraper) scrape(anonymous bool) ([]byte, error) {
-	text, err, _ := sc.running.Do(strconv.FormatBool(anonymous), func() (any, error) {
+	return sc.reports.get(strconv.FormatBool(anonymous), func() ([]byte, error) {
 		var text bytes.Buffer
 		err := exposition.Write(&text, sc.gatherers(anonymous))
 		return text.Bytes(), err
 	})
-	return text.([]byte), err
 }
 
 // gatherers returns the sources of one scrape, in output order.

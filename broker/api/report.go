@@ -1,0 +1,51 @@
+package api
+
+import (
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+)
+
+const (
+	// pauseFactor is how many times as long as a build the pause after it lasts. So clients that ask
+	// for one report in a loop use a fifth of a core.
+	pauseFactor = 4
+	// maxReportPause keeps the wait well below the 10 s after which Prometheus gives up.
+	maxReportPause = 2 * time.Second
+)
+
+// reportBuilder limits the work for reports that describe every queue: the metrics and /status.
+//
+// With 10,000 queues, a report takes a tenth of a second or more, and many times the memory of its
+// text. It cannot be split into pages like other long reads. So concurrent requests for a report
+// share one build, and a pause follows each build. A request during the pause waits for the next
+// build.
+type reportBuilder struct {
+	now     func() time.Time
+	running singleflight.Group
+	pauses  sync.Map // key of a report to a channel that is closed when its pause ends
+}
+
+// get returns the report with this key. The caller must not modify the text.
+func (b *reportBuilder) get(key string, build func() ([]byte, error)) ([]byte, error) {
+	text, err, _ := b.running.Do(key, func() (any, error) {
+		if ended, paused := b.pauses.Load(key); paused {
+			<-ended.(chan struct{})
+		}
+		start := b.now()
+		text, err := build()
+		b.startPause(key, min(pauseFactor*b.now().Sub(start), maxReportPause))
+		return text, err
+	})
+	return text.([]byte), err
+}
+
+func (b *reportBuilder) startPause(key string, length time.Duration) {
+	ended := make(chan struct{})
+	b.pauses.Store(key, ended)
+	time.AfterFunc(length, func() {
+		b.pauses.Delete(key)
+		close(ended)
+	})
+}
