@@ -102,7 +102,11 @@ func (l *creationLimiter) admit(
 func (l *creationLimiter) admitCreation(
 	ctx context.Context, missing func(*state.Reader) creation, propose func(context.Context) error,
 ) error {
-	need, _, err := l.count(callerOf(ctx), missing)
+	var need creation
+	err := l.broker.State().Read(func(rd *state.Reader) error {
+		need = missing(rd)
+		return nil
+	})
 	if err != nil {
 		return err
 	}
@@ -142,12 +146,17 @@ func (l *creationLimiter) count(
 		if need = missing(rd); need == (creation{}) {
 			return nil
 		}
+		var allKept, ownKept int
+		if need.Queues > 0 { // no other request can exceed the limit on queues
+			allKept, ownKept = rd.KeptNames(c.tenantID)
+		}
 		have.total = rd.Counts()
-		if c.operator {
-			have.kept = rd.AllKeptNames()
-		} else {
-			have.kept = rd.KeptNames(c.tenantID)
+		have.total.Queues += allKept
+		have.kept = allKept
+		if !c.operator {
 			have.own = new(rd.TenantCounts(c.tenantID))
+			have.own.Queues += ownKept
+			have.kept = ownKept
 		}
 		return nil
 	})

@@ -16,63 +16,81 @@ type queueName struct {
 
 func (q *queue) name() queueName { return queueName{tenant: q.config.Tenant, name: q.config.Name} }
 
-// KeptNames returns the number of a tenant's kept names.
-func (r *Reader) KeptNames(tenant [16]byte) int {
-	return len(r.keptNames(func(t [16]byte) bool { return t == tenant }))
-}
-
-// AllKeptNames returns the number of kept names of all tenants.
-func (r *Reader) AllKeptNames() int {
-	return len(r.keptNames(func([16]byte) bool { return true }))
-}
-
-// NewNames returns how many queues it adds to Counts to create queues with these names, which must
-// be distinct and not in use: one for each name that is not kept.
-func (r *Reader) NewNames(tenant [16]byte, names ...string) (n int) {
-	if len(names) == 0 {
-		return 0
-	}
-	kept := r.keptNames(func(t [16]byte) bool { return t == tenant })
-	for _, name := range names {
-		if !kept[queueName{tenant: tenant, name: name}] {
-			n++
-		}
-	}
-	return n
-}
-
-func (r *Reader) keptNames(selected func(tenant [16]byte) bool) map[queueName]bool {
+// KeptNames returns the number of kept names of all tenants, and of one tenant. It visits all of
+// them, so it is only for requests that create a queue.
+func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
+	keeps := r.nameKeeper()
 	kept := map[queueName]bool{}
-	coverage := map[[16]byte]func(sink, queue string) bool{}
 	add := func(sink sinkID, queue string) {
-		if r.s.findQueue(sink.tenant, queue) != nil {
+		name := queueName{tenant: sink.tenant, name: queue}
+		if kept[name] || !keeps(sink, queue) {
 			return
 		}
-		if coverage[sink.tenant] == nil {
-			coverage[sink.tenant] = r.coverageOf(sink.tenant)
-		}
-		if coverage[sink.tenant](sink.name, queue) {
-			kept[queueName{tenant: sink.tenant, name: queue}] = true
+		kept[name] = true
+		if sink.tenant == tenant {
+			own++
 		}
 	}
 	for sink, losses := range r.s.losses.bySink {
-		if selected(sink.tenant) {
-			for name := range losses {
-				add(sink, name)
-			}
+		for name := range losses {
+			add(sink, name)
 		}
 	}
 	for id, t := range r.s.tenants {
-		if !selected(id) {
-			continue
-		}
 		for _, q := range t.hidden {
 			for _, hold := range q.holds {
 				add(sinkID{tenant: id, name: hold.sink}, q.config.Name)
 			}
 		}
 	}
-	return kept
+	return len(kept), own
+}
+
+// NewNames returns how many queues it adds to create queues with these names, which must be distinct
+// and not in use: one for each name that is not kept. It looks up only these names.
+func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
+	if len(names) == 0 {
+		return 0
+	}
+	keeps := r.nameKeeper()
+	kept := map[string]bool{}
+	for sink, losses := range r.s.losses.bySink {
+		if sink.tenant != tenant {
+			continue
+		}
+		for _, name := range names {
+			if losses[name] != nil && keeps(sink, name) {
+				kept[name] = true
+			}
+		}
+	}
+	if t := r.s.tenants[tenant]; t != nil {
+		for _, name := range names {
+			for _, q := range t.hiddenByName[name] {
+				for _, hold := range q.holds {
+					if keeps(sinkID{tenant: tenant, name: hold.sink}, name) {
+						kept[name] = true
+					}
+				}
+			}
+		}
+	}
+	return len(names) - len(kept)
+}
+
+// nameKeeper returns a function that reports whether a sink keeps the name of a deleted queue, for
+// which it has losses or an open window.
+func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
+	coverage := map[[16]byte]func(sink, queue string) bool{}
+	return func(sink sinkID, queue string) bool {
+		if r.s.findQueue(sink.tenant, queue) != nil {
+			return false
+		}
+		if coverage[sink.tenant] == nil {
+			coverage[sink.tenant] = r.coverageOf(sink.tenant)
+		}
+		return coverage[sink.tenant](sink.name, queue)
+	}
 }
 
 // coverageOf returns a function that reports whether a sink of the tenant covers a queue. It takes

@@ -34,39 +34,29 @@ type Counts struct{ Queues, Partitions int }
 // group needs memory even if the queue has no partition, so it then counts as one.
 func CountPartitions(partitions, groups int) int { return max(partitions*groups, partitions, groups) }
 
-func (c *Counts) add(q *queue) {
-	c.Queues++
-	c.Partitions += CountPartitions(len(q.partitions), len(q.consumers.Groups()))
+func (c *Counts) add(t *tenant) {
+	c.Queues += len(t.queues)
+	for _, queues := range [][]*queue{t.queues, t.hidden} {
+		for _, q := range queues {
+			c.Partitions += CountPartitions(len(q.partitions), len(q.consumers.Groups()))
+		}
+	}
 }
 
-// Counts returns the totals of all tenants. A deleted queue counts for as long as a sink needs it
-// (kept_names.go).
+// Counts returns the totals of all tenants. They include the partitions of deleted queues that a
+// sink still needs. The deleted queues themselves count by name (KeptNames), and are not included.
 func (r *Reader) Counts() (counts Counts) {
 	for _, t := range r.s.tenants {
-		for _, q := range t.queues {
-			counts.add(q)
-		}
-		for _, q := range t.hidden {
-			counts.add(q)
-		}
-		counts.Queues -= len(t.hidden) // they count by name
+		counts.add(t)
 	}
-	counts.Queues += r.AllKeptNames()
 	return counts
 }
 
 // TenantCounts is Counts for one tenant.
 func (r *Reader) TenantCounts(tenant [16]byte) (counts Counts) {
 	if t := r.s.tenants[tenant]; t != nil {
-		for _, q := range t.queues {
-			counts.add(q)
-		}
-		for _, q := range t.hidden {
-			counts.add(q)
-		}
-		counts.Queues -= len(t.hidden)
+		counts.add(t)
 	}
-	counts.Queues += r.KeptNames(tenant)
 	return counts
 }
 
