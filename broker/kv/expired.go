@@ -14,6 +14,9 @@ type DocumentID []byte
 // IDOf returns the ID of a tenant's document.
 func IDOf(tenant [16]byte, name Name) DocumentID { return documentKey(tenant, name.NS, name.Key)[1:] }
 
+// Tenant returns the tenant of the document.
+func (id DocumentID) Tenant() [16]byte { return [16]byte(id) }
+
 // Expired is a page of the documents that have expired, earliest expiry first.
 type Expired struct {
 	Documents []DocumentID // at most MaxSweep
@@ -23,15 +26,21 @@ type Expired struct {
 	Cursor []byte
 }
 
-// FindExpired searches for documents that have expired at this time of the TTL clock. cursor is nil
-// or that of the previous page, and spares the search the entries that were deleted below it.
-func FindExpired(store Reader, cursor []byte, ttlNow record.Micros) (Expired, error) {
+// FindExpired searches for documents of the selected tenants that have expired at this time of the
+// TTL clock. cursor is nil or that of the previous page, and spares the search the entries that were
+// deleted below it.
+func FindExpired(
+	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant [16]byte) bool,
+) (Expired, error) {
 	if cursor == nil {
 		cursor = []byte{tableExpiry}
 	}
 	end := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
 	page := Expired{Cursor: end}
 	err := store.Scan(cursor, end, func(key, _ []byte) bool {
+		if !selected(DocumentID(key[len(end):]).Tenant()) {
+			return true
+		}
 		key = bytes.Clone(key)
 		if len(page.Documents) == 0 {
 			page.Cursor = key

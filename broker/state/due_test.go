@@ -162,13 +162,47 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 	var cursor state.ExpiryCursor
 	var left []int
 	for more := true; more; {
-		var expire command.Command
-		expire, more = n.prepareExpire(&cursor)
-		n.apply(1000, expire)
+		var expire command.Expire
+		var err error
+		if expire.Documents, more, err = n.SearchExpired(&cursor, 8192); err != nil {
+			t.Fatal(err)
+		}
+		n.apply(1000, command.Command{Kind: command.KindExpire, Body: expire.Append(nil)})
 		left = append(left, n.countTable('K'))
 	}
+	left = slices.CompactFunc(left, func(a, b int) bool { return a == b && a < 1201 }) // turns of the shared search
 	if want := []int{1201, 1201, 689, 177, 1}; !slices.Equal(left, want) || n.countTable('X') != 1 {
 		t.Errorf("documents after each command: %v, want %v; %d expiries", left, want, n.countTable('X'))
+	}
+}
+
+func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
+	n := newBoundedNode(t)
+	write := func(tenant [16]byte, pages int, ttl record.Micros) {
+		batch := command.KV{Tenant: tenant}
+		for _, key := range numberedKeys("k", pages*kv.MaxSweep) {
+			batch.Ops = append(batch.Ops, put(key, "1", ttl))
+		}
+		n.apply(10, command.Command{Kind: command.KindKV, Body: batch.Append(nil)})
+	}
+	write([16]byte{0: 7}, 10, 100)
+	write([16]byte{0: 8}, 10, 200)
+	write(tenantOne, 2, 300)
+	n.apply(1000, tickCmd())
+	var cursor state.ExpiryCursor
+	for commands, more := 0, true; more; commands++ {
+		var expire command.Command
+		expire, more = n.prepareExpire(&cursor)
+		if commands%5 != 4 { // every fifth proposal fails
+			n.apply(1000, expire)
+		}
+		names, err := n.DocumentNames(t.Context(), tenantOne, 1)
+		if err != nil || (len(names) > 0 && commands == 12) {
+			t.Fatalf("%v is left after %d commands: %v", names, commands, err)
+		}
+	}
+	if n.countTable('K') > 0 {
+		t.Errorf("%d documents are left", n.countTable('K'))
 	}
 }
 

@@ -1,13 +1,39 @@
 package state
 
 import (
+	"bytes"
+	"slices"
+
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/internal/record"
+)
+
+const (
+	// maxExpirySteps limits one search, which holds no lock. It is far more than a tenant can write
+	// while one expire command is applied, so a search gets past a backlog that is still growing.
+	maxExpirySteps = 256 << 10
+	// maxBacklogs limits the tenants with a search of their own, because each passes the same keys.
+	maxBacklogs = 16
 )
 
 // ExpiryCursor is how far this node has searched for expired documents. The zero value is the
 // beginning.
-type ExpiryCursor struct{ key []byte }
+//
+// The index is in the order of expiry, and a tenant can write documents faster than they are
+// removed. With a single search, the expired documents of all other tenants would wait behind that
+// backlog, and count against their quotas. So when the shared search fills a page, the page's first
+// tenant gets a search of its own until it has caught up. The searches take turns.
+type ExpiryCursor struct {
+	shared   []byte // for all tenants without a backlog
+	backlogs []expiryBacklog
+	turn     int // an index in backlogs, or their number for the shared search
+}
+
+type expiryBacklog struct {
+	tenant [16]byte
+	cursor []byte
+}
 
 // PrepareExpire searches for expired documents, with limited work (limitedReader). If more is set,
 // the caller should call it again as soon as the command is applied, or at once if that is empty.
@@ -15,16 +41,56 @@ func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more
 	if s.ClusterVersion() < command.BoundedWorkVersion {
 		return expire, false, nil
 	}
-	var page kv.Expired
-	err = s.Read(func(*Reader) (err error) {
-		page, err = kv.FindExpired(&limitedReader{from: s.db, steps: maxDueSteps}, cursor.key, s.meta.ttlNow)
-		return err
+	var ttlNow record.Micros
+	err = s.Read(func(r *Reader) error {
+		ttlNow = r.TTLClock()
+		s.entryReads.Add(1)
+		return nil
+	})
+	if err == nil {
+		expire.Documents, more, err = cursor.next(&limitedReader{from: s.db, steps: maxExpirySteps}, ttlNow)
+		s.entryReads.Done()
+	}
+	if err != nil {
+		return command.Expire{}, false, s.abortUnlessFailed(err)
+	}
+	return expire, more, nil
+}
+
+// next runs the search whose turn it is.
+func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.DocumentID, more bool, err error) {
+	turn := c.turn % (len(c.backlogs) + 1)
+	c.turn = turn + 1
+	if turn == len(c.backlogs) {
+		return c.searchShared(store, ttlNow)
+	}
+	backlog := &c.backlogs[turn]
+	page, err := kv.FindExpired(store, backlog.cursor, ttlNow, func(t [16]byte) bool { return t == backlog.tenant })
+	if err != nil {
+		return nil, false, err
+	}
+	backlog.cursor = page.Cursor
+	if !page.More {
+		if bytes.Compare(page.Cursor, c.shared) < 0 {
+			c.shared = page.Cursor // in case the command for this page fails
+		}
+		c.backlogs = slices.Delete(c.backlogs, turn, turn+1)
+	}
+	return page.Documents, true, nil
+}
+
+func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv.DocumentID, bool, error) {
+	page, err := kv.FindExpired(store, c.shared, ttlNow, func(t [16]byte) bool {
+		return !slices.ContainsFunc(c.backlogs, func(b expiryBacklog) bool { return b.tenant == t })
 	})
 	if err != nil {
-		return expire, false, s.abortUnlessFailed(err)
+		return nil, false, err
 	}
-	cursor.key = page.Cursor
-	return command.Expire{Documents: page.Documents}, page.More, nil
+	c.shared = page.Cursor
+	if len(page.Documents) == kv.MaxSweep && len(c.backlogs) < maxBacklogs {
+		c.backlogs = append(c.backlogs, expiryBacklog{tenant: page.Documents[0].Tenant(), cursor: page.Cursor})
+	}
+	return page.Documents, page.More || len(c.backlogs) > 0, nil
 }
 
 // ExpireAmong returns a command that removes the expired ones of up to kv.MaxSweep documents. It is

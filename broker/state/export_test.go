@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"queen/broker/kv"
 )
 
 // Dump returns all pebble entries in key order. It flushes first, because partition entries and
@@ -30,6 +32,11 @@ func (s *State) DumpReplicated() (string, error) {
 	var b strings.Builder
 	_, err := s.ScanReplicated(func(key, value []byte) { fmt.Fprintf(&b, "%c %x = %x\n", key[0], key[1:], value) })
 	return b.String(), err
+}
+
+// SearchExpired is the search of PrepareExpire with another limit on its steps.
+func (s *State) SearchExpired(cursor *ExpiryCursor, steps int) (found []kv.DocumentID, more bool, err error) {
+	return cursor.next(&limitedReader{from: s.db, steps: steps}, s.meta.ttlNow)
 }
 
 // SetMaxRecent overrides maxRecent and maxRecentBytes.
