@@ -67,15 +67,12 @@ func (l *localKV) Prefix(_ context.Context, prefix string) ([]sinkapi.LiveEntry,
 		return nil, l.tenantErr
 	}
 	var out []sinkapi.LiveEntry
-	err := l.state.Read(func(r *state.Reader) error {
-		entries, more, err := r.Documents(l.tenant, sinkNamespace, prefix, kv.MaxLimit)
-		if err == nil && more {
-			err = fmt.Errorf("more than %d entries have prefix %q", kv.MaxLimit, prefix)
+	err := l.state.ScanDocuments(l.tenant, sinkNamespace, prefix, func(r *state.Reader, entry kv.Entry) error {
+		if len(out) == kv.MaxLimit {
+			return fmt.Errorf("more than %d entries have prefix %q", kv.MaxLimit, prefix)
 		}
-		for _, entry := range entries {
-			out = append(out, toLiveEntry(entry, r.SafeTime()))
-		}
-		return err
+		out = append(out, toLiveEntry(entry, r.SafeTime()))
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("read local KV entries: %w", err)

@@ -206,6 +206,38 @@ func TestBacklogOfExpiredDocumentsDoesNotDelayOtherTenants(t *testing.T) {
 	}
 }
 
+func TestScanDocumentsReleasesTheLockAmongDeletedKeys(t *testing.T) {
+	n := newBoundedNode(t)
+	var puts, deletes []kv.Op
+	for _, key := range numberedKeys("k", 10_000) {
+		puts = append(puts, put(key, "1", 0))
+		deletes = append(deletes, kv.Op{Kind: kv.Delete, NS: "n", Key: key})
+	}
+	n.apply(10, kvCmd(puts...), kvCmd(deletes[1:len(deletes)-1]...))
+	var keys []string
+	views := map[*state.Reader]bool{}
+	err := n.ScanDocuments(tenantOne, "n", "k", func(r *state.Reader, entry kv.Entry) error {
+		keys = append(keys, entry.Key)
+		views[r] = true
+		return nil
+	})
+	if err != nil || !slices.Equal(keys, []string{"k00000", "k09999"}) || len(views) != 2 {
+		t.Errorf("%v in %d views: %v", keys, len(views), err)
+	}
+}
+
+func TestDocumentNamesReturnsToTheFirstKeyOnlyAtTheEnd(t *testing.T) {
+	n := newBoundedNode(t)
+	n.apply(10, kvCmd(put("b", "1", 0), put("c", "1", 0)))
+	for _, want := range []string{"b", "c", "a"} {
+		names, err := n.DocumentNames(t.Context(), tenantOne, 1)
+		if err != nil || len(names) != 1 || names[0].Key != want {
+			t.Fatalf("got %v, want %s: %v", names, want, err)
+		}
+		n.apply(10, kvCmd(kv.Op{Kind: kv.Delete, NS: "n", Key: want}), kvCmd(put("a", "1", 0)))
+	}
+}
+
 func TestExpireSparesADocumentThatWasWrittenAgain(t *testing.T) {
 	n := newBoundedNode(t)
 	n.apply(10, kvCmd(put("a", "1", 100), put("b", "1", 100)))

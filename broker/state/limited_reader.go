@@ -13,6 +13,7 @@ import (
 // Limits of scans, in steps. A step is one version of a key, and takes 0.1 to 0.5 µs.
 const (
 	maxScanSteps = 50_000  // all getPrefix operations of a batch
+	maxPageSteps = 8 << 10 // one page of ScanDocuments
 	maxDueSteps  = 8 << 10 // one search for timers that are due
 )
 

@@ -81,9 +81,10 @@ type State struct {
 	watches     watch.Registry
 
 	turns      *turns         // of long reads (scan.go)
-	entryReads sync.WaitGroup // calls of ReadEntries; Close waits for them
+	entryReads sync.WaitGroup // reads of entries without the lock; Close waits for them
 
-	localScans sync.Map // ID to *LocalScan
+	localScans   sync.Map // ID to *LocalScan
+	purgeCursors sync.Map // tenant to the kv.Name at which DocumentNames continues
 
 	timerQueues    map[*queue]struct{} // queues that may have timers
 	timerTurns     uint64              // the highest queue.timerTurn

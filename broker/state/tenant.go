@@ -12,12 +12,14 @@ const scanPageSize = 128
 
 // ScanDocuments calls fn for every live document whose key has this prefix, in byte order of the
 // keys, until fn returns an error. Commands are applied between pages, so the calls may get
-// different views.
+// different views. A page passes a limited number of deleted keys (limitedReader).
 func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reader, kv.Entry) error) error {
 	after := ""
 	for more := true; more; {
 		err := s.Read(func(r *Reader) error {
-			page, err := r.DocumentPage(tenant, kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize})
+			store := &limitedReader{from: s.db, steps: maxPageSteps}
+			op := kv.Op{NS: ns, Key: prefix, After: &after, Limit: scanPageSize}
+			page, err := kv.Page(store, tenant, s.meta.now, s.meta.ttlNow, op)
 			if err != nil {
 				return err
 			}
@@ -41,11 +43,21 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
-// DocumentNames returns the names of up to limit documents of a tenant, live or expired. It
-// holds no lock, because a purge has deleted all keys before them, and there may be millions.
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired, for a purge.
+// It holds no lock, because the purge has deleted all keys before them, and there may be millions.
+// To pass these keys only once, a search begins at the first name that the previous call returned.
+// If nothing is left from there on, it begins again with the tenant's first key.
 func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
 	err = s.ReadEntries(ctx, tenant, func(entries kv.Reader) (err error) {
-		names, err = kv.Names(entries, tenant, limit)
+		if from, resume := s.purgeCursors.LoadAndDelete(tenant); resume {
+			names, err = kv.Names(entries, tenant, from.(kv.Name), limit)
+		}
+		if len(names) == 0 && err == nil {
+			names, err = kv.Names(entries, tenant, kv.Name{}, limit)
+		}
+		if len(names) > 0 {
+			s.purgeCursors.Store(tenant, names[0])
+		}
 		return err
 	})
 	return names, err
