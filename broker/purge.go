@@ -34,12 +34,15 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 	if err != nil {
 		return false, err
 	}
+	var kind command.Kind
 	for range purgeMaxCommands {
-		names, err := b.state.DocumentNames(ctx, tenant, kv.MaxOps)
-		if err != nil {
-			return false, err
+		var names []kv.Name
+		// Queues go after the KV entries. Another search would only pass all deleted keys again.
+		if kind != command.KindDelete && kind != command.KindRetain {
+			if names, err = b.state.DocumentNames(ctx, tenant, kv.MaxOps); err != nil {
+				return false, err
+			}
 		}
-		var kind command.Kind
 		var body []byte
 		err = b.state.Read(func(r *state.Reader) (err error) {
 			kind, body, err = nextPurgeCommand(r, tenant, names)

@@ -27,8 +27,8 @@ type Expired struct {
 }
 
 // FindExpired searches for documents of the selected tenants that have expired at this time of the
-// TTL clock. cursor is nil or that of the previous page, and spares the search the entries that were
-// deleted below it.
+// TTL clock. cursor is nil or that of the previous page, and spares the search the entries that
+// were deleted below it.
 func FindExpired(
 	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant [16]byte) bool,
 ) (Expired, error) {

@@ -134,7 +134,7 @@ func Page(tx Reader, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result,
 type Name struct{ NS, Key string }
 
 // Names returns the names of up to limit documents of a tenant, from all namespaces. They include
-// expired documents that were not swept yet. The first is from, or the next one in the order of keys.
+// expired documents that were not swept yet. The search begins at the key of from.
 func Names(tx Reader, tenant [16]byte, from Name, limit int) (names []Name, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
 	err = tx.Scan(documentKey(tenant, from.NS, from.Key), prefixEnd(prefix), func(key, _ []byte) bool {

@@ -46,8 +46,8 @@ func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
 	return len(kept), own
 }
 
-// NewNames returns how many queues it adds to create queues with these names, which must be distinct
-// and not in use: one for each name that is not kept. It looks up only these names.
+// NewNames returns how many queues it adds to create queues with these names, which must be
+// distinct and not in use: one for each name that is not kept. It looks up only these names.
 func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 	if len(names) == 0 {
 		return 0

@@ -43,8 +43,8 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
-// DocumentNames returns the names of up to limit documents of a tenant, live or expired, for a purge.
-// It holds no lock, because the purge has deleted all keys before them, and there may be millions.
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired. It
+// holds no lock, because a purge has deleted all keys before them, and there may be millions.
 // To pass these keys only once, a search begins at the first name that the previous call returned.
 // If nothing is left from there on, it begins again with the tenant's first key.
 func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
