@@ -311,7 +311,9 @@ func TestDeletedKeysDoNotSlowDownALargeBatch(t *testing.T) {
 	for _, key := range numberedKeys("a", 20) {
 		gets = append(gets, kv.Op{Kind: kv.Get, NS: "n", Key: key})
 	}
-	n.apply(10, kvCmd(puts...), kvCmd(deletes...))
+	n.apply(10, kvCmd(puts...))
+	defer n.PinEntries().Close()
+	n.apply(10, kvCmd(deletes...))
 	if err := n.Flush(); err != nil {
 		t.Fatal(err)
 	}

@@ -45,11 +45,20 @@ func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentByt
 // FlushDB flushes only pebble, as it does by itself when its memory is full.
 func (s *State) FlushDB() error { return s.flushDB() }
 
-// BlocksRead returns the number of pebble blocks read so far, from disk or cache.
+// BlocksRead returns how much Get and iterators have read so far, from disk or cache, in blocks of
+// 4 KiB. It leaves out compactions, which run at times that a test cannot know.
 func (s *State) BlocksRead() int64 {
-	cache := s.db.Metrics().BlockCache
-	return cache.Hits + cache.Misses
+	var total uint64
+	for _, c := range s.db.Metrics().CategoryStats {
+		if c.Category.String() != string(compactionCategory) {
+			total += c.CategoryStats.BlockBytes
+		}
+	}
+	return int64(total+4095) / 4096
 }
+
+// PinEntries keeps compactions from removing the current entries, until the result is closed.
+func (s *State) PinEntries() *pebble.Snapshot { return s.db.NewSnapshot() }
 
 // SetMaxStartupIDs overrides maxStartupIDs. Call it before Recover.
 func (s *State) SetMaxStartupIDs(ids int) { s.maxStartupIDs = ids }

@@ -31,7 +31,7 @@ func TestRepeatedPushReadsEachEntryOnce(t *testing.T) {
 	}
 	push := pushCmd(new(uint32), 0, items...)
 	n.apply(1, push)
-	if blocks := n.blocksForPush(push); blocks > 100 { // 16 entries
+	if blocks := n.blocksForPush(push); blocks > 500 { // 16 entries of 9 blocks, and their neighbours
 		t.Errorf("%d blocks read for 10,000 duplicates", blocks)
 	}
 }
