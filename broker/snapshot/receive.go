@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"strings"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -155,9 +156,28 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 		return n, fmt.Errorf("snapshot has index %d and term %d, expected index %d and term %d",
 			m.Applied, m.Term, r.want.Applied, r.want.Term)
 	}
+	if err := r.checkFits(m); err != nil {
+		return n, err
+	}
 	r.manifest = m
 	r.buf = nil
 	return n, nil
+}
+
+// checkFits rejects a snapshot that is larger than the free space. Such a transfer would fail only
+// when the disk is full, and so would any other write at that moment, which stops the node.
+func (r *Receiver) checkFits(m *Manifest) error {
+	if r.disk == nil { // Verify stores nothing
+		return nil
+	}
+	usage, err := r.disk.GetDiskUsage(r.root)
+	if err != nil {
+		return nil // the file system does not report its free space
+	}
+	if size := StreamSize(m); uint64(size) > usage.AvailBytes {
+		return fmt.Errorf("%w: the snapshot has %d bytes, but only %d are free", syscall.ENOSPC, size, usage.AvailBytes)
+	}
+	return nil
 }
 
 // openFile creates the next file of the manifest.
