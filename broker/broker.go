@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -134,6 +135,8 @@ func New(opts Options) (*Broker, error) {
 		return nil, err
 	}
 	b := &Broker{opts: opts, disk: opts.FS, wakeFlush: make(chan struct{}, 1), ready: make(chan struct{})}
+	b.space.self = strconv.Itoa(opts.NodeID)
+	b.space.peers = make(map[string]peerSpace)
 	b.watchdog.timeout = stallTimeout
 	b.watchdog.log = opts.Log
 	b.watchdog.current = func() state.Activity { return b.state.Applying() }
@@ -197,6 +200,7 @@ func (b *Broker) open(ctx context.Context) error {
 	b.stop = stop
 	if b.opts.Cluster != nil {
 		b.loops.Go(func() { b.awaitCluster(loopCtx, clusterID) })
+		b.loops.Go(func() { b.peerSpaceLoop(loopCtx) })
 	} else if err := b.bootstrapSingleNode(ctx, clusterID); err != nil {
 		return err
 	}
@@ -268,8 +272,8 @@ func (b *Broker) Close() error {
 }
 
 // Propose makes one command durable, applies it, and returns the state's result
-// (raftnode.Node.Propose). While the disk has less than its reserve free, a command that stores
-// data fails with raftlog.ErrDiskFull.
+// (raftnode.Node.Propose). While the disk of a live member has less than its reserve free, a
+// command that stores data fails with a raftnode.DiskFullError.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	b.awaitClusterVersion(ctx, kind.ClusterVersion())
 	release, err := b.admit(ctx, kind, body)

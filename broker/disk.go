@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"queen/broker/raftlog"
+	"queen/broker/raftnode"
 )
 
 const (
@@ -40,17 +40,21 @@ const (
 //
 // Commands that store nothing, such as pops, may use half of the reserve, because they only make
 // the raft log grow. Beyond that they wait until a snapshot has truncated the log.
+//
+// In a cluster, commands that store data must also fit on the other members (disk_peers.go).
 type diskSpace struct {
+	self    string      // ID of this node
 	checkMu sync.Mutex  // one check at a time
 	full    atomic.Bool // less than the reserve is free
 	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
 
 	mu       sync.Mutex
-	dataRoom int64              // free bytes above the reserve
-	logRoom  int64              // free bytes above what is kept from the raft log; may be negative
-	claimed  int64              // by the commands in flight
-	byTenant map[[16]byte]int64 // the same claims
-	changed  chan struct{}      // closed when the room or the claims change; nil if nobody waits
+	dataRoom int64                // free bytes above the reserve
+	logRoom  int64                // free bytes above what is kept from the raft log; may be negative
+	claimed  int64                // by the commands in flight
+	byTenant map[[16]byte]int64   // the same claims
+	peers    map[string]peerSpace // of the other members, by ID
+	changed  chan struct{}        // closed when the room or the claims change; nil if nobody waits
 }
 
 // DiskReserve returns the free bytes below which nothing new is stored, for a value of
@@ -92,17 +96,17 @@ func (b *Broker) checkDiskSpace() {
 	}
 }
 
-// claimSpace waits until the disk has room for a command, or fails with raftlog.ErrDiskFull. The
-// caller calls release once the command is applied or has failed.
+// claimSpace waits until the disks have room for a command, or fails with a raftnode.DiskFullError.
+// The caller calls release once the command is applied or has failed.
 func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), err error) {
 	var timeout <-chan time.Time
 	for {
-		changed, err := b.space.tryClaim(use, b.hasSealedLog)
-		if err != nil {
-			return nil, err
+		changed, err := b.space.tryClaim(use, b.state.Written, b.hasSealedLog)
+		if err == nil {
+			return func() { b.space.release(use) }, nil
 		}
 		if changed == nil {
-			return func() { b.space.release(use) }, nil
+			return nil, err
 		}
 		if timeout == nil {
 			timeout = time.After(maxSpaceWait)
@@ -110,7 +114,7 @@ func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), e
 		select {
 		case <-changed:
 		case <-timeout:
-			return nil, fmt.Errorf("%w: no room for the command within %s", raftlog.ErrDiskFull, maxSpaceWait)
+			return nil, fmt.Errorf("%w: no room for the command within %s", err, maxSpaceWait)
 		case <-ctx.Done():
 			return nil, fmt.Errorf("wait for disk space: %w", ctx.Err())
 		}
@@ -128,19 +132,24 @@ func (b *Broker) hasSealedLog() bool {
 	}
 }
 
-// tryClaim is one attempt of claimSpace. If changed is not nil, the caller waits for it and tries
-// again.
-func (s *diskSpace) tryClaim(use diskUse, hasSealedLog func() bool) (changed <-chan struct{}, err error) {
+// tryClaim is one attempt of claimSpace. If it fails and changed is not nil, the caller waits for
+// changed and tries again.
+func (s *diskSpace) tryClaim(
+	use diskUse, written func() int64, hasSealedLog func() bool,
+) (changed <-chan struct{}, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	fits := true
+	node := s.self
 	counted := s.claimed + s.byTenant[use.tenant]
 	switch use.class {
 	case storesData:
-		if s.full.Load() {
-			return nil, raftlog.ErrDiskFull
+		if id, full := s.fullNode(); full {
+			return nil, &raftnode.DiskFullError{Node: id}
 		}
-		fits = counted <= s.dataRoom
+		var room int64
+		node, room = s.leastRoom(written())
+		fits = counted <= room
 	case growsLog:
 		fits = counted <= max(s.logRoom, minLogRoom) && (s.logRoom >= 0 || !hasSealedLog())
 	case essential:
@@ -156,7 +165,43 @@ func (s *diskSpace) tryClaim(use diskUse, hasSealedLog func() bool) (changed <-c
 	if s.changed == nil {
 		s.changed = make(chan struct{})
 	}
-	return s.changed, nil
+	return s.changed, &raftnode.DiskFullError{Node: node}
+}
+
+// anyFull reports whether this node or another member has less than its reserve free.
+func (s *diskSpace) anyFull() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, full := s.fullNode()
+	return full
+}
+
+// fullNode returns a node that has less than its reserve free. The caller holds mu.
+func (s *diskSpace) fullNode() (id string, found bool) {
+	if s.full.Load() {
+		return s.self, true
+	}
+	for id, p := range s.peers {
+		if p.full() {
+			return id, true
+		}
+	}
+	return "", false
+}
+
+// leastRoom returns the node that will have the least room for data once it has applied what this
+// node has. written is the current state.Written. The caller holds mu.
+func (s *diskSpace) leastRoom(written int64) (node string, room int64) {
+	node = s.self
+	room = s.dataRoom
+	for id, p := range s.peers {
+		left := p.room - (written - p.written)
+		if left < room {
+			node = id
+			room = left
+		}
+	}
+	return node, room
 }
 
 func (s *diskSpace) release(use diskUse) {

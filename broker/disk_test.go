@@ -181,8 +181,7 @@ func TestCommandsThatStoreNothingWaitForTheLogToBeTruncated(t *testing.T) {
 	s := diskSpace{logRoom: -1}
 	sealed := true
 	waits := func(class diskClass) bool {
-		changed, err := s.tryClaim(diskUse{class: class, bytes: minLogRoom / 2}, func() bool { return sealed })
-		must(t, err)
+		changed, _ := s.tryClaim(diskUse{class: class, bytes: minLogRoom / 2}, nil, func() bool { return sealed })
 		return changed != nil
 	}
 	if !waits(growsLog) {

@@ -53,7 +53,7 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	case command.KindTransaction:
 		err = b.classifyTransaction(&use, body)
 	case command.KindPop, command.KindConfigure, command.KindDelete:
-		if b.space.full.Load() { // these write little, so the state is only consulted when it matters
+		if b.space.anyFull() { // these write little, so the state is only consulted when it matters
 			use.class, err = b.queueCommandClass(kind, body)
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,

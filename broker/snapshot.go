@@ -43,6 +43,8 @@ type snapshotState struct {
 	// pendingIndex is the index of a received snapshot that will be installed at the next startup,
 	// or 0. Until then, no snapshot is taken or removed.
 	pendingIndex uint64
+	// offeredIndex is the index of the last snapshot that a leader began to send to this node, or 0.
+	offeredIndex atomic.Uint64
 }
 
 // snapshotDue reports whether to take a snapshot now. The log since the last snapshot is measured

@@ -83,6 +83,7 @@ func (t snapshotTransfer) Receive(index uint64, p raftnode.SnapshotMeta) (raftno
 	if index <= have {
 		return nil, fmt.Errorf("stale snapshot at entry %d: this node already has entry %d", index, have)
 	}
+	b.snapshots.offeredIndex.Store(index)
 	in, err := snapshot.Receive(b.disk, b.snapshotsPath(), clusterID, index, p.Term)
 	if err != nil {
 		return nil, err

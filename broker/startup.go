@@ -179,6 +179,7 @@ func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	b.node, err = raftnode.Open(ctx, raftnode.Options{
 		Cluster:   cluster,
 		Admit:     b.admit,
+		Space:     b.reportSpace,
 		Check:     b.state.Check,
 		Snapshots: snapshotTransfer{broker: b},
 		Base:      b.base,

@@ -147,6 +147,10 @@ func asError(err error) *Error {
 	case errors.As(err, &e):
 		return e
 	case errors.Is(err, raftlog.ErrDiskFull): // may also match ErrOutcomeUnknown, so check it first
+		if full, ok := errors.AsType[*raftnode.DiskFullError](err); ok {
+			return newError(codeStorageFull, "disk full, nothing was stored: "+
+				"free up space in the data directory of node "+full.Node+", then try again")
+		}
 		return newError(codeStorageFull, "")
 	case errors.Is(err, sinkapi.ErrOutcomeUnknown), errors.Is(err, state.ErrFailed):
 		// The client can retry on another node, or on this one after a restart.

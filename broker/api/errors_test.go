@@ -257,3 +257,10 @@ func TestFailedStateReturns503(t *testing.T) {
 		}
 	}
 }
+
+func TestStorageFullNamesTheNode(t *testing.T) {
+	e := asError(fmt.Errorf("push: %w", &raftnode.DiskFullError{Node: "3"}))
+	if e.Status != 507 || !strings.Contains(e.Text, "node 3") {
+		t.Errorf("%d %s", e.Status, e.Text)
+	}
+}

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -32,6 +33,7 @@ const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
 	headerRequest = "Queen-Request"
+	headerFull    = "Queen-Full-Node" // with statusDiskFull: the node that is short of space
 	requestIDLen  = 16
 	maxErrorBytes = 4096 // limit for reading an error response
 	maxIdleConns  = 64
@@ -88,6 +90,7 @@ func newForwarder(n *Node) *forwarder {
 	mux.HandleFunc("POST "+changePath, f.handleChange)
 	mux.HandleFunc("GET "+appliedPath, f.handleApplied)
 	mux.HandleFunc("POST "+queryPath, f.handleQuery)
+	mux.HandleFunc("GET "+spacePath, f.handleSpace)
 	f.server = &http.Server{Handler: mux, ReadHeaderTimeout: rpcTimeout, IdleTimeout: 2 * idleTimeout}
 	return f
 }
@@ -129,27 +132,27 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	status, text := f.propose(r.Context(), command.Kind(kind), [requestIDLen]byte(id), body.Bytes())
-	if status != statusApplied {
-		http.Error(w, text, status)
+	err = f.propose(r.Context(), command.Kind(kind), [requestIDLen]byte(id), body.Bytes())
+	if err == nil {
+		w.WriteHeader(statusApplied)
 		return
 	}
-	w.WriteHeader(status)
+	if full, ok := errors.AsType[*DiskFullError](err); ok {
+		w.Header().Set(headerFull, full.Node)
+	}
+	http.Error(w, err.Error(), statusOf(err))
 }
 
-func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) (int, string) {
+func (f *forwarder) propose(ctx context.Context, kind command.Kind, request [16]byte, body []byte) error {
 	if f.node.opts.Admit != nil {
 		release, err := f.node.opts.Admit(ctx, kind, body)
 		if err != nil {
-			return statusOf(err), err.Error()
+			return err
 		}
 		defer release()
 	}
 	_, err := f.node.proposeLocal(ctx, kind, request, body)
-	if err == nil {
-		return statusApplied, ""
-	}
-	return statusOf(err), err.Error()
+	return err
 }
 
 func statusOf(err error) int {
@@ -215,7 +218,7 @@ func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, 
 	case statusNoLeader:
 		return fmt.Errorf("%w (%s)", ErrNoLeader, reason)
 	case statusDiskFull:
-		return fmt.Errorf("%w (%s)", raftlog.ErrDiskFull, reason)
+		return &DiskFullError{Node: cmp.Or(resp.Header.Get(headerFull), leader)}
 	case statusTooLarge:
 		return ErrTooLarge
 	case statusUnknownCommand:

@@ -48,6 +48,8 @@ type Options struct {
 	// Admit, if set, may reject a command that another node has forwarded. Unless it fails, release
 	// is called when the proposal has ended.
 	Admit func(ctx context.Context, kind command.Kind, body []byte) (release func(), err error)
+	// Space, if set, returns this node's report for AskSpace, or false if the node has none.
+	Space func() (SpaceReport, bool)
 	// Check, if set, is called on the leader for every command, before it is proposed. It returns
 	// the command's load, or an error if the command cannot be applied: in the log, such a command
 	// would stop every node.
@@ -99,6 +101,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Check == nil {
 		o.Check = func(command.Kind, []byte) (command.Load, error) { return command.Load{}, nil }
+	}
+	if o.Space == nil {
+		o.Space = func() (SpaceReport, bool) { return SpaceReport{}, false }
 	}
 	if o.Rand == nil {
 		o.Rand = rand.Reader

@@ -114,7 +114,7 @@ type State struct {
 	registrations sync.Map                     // cache: tenant to registrationEntry
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
-	written   int64        // see Written
+	written   atomic.Int64 // see Written
 
 	clusterVersion atomic.Int64 // meta.clusterVersion, published
 
@@ -166,8 +166,8 @@ func (s *State) ClusterID() (id [16]byte, ok bool) {
 func (s *State) Unflushed() int64 { return s.unflushed.Load() }
 
 // Written returns the bytes of the raft entries that this process has applied, plus what they added
-// to the segments and to pebble. Only the goroutine that calls Apply may call it.
-func (s *State) Written() int64 { return s.written }
+// to the segments and to pebble.
+func (s *State) Written() int64 { return s.written.Load() }
 
 // Changed returns a channel that is closed when the next raft entry is applied. Call it first, then
 // read the state, then wait.
@@ -199,7 +199,7 @@ func (s *State) Read(fn func(r *Reader) error) error {
 // everything else.
 func (s *State) publish(size int) {
 	s.unflushed.Add(int64(size))
-	s.written += int64(size)
+	s.written.Add(int64(size))
 	s.clusterVersion.Store(int64(s.meta.clusterVersion))
 	s.now.Store(int64(s.meta.now))
 	s.applied.Store(s.meta.applied)

@@ -78,7 +78,7 @@ func (tx *transaction) appendFrames() error {
 		q.last = frames[len(frames)-1].TS
 		for _, r := range refs {
 			tx.s.addRecentBytes(q, int64(r.Len))
-			tx.s.written += int64(r.Len)
+			tx.s.written.Add(int64(r.Len))
 		}
 		if err := tx.set(queueKey(tableTail, q.config.ID), appendTail(q.tail, q.last)); err != nil {
 			return err
@@ -100,7 +100,7 @@ func (tx *transaction) commit() error {
 	if err := tx.set([]byte{tableMeta}, tx.s.meta.append(nil)); err != nil {
 		return err
 	}
-	tx.s.written += int64(tx.batch.Len())
+	tx.s.written.Add(int64(tx.batch.Len()))
 	return tx.batch.Commit(pebble.NoSync)
 }
 

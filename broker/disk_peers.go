@@ -1,0 +1,153 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"queen/broker/raftnode"
+)
+
+// A follower must store whatever the leader has admitted, and cannot apply a delete before the
+// pushes that precede it. So a command that stores data has to fit on every member, and each node
+// asks the other members for their free space once a second. Followers ask too, so that a new
+// leader already has the reports.
+//
+// A report is out of date when it arrives, and a lagging member has yet to store some entries. So a
+// report names the last entry that the member has applied, and what this node has written for later
+// entries counts against it. If node 3 reports 100 MiB of room at entry 50, and entries 51 to 60
+// took 30 MiB here, node 3 has 70 MiB left.
+//
+// A member without a recent report limits nothing: the cluster must work while a node is down.
+const (
+	spacePollInterval = time.Second // also the timeout of a poll
+	maxMissedPolls    = 5           // after which a member's report is dropped
+	// maxWriteMarks covers 10 minutes of polls. A member that lags by more is charged for the
+	// last 10 minutes only.
+	maxWriteMarks = 600
+)
+
+// peerSpace is the latest report of another member.
+type peerSpace struct {
+	room    int64 // raftnode.SpaceReport.Room
+	written int64 // state.Written of this node when it was at the member's applied index, or less
+	missed  int   // polls since the report
+}
+
+func (p peerSpace) full() bool { return p.room < 0 }
+
+// writeMark says that state.Written was at least written once this node had applied index.
+type writeMark struct {
+	index   uint64
+	written int64
+}
+
+// writeMarks has a mark for each recent poll, oldest first.
+type writeMarks []writeMark
+
+// writtenAt returns written of the last mark at or before index, or else of the oldest mark.
+func (marks writeMarks) writtenAt(index uint64) int64 {
+	for _, m := range slices.Backward(marks) {
+		if m.index <= index {
+			return m.written
+		}
+	}
+	return marks[0].written
+}
+
+// reportSpace returns this node's report for the other members. A node that waits for a snapshot
+// has none: it stores no entries until then, and must not block writes if the snapshot never fits.
+func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
+	applied := b.state.Applied() // before the check, so that the check accounts for this entry
+	if applied < b.snapshots.offeredIndex.Load() {
+		return report, false
+	}
+	b.checkDiskSpace()
+	b.space.mu.Lock()
+	defer b.space.mu.Unlock()
+	return raftnode.SpaceReport{Room: b.space.dataRoom, Applied: applied}, true
+}
+
+// peerSpaceLoop keeps the reports of the other members current.
+func (b *Broker) peerSpaceLoop(ctx context.Context) {
+	tick := time.NewTicker(spacePollInterval)
+	defer tick.Stop()
+	var marks writeMarks
+	for {
+		written := b.state.Written() // before the index, as writeMark requires
+		marks = append(marks, writeMark{index: b.state.Applied(), written: written})
+		marks = marks[max(0, len(marks)-maxWriteMarks):]
+		b.pollPeerSpace(ctx, marks)
+		b.expirePeerSpace()
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// pollPeerSpace asks all other members at once, and keeps each report as it arrives.
+func (b *Broker) pollPeerSpace(ctx context.Context, marks writeMarks) {
+	ctx, cancel := context.WithTimeout(ctx, spacePollInterval)
+	defer cancel()
+	var polls sync.WaitGroup
+	for _, member := range b.node.Members() {
+		id := string(member.ID)
+		if id == strconv.Itoa(b.opts.NodeID) {
+			continue
+		}
+		polls.Go(func() {
+			// raft logs a member that does not respond.
+			if report, err := b.node.AskSpace(ctx, id); err == nil {
+				b.setPeerSpace(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
+			}
+		})
+	}
+	polls.Wait()
+}
+
+func (b *Broker) setPeerSpace(id string, p peerSpace) {
+	s := &b.space
+	s.mu.Lock()
+	wasFull := s.peers[id].full()
+	s.peers[id] = p
+	s.wakeWaiters()
+	s.mu.Unlock()
+
+	switch {
+	case p.full() && !wasFull:
+		b.opts.Log.Error().Str("node", id).Int64("missing", -p.room).
+			Msg("disk of another node is nearly full, rejecting pushes with 507; " +
+				"free disk space on that node, delete a queue or shorten retention")
+	case wasFull && !p.full():
+		b.opts.Log.Info().Str("node", id).Msg("disk space of another node recovered")
+	}
+}
+
+// expirePeerSpace ends a poll. It drops the reports of members that are silent or were removed.
+func (b *Broker) expirePeerSpace() {
+	s := &b.space
+	var wereFull []string
+	s.mu.Lock()
+	for id, p := range s.peers {
+		if p.missed < maxMissedPolls {
+			p.missed++
+			s.peers[id] = p
+			continue
+		}
+		delete(s.peers, id)
+		s.wakeWaiters()
+		if p.full() {
+			wereFull = append(wereFull, id)
+		}
+	}
+	s.mu.Unlock()
+
+	for _, id := range wereFull {
+		b.opts.Log.Warn().Str("node", id).
+			Msg("a node with a full disk has stopped reporting its free space, and no longer blocks pushes")
+	}
+}

@@ -1,0 +1,57 @@
+package raftnode
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+
+	"queen/broker/raftlog"
+)
+
+// spacePath returns a node's SpaceReport as JSON (docs/reference/formats.md section 9).
+const spacePath = "/space"
+
+// SpaceReport tells other members how much more a node can store.
+type SpaceReport struct {
+	Room    int64  // free bytes above the node's reserve; negative if its disk is full
+	Applied uint64 // the last entry that Room accounts for
+}
+
+// DiskFullError is a raftlog.ErrDiskFull that names the node that is short of space.
+type DiskFullError struct{ Node string }
+
+func (e *DiskFullError) Error() string { return "the disk of node " + e.Node + " is full" }
+
+// Unwrap returns raftlog.ErrDiskFull.
+func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
+
+// AskSpace returns the report of another member of the cluster. It fails if that member has no
+// report, or runs a build without reports.
+func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
+	var report SpaceReport
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+spacePath, nil)
+	if err != nil {
+		return report, err
+	}
+	resp, err := n.forwarder.client.Do(r)
+	if err != nil {
+		return report, err
+	}
+	defer drain(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		return report, fmt.Errorf("node %s: %s", id, resp.Status)
+	}
+	err = json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&report)
+	return report, err
+}
+
+func (f *forwarder) handleSpace(w http.ResponseWriter, _ *http.Request) {
+	report, ok := f.node.opts.Space()
+	if !ok {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
+	_ = json.NewEncoder(w).Encode(report) // the caller may be gone
+}
