@@ -4729,7 +4729,7 @@ components:
         heldBy: {description: 'the owner, if it is another node', type: [string, "null"]}
         iceberg:
           $ref: '#/components/schemas/status.TableReport'
-          description: if this node publishes the queue's table
+          description: if published here or behind without an owner
         k: {description: the last committed window, type: integer, minimum: 0}
         lagSeconds: {description: safeTime minus completeThrough, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
@@ -4856,7 +4856,7 @@ components:
           type: integer
           format: int64
         k: {description: the last window in the table, type: integer, minimum: 0}
-        lagSeconds: {description: how long this node has had windows to publish, type: number}
+        lagSeconds: {description: at least how long the table has been behind, type: number}
         lagWindows: {description: 'committed, but not published', type: integer, minimum: 0}
         lastError: {description: null again after a success, type: [string, "null"]}
         missingWindows:

@@ -138,7 +138,8 @@ func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.D
 		*result = sinkapi.DroppedTable{Queue: table.Queue, Table: sinkapi.TableName(table.Queue)}
 		group.Go(func() error {
 			err := stages.CatchPanic(func() (err error) {
-				result.Records, err = s.output.publisher(table.Queue).DropDays(ctx, req.Before, req.DryRun)
+				publisher := s.output.publisher(s.output.client, table.Queue)
+				result.Records, err = publisher.DropDays(ctx, req.Before, req.DryRun)
 				return err
 			})
 			if err != nil {

@@ -115,17 +115,11 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	queueEstablished := out.established.Load()
 	t.mu.Unlock()
 
-	// A deleted queue has no owner, but its last windows belong in the table.
-	_, exists := out.catalog.Find(out.name)
-	responsible := !exists || out.lease.Held()
 	var caughtUp, startedOver bool
-	var err error
-	if exists && responsible {
-		err = out.lease.Check()
-	}
-	if responsible && err == nil {
+	err := t.checkLease()
+	if err == nil {
 		err = stages.CatchPanic(func() (err error) {
-			publisher := out.publisher(out.name)
+			publisher := out.publisher(out.client.WithPermit(t.checkLease), out.name)
 			publisher.Notice = func(message string) {
 				startedOver = true
 				out.reporter.TableNotice(out.name, message)
@@ -133,6 +127,10 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			caughtUp, err = publisher.Step(ctx)
 			return err
 		})
+	}
+	responsible := out.lease.Held() || t.checkLease() == nil
+	if !responsible {
+		err = nil // the next owner finishes the version
 	}
 	if err != nil && ctx.Err() == nil {
 		out.status.PublishFailed(err)
@@ -174,6 +172,17 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	return false
 }
 
+// checkLease returns an error unless this node may send a request for the table. Without that check
+// before each attempt, a former owner could retry the PUT of an old hint for many minutes, and set
+// the hint back after the new owner has checked it.
+func (t *tableRunner) checkLease() error {
+	_, exists := t.out.catalog.Find(t.out.name)
+	if !exists {
+		return nil // a deleted queue has no owner, but its last windows belong in the table
+	}
+	return t.out.lease.Check()
+}
+
 // drain stops the timer, and publishes what is pending.
 func (t *tableRunner) drain() {
 	if t == nil {
@@ -199,7 +208,8 @@ func (t *tableRunner) tryRemove() bool {
 	return true
 }
 
-// progress reads the table's entry in this node's state, because any node may have changed it.
+// progress reads the table's entry and the commit pointer in this node's state, because any node
+// may have changed them.
 func (t *tableRunner) progress() *status.TableProgress {
 	if t == nil {
 		return nil
@@ -211,6 +221,11 @@ func (t *tableRunner) progress() *status.TableProgress {
 	if entry, err := t.out.findTable(context.Background(), table.EntryKey()); err == nil &&
 		entry.Location == table.Location() {
 		progress.Published = entry.Published
+	}
+	pointerKey := kvKeys(t.out.cfg, t.out.name).Committed()
+	entries, err := t.out.applied.Entries(context.Background(), []string{pointerKey})
+	if err == nil && len(entries) > 0 {
+		progress.Pointer, _ = sinkapi.ParsePointer(entries[0].Value) // the queue's owner reports the error
 	}
 	return progress
 }
@@ -240,10 +255,10 @@ func (o *output) findTable(ctx context.Context, key string) (sinkapi.Table, erro
 	return sinkapi.ParseTable(entries[0].Value)
 }
 
-func (o *output) publisher(queue string) *iceberg.Publisher {
+func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publisher {
 	return &iceberg.Publisher{
 		Table:      o.table(queue),
-		Lake:       tableLake{o.history(o.client, queue)},
+		Lake:       tableLake{o.history(client, queue)},
 		KV:         o.kv,
 		PointerKey: kvKeys(o.cfg, queue).Committed(),
 		WithMemory: o.withTableMemory,

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -238,6 +239,91 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 			t.Error("the table has a goroutine")
 		}
 	})
+}
+
+// takeOverDuringHintPut stalls the owner of orders during the PUT of its first hint, to which rule
+// applies. It returns when another node has taken over and has published a second version.
+func (w *fixture) takeOverDuringHintPut(rule fakes3.Rule) (former, owner *process) {
+	w.t.Helper()
+	rule.Op = "put"
+	rule.Key = hintKey
+	rule.Times = 1
+	w.s3.Script(rule)
+	former = w.start(func(c *config.Sink) { withIceberg(c); c.LeaseTTL = 10 * time.Second })
+	w.broker.push("orders", "p", 1)
+	w.waitFor(time.Minute, "the PUT of the hint", func() bool {
+		return slices.ContainsFunc(w.s3.Requests(), func(r fakes3.Request) bool {
+			return r.Op == "put" && r.Key == hintKey
+		})
+	})
+	former.stall.begin(false)
+	owner = w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
+	owner.waitForTable(1)
+	owner.mirror(1)
+	owner.waitForTable(2)
+	return former, owner
+}
+
+func TestHintIsRepairedAfterALatePutOfTheFormerOwner(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		former, owner := w.takeOverDuringHintPut(fakes3.Rule{Delay: 50 * time.Second})
+		defer owner.stop()
+		defer former.stop()
+		defer former.stall.end()
+		elapse(50 * time.Second)
+		w.checkTable(1)
+		elapse(requestDeadline - 49*time.Second)
+		w.checkTable(2)
+	})
+}
+
+func TestFormerOwnerDoesNotRetryAnOldHint(t *testing.T) {
+	withFixture(t, func(w *fixture) {
+		former, owner := w.takeOverDuringHintPut(fakes3.Rule{Delay: 5 * time.Second, Status: 503, Code: "SlowDown"})
+		defer owner.stop()
+		defer former.stop()
+		elapse(requestDeadline + time.Second) // the owner's next check is half an hour away, or more
+		former.stall.end()
+		elapse(time.Minute)
+		w.checkTable(2)
+	})
+}
+
+func TestStatusShowsTheLagThatAFormerOwnerHasLeft(t *testing.T) {
+	for name, c := range map[string]struct {
+		rule  fakes3.Rule
+		owned bool
+	}{
+		"no node claims the queue":        {rule: fakes3.Rule{Status: 503, Code: "SlowDown"}},
+		"the owner cannot check the lake": {rule: fakes3.Rule{Op: "list", Delay: time.Hour}, owned: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(w *fixture) {
+				w.s3.Script(fakes3.Rule{Op: "put", Key: "*.avro", Status: 403, Code: "AccessDenied"})
+				former := w.start(withIceberg)
+				former.mirror(1)
+				former.mirror(1)
+				former.stop()
+
+				w.s3.Script(c.rule)
+				l := w.start(func(c *config.Sink) { withIceberg(c); c.Instance = "node-2@h" })
+				defer l.stop()
+				elapse(20 * time.Second)
+				table := l.table()
+				if table.LagWindows != 2 || table.LagSeconds < 20 {
+					t.Errorf("the status shows %+v", table)
+				}
+				if l.queue("orders").OwnedHere != c.owned {
+					t.Errorf("the queue is %+v", l.queue("orders"))
+				}
+				if !strings.Contains(metricsText(t, l.s), "queen_s3_iceberg_lag_windows{queue=\"orders\"} 2\n") {
+					t.Error("the metrics show no lag")
+				}
+				w.s3.ClearRules()
+				l.waitForTable(2)
+			})
+		})
+	}
 }
 
 func TestDaysAreDroppedThroughAnyNode(t *testing.T) {

@@ -110,7 +110,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		} else if !healthy && !q.State.exempt() { // an estimate, so that an alert on the lag still fires
 			gauge(g.lag, seconds(health.staleness(q)), q.Name)
 		}
-		if table := queue.tableReport(q.owned, q.K); table != nil {
+		if table := queue.tableReport(q); table != nil {
 			gauge(g.tableLag, table.LagSeconds, q.Name)
 			gauge(g.tableWindows, float64(table.LagWindows), q.Name)
 			gauge(g.tableFailing, oneIf(table.LastError != ""), q.Name)

@@ -89,7 +89,7 @@ type QueueReport struct {
 	Bytes            int64        `json:"bytes"`         // in committed objects, compressed
 	CompleteThrough  NullString   `json:"completeThrough"`
 	HeldBy           NullString   `json:"heldBy"`            // the owner, if it is another node
-	Iceberg          *TableReport `json:"iceberg,omitempty"` // if this node publishes the queue's table
+	Iceberg          *TableReport `json:"iceberg,omitempty"` // if published here or behind without an owner
 	K                uint64       `json:"k"`                 // the last committed window
 	LagSeconds       *float64     `json:"lagSeconds"`        // safeTime minus completeThrough
 	LastError        *LastError   `json:"lastError"`
@@ -175,7 +175,7 @@ func (r *Reporter) Report(placement Placement) Report {
 	health := r.newHealthCheck()
 	for queue := range r.opts.Queues {
 		q := queue.snapshot()
-		q.Iceberg = queue.tableReport(q.owned, q.K)
+		q.Iceberg = queue.tableReport(q)
 		q.Reason = health.reason(q)
 		sink.Queues = append(sink.Queues, q.QueueReport)
 		if q.OwnedHere {

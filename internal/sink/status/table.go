@@ -9,8 +9,21 @@ import (
 // TableProgress is the state of a queue's Iceberg table.
 type TableProgress struct {
 	Published    sinkapi.TableVersion
-	PendingSince time.Time // since when it may be behind; zero if it has caught up
-	Err          error     // of the last attempt to publish
+	Pointer      sinkapi.Pointer // the queue's commit pointer; K is 0 if there is none
+	PendingSince time.Time       // since when this node may have something to publish, or zero
+	Err          error           // of the last attempt to publish
+}
+
+// lag returns a lower bound for how long a table that is behind has been so. A node that has just
+// claimed the queue, or cannot begin to publish, knows only when the last window was committed.
+func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
+	if !p.PendingSince.IsZero() {
+		lag = now.Sub(p.PendingSince)
+	}
+	if p.Pointer.K > p.Published.K && p.Pointer.CommittedAtMs > 0 {
+		lag = max(lag, now.Sub(time.UnixMilli(p.Pointer.CommittedAtMs)))
+	}
+	return lag
 }
 
 // TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
@@ -18,7 +31,7 @@ type TableReport struct {
 	DroppedBefore   NullString `json:"droppedBefore"`   // a UTC date
 	ExcludedRecords int64      `json:"excludedRecords"` // not Parquet, or in a window that spans days
 	K               uint64     `json:"k"`               // the last window in the table
-	LagSeconds      float64    `json:"lagSeconds"`      // how long this node has had windows to publish
+	LagSeconds      float64    `json:"lagSeconds"`      // at least how long the table has been behind
 	LagWindows      uint64     `json:"lagWindows"`      // committed, but not published
 	LastError       NullString `json:"lastError"`       // null again after a success
 	MissingWindows  int64      `json:"missingWindows"`  // their manifests were not in the bucket
@@ -27,13 +40,21 @@ type TableReport struct {
 	Version         int64      `json:"version"` // 0 before the first
 }
 
-// tableReport returns nil unless this node publishes the table. committed is the last window.
-func (q *Queue) tableReport(owned bool, committed uint64) *TableReport {
+// tableReport describes the table if this node publishes it, or if the table is behind while the
+// queue waits for an owner. Otherwise it returns nil.
+func (q *Queue) tableReport(snapshot queueSnapshot) *TableReport {
 	progress := q.source.Table()
-	if progress == nil || !owned && progress.PendingSince.IsZero() {
+	if progress == nil {
 		return nil
 	}
 	v := progress.Published
+	// snapshot.K is out of date until this node has claimed and restored the queue.
+	committed := max(snapshot.K, progress.Pointer.K)
+	publishes := snapshot.owned || !progress.PendingSince.IsZero()
+	awaitsOwner := committed > v.K && !snapshot.State.exempt()
+	if !publishes && !awaitsOwner {
+		return nil
+	}
 	report := &TableReport{
 		DroppedBefore:   NullString(v.DroppedBefore),
 		ExcludedRecords: v.ExcludedRecords,
@@ -44,8 +65,8 @@ func (q *Queue) tableReport(owned bool, committed uint64) *TableReport {
 		Table:           sinkapi.TableName(q.name),
 		Version:         v.Version,
 	}
-	if report.LagWindows > 0 && !progress.PendingSince.IsZero() {
-		report.LagSeconds = seconds(q.reporter.opts.Now().Sub(progress.PendingSince))
+	if report.LagWindows > 0 {
+		report.LagSeconds = seconds(progress.lag(q.reporter.opts.Now()))
 	}
 	if progress.Err != nil {
 		report.LastError = NullString(progress.Err.Error())
