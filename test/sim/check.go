@@ -16,8 +16,6 @@ import (
 
 	"queen/internal/lake"
 	"queen/internal/record"
-	"queen/internal/sink/status"
-	"queen/internal/testutil/tabletest"
 )
 
 // bucketLake exposes the fake bucket to the lake audit.
@@ -46,10 +44,6 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 // lets them mirror the pushes with an unknown outcome, and write any window that they should not.
 const settleTime = 15 * time.Second
 
-// hintRepairTime is how long a table's hint may name an older version. A delayed PUT of a former
-// owner can set it back, and the owner checks it two minutes after its last version.
-const hintRepairTime = 2*time.Minute + settleTime
-
 // check waits until the nodes agree and everything is in the lake, and reports what is wrong.
 func (sim *simulation) check() {
 	sim.waitForConvergence()
@@ -68,12 +62,6 @@ func (sim *simulation) check() {
 		}
 	}
 	heads := sim.checkTables()
-	// The status misses a stale hint, and a table that is behind while its queue is handed off.
-	if lagging := sim.laggingTables(heads); len(lagging) > 0 {
-		sim.recreateDeleted(lagging)
-		time.Sleep(hintRepairTime)
-		heads = sim.checkTables()
-	}
 	sim.checkFinalStates()
 	sim.checkHistory()
 	sim.checkTimestamps()
@@ -115,88 +103,10 @@ func (sim *simulation) check() {
 	}
 }
 
-// checkTables waits until the Iceberg tables have caught up, and checks that every snapshot that
-// was ever written holds exactly the windows up to some k.
-func (sim *simulation) checkTables() map[string]tabletest.Head {
-	for waited := 0; ; waited++ {
-		lagging := slices.IndexFunc(sim.machines[:], (*machine).tablesLag)
-		if lagging < 0 {
-			break
-		}
-		if waited == 600 {
-			m := sim.machines[lagging]
-			sim.fail("the tables of node %d have not caught up in ten minutes:\n%s", m.id, m.running().sinkStatus())
-			break
-		}
-		time.Sleep(time.Second)
-	}
-	heads, err := tabletest.Check(sim.s3)
-	if err != nil {
-		sim.fail("%v", err)
-	}
-	sim.countMu.Lock()
-	defer sim.countMu.Unlock()
-	sim.counts["table versions"] = 0
-	for _, head := range heads {
-		sim.counts["table versions"] += int(head.Version)
-	}
-	return heads
-}
-
-// laggingTables returns the queues whose table, by its hint, lacks records of the lake.
-func (sim *simulation) laggingTables(heads map[string]tabletest.Head) (queues []string) {
-	if !sim.hasTables() {
-		return nil
-	}
-	for _, queue := range sim.history.pushedQueues() {
-		partitions, _ := sim.readLake(queue) // checkBalances reports the error
-		records := 0
-		for _, p := range partitions {
-			records += len(p.records)
-		}
-		if int(heads[queue].Records) < records {
-			sim.t.Logf("the hint of %s names %+v, but the lake has %d records", queue, heads[queue], records)
-			queues = append(queues, queue)
-		}
-	}
-	return queues
-}
-
-// recreateDeleted creates those of the queues again that were deleted. If the last owner of a
-// deleted queue stops before it has published its windows, they wait until the queue exists again
-// (docs/DESIGN.md, "Iceberg tables").
-func (sim *simulation) recreateDeleted(queues []string) {
-	for _, queue := range queues {
-		if sim.isDeleted(sim.machines[0].running(), queue) {
-			sim.faultLog.printf("the table of %s lags, so the queue is created again", queue)
-			sim.history.configure(queue, noRetention)
-			sim.count("table of a deleted queue left behind")
-		}
-	}
-}
-
 // isDeleted reports whether a client has deleted a queue, and the node has none of that name now.
 func (sim *simulation) isDeleted(proc *process, queue string) bool {
 	code, _ := proc.request(sim.t.Context(), "GET", "/api/v1/resources/queues/"+queue, nil)
 	return code == http.StatusNotFound && sim.history.queues[queue].deleted
-}
-
-// tablesLag reports whether the node has a queue without an owner, or with windows to commit or to
-// publish.
-func (m *machine) tablesLag() bool {
-	proc := m.running()
-	if proc == nil || !m.sim.hasTables() {
-		return false
-	}
-	proc.mu.Lock()
-	s := proc.sink
-	proc.mu.Unlock()
-	return s == nil || slices.ContainsFunc(s.Status().Sinks[0].Queues, func(q status.QueueReport) bool {
-		if q.State == status.Missing { // a deleted queue stays in the status for a while
-			return q.Iceberg != nil && q.Iceberg.LagWindows > 0
-		}
-		return q.State != status.Held && (q.State != status.Filling || q.Redo || q.Iceberg.LagWindows > 0)
-	})
 }
 
 // waitForConvergence waits until every node has applied the log, and every acknowledged record is

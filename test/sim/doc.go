@@ -24,9 +24,10 @@
 // batches fail and which node gets a request is not fixed.
 //
 // A run that fails prints its faults, what was acknowledged and what is missing in each partition,
-// and the logs of the nodes (report.go).
+// and the logs of the nodes (report.go). For an Iceberg table that is behind, it prints what each
+// node knows and which node wrote the hint when (tables.go).
 //
 // See simulation.go and setup.go for the setup, machine.go and process.go for a node, faults.go,
-// clients.go, queues.go and consumers.go for the workload, and check.go, balance.go, kv.go and
-// states.go for the checks.
+// clients.go, queues.go and consumers.go for the workload, and check.go, balance.go, kv.go,
+// states.go and tables.go for the checks.
 package sim

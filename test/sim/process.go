@@ -216,7 +216,7 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 		Region:             "us-east-1",
 		Bucket:             "lake",
 		Prefix:             "queen",
-		AccessKey:          "key",
+		AccessKey:          fmt.Sprint("node-", id), // tells who has sent a request
 		SecretKey:          secret,
 		PathStyle:          true,
 		Format:             format,

@@ -16,7 +16,7 @@ import (
 
 // fixedSeeds are run by CI. Add every seed that has ever failed. A seed fixes the faults but not
 // the order of goroutines, so also turn each failure into a deterministic test.
-var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917}
+var fixedSeeds = []uint64{1, 2, 3, 4, 5, 1796047441712697917, 1798272274690808945}
 
 // faultTime is how long a run goes on after the first outage of the bucket.
 const faultTime = 150 * time.Second

@@ -74,7 +74,7 @@ func (s *Server) record(r *http.Request) (*Request, Rule) {
 	key := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/"+s.opts.Bucket), "/")
 	rec := &Request{
 		Op: opOf(r), Method: r.Method, Host: r.Host, Path: r.URL.EscapedPath(), Key: key,
-		Query: r.URL.Query(), Header: r.Header.Clone(),
+		Query: r.URL.Query(), Header: r.Header.Clone(), Arrived: time.Now(),
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -182,6 +182,7 @@ func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, in
 func (s *Server) execute(rec *Request, data []byte) response {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	rec.Executed = time.Now()
 	switch rec.Op {
 	case "put":
 		o := object{data: data, contentType: rec.Header.Get("Content-Type"), etag: s.etag(data)}

@@ -28,6 +28,9 @@ type Request struct {
 	SHA256 string // of the body that was read, hex; "" while it is not read
 	Body   []byte // of requests other than put and multipart_part
 	Status int    // of the response; 0 = none was sent
+
+	Arrived  time.Time
+	Executed time.Time // when the operation took effect; zero if it did not
 }
 
 // DisconnectPoint says where a connection is closed.

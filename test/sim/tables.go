@@ -1,0 +1,228 @@
+package sim
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"queen/internal/record"
+	"queen/internal/sink/status"
+	"queen/internal/sinkapi"
+	"queen/internal/testutil/fakes3"
+	"queen/internal/testutil/tabletest"
+)
+
+// hintRepairTime is how long a table's hint may name an older version after the bucket has executed
+// a PUT late. The owner checks the hint two minutes after its last version.
+const hintRepairTime = 2*time.Minute + settleTime
+
+// checkTables checks the Iceberg tables, and returns the versions that their hints name.
+//
+// A table has two heads. The catalog and the status follow its KV entry, which must be complete as
+// soon as the status shows no lag. Readers without the catalog follow its hint, which a former
+// owner can set back without the status showing that (docs/DESIGN.md, "Iceberg tables").
+func (sim *simulation) checkTables() map[string]tabletest.Head {
+	if !sim.hasTables() {
+		return nil
+	}
+	sim.waitForTableStatus()
+	if sim.recreateDeletedWithLaggingTables() {
+		time.Sleep(settleTime)
+		sim.waitForTableStatus()
+	}
+	queues := sim.history.pushedQueues()
+	for _, queue := range queues {
+		if sim.publishedRecords(queue) < sim.lakeRecords(queue) {
+			sim.fail("no status shows a lag, but the table of %s is behind:\n%s", queue, sim.describeTable(queue))
+		}
+	}
+	heads := sim.readHeads()
+	for _, queue := range queues {
+		if heads[queue].Records >= sim.lakeRecords(queue) {
+			continue
+		}
+		// A publisher that sets the hint back itself notices that, and repairs it in its next step.
+		limit := settleTime
+		puts := sim.hintPuts(queue)
+		if len(puts) > 0 && wasDelayed(puts[len(puts)-1]) {
+			limit = hintRepairTime
+			sim.count("hint set back by a delayed PUT")
+		}
+		sim.t.Logf("waiting %s for the hint of %s:\n%s", limit, queue, sim.describeTable(queue))
+		time.Sleep(limit)
+		sim.waitForTableStatus()
+		heads = sim.readHeads()
+		if heads[queue].Records < sim.lakeRecords(queue) {
+			sim.fail("the hint of %s was not repaired within %s:\n%s", queue, limit, sim.describeTable(queue))
+		}
+	}
+	sim.countMu.Lock()
+	defer sim.countMu.Unlock()
+	for _, head := range heads {
+		sim.counts["table versions"] += int(head.Version)
+	}
+	return heads
+}
+
+// readHeads checks that every snapshot that was ever written holds exactly the windows up to some
+// k, and returns the versions that the hints name.
+func (sim *simulation) readHeads() map[string]tabletest.Head {
+	heads, err := tabletest.Check(sim.s3)
+	if err != nil {
+		sim.fail("%v", err)
+	}
+	return heads
+}
+
+// waitForTableStatus waits until the nodes' status shows that all tables have caught up.
+func (sim *simulation) waitForTableStatus() {
+	for waited := 0; ; waited++ {
+		queue, found := sim.findUnsettledQueue()
+		if !found {
+			return
+		}
+		if waited == 600 {
+			sim.fail("the table of %s has not caught up in ten minutes:\n%s", queue, sim.describeTable(queue))
+			return
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+// findUnsettledQueue returns a queue without an owner, or with windows to commit or to publish.
+func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
+	var held []string
+	owned := map[string]bool{}
+	for _, m := range sim.machines {
+		for _, q := range m.queueReports() {
+			switch {
+			case q.Iceberg != nil && q.Iceberg.LagWindows > 0:
+				return q.Name, true
+			case q.State == status.Missing: // a deleted queue stays in the status for a while
+			case q.State == status.Held:
+				held = append(held, q.Name)
+			case q.State == status.Filling && !q.Redo:
+				owned[q.Name] = true
+			default:
+				return q.Name, true
+			}
+		}
+	}
+	// A node shows the holder that it saw last, so all three may show that another has the queue.
+	for _, name := range held {
+		if !owned[name] {
+			return name, true
+		}
+	}
+	return "", false
+}
+
+// queueReports returns the queues in the status of the node's sink, if it has a sink.
+func (m *machine) queueReports() []status.QueueReport {
+	proc := m.running()
+	if proc == nil {
+		return nil
+	}
+	proc.mu.Lock()
+	s := proc.sink
+	proc.mu.Unlock()
+	if s == nil {
+		return nil
+	}
+	return s.Status().Sinks[0].Queues
+}
+
+// recreateDeletedWithLaggingTables creates each deleted queue again whose table lacks records of
+// its lake, and reports whether there was any. A deleted queue has no owner, so what its last owner
+// has left undone waits until the queue exists again (docs/DESIGN.md, "Iceberg tables").
+func (sim *simulation) recreateDeletedWithLaggingTables() (found bool) {
+	heads := sim.readHeads()
+	for _, queue := range sim.history.pushedQueues() {
+		records := min(heads[queue].Records, sim.publishedRecords(queue))
+		if sim.isDeleted(sim.machines[0].running(), queue) && records < sim.lakeRecords(queue) {
+			sim.faultLog.printf("the table of %s lags, so the queue is created again", queue)
+			sim.history.configure(queue, noRetention)
+			sim.count("table of a deleted queue left behind")
+			found = true
+		}
+	}
+	return found
+}
+
+func (sim *simulation) lakeRecords(queue string) (records int64) {
+	partitions, _ := sim.readLake(queue) // checkBalances reports the error
+	for _, p := range partitions {
+		records += int64(len(p.records))
+	}
+	return records
+}
+
+// publishedRecords returns the records in a table by its KV entry, on the node that is furthest.
+func (sim *simulation) publishedRecords(queue string) (records int64) {
+	for _, m := range sim.machines {
+		records = max(records, m.tableEntry(queue).Published.Records)
+	}
+	return records
+}
+
+// tableEntry returns the KV entry of a table in the node's state. It is zero if there is none.
+func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
+	proc := m.running()
+	if proc == nil {
+		return table
+	}
+	key := sinkapi.TableKeyPrefix + sinkapi.TableName(queue)
+	entries, err := proc.broker.LocalKV(record.DefaultTenant).Entries(m.sim.t.Context(), []string{key})
+	if err == nil && len(entries) > 0 {
+		table, err = sinkapi.ParseTable(entries[0].Value)
+	}
+	if err != nil {
+		m.sim.fail("node %d: read %s: %v", m.id, key, err)
+	}
+	return table
+}
+
+// hintPuts returns the PUTs of a table's hint that took effect, in that order.
+func (sim *simulation) hintPuts(queue string) []fakes3.Request {
+	key := sinkapi.TableRoot("queen", record.DefaultTenant, queue) + "/metadata/version-hint.text"
+	puts := slices.DeleteFunc(sim.s3.Requests(), func(r fakes3.Request) bool {
+		return r.Op != "put" || r.Key != key || r.Executed.IsZero()
+	})
+	slices.SortStableFunc(puts, func(a, b fakes3.Request) int { return a.Executed.Compare(b.Executed) })
+	return puts
+}
+
+func wasDelayed(r fakes3.Request) bool { return r.Executed.After(r.Arrived) }
+
+// describeTable returns what tells a stale hint from a table that is not published: each node's
+// status and KV entry, and the last PUTs of the hint. Times are those of the journals.
+func (sim *simulation) describeTable(queue string) string {
+	var b strings.Builder
+	start := sim.faultLog.start
+	fmt.Fprintf(&b, "at %.3fs, the lake has %d records, and the hint names %+v\n",
+		time.Since(start).Seconds(), sim.lakeRecords(queue), sim.readHeads()[queue])
+	var lastVersion int64
+	for _, m := range sim.machines {
+		entry := m.tableEntry(queue)
+		lastVersion = max(lastVersion, entry.LastVersion)
+		reports := slices.DeleteFunc(m.queueReports(), func(q status.QueueReport) bool { return q.Name != queue })
+		entryText, _ := json.Marshal(entry)
+		statusText, _ := json.Marshal(reports)
+		fmt.Fprintf(&b, "node %d: entry %s\nnode %d: status %s\n", m.id, entryText, m.id, statusText)
+	}
+	versions := map[string]int64{} // the bucket records only the hash of a body
+	for version := range lastVersion + 1 {
+		versions[fakes3.SHA256([]byte(strconv.FormatInt(version, 10)))] = version
+	}
+	puts := sim.hintPuts(queue)
+	for _, r := range puts[max(0, len(puts)-20):] {
+		_, credential, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
+		node, _, _ := strings.Cut(credential, "/")
+		fmt.Fprintf(&b, "%8.3fs %s set the hint to %d, delayed by %s\n",
+			r.Executed.Sub(start).Seconds(), node, versions[r.SHA256], r.Executed.Sub(r.Arrived))
+	}
+	return b.String()
+}
