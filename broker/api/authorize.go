@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/google/uuid"
-
 	"queen/internal/authfail"
 	"queen/internal/record"
 )
@@ -149,7 +147,7 @@ func (c *caller) resolveTenant() *denial {
 	if c.tenantID, ok = parseUUID([]byte(c.Tenant)); !ok {
 		return deny(formatPlain, codeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
 	}
-	c.Tenant = uuid.UUID(c.tenantID).String()
+	c.Tenant = strings.ToLower(c.Tenant)
 	if c.Tenant == record.ProxyTenant || c.Tenant == record.InternalTenant {
 		return deny(formatStandard, codeReservedTenant, "")
 	}

@@ -25,8 +25,7 @@ const (
 //
 // It is not safe for concurrent use. The zero value is an empty queue.
 type fairQueue struct {
-	lanes    map[laneKey]*lane
-	turns    []*lane          // the same lanes, in the order of their next turn; none is empty
+	turns    []*lane          // in the order of their next turn; none is empty
 	inflight map[[16]byte]int // cost by tenant
 }
 
@@ -43,18 +42,21 @@ type lane struct {
 
 func (c *proposal) lane() laneKey { return laneKey{tenant: c.load.Tenant, kind: c.kind} }
 
+// laneOf returns the index in turns of a command's lane, or -1 if that lane is empty.
+func (q *fairQueue) laneOf(c *proposal) int {
+	return slices.IndexFunc(q.turns, func(l *lane) bool { return l.key == c.lane() })
+}
+
 func (q *fairQueue) add(c *proposal) {
-	if q.lanes == nil {
-		q.lanes = map[laneKey]*lane{}
+	if q.inflight == nil {
 		q.inflight = map[[16]byte]int{}
 	}
-	l := q.lanes[c.lane()]
-	if l == nil {
-		l = &lane{key: c.lane()}
-		q.lanes[l.key] = l
-		q.turns = append(q.turns, l)
+	i := q.laneOf(c)
+	if i < 0 {
+		i = len(q.turns)
+		q.turns = append(q.turns, &lane{key: c.lane()})
 	}
-	l.commands = append(l.commands, c)
+	q.turns[i].commands = append(q.turns[i].commands, c)
 }
 
 // nextTurn returns the index in turns of the lane that goes next, or -1 if all have to wait.
@@ -90,7 +92,6 @@ func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 		l.spent += c.load.Cost
 		if len(l.commands) == 0 {
 			q.turns = slices.Delete(q.turns, i, i+1)
-			delete(q.lanes, l.key)
 		} else if l.spent >= turnCost {
 			q.turns = append(slices.Delete(q.turns, i, i+1), l)
 			l.spent = 0
@@ -111,14 +112,14 @@ func (q *fairQueue) finish(group []*proposal) {
 
 // remove withdraws a command, and reports whether it was still waiting.
 func (q *fairQueue) remove(c *proposal) bool {
-	l := q.lanes[c.lane()]
-	if l == nil || !slices.Contains(l.commands, c) {
+	i := q.laneOf(c)
+	if i < 0 || !slices.Contains(q.turns[i].commands, c) {
 		return false
 	}
+	l := q.turns[i]
 	l.commands = slices.DeleteFunc(l.commands, func(other *proposal) bool { return other == c })
 	if len(l.commands) == 0 {
-		delete(q.lanes, l.key)
-		q.turns = slices.DeleteFunc(q.turns, func(other *lane) bool { return other == l })
+		q.turns = slices.Delete(q.turns, i, i+1)
 	}
 	return true
 }
@@ -128,7 +129,6 @@ func (q *fairQueue) removeAll() (commands []*proposal) {
 	for _, l := range q.turns {
 		commands = append(commands, l.commands...)
 	}
-	clear(q.lanes)
 	q.turns = nil
 	return commands
 }
