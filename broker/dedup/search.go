@@ -11,10 +11,10 @@ import (
 	"queen/internal/record"
 )
 
-// MaxEntries is the number of entries with matches that one push may read: up to 460 MB, or about a
-// third of a second. Only a push that repeats more IDs than that, to an index of several million,
+// MaxEntries is the number of entries with matches that one push may read: up to 230 MB, or about a
+// sixth of a second. Only a push that repeats more IDs than that, to an index of several million,
 // can reach it.
-const MaxEntries = 8192
+const MaxEntries = 4096
 
 // ErrLimit means that a search has used up its entries. Find then knows only some of the IDs.
 var ErrLimit = errors.New("dedup search reached its limit")
