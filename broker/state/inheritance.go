@@ -132,7 +132,8 @@ func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done
 		}
 	}
 	for _, q := range tx.s.hiddenQueues(h.name()) {
-		if !slices.Contains(q.holds, h.old) {
+		// A deletion that is left came after the rename, and records the window under the new name.
+		if q.deletion != nil || !slices.Contains(q.holds, h.old) {
 			continue
 		}
 		done, err := tx.recordAbandoned(h, q, budget)
