@@ -2,7 +2,6 @@ package state
 
 import (
 	"encoding/binary"
-	"maps"
 	"slices"
 
 	"queen/broker/command/wire"
@@ -52,8 +51,7 @@ func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
 // records, sets q.deletion to nil, and returns all losses of the delete.
 func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
 	d := q.deletion
-	line := tx.s.inheritances[q.name()]
-	if len(line) > 0 && line[0].at < d.at { // the earlier rename or resume goes first
+	if tx.s.deletionWaits(q) {
 		budget = new(uint64)
 	}
 	plan := removalPlan{before: d.at + 1}
@@ -109,9 +107,24 @@ func (tx *transaction) finishDeletion(q *queue) error {
 	return nil
 }
 
+// deletionWaits reports whether an earlier rename or resume has to finish before the deletion of q
+// continues. Until then, a retain command for q would do nothing.
+func (s *State) deletionWaits(q *queue) bool {
+	line := s.inheritances[q.name()]
+	return len(line) > 0 && line[0].at < q.deletion.at
+}
+
 // UnfinishedDeletes returns the deleted queues that need retain commands to record their losses, in
-// ascending order.
-func (r *Reader) UnfinishedDeletes() []record.QueueID { return slices.Sorted(maps.Keys(r.s.deleting)) }
+// ascending order. It leaves out the deletions that wait for a rename or a resume.
+func (r *Reader) UnfinishedDeletes() (ids []record.QueueID) {
+	for id, q := range r.s.deleting {
+		if !r.s.deletionWaits(q) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
 
 // lossesPending reports whether later commands will add or remove lost ranges of a sink that begin
 // before a timestamp.

@@ -83,6 +83,28 @@ func TestRenameCopiesAtMost4096LostRangesPerEntry(t *testing.T) {
 	}
 }
 
+func TestDeleteThatWaitsForARenameAsksForNoRetainCommands(t *testing.T) {
+	t.Parallel()
+	f := newRenameFixture(t, command.ContinuedWorkVersion)
+	f.push(manyPartitions)
+	f.expire()
+	f.push(10)
+	f.rename("new")
+	f.run(f.limitedDeleteCmd())
+	requireDue := func(when string, want int) {
+		t.Helper()
+		f.read(func(r *state.Reader) {
+			if len(r.UnfinishedDeletes()) != want || len(f.DeleteDue()) != want {
+				t.Errorf("%s: deletes %v and %d signals, want %d",
+					when, r.UnfinishedDeletes(), len(f.DeleteDue()), want)
+			}
+		})
+	}
+	requireDue("during the copy", 0)
+	f.sweep(f.Now())
+	requireDue("after the copy", 1)
+}
+
 // Each case leaves the sink "new" with an unfinished inheritance. A cluster of the version before
 // does all the work in the rename or resume, and so says what the result must be.
 func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
@@ -110,6 +132,16 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			f.expire()
 			f.run(pushToEach(&f.nextID, partitions-10, partitions)) // the rename does not reach these
 			f.rename("new")
+			f.run(f.limitedDeleteCmd())
+		}},
+		"delete with an open window while the rename waits": {lostRecords: partitions + 10, run: func(f *renameFixture) {
+			f.push(partitions)
+			f.expire()
+			f.push(10)
+			f.run(intentCmd(1, f.Now()+1))
+			f.rename("first")
+			f.rename("s")
+			f.rename("new") // waits for the copy to "first"
 			f.run(f.limitedDeleteCmd())
 		}},
 		"rename during a delete": {lostRecords: 2000, run: func(f *renameFixture) {
@@ -147,6 +179,8 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			if err != nil || len(want) == 0 {
 				t.Fatalf("setup: %d lost ranges: %v", len(want), err)
 			}
+			var wantKept bool
+			atOnce.read(func(r *state.Reader) { wantKept = r.IsHidden(1) })
 
 			f := newRenameFixture(t, command.ContinuedWorkVersion)
 			c.run(f)
@@ -164,8 +198,8 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 						n.lostRecords("new"), len(got), c.lostRecords, len(want), err)
 				}
 				n.read(func(r *state.Reader) {
-					if r.IsHidden(1) {
-						t.Error("the deleted queue is still kept")
+					if r.IsHidden(1) != wantKept {
+						t.Errorf("a deleted queue is kept: %t, want %t", r.IsHidden(1), wantKept)
 					}
 				})
 			}

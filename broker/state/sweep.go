@@ -48,8 +48,11 @@ func (s *State) DeleteDue() <-chan struct{} { return s.deleteDue }
 
 // announceWork runs after each raft entry, under the write lock.
 func (s *State) announceWork() {
-	if len(s.deleting) > 0 {
-		signal(s.deleteDue)
+	for _, q := range s.deleting {
+		if !s.deletionWaits(q) {
+			signal(s.deleteDue)
+			break
+		}
 	}
 	isDue := len(s.losses.sweeps) > 0 || len(s.inheritances) > 0 ||
 		s.coordinator.IsWaking() || s.coordinator.HasExpired(s.meta.now, s.meta.ttlNow)
