@@ -156,3 +156,21 @@ func TestSnapshotThatDoesNotFitIsRefusedAndBlocksNoPushes(t *testing.T) {
 		c.catchUpNode3("with a larger disk")
 	})
 }
+
+func TestNodeThatReturnsAfterTheLogWasTruncatedDelaysNoPush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startSpaceCluster(t)
+		defer c.stopAll()
+		c.makeNode3Lag()
+		c.space[3].free.Store(testReserve + 1<<10) // less than the entries that it has missed
+		c.start(3, false)
+		for range 20 {
+			time.Sleep(spacePollInterval / 2)
+			start := time.Now()
+			_, err := push(t.Context(), c.nodes[1], "other", "p", 0, 1, 10)
+			if waited := time.Since(start); err != nil || waited >= spacePollInterval {
+				t.Fatalf("a push took %s: %v", waited, err)
+			}
+		}
+	})
+}

@@ -17,6 +17,7 @@ const spacePath = "/space"
 type SpaceReport struct {
 	Room    int64  // free bytes above the node's reserve; negative if its disk is full
 	Applied uint64 // the last entry that Room accounts for
+	LastLog uint64 // the last entry that the node has received; set by this package
 }
 
 // DiskFullError is a raftlog.ErrDiskFull that names the node that is short of space.
@@ -28,7 +29,8 @@ func (e *DiskFullError) Error() string { return "the disk of node " + e.Node + "
 func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
 
 // AskSpace returns the report of another member of the cluster. It fails if that member has no
-// report, or runs a build without reports.
+// report, or runs a build without reports. It also fails if the member lacks entries that this
+// node's log no longer has: the member will get a snapshot, and never store those entries.
 func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	var report SpaceReport
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+spacePath, nil)
@@ -43,7 +45,13 @@ func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	if resp.StatusCode != http.StatusOK {
 		return report, fmt.Errorf("node %s: %s", id, resp.Status)
 	}
-	err = json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&report)
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBytes)).Decode(&report); err != nil {
+		return report, err
+	}
+	first, err := n.raftLog.FirstIndex()
+	if err == nil && max(report.LastLog, 1) < first { // raft also needs the term of the last entry
+		err = fmt.Errorf("node %s needs a snapshot", id)
+	}
 	return report, err
 }
 
@@ -53,5 +61,6 @@ func (f *forwarder) handleSpace(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
+	report.LastLog = f.node.raft.LastIndex()
 	_ = json.NewEncoder(w).Encode(report) // the caller may be gone
 }
