@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 
@@ -94,6 +95,49 @@ func TestTransactionWithTooManyRepeatsNamesADuplicate(t *testing.T) {
 		`{"operations":[{"type":"push","items":[`+strings.Join(items, ",")+`]}]}`)
 	if !strings.Contains(body, `"reason":"duplicate"`) {
 		t.Error(body)
+	}
+}
+
+func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
+	f := newFixture(t, nil)
+	if _, err := f.apply(command.KindUpgrade, command.AppendUpgrade(nil, command.ContinuedWorkVersion)); err != nil {
+		t.Fatal(err)
+	}
+	for q := range maxPushQueues {
+		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
+			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":7200}}`, q))
+	}
+	// pushRound pushes new IDs to some queues, and returns a few items of each queue to repeat.
+	pushRound := func(name string, queues, ids, repeated int) (repeats []string) {
+		var items []string
+		for q := range queues {
+			for i := range ids {
+				items = append(items, itemWithID(q, fmt.Sprint(name, i)))
+			}
+			repeats = append(repeats, items[q*ids:][:repeated]...)
+		}
+		f.pushItems(t, items)
+		return repeats
+	}
+	// Each round of the first hour goes to a new level of the index: more than 2,048 entries in all.
+	f.clock += oneHour - f.clock%oneHour
+	expired := slices.Concat(pushRound("a", maxPushQueues, 1, 1), pushRound("b", maxPushQueues, 64, 1),
+		pushRound("c", 1, 17_000, 100))
+	f.clock += oneHour + oneHour/2
+	duplicates := pushRound("d", maxPushQueues, 1, 1)
+	f.clock += oneHour
+	duplicates = append(duplicates, pushRound("e", maxPushQueues, 1, 1)...)
+
+	f.proposed = 0
+	all := `{"items":[` + strings.Join(slices.Concat(expired, duplicates), ",") + `]}`
+	body := f.expect(t, http.StatusRequestEntityTooLarge, "POST", "/api/v1/push", all)
+	if f.proposed != 1 || !strings.Contains(body, "left the deduplication window") {
+		t.Errorf("%d commands, and the response %s", f.proposed, body)
+	}
+	for i, got := range f.pushItems(t, expired) { // the rejected push has stored nothing
+		if got.Status != "queued" {
+			t.Fatalf("item %d of a smaller push is %+v", i, got)
+		}
 	}
 }
 
