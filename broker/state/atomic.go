@@ -143,13 +143,24 @@ func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []
 		out.Rollback = RollbackAck
 	case slices.ContainsFunc(t.Leases, isOver):
 		out.Rollback = RollbackLease
-	case t.push == nil:
-	case len(t.DeadLetters) > 0:
-		err = t.checkDeadLetters(tx, out)
-	default:
-		err = t.checkDuplicates(tx, out)
+	case t.push != nil:
+		err = t.checkPush(tx, out)
 	}
 	return settlements, err
+}
+
+func (t *transactionEffect) checkPush(tx *transaction, out *TransactionResult) error {
+	if err := t.push.searchIDs(tx); err != nil {
+		return err
+	}
+	if t.push.unfinished {
+		out.Rollback = RollbackUnfinished
+	}
+	if len(t.DeadLetters) > 0 { // a replay may be a duplicate
+		return t.checkDeadLetters(tx, out)
+	}
+	t.checkDuplicates(tx, out)
+	return nil
 }
 
 func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionResult) error {
@@ -163,21 +174,14 @@ func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionRe
 	return nil
 }
 
-func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionResult) error {
-	if err := t.push.searchIDs(tx); err != nil {
-		return err
-	}
-	if t.push.unfinished {
-		out.Rollback = RollbackUnfinished
-	}
+func (t *transactionEffect) checkDuplicates(tx *transaction, out *TransactionResult) {
 	for i := range t.push.appends {
 		dups := t.push.foundDuplicates(tx.s, &t.push.appends[i])
 		if len(dups) > 0 {
 			out.Rollback = RollbackDuplicate
 			out.DuplicateAppend = i
 			out.DuplicateRecord = dups[0].Index
-			break
+			return
 		}
 	}
-	return nil
 }
