@@ -116,7 +116,9 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 	t.mu.Unlock()
 
 	var caughtUp, startedOver bool
+	held := out.lease.Held()
 	err := t.checkLease()
+	responsible := held || err == nil
 	if err == nil {
 		err = stages.CatchPanic(func() (err error) {
 			publisher := out.publisher(out.client.WithPermit(t.checkLease), out.name)
@@ -128,7 +130,7 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			return err
 		})
 	}
-	responsible := out.lease.Held() || t.checkLease() == nil
+	responsible = responsible && (out.lease.Held() || t.checkLease() == nil)
 	if !responsible {
 		err = nil // the next owner finishes the version
 	}
