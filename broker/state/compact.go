@@ -128,6 +128,6 @@ func (g *compactionGuardFS) Unwrap() vfs.FS { return g.FS }
 // handleBackgroundError ends the process after a flush or a compaction has failed.
 func (s *State) handleBackgroundError(err error) {
 	if !errors.Is(err, errNoRoomToCompact) {
-		s.fatal(fmt.Errorf("state: %w", wrapCorruption(err)))
+		s.stopWriting(wrapCorruption(err))
 	}
 }

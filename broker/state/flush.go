@@ -62,8 +62,8 @@ func (s *State) flushDB() error {
 	select {
 	case <-flushed:
 		return nil
-	case <-s.syncFailed:
-		return s.abort(s.syncErr)
+	case <-s.writeFailed:
+		return s.abort(s.writeErr)
 	}
 }
 
@@ -138,37 +138,41 @@ func (s *State) syncBeforeFlush() {
 	if !s.syncPending.Swap(false) {
 		return
 	}
-	err := s.segments.Sync()
-	if err == nil {
-		return
+	if err := s.segments.Sync(); err != nil {
+		s.stopWriting(fmt.Errorf("sync segments before a flush: %w", err))
 	}
-	s.syncFailOnce.Do(func() {
-		s.syncErr = fmt.Errorf("sync segments before a flush: %w", err)
-		close(s.syncFailed)
+}
+
+// stopWriting fails the state from one of pebble's goroutines, and calls Options.Fatal. Otherwise
+// pebble would retry a failed flush without a pause, and Flush and Close would wait forever.
+func (s *State) stopWriting(err error) {
+	s.writeFailOnce.Do(func() {
+		s.writeErr = err
+		close(s.writeFailed)
 	})
-	s.fatal(failedError{error: s.syncErr})
+	s.fatal(failedError{error: s.writeErr})
 }
 
 // syncingFS is the file system that pebble sees. It syncs the segments before the first file of a
-// flush is created. Once that sync has failed, it creates no more files.
+// flush is created. After stopWriting, it creates no more files.
 type syncingFS struct {
 	vfs.FS
-	sync                func()
-	syncFailed, closing <-chan struct{}
+	sync                 func()
+	writeFailed, closing <-chan struct{}
 }
 
 var _ vfs.FS = syncingFS{}
 
-// Create creates a file. After a failed sync it blocks until the state closes, and then fails.
+// Create creates a file. After stopWriting it blocks until the state closes, and then fails.
 // pebble holds no lock while it creates the file of a flush.
 func (g syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.sync()
 	}
 	select {
-	case <-g.syncFailed:
+	case <-g.writeFailed:
 		<-g.closing
-		return nil, errors.New("segment sync failed")
+		return nil, errors.New("an earlier write has failed")
 	default:
 		return g.FS.Create(name, category)
 	}
@@ -189,7 +193,7 @@ func (s *State) abort(err error) error {
 // Close flushes and closes the state; a second call does nothing. The caller must not apply or read
 // during the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
-	if s.hasSyncFailed() {
+	if s.hasWriteFailed() {
 		// Do this first: a flush may be blocked in syncingFS.Create, with an Apply waiting for it.
 		s.closeOnce.Do(func() { close(s.closing) })
 	}
@@ -203,7 +207,7 @@ func (s *State) Close() error {
 	failed := s.failed
 	s.mu.RUnlock()
 	var err error
-	if s.recovered && failed == nil && !s.hasSyncFailed() {
+	if s.recovered && failed == nil && !s.hasWriteFailed() {
 		err = s.flush()
 	}
 	s.closeOnce.Do(func() { close(s.closing) })

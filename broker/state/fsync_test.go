@@ -109,3 +109,31 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 		})
 	}
 }
+
+// pebble retries a failed flush forever, so nothing may wait for that flush.
+func TestFlushOnAFullDiskFailsAndTheStateCloses(t *testing.T) {
+	fs := errorfs.Wrap(crashdisk.New(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
+			return syscall.ENOSPC
+		}
+		return nil
+	}))
+	segments, err := segment.Open(segment.Options{FS: fs, Dir: "segments", Generation: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer segments.Close()
+	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Apply(1, entry(1, tickCmd())); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Flush(); !errors.Is(err, syscall.ENOSPC) {
+		t.Errorf("flush: %v", err)
+	}
+	if err := s.Close(); err != nil {
+		t.Errorf("close: %v", err)
+	}
+}

@@ -81,7 +81,7 @@ func Load(opts Options) (*State, error) {
 		tenants:        make(map[[16]byte]*tenant),
 		queues:         make(map[record.QueueID]*queue),
 		skipHeads:      make(map[record.QueueID]bool),
-		syncFailed:     make(chan struct{}),
+		writeFailed:    make(chan struct{}),
 		closing:        make(chan struct{}),
 		coordinator:    consume.NewCoordinator(),
 		turns:          newTurns(processors.Count()),
@@ -158,10 +158,10 @@ func (s *State) openDB(readOnly bool) error {
 func (s *State) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
 		FS: syncingFS{
-			FS:         &compactionGuardFS{FS: s.opts.FS, dir: s.opts.Dir, closing: s.closing},
-			sync:       s.syncBeforeFlush,
-			syncFailed: s.syncFailed,
-			closing:    s.closing,
+			FS:          &compactionGuardFS{FS: s.opts.FS, dir: s.opts.Dir, closing: s.closing},
+			sync:        s.syncBeforeFlush,
+			writeFailed: s.writeFailed,
+			closing:     s.closing,
 		},
 		DisableWAL:         true,
 		FormatMajorVersion: pebble.FormatNewest,

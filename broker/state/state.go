@@ -131,11 +131,12 @@ type State struct {
 	closed    bool
 
 	// The segments are synced before pebble flushes entries that reference them (flush.go).
-	syncMu       sync.Mutex
-	syncPending  atomic.Bool   // pebble has begun a flush, and the segments are not synced yet
-	syncFailed   chan struct{} // closed when that sync has failed: pebble writes nothing any more
-	syncFailOnce sync.Once
-	syncErr      error // valid once syncFailed is closed
+	syncMu      sync.Mutex
+	syncPending atomic.Bool // pebble has begun a flush, and the segments are not synced yet
+
+	writeFailed   chan struct{} // closed when that sync, a flush or a compaction has failed
+	writeFailOnce sync.Once
+	writeErr      error // valid once writeFailed is closed
 
 	closing   chan struct{} // closed by Close
 	closeOnce sync.Once
@@ -189,8 +190,8 @@ func (s *State) Read(fn func(r *Reader) error) error {
 	if s.failed != nil {
 		return s.failed
 	}
-	if s.hasSyncFailed() {
-		return failedError{error: s.syncErr}
+	if s.hasWriteFailed() {
+		return failedError{error: s.writeErr}
 	}
 	return fn(&Reader{s: s})
 }
@@ -230,10 +231,10 @@ func (s *State) fail(err error) error {
 	return s.failed
 }
 
-// hasSyncFailed reports whether the segments could not be synced before a pebble flush.
-func (s *State) hasSyncFailed() bool {
+// hasWriteFailed reports whether stopWriting was called.
+func (s *State) hasWriteFailed() bool {
 	select {
-	case <-s.syncFailed:
+	case <-s.writeFailed:
 		return true
 	default:
 		return false
