@@ -123,7 +123,13 @@ func (s *walStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{
 
 // StoreLogs stores entries with one fsync and advances the marker before it returns.
 func (s *walStore) StoreLogs(entries []*raft.Log) error {
-	if err := s.WAL.StoreLogs(entries); err != nil || len(entries) == 0 {
+	err := s.WAL.StoreLogs(entries)
+	if errors.Is(err, types.ErrSealed) {
+		// raft-wal creates the next file in the background, and only logs why that failed.
+		return fmt.Errorf(`%w, and the next one could not be created: usually no space left on device, `+
+			`see "rotate error" in the log`, err)
+	}
+	if err != nil || len(entries) == 0 {
 		return err
 	}
 	if err := s.marker.advance(entries[len(entries)-1].Index); err != nil {

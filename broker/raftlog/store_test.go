@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"github.com/hashicorp/raft-wal/types"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 
@@ -152,5 +155,37 @@ func TestTruncatedEntriesAreNotFound(t *testing.T) {
 	}
 	if err := s.GetLog(1, &raft.Log{}); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("got %v, want ErrLogNotFound", err)
+	}
+}
+
+// oneFileFS has no space for a second log file.
+type oneFileFS struct {
+	types.VFS
+	created bool
+}
+
+func (f *oneFileFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
+	if strings.HasSuffix(name, ".wal") {
+		if f.created {
+			return nil, syscall.ENOSPC
+		}
+		f.created = true
+	}
+	return f.VFS.Create(dir, name, size)
+}
+
+func TestFailedRotationNamesTheFullDisk(t *testing.T) {
+	disk := crashwal.New(nil)
+	s, err := OpenWAL(crashwal.Dir, &oneFileFS{VFS: disk}, disk.Meta(), smallFile, zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	for index := uint64(1); err == nil; index++ {
+		err = s.StoreLog(termEntry(index, 1))
+	}
+	// ENOSPC would make the caller retry, but only a restart creates the file.
+	if !strings.Contains(err.Error(), "no space left on device") || errors.Is(err, syscall.ENOSPC) {
+		t.Error(err)
 	}
 }
