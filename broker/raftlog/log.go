@@ -73,6 +73,24 @@ func New(store raft.LogStore, opts Options) *Log {
 // the log starts after it.
 func (l *Log) SetBase(base Base) { l.base.Store(&base) }
 
+// OldestAfter returns the oldest entry whose term GetLog still knows, if the log was truncated
+// beyond index. That entry is committed: it is the base, or an applied entry that begins the log.
+func (l *Log) OldestAfter(index uint64) (oldest Base, ok bool) {
+	first, err := l.store.FirstIndex()
+	if err != nil || first == 1 {
+		return Base{}, false
+	}
+	base := l.base.Load()
+	if base != nil && (first == 0 || first == base.Index+1) {
+		return *base, index < base.Index
+	}
+	var e raft.Log
+	if index >= first || first > l.opts.Applied() || l.GetLog(first, &e) != nil {
+		return Base{}, false
+	}
+	return Base{Index: e.Index, Term: e.Term}, true
+}
+
 // DiskFull reports whether the last write failed with ErrDiskFull.
 func (l *Log) DiskFull() bool { return l.full.Load() }
 

@@ -108,7 +108,7 @@ func (n *Node) newTransport() raft.Transport {
 	n.transport = &peerTransport{
 		NetworkTransport: inner,
 		progress:         n.progress,
-		filter:           newRPCFilter(inner.Consumer(), &n.voteGate, c.Mux),
+		filter:           newRPCFilter(inner.Consumer(), &n.voteGate, c.Mux, n.raftLog),
 		conns:            conns,
 	}
 	return n.transport

@@ -264,3 +264,66 @@ func TestStableStoreFailureStopsNode(t *testing.T) {
 		})
 	}
 }
+
+// The leader steps back by one entry for each append that fails, here to entries that the follower
+// has truncated.
+func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
+	for _, fullFor := range []time.Duration{100 * time.Millisecond, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3)
+			defer c.stopAll()
+			leader := c.waitForLeader(c.ids()...)
+			follower := c.others(leader)[0]
+			for i := range 100 {
+				if err := c.push(leader, fmt.Sprint("before ", i)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(time.Second)
+			if _, err := c.nodes[follower].Truncate(c.states[follower].Applied()); err != nil {
+				t.Fatal(err)
+			}
+			full := error(syscall.ENOSPC)
+			c.stores[follower].fail.Store(&full)
+			if err := c.push(leader, "meanwhile"); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(fullFor)
+			c.stores[follower].fail.Store(nil)
+			time.Sleep(30 * time.Second)
+			if got, want := c.states[follower].pushed(), c.states[leader].pushed(); !slices.Equal(got, want) {
+				t.Errorf("disk full for %s: the follower has %d pushes, the leader %d", fullFor, len(got), len(want))
+			}
+		})
+	}
+}
+
+func TestRequestIsMovedToTheStartOfATruncatedLog(t *testing.T) {
+	store := raft.NewInmemStore()
+	log := raftlog.New(store, raftlog.Options{Applied: func() uint64 { return 10 }})
+	if err := log.StoreLogs([]*raft.Log{{Index: 10, Term: 2}, {Index: 11, Term: 2}}); err != nil {
+		t.Fatal(err)
+	}
+	filter := rpcFilter{log: log}
+	for _, c := range []struct {
+		prev, last           uint64 // of the request
+		wantPrev, wantCommit uint64
+		wantEntries          int
+	}{
+		{prev: 0, last: 0, wantPrev: 0, wantCommit: 20}, // a heartbeat
+		{prev: 0, last: 5, wantPrev: 10},                // entry 11 must not be committed without a comparison
+		{prev: 5, last: 10, wantPrev: 10},
+		{prev: 5, last: 12, wantPrev: 10, wantCommit: 20, wantEntries: 2},
+		{prev: 10, last: 12, wantPrev: 10, wantCommit: 20, wantEntries: 2},
+	} {
+		req := raft.AppendEntriesRequest{PrevLogEntry: c.prev, PrevLogTerm: 2, LeaderCommitIndex: 20}
+		for index := c.prev + 1; index <= c.last; index++ {
+			req.Entries = append(req.Entries, &raft.Log{Index: index, Term: 2})
+		}
+		filter.skipTruncated(&req)
+		if req.PrevLogEntry != c.wantPrev || req.PrevLogTerm != 2 || req.LeaderCommitIndex != c.wantCommit ||
+			len(req.Entries) != c.wantEntries {
+			t.Errorf("%+v: got %+v", c, req)
+		}
+	}
+}

@@ -8,23 +8,25 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/peer"
+	"queen/broker/raftlog"
 )
 
-// rpcFilter filters inbound RPCs. It rejects vote requests while
-// this node may not vote (see voteGate), records how far the leader has committed, and detects
-// stalled snapshot transfers.
+// rpcFilter filters inbound RPCs. It rejects vote requests while this node may not vote (see
+// voteGate), records how far the leader has committed, skips entries that were truncated here, and
+// detects stalled snapshot transfers.
 type rpcFilter struct {
 	in       <-chan raft.RPC
 	out      chan raft.RPC
 	stop     chan struct{}
 	voteGate *voteGate
 	mux      *peer.Mux
+	log      *raftlog.Log
 	once     sync.Once
 	wg       sync.WaitGroup
 }
 
-func newRPCFilter(in <-chan raft.RPC, gate *voteGate, mux *peer.Mux) *rpcFilter {
-	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), voteGate: gate, mux: mux}
+func newRPCFilter(in <-chan raft.RPC, gate *voteGate, mux *peer.Mux, log *raftlog.Log) *rpcFilter {
+	r := &rpcFilter{in: in, out: make(chan raft.RPC), stop: make(chan struct{}), voteGate: gate, mux: mux, log: log}
 	r.wg.Go(r.run)
 	return r
 }
@@ -59,11 +61,40 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 	case *raft.AppendEntriesRequest:
 		r.mux.MarkBootstrapped()
 		r.voteGate.observeCommit(c.LeaderCommitIndex, c.Term)
+		r.skipTruncated(c)
 	case *raft.InstallSnapshotRequest:
 		r.mux.MarkBootstrapped()
 		rpc.Reader = &snapshotReader{Reader: rpc.Reader, mux: r.mux}
 	}
 	return true
+}
+
+// skipTruncated makes a request that begins before this node's log begin at the log's oldest entry.
+//
+// A leader steps back by one entry whenever a follower rejects a request, even if the reason was a
+// full disk. raft also rejects a request that begins at a truncated entry, so the leader would keep
+// stepping back and the follower would never catch up. Truncated entries are committed, so every
+// leader has the same ones, and they need no comparison.
+func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
+	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
+		return // a heartbeat
+	}
+	oldest, truncated := r.log.OldestAfter(req.PrevLogEntry)
+	if !truncated {
+		return
+	}
+	skip := oldest.Index - req.PrevLogEntry
+	req.PrevLogEntry = oldest.Index
+	if skip <= uint64(len(req.Entries)) {
+		req.PrevLogTerm = req.Entries[skip-1].Term
+		req.Entries = req.Entries[skip:]
+	} else {
+		req.PrevLogTerm = oldest.Term
+		req.Entries = nil
+	}
+	if len(req.Entries) == 0 {
+		req.LeaderCommitIndex = 0 // or raft would commit later entries that it has not compared
+	}
 }
 
 func (r *rpcFilter) close() {
