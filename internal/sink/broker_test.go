@@ -201,6 +201,12 @@ func (m *fakeBroker) register(cfg *config.Sink) {
 	m.sinks = m.sinks.Add(cfg.Spec(), m.clock)
 }
 
+func (m *fakeBroker) unregisterAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sinks = nil
+}
+
 func (m *fakeBroker) Start(name string) (record.Micros, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

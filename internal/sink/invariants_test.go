@@ -132,6 +132,7 @@ func TestStartIsDecidedOnce(t *testing.T) {
 		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		l.killAndWait()
 		elapse(time.Minute)
+		w.broker.unregisterAll() // a registration keeps the start too, and would hide a fault
 		l = w.start(func(c *config.Sink) { c.Start = "latest" })
 		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders").OwnedHere })
 		elapse(time.Second)

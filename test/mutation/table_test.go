@@ -105,7 +105,7 @@ var table = []mutation{
 	{
 		invariant: set, description: "a queue that is recreated replaces one whose window is open",
 		file: "broker/queues.go", from: "if !exists {",
-		to:  "if m, ok := r.Queue(q.tenant, name); ok { meta, exists = m, ok } else if !exists {",
+		to:  "if m, ok := r.Queue(tenant, name); ok { meta, exists = m, ok } else if !exists {",
 		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "listing of open window",
 	},
 	{
