@@ -69,16 +69,14 @@ linters:
           files:
             - "${base-path}/stages/**"
             - "${base-path}/internal/config/**"
-            - "${base-path}/internal/record/**"
-            - "${base-path}/internal/sinkapi/**"
             - "!$test"
-          allow: [queen/internal/record, queen/internal/sinkapi, queen/internal/secret]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/secret]
           deny:
             - {pkg: queen/, desc: "shared types depend on nothing else"}
         source-and-window:
           list-mode: lax
           files: ["${base-path}/source/**", "${base-path}/window/**", "!$test"]
-          allow: [queen/stages, queen/internal/record, queen/internal/sinkapi]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         encode:
@@ -86,8 +84,8 @@ linters:
           files: ["${base-path}/encode/**", "!$test"]
           allow:
             - queen/stages
-            - queen/internal/record
-            - queen/internal/sinkapi
+            - queen/stages/record
+            - queen/stages/sinkapi
             - queen/encode
             - queen/internal/jsontext
             - queen/internal/pagecodec
@@ -98,8 +96,8 @@ linters:
           files: ["${base-path}/upload/**", "!$test"]
           allow:
             - queen/stages
-            - queen/internal/record
-            - queen/internal/sinkapi
+            - queen/stages/record
+            - queen/stages/sinkapi
             - queen/upload
             - queen/internal/fdlimit
             - queen/internal/jsontext
@@ -110,13 +108,13 @@ linters:
         commit:
           list-mode: lax
           files: ["${base-path}/commit/**", "!$test"]
-          allow: [queen/stages, queen/internal/record, queen/internal/sinkapi, queen/internal/retry]
+          allow: [queen/stages, queen/stages/record, queen/stages/sinkapi, queen/internal/retry]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         iceberg:
           list-mode: lax
           files: ["${base-path}/iceberg/**", "!$test"]
-          allow: [queen/internal/record, queen/internal/sinkapi]
+          allow: [queen/stages/record, queen/stages/sinkapi]
           deny:
             - {pkg: queen/, desc: "stages do not import each other; internal/sink composes them"}
         broker:
@@ -124,8 +122,8 @@ linters:
           files: ["${base-path}/broker/**", "!$test"]
           allow:
             - queen/broker
-            - queen/internal/record
-            - queen/internal/sinkapi
+            - queen/stages/record
+            - queen/stages/sinkapi
             - queen/internal/authfail
             - queen/internal/durable
             - queen/internal/exposition
@@ -135,7 +133,7 @@ linters:
             - queen/internal/retry
             - queen/internal/secret
           deny:
-            - {pkg: queen/, desc: "the broker knows the sink only through internal/sinkapi"}
+            - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
@@ -145,7 +143,7 @@ linters:
         lake:
           list-mode: lax
           files: ["${base-path}/internal/lake/**", "!$test"]
-          allow: [queen/internal/record, queen/internal/sinkapi, queen/internal/parquetfile, queen/upload/s3client]
+          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/parquetfile, queen/upload/s3client]
           deny:
             - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
         utilities:
@@ -165,7 +163,7 @@ linters:
             - "!${base-path}/internal/tail/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
-          allow: [queen/internal/record, queen/internal/pagecodec]
+          allow: [queen/stages/record, queen/internal/pagecodec]
           deny:
             - {pkg: queen/, desc: "utilities do not import their users"}
         bench:

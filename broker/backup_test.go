@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"queen/broker/snapshot"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func readBackup(t *testing.T, b *Broker) []byte {

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // BenchmarkPush pushes batches of 100 records of 256 bytes to one on-disk partition, from many

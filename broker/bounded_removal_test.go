@@ -12,8 +12,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 // mustWait reports whether the listing of a sink's open window would wait for later commands. A

@@ -23,7 +23,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // Options configures a Broker. Dir, NodeID, Now and Fatal are required.

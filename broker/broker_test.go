@@ -14,8 +14,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestRestartKeepsEverything(t *testing.T) {

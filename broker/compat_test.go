@@ -23,7 +23,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // fixturesDir holds data directories of earlier builds and their expected contents; see the

@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func startUpgradingCluster(t *testing.T) *testCluster {

@@ -23,9 +23,9 @@ import (
 
 	"queen/broker/raftlog"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // This test flips one bit in the data directory of a node that was closed or killed. The next

@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // spaceCluster is a cluster of three nodes that report whatever free space a test sets.

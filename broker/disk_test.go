@@ -18,9 +18,9 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/stages/record"
 )
 
 // With these sizes, the ballast has 1 KiB.

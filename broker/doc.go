@@ -1,5 +1,5 @@
 // Package broker opens and closes the components of a broker node in the right order, and exposes
-// the applied state to the sink through the interfaces of internal/sinkapi. broker/state applies
+// the applied state to the sink through the interfaces of stages/sinkapi. broker/state applies
 // commands, broker/raftnode replicates them, broker/segment stores record bodies and broker/api
 // serves HTTP. This package does not import the sink.
 //

@@ -12,8 +12,8 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/encryptiontest"
+	"queen/stages/record"
 )
 
 // pushEncrypted pushes payloads into one partition, encrypted with a key.

@@ -16,7 +16,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

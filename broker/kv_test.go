@@ -11,8 +11,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // stubKV returns a replicatedKV that decodes each proposal into seen and returns a fixed result.

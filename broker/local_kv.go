@@ -7,8 +7,8 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // localKV reads the sink's KV entries from this node's applied state, without going through raft.

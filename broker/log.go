@@ -12,8 +12,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // errNoQueue means that the tenant has no queue with this ID in the applied state.

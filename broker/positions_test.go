@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The positions at a given time stay the same while the log grows, segments are sealed and the node

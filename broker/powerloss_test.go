@@ -18,10 +18,10 @@ import (
 
 	"queen/broker/raftlog"
 	"queen/broker/segment"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 // These tests simulate a power loss before and after every sync of the broker, and before some of

@@ -8,7 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // purgeMaxCommands limits the commands of one call of PurgeTenant.

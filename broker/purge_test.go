@@ -8,8 +8,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestPurgeTenantLeavesNothing(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // tenantQueues looks up queues of one tenant for one sink.

@@ -10,8 +10,8 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const retentionInterval = 5 * time.Second

@@ -15,9 +15,9 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // processRun holds the storage of one process run, between two crashes.

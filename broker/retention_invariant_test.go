@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 // This is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention

@@ -11,8 +11,8 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // A full disk, a missing leader or an unknown outcome is not fatal for a retention command. The

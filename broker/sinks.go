@@ -9,8 +9,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // RegisterSink makes a sink cover its queues from now on, in addition to those that it covers

@@ -10,8 +10,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const testWait = time.Minute

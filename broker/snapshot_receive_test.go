@@ -14,7 +14,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/snapshot"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

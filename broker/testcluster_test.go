@@ -20,11 +20,11 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/snapshot"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
 	"queen/internal/testutil/pipenet"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // testCluster is a set of brokers on an in-memory network, for use in a synctest bubble.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

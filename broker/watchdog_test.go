@@ -9,7 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestStalledEntryIsReportedWithCommandAndTenant(t *testing.T) {

@@ -3,8 +3,8 @@ package broker
 import (
 	"fmt"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // openWindowBounds returns the bounds [position, tEnd) of window k from the KV entries under

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Consecutive windows list every append exactly once, whether they end on a timestamp or a

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestOpenWindowBounds(t *testing.T) {

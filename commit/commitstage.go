@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // CommittedWindow is a window whose commit pointer has been written.

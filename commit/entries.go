@@ -6,7 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // Keys are the keys of one queue of one sink (docs/reference/formats.md section 8). They are built

@@ -14,10 +14,10 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/commit"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const queueID = record.QueueID(7)

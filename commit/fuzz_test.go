@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"testing"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // FuzzLease checks that every lease entry has a holder, whatever it contains, and that reading an

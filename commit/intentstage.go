@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/retry"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/commit"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/sinkapi"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Ledger caches a queue's start, intent and commit pointer entries and performs all writes to them.

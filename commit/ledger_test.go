@@ -10,9 +10,9 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/commit"
-	"queen/internal/record"
 	"queen/internal/testutil/committest"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // An intent that arrives late, after its pipeline run has ended, is not overwritten unread. The

@@ -6,8 +6,8 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // Crash points of this package (contract S15).

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // presencePageSize is how many presence entries are read at once.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/sinkapi"
 )
 
 func newPresence(kv sinkapi.KV, instance, incarnation string) *commit.Presence {

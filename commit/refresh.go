@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // maxBatchOps is how many operations one batch may have.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/sinkapi"
 )
 
 // countingKV tracks peak concurrency. Each batch takes a second, and one that writes failKey fails.

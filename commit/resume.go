@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // ErrPositionChanged means that a queue's intent or commit pointer has changed since Inspect.

@@ -8,8 +8,8 @@ import (
 	"queen/encode/codec"
 	"queen/encode/jsonl"
 	"queen/internal/jsontext"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // CheckpointType is the media type of a checkpoint.

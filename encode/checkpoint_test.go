@@ -12,10 +12,10 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func encodeCheckpoint(

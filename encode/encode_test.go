@@ -17,10 +17,10 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rounds"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 func encode(t *testing.T, f Format, l *testWindow, readers int) ([]byte, stages.Stats) {

@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

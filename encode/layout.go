@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // Layout is how the records of a window are spread over data objects. Its objects are a pure

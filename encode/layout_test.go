@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // encodedObject is one object as the stage emits it.

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/record"
 	"queen/internal/testutil/heaptest"
+	"queen/stages/record"
 )
 
 // sizedWindow returns a window with the given number of appends and records per append. Frame

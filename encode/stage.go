@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // ReadFunc reads bodies of appends of a listing, as sinkapi.Log.Bodies does.

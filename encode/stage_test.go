@@ -7,9 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func newJob(l *testWindow, f Format) *stages.Job {

@@ -16,8 +16,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/encode"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 	"queen/window"
 )
 

@@ -11,7 +11,7 @@ import (
 	"context"
 	"iter"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Lake is the bucket, as far as one table needs it.

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/tabletest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const pointerKey = "s3:default:orders:committed"

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // The ids of the columns that have bounds. Parquet files carry the same ids.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 const (

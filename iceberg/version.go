@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // writer is recorded in intents. Increment it when the bytes of a version change, which the golden

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Options configures a Discovery.

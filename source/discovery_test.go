@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 const guard = 5 * time.Microsecond

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/window"
 )
 

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // DefaultBatchSize is the default for Headers.BatchSize.

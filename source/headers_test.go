@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // readBatches runs Headers to the end and returns its batches as text.

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/window"
 )
 

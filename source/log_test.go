@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // AppendSize is all that the window stage needs to know about an append.

@@ -6,9 +6,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // During a backlog, an object is sent in as many parts at once as the stage has memory for. Each

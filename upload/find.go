@@ -4,9 +4,9 @@ import (
 	"context"
 	"io"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/goleak"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

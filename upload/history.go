@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

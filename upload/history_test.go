@@ -15,11 +15,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/pipenet"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

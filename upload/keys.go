@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Limits of the S3 protocol and of the file systems below many of its gateways, in bytes.

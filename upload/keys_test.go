@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Keys are those of the published example and its variants.

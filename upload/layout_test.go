@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // partitionedWindow is a window with one object per partition.

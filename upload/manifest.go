@@ -4,9 +4,9 @@ import (
 	"strconv"
 
 	"queen/internal/jsontext"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Manifest lists the contents of a window (docs/reference/formats.md 7.3). It is a pure function of

@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 func goldenManifest() *Manifest {

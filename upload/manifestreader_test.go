@@ -5,9 +5,9 @@ import (
 	"reflect"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 

@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 const mib = 1 << 20

@@ -9,8 +9,8 @@ import (
 	"io"
 	"strconv"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // maxString limits a string of a manifest that is streamed, in bytes. The longest is a key of 1,024

@@ -13,10 +13,10 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 

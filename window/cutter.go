@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Rules determine when a window closes (contract S5).

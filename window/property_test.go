@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // trial is one random queue: what was pushed, and the rules for its windows.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // SortStage is the pipeline stage that sets Job.Sorted from Job.Listing; see Sort.

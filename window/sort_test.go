@@ -10,7 +10,7 @@ import (
 
 	gocmp "github.com/google/go-cmp/cmp"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // randomListing returns n appends in timestamp order over parts partitions. Every tenth name has

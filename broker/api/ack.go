@@ -12,8 +12,8 @@ import (
 	"queen/broker/consume"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
 	"queen/internal/retry"
+	"queen/stages/record"
 )
 
 // Limits of acks and leases.

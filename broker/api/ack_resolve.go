@@ -12,7 +12,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A client names a message by its transaction ID, and a command by its offset. The node that

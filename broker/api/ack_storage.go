@@ -10,7 +10,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/raftlog"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // refusalDelay holds back the response to acks that achieved nothing because a dead letter was

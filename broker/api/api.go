@@ -18,8 +18,8 @@ import (
 	"queen/broker/quota"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Broker is what the routes need from a broker.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"queen/internal/authfail"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Security configures who may use the API (docs/security.md). With the zero value, every client

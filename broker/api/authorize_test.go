@@ -14,7 +14,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"

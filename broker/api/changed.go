@@ -10,7 +10,7 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

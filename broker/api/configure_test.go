@@ -9,7 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // TestIneffectiveOptionsAreLogged checks that an option without effect is logged each time it is

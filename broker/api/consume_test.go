@@ -15,7 +15,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftnode"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // popped is a message as a consumer sees it.

@@ -16,7 +16,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of the lists of dead letters and messages.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // member names a member of a JSON object and where its value goes: a *string, *int64, *bool,

@@ -9,7 +9,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // pushEncryptor encrypts the payloads of a push that go to queues with encryptionEnabled, if this

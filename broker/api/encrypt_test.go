@@ -15,8 +15,8 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/encryptiontest"
+	"queen/stages/record"
 )
 
 func withKey(t testing.TB, text string) func(*Options) {

@@ -11,7 +11,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // Code identifies an error; clients branch on it.

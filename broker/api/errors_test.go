@@ -11,7 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // manyPartitions returns a push to n partitions.

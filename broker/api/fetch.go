@@ -13,7 +13,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/watch"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Errors of a single entry.

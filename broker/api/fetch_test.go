@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // testRecord is one record of a fetch.

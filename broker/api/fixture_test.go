@@ -19,8 +19,8 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // fakeBroker is a broker without raft. It applies proposals at once to a real in-memory state

@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // checkRejection checks that a rejected body gets a 4xx, and that the reported position lies in the

@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // laggingAfter is the age in seconds of its oldest open message from which a group is Lagging.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // This file is the read-only part of Apache Iceberg's REST catalog protocol (docs/iceberg.md).

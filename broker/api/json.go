@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // writeJSON writes resp as a complete response. If it returns an error, it has written nothing.

@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. Its version

@@ -13,7 +13,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MessageInfo describes a message. Its payload follows as both data and payload.

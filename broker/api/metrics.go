@@ -11,7 +11,7 @@ import (
 
 	"queen/broker/raftnode"
 	"queen/internal/exposition"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // metric is one time series of the broker. Its value is computed from existing state at each

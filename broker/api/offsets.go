@@ -10,7 +10,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // offsetsEntry asks for the first record of a partition at or after a timestamp.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // fetch/offsets gives the same offsets as a walk through all records, for every timestamp and the

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"queen/internal/jsontext"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 // payloadCase is a payload, and whether it is accepted.

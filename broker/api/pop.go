@@ -17,8 +17,8 @@ import (
 	"queen/broker/state"
 	"queen/broker/watch"
 	"queen/internal/jsontext"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // pushTimeout is how long a push may wait for its command to be stored.

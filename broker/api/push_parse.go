@@ -9,7 +9,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of names and ids, in bytes.

@@ -12,8 +12,8 @@ import (
 	"unicode/utf8"
 
 	"queen/broker/segment"
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // parsePush parses one body.

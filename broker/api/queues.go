@@ -11,7 +11,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // handleListQueues serves GET /api/v1/resources/queues: all queues in creation order. With

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TestRetentionAdvancesLogStart checks that removed records are below logStart in every response,

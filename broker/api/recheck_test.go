@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"queen/broker/raftnode"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

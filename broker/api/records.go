@@ -10,7 +10,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // recordRange is a range of offsets in a partition.

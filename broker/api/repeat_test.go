@@ -10,7 +10,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const oneHour = record.Micros(3600_000_000)

@@ -12,7 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestClientsInALoopBuildReportsForAFifthOfTheTime(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // handleResume serves POST /api/v1/system/s3/resume.

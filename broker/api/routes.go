@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // Route is one entry of the route table. In a pattern, `:name` matches one non-empty segment, and a

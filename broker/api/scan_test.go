@@ -15,7 +15,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/internal/processors"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // repeatJSON returns a list of n elements, without its brackets. Each # becomes the element's index.

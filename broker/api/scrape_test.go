@@ -16,7 +16,7 @@ import (
 
 	"queen/broker/consume"
 	"queen/internal/authfail"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestConcurrentScrapesGatherOnce(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // RequestError returns an error that is sent to the client as a 400 with this text.

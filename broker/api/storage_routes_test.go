@@ -9,7 +9,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // fullDiskBroker rejects acks and transactions that may store a dead letter, as a full broker does.

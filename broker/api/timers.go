@@ -18,7 +18,7 @@ import (
 	"queen/broker/state"
 	"queen/broker/timer"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of timers.

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Kind is the kind of a command.

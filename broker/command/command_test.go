@@ -15,7 +15,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/consume"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Pop claims messages for a group. It creates the queue and the group if they do not exist.

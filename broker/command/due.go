@@ -7,7 +7,7 @@ import (
 	"queen/broker/command/wire"
 	"queen/broker/kv"
 	"queen/broker/timer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxFiredTimers limits the timers of one fire command.

@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Flags of a KV operation.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"queen/broker/command/wire"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxAppends is the maximum number of appends in one push (contract R6).

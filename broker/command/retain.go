@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"queen/broker/command/wire"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxRetainQueues is how many queues one retain command may name.

@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/consume"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Transaction is all or nothing, with one timestamp. Each part may be empty.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Status is what a consumer reports about a message. If a call has several for one message, the

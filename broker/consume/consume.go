@@ -21,7 +21,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // DefaultGroup is the group of the consumers that name none. It starts at the beginning of a queue.

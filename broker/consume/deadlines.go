@@ -3,7 +3,7 @@ package consume
 import (
 	"container/heap"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Leases and delays end in the order of their deadlines, across all groups. In one heap for all of

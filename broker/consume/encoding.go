@@ -7,7 +7,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Table bytes of the state entries that this package owns (docs/reference/formats.md section 5).

@@ -4,7 +4,7 @@ import (
 	"container/heap"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // FromNow stands for the timestamp of the command, as the start of a group.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"math/bits"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // bitset is a set of partition indexes.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of a pop.

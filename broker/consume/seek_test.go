@@ -3,7 +3,7 @@ package consume
 import (
 	"testing"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // countingQueue is a Source and a Tx whose partitions have one record each. It counts the calls

@@ -3,7 +3,7 @@ package dedup
 import (
 	"testing"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TestFiltersFitMemoryBudget checks the filters for 360 million IDs an hour. With an eighth of the

@@ -3,7 +3,7 @@ package dedup
 import (
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // While deduplication is off, a producer may push one ID any number of times, and all its copies

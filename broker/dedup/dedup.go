@@ -22,7 +22,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

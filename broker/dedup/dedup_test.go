@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TestWindowEndIsExclusive checks the edge of the dedup window: a record exactly as old as the

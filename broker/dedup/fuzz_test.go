@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // FuzzEntry checks that a valid group re-encodes to the same bytes and that the last record of an

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // nthHash returns the hash of the i-th ID.

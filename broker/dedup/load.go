@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // ScanFunc reads the state at startup. It calls fn for the entries with lower <= key < upper, in

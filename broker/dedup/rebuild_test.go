@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // newUnfilteredFixture returns an index of n IDs that was loaded without filters.

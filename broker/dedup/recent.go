@@ -4,7 +4,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // idKey identifies a transaction ID within a partition. mixed is derived from the other fields.

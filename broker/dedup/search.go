@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sort"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxEntries is the number of entries with matches that one push may read: up to 230 MB, or about a

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func (m *memTx) largestValue() (size int) {

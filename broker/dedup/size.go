@@ -3,7 +3,7 @@ package dedup
 import (
 	"cmp"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Size is about how many bytes the IDs of a queue take.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

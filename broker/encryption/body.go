@@ -3,7 +3,7 @@ package encryption
 import (
 	"iter"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // DecryptBodies wraps a body callback so that it sees payloads as the producer sent them. A payload

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 const keyHex = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"

@@ -16,8 +16,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/broker/api"
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 // Error is the reason why a token was rejected, in the words that clients expect. It never contains

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxRead limits the total size of the keys and values returned by the multi-key reads of a batch.

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TestApplyTranscripts runs the transcripts. Commands: batch (arguments now and ttlnow in µs,

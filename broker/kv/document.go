@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Table bytes of the state entries that this package owns (docs/reference/formats.md section 5).

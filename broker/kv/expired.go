@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // DocumentID names a document of any tenant. It is the key of its entry without the table byte.

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // FuzzDocument checks that a valid document re-encodes to the same bytes and, while live, converts

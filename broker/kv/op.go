@@ -3,7 +3,7 @@ package kv
 import (
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Kind is the kind of an operation; the numbers are those of docs/reference/formats.md section 2.

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // ParseBatch parses the HTTP form of a batch: {"operations":[...]} or just the list. The error is

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxSweep is the maximum number of expired documents that one sweep removes

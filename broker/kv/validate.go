@@ -3,7 +3,7 @@ package kv
 import (
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Validate returns why a batch must not become a command, or nil. Values must be compact JSON

@@ -3,7 +3,7 @@ package raftnode
 import (
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The limits of the log clock (contract R4, design invariant 1).

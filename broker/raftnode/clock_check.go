@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/peer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"queen/broker/peer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are

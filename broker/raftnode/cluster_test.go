@@ -16,8 +16,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
-	"queen/internal/record"
 	"queen/internal/testutil/pipenet"
+	"queen/stages/record"
 )
 
 // testCluster is a cluster on an in-memory network, for use in a synctest bubble.

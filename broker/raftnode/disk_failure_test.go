@@ -18,7 +18,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // A follower truncates its tail and runs out of space before storing the leader's entries. raft's

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // steppedLog applies one entry each time that step is called.

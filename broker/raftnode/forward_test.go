@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"queen/broker/command"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/hostile"
+	"queen/stages/sinkapi"
 )
 
 // TestForwardedBodyIsNotCopied checks that a large forwarded command is not copied while it is

@@ -21,7 +21,7 @@ import (
 	"queen/broker/peer"
 	"queen/broker/raftlog"
 	"queen/internal/fdlimit"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // A follower forwards its commands to the leader, over HTTP on a separate stream

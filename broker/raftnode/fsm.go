@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // StateMachine is the state that entries are applied to. Only one goroutine calls Apply.

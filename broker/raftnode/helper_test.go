@@ -14,7 +14,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/raftlog"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

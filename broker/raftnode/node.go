@@ -19,7 +19,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 func TestConcurrentProposalsShareWrites(t *testing.T) {

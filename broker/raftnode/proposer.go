@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/command"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Limits of a proposer (design section 4).

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // capturingApplier captures the submitted entry and never commits it.

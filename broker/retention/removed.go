@@ -16,7 +16,7 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Span is the range of timestamps From <= ts < To.

@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const second = record.Micros(1_000_000)

@@ -3,7 +3,7 @@ package retention
 import (
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

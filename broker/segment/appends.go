@@ -7,7 +7,7 @@ import (
 	"math/bits"
 	"sort"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Appends yields the appends of partition p in offset order, beginning with the oldest that is

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"unsafe"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // maxCoalescedRead limits the total size of adjacent frames that are read with one call.

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/goleak"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 func lastFrameByPartition(frames []Frame) map[record.PartitionID]Frame {

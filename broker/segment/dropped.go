@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Range covers the segments From to To, both inclusive.

@@ -14,7 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // writeCategory is the category under which a vfs counts the writes of this package.

@@ -8,7 +8,7 @@ import (
 	"hash/crc32"
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Format version and sizes in bytes; see docs/reference/formats.md section 4.

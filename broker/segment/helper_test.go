@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const maxMicros = record.Micros(math.MaxInt64)

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sort"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Each sealed segment has two sparse tables in memory. One has 16 bytes per chunkEntries frames, to

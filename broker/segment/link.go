@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // LinkedFile is a file of a queue's log that was hard-linked into a directory.

@@ -3,7 +3,7 @@ package segment
 import (
 	"encoding/binary"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // NewListing makes a listing of a few appends, so that their bodies can be read. They must belong

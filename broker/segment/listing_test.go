@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // An append in a listing takes as much memory as the sink's budget assumes.

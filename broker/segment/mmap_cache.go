@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // maxMappings is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB

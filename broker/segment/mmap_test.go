@@ -16,8 +16,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // newDiskStore returns an on-disk store after the given number of Append calls, and the appended

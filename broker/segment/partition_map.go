@@ -3,7 +3,7 @@ package segment
 import (
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // partitionMap maps partition IDs to small integers. It uses a slice while the IDs are dense, as

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Message is one record of a record block (docs/reference/formats.md section 3). The slices of a

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sync/errgroup"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // queueRecovery recovers one queue at startup. Attach verifies everything up to the tail without

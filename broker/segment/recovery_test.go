@@ -10,7 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func readFile(t testing.TB, fsys vfs.FS, path string) []byte {

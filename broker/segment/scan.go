@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // scanBufferSize is how much a scan reads at once. Longer bodies are skipped without reading them.

@@ -5,7 +5,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // sortedBlockLen is how many entries of the open segment share one sorted list. It limits the

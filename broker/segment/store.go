@@ -10,7 +10,7 @@ import (
 
 	"queen/internal/durable"
 	"queen/internal/fdlimit"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Options configures a Store.

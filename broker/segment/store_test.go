@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestRoundTripSealReopen(t *testing.T) {

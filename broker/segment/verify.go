@@ -4,7 +4,7 @@ import (
 	"context"
 	"math"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // verifyBatch is about how many appends Verify lists at once, which bounds its memory.

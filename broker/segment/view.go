@@ -11,7 +11,7 @@ import (
 	"sort"
 
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many

@@ -12,7 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // pendingName is the directory of a snapshot that is being taken.

@@ -8,7 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/internal/durable"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func exampleManifest() *Manifest {

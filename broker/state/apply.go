@@ -6,7 +6,7 @@ import (
 	"math"
 
 	"queen/broker/command"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // maxTTLStep limits how far one command advances the TTL clock, on which leases and documents

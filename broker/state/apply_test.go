@@ -14,8 +14,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // TestStateIsIndependentOfFlushesAndRestarts checks that the same log produces the same stored

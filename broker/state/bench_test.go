@@ -12,7 +12,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Position describes the progress of the state stored in a directory.

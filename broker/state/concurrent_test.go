@@ -9,8 +9,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // TestReadersSeeWholeEntries checks that readers see whole raft entries while Apply and Flush run:

@@ -11,7 +11,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/watch"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // This file connects package consume, which has the rules, to the state.

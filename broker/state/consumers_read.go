@@ -7,7 +7,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/kv"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Consumers returns the groups of a queue, which must exist. Like the Reader, the result is valid

@@ -13,8 +13,8 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 func popCmd(queue string, pop consume.Pop) command.Command {

@@ -11,7 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The newest transaction IDs are buffered in memory (package dedup). A queue's dedup marker records

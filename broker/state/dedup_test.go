@@ -11,7 +11,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // legacyDir is a directory written by an older version, which kept each transaction ID in an entry

@@ -13,7 +13,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func deleteCmd(queue string) command.Command {

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A sink that is behind loses a range of every partition of a deleted queue. A million ranges take

@@ -13,7 +13,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // newBoundedNode returns a node at command.BoundedWorkVersion.

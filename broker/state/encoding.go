@@ -13,7 +13,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Table bytes of the entries that this package owns (docs/reference/formats.md section 5). `K` and

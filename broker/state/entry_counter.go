@@ -9,7 +9,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/timer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits for the lookups that one raft entry spends on keeping counters exact. Deleting a thousand

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/timer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of one fire command, besides command.MaxFiredTimers. It always fires at least one timer

@@ -12,8 +12,8 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // segmentSyncInjector makes syncs of segment files fail with EIO once it is on.

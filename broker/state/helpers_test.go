@@ -11,8 +11,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 var tenantOne = [16]byte{0: 1}

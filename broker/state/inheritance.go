@@ -11,7 +11,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/command/wire"
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A sink that is renamed or resumed inherits the lost ranges of its old name (rename.go). A million

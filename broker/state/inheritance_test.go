@@ -7,8 +7,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/sinkapi"
 )
 
 // renameFixture has the queue q, with a retention of one second, and its registered sink s.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/url"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Losses sums up the lost ranges of one sink and one queue name (lost.go).

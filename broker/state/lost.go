@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/command/wire"
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Records removed before a sink has read them are tracked until the window that reports them is

@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A commit deletes the lost ranges that its window has listed. Usually those are all of them, and

@@ -8,7 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // mirroredQueueCmds create the queue q, with a retention of one second that does not wait for the

@@ -20,7 +20,7 @@ import (
 	"queen/broker/segment"
 	"queen/internal/fdlimit"
 	"queen/internal/processors"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Sizing for pebble. Entries are small, and most lookups are for absent transaction IDs, which the

@@ -8,7 +8,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/dedup"
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // OptionSpec describes one option of a queue. It is the only place that defines its name, type,

@@ -12,7 +12,7 @@ import (
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/watch"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // PushResult is the result of a push.

@@ -9,8 +9,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 )
 
 // TestHugePushHasBoundedMemory checks the memory for a push of the smallest records, of which more

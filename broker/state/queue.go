@@ -10,7 +10,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/timer"
 	"queen/broker/watch"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // tenant holds the queues of one tenant.

@@ -9,7 +9,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Reader is a consistent view of the state: exactly what was applied up to SafeTime. It is valid

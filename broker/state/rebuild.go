@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"queen/broker/dedup"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Startup reads at most maxStartupIDs transaction IDs, and a goroutine then rebuilds the missing

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // openUnfiltered opens a state without loading any filters at startup.

@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/kv"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // The registrations of a tenant's sinks are one KV entry, whose key is the tenant's UUID. All these

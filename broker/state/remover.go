@@ -5,7 +5,7 @@ import (
 
 	"queen/broker/retention"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // remover removes appends from a queue.

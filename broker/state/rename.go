@@ -10,8 +10,8 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Lost ranges are stored under the name of a sink. A sink that is renamed continues the same lake,

@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/retention"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Unbounded puts no limit on the number of appends.

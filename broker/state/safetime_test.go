@@ -12,7 +12,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // tailer reads a node as the sink does: it polls for changed queues and reads up to the safe time

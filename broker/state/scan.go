@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A read that visits a million partitions would block Apply if it held the lock throughout, and 40

@@ -8,8 +8,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/retention"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // SinkNamespace is the KV namespace of the entries that sinks write (docs/reference/formats.md

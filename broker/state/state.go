@@ -12,7 +12,7 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/broker/watch"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Options configures a State.

@@ -9,8 +9,8 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // storage returns the exact storage of tenantOne.

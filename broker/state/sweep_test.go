@@ -13,8 +13,8 @@ import (
 	"queen/broker/retention"
 	"queen/broker/segment"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/testutil/crashdisk"
+	"queen/stages/record"
 )
 
 // manyPartitions is more than one sweep command visits.

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // scanPageSize is how many documents ScanDocuments reads per lock of the state.

@@ -13,7 +13,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/timer"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TimerResult is the result of one command.TimerOp.

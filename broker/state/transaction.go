@@ -8,7 +8,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/segment"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // transaction collects the effects of one raft entry: a pebble batch and frames for the segments.

@@ -10,7 +10,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TestTranscripts runs testdata/transcripts. Every command is one raft entry at the next index:

@@ -7,7 +7,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // workload returns n random raft entries of one to three commands each: pushes with repeated IDs,

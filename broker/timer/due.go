@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"queen/broker/kv"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Position is a place in the index of a queue's timers, which is sorted by due time and key.

@@ -15,8 +15,8 @@ import (
 	"queen/broker/api"
 	"queen/internal/client"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 // clientFlags are the flags of every command that sends requests to a broker.

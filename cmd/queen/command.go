@@ -18,8 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/terminal"
+	"queen/stages/record"
 )
 
 // This file has what all commands share: exit codes, errors, output, flags and suggestions.

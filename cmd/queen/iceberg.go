@@ -16,8 +16,8 @@ import (
 	"queen/broker/api"
 	"queen/internal/client"
 	"queen/internal/lake"
-	"queen/internal/sinkapi"
 	"queen/internal/terminal"
+	"queen/stages/sinkapi"
 )
 
 // This file has the commands for Iceberg tables (docs/iceberg.md).

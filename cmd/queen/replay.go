@@ -14,9 +14,9 @@ import (
 
 	"queen/internal/client"
 	"queen/internal/lake"
-	"queen/internal/record"
 	"queen/internal/replay"
 	"queen/internal/terminal"
+	"queen/stages/record"
 )
 
 const replayHelp = `Push the records of a lake, or of one queue or time range, into a broker.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/client"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 const resumeHelp = `Continue mirroring after the last window of the lake.

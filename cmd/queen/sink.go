@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/internal/client"
-	"queen/internal/sinkapi"
 	"queen/internal/terminal"
+	"queen/stages/sinkapi"
 )
 
 const listSinksHelp = `List the registered sinks, and since when each has covered its queues.

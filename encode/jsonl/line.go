@@ -8,7 +8,7 @@ import (
 
 	"queen/encode/rows"
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // lineFormatter formats appends as lines. It caches the text that all records of a partition (the

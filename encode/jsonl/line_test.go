@@ -12,8 +12,8 @@ import (
 
 	"queen/encode/codec"
 	"queen/internal/jsontext"
-	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
+	"queen/stages/record"
 )
 
 func plainFormat(t testing.TB) Format {

@@ -8,7 +8,7 @@ import (
 	"io"
 
 	"queen/encode/rows"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // encoder writes one object.

@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"queen/encode/rows"
-	"queen/internal/record"
 	"queen/internal/testutil/rounds"
 	"queen/internal/testutil/rowstest"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // If the transaction ids of a group exceed the buffer, a third stream supplies them. It starts

@@ -12,9 +12,9 @@ import (
 	"go.uber.org/goleak"
 
 	"queen/encode/rows"
-	"queen/internal/record"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/rowstest"
+	"queen/stages/record"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

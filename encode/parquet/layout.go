@@ -8,7 +8,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/schema"
 
 	"queen/encode/rows"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Limits of row groups and pages. They affect the output, so they must not depend on the node.

@@ -11,7 +11,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet"
 	"github.com/apache/arrow-go/v18/parquet/file"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The structure of a file is exactly as docs/reference/formats.md 7.4 says.

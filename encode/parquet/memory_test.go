@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 
 	"queen/encode/rows"
-	"queen/internal/record"
 	"queen/internal/testutil/heaptest"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
 )
 
 // blockingWriter lets some bytes through and then blocks until it is released. After that it takes

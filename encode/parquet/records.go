@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"queen/encode/rows"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A stream carries records in one of two internal encodings, which never leave the process:

@@ -2,7 +2,7 @@ package rows
 
 import (
 	"queen/internal/jsontext"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // PayloadLen returns the length of a record's payload text before any format-specific changes, or 0

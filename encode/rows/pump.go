@@ -5,7 +5,7 @@ import (
 	"io"
 	"sync"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"errors"
 	"fmt"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // Rows is the content of one object: its appends, in the order of the object, and how to get their

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // worker reads and formats one task at a time.

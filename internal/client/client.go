@@ -22,8 +22,8 @@ import (
 	"time"
 
 	"queen/broker/api"
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 const defaultPort = "6632"

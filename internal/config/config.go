@@ -11,9 +11,9 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"queen/internal/record"
 	"queen/internal/secret"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Config holds all settings of a process.

@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/rs/zerolog"
 
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 // sinkEnv returns the minimal sink settings, preceded by overrides.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 // ExitCode is the exit code for a missing or invalid setting (EX_CONFIG).

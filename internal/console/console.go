@@ -18,7 +18,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"queen/internal/record"
 	"queen/internal/sink/status"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 

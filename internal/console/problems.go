@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/google/uuid"
 
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
+	"queen/stages/record"
 )
 
 // recentError is how long an error that is being retried counts as a problem.

@@ -10,8 +10,8 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
+	"queen/stages/record"
 )
 
 // With many queues, samples are less frequent and fewer, which bounds their CPU time and memory.

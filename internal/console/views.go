@@ -12,8 +12,8 @@ import (
 	"queen/broker/consume"
 	"queen/broker/state"
 	"queen/commit"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (

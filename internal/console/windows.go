@@ -20,8 +20,8 @@ import (
 	"queen/commit"
 	"queen/internal/config"
 	"queen/internal/lake"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 )

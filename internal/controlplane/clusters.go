@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"queen/broker/api"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // maxClusters limits the clusters of a tenant, so that one KV batch can start their purge.

@@ -12,7 +12,7 @@ import (
 	"queen/broker/raftlog"
 	"queen/broker/raftnode"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // Code is a kind of error on the proxy port.

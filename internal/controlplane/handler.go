@@ -17,7 +17,7 @@ import (
 
 	"queen/internal/authfail"
 	"queen/internal/secret"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 const (

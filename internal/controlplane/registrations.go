@@ -8,9 +8,9 @@ import (
 
 	"queen/broker/command"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/secret"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // A sink is registered with the broker by the batch that writes its row, whether it is enabled or

@@ -12,9 +12,9 @@ import (
 
 	"queen/broker/encryption"
 	"queen/broker/state"
-	"queen/internal/record"
 	"queen/internal/secret"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (

@@ -21,7 +21,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/config"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The revision is the version of this KV entry.

@@ -6,7 +6,7 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // The tables.

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // This file prints how readers open Iceberg tables. docs/iceberg.md shows the same statements.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // logAudit accounts for the offsets of a queue that the lake neither has nor lists as lost. The

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // memQueue is a queue with the one partition p.

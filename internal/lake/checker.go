@@ -3,7 +3,7 @@ package lake
 import (
 	"context"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // objectChecker checks the records of one data object, which are lines or rows.

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"io"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // maxCheckpoint is the limit for the decompressed text of a checkpoint, in bytes.

@@ -5,7 +5,7 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The size of pages of the log, bytes of payload. Each window visits each of its partitions once,

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
 	"queen/internal/testutil/hostile"
+	"queen/stages/record"
 	"queen/upload"
 )
 

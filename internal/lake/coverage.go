@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // This file finds out which queues a broker mirrors into a lake, and since when. The lake cannot

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Location is where a reader finds a lake.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // partitionProgress is how far a partition has been read.

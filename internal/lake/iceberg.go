@@ -17,7 +17,7 @@ import (
 	"github.com/twmb/avro"
 	"github.com/twmb/avro/ocf"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

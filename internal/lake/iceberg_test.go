@@ -16,9 +16,9 @@ import (
 
 	"queen/encode"
 	"queen/iceberg"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const (

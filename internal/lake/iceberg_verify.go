@@ -15,8 +15,8 @@ import (
 
 	"github.com/google/uuid"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // The ids of the columns that may have bounds.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // keyKind is the kind of an object, according to its key.

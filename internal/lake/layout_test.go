@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // The partitions of the per-partition lake, in order, with their lines in window 1. One name is

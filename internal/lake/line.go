@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"unicode/utf8"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Row is one record of a data object: a line, or a row of a Parquet file, where a NULL payload is

@@ -12,8 +12,8 @@ import (
 	"net/url"
 	"strings"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Log is the broker's log as an audit reads it.

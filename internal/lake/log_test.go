@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // testWindow is a window with records and losses of the partition p.

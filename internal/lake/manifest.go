@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Manifest is what a manifest says (docs/reference/formats.md 7.3).

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"queen/encode"
-	"queen/internal/record"
 	"queen/internal/testutil/rowstest"
+	"queen/stages/record"
 )
 
 // packParquet writes sorted rows as the sink does.

@@ -6,7 +6,7 @@ import (
 	"maps"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // This file finds windows that are missing at the end of a lake. They leave no gap, so only the

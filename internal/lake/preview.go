@@ -13,7 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"queen/internal/parquetfile"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // This file reads the beginning of an object for the console. Unlike an audit it runs inside a

@@ -10,7 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // queueStats is what the manifests of a queue add up to.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Align is the boundary that the lake's windows must not cross.

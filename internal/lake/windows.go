@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"queen/internal/parquetfile"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Queue is the part of a queue that Windows has selected.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"queen/broker/api"
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
 	"queen/upload"
 )
 

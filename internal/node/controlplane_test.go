@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/controlplane"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 const withSecret = `,"secretKey":"` + s3Secret + `"`

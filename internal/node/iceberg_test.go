@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"queen/broker/api"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 const tablesPath = "/iceberg/v1/namespaces/queen/tables"

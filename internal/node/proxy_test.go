@@ -15,7 +15,7 @@ import (
 	"queen/broker/api"
 	"queen/internal/config"
 	"queen/internal/controlplane"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

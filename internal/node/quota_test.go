@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"queen/internal/controlplane"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 const (

@@ -14,9 +14,9 @@ import (
 	"queen/broker/state"
 	"queen/commit"
 	"queen/internal/logline"
-	"queen/internal/record"
 	"queen/internal/retry"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // registerTimeout limits one attempt of a cluster member to register its sinks.

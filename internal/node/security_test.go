@@ -21,8 +21,8 @@ import (
 	"queen/broker/api"
 	"queen/internal/config"
 	"queen/internal/logline"
-	"queen/internal/record"
 	"queen/internal/testutil/certtest"
+	"queen/stages/record"
 )
 
 const jwtSecret = "hunter2-hunter2-hunter2-hunter2-jwt"

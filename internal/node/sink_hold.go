@@ -11,7 +11,7 @@ import (
 	"queen/broker/state"
 	"queen/commit"
 	"queen/internal/logline"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // checkAllSinkHolds checks every queue of the default tenant at startup, because a sink may have

@@ -37,7 +37,7 @@ var packageDirs = map[string]string{
 	"controlplane": "internal/controlplane",
 	"lake":         "internal/lake",
 	"raftnode":     "broker/raftnode",
-	"sinkapi":      "internal/sinkapi",
+	"sinkapi":      "stages/sinkapi",
 	"status":       "internal/sink/status",
 }
 

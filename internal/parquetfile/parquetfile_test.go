@@ -13,8 +13,8 @@ import (
 
 	"queen/encode"
 	"queen/internal/parquetfile"
-	"queen/internal/record"
 	"queen/internal/testutil/rowstest"
+	"queen/stages/record"
 )
 
 // encodeObject returns a file with appends of one record each, from the sorted partitions.

@@ -12,7 +12,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until

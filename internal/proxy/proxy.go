@@ -16,8 +16,8 @@ import (
 	"queen/broker/api"
 	"queen/internal/authfail"
 	"queen/internal/controlplane"
-	"queen/internal/record"
 	"queen/internal/secret"
+	"queen/stages/record"
 )
 
 // drainTimeout limits how long the body of a rejected request is read. Its connection does not

@@ -9,7 +9,7 @@ import (
 
 	"queen/internal/client"
 	"queen/internal/lake"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // namespace has the progress documents (docs/reference/formats.md).

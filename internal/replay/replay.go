@@ -26,7 +26,7 @@ import (
 
 	"queen/internal/client"
 	"queen/internal/lake"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Replayer copies records from a lake to a broker.

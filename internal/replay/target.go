@@ -7,7 +7,7 @@ import (
 
 	"queen/internal/client"
 	"queen/internal/lake"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // pushLeaseTime is the leaseTime of a queue that a push creates, in seconds.

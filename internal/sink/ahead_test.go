@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // startHeldBacklog starts a sink on a backlog of four windows of one append each, and holds the

@@ -10,9 +10,9 @@ import (
 
 	"queen/commit"
 	"queen/encode"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/decodetest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

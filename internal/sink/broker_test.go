@@ -12,9 +12,9 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // fakeBroker is an in-memory broker. Its log clock is the clock of the test, and it applies every

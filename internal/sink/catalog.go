@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/iceberg"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // This file implements sinkapi.Tables. It works on every node that runs the tenant's sink,

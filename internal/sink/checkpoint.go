@@ -9,8 +9,8 @@ import (
 	"queen/commit"
 	"queen/encode"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/retry"
+	"queen/stages/record"
 	"queen/upload"
 )
 

@@ -9,10 +9,10 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
+	"queen/stages/sinkapi"
 )
 
 // The tests in this file run several nodes: whole sinks over one store and one bucket. Package

@@ -5,11 +5,11 @@ import (
 	"sync/atomic"
 
 	"queen/commit"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/window"
 )
 

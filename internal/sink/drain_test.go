@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 // A drain finishes a window of a MiB and leaves a small young one to the next process. Nothing is

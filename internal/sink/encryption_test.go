@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 const (

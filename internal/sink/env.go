@@ -14,8 +14,8 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // env holds the dependencies that all components of a sink use. Its fields never change.

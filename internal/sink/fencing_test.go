@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
+	"queen/stages/sinkapi"
 )
 
 // A node that cannot refresh its lease stops sending when the lease may have expired by its own

@@ -23,13 +23,13 @@ import (
 
 	"queen/encode"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/decodetest"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

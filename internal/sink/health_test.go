@@ -7,8 +7,8 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {

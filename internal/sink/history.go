@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/commit"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 )

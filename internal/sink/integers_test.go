@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
+	"queen/stages/record"
 	"queen/upload"
 )
 

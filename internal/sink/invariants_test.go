@@ -13,10 +13,10 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Each test in this file takes one step of the argument for exactly once

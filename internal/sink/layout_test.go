@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/rounds"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

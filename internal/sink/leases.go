@@ -10,10 +10,10 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/retry"
 	"queen/internal/sink/status"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // maxConcurrentClaims limits how many leases are acquired at the same time.

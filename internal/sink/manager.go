@@ -15,7 +15,7 @@ import (
 
 	"queen/internal/config"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

@@ -13,9 +13,9 @@ import (
 	"queen/encode"
 	"queen/encode/rows"
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

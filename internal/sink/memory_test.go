@@ -13,9 +13,9 @@ import (
 
 	"queen/encode"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // Memory is divided so that a window whose list takes half of it fits, whatever the other settings

@@ -11,9 +11,9 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // The counters of a queue come from its status: bytes are counted by format and calls by result. A

@@ -12,10 +12,10 @@ import (
 
 	"queen/commit"
 	"queen/encode"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 	"queen/window"

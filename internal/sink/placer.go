@@ -10,7 +10,7 @@ import (
 	"queen/internal/retry"
 	"queen/internal/sink/placement"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // placementInterval is the longest time between two polls of the local KV state.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 // A presence entry that cannot be written is retried after 1 s, with waits that double up to a

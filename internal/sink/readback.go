@@ -17,7 +17,7 @@ import (
 
 	"queen/encode/codec"
 	"queen/internal/parquetfile"
-	"queen/internal/record"
+	"queen/stages/record"
 	"queen/upload"
 )
 

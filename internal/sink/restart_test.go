@@ -10,9 +10,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 // Two processes with the same name do not keep taking the queue from each other: the one that

@@ -8,10 +8,10 @@ import (
 
 	"queen/commit"
 	"queen/encode"
-	"queen/internal/record"
 	"queen/internal/retry"
 	"queen/internal/sink/scheduler"
 	"queen/stages"
+	"queen/stages/record"
 	"queen/upload/s3client"
 )
 

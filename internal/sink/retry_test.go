@@ -10,11 +10,11 @@ import (
 
 	"queen/encode"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Manifests of every format name the version that status shows.

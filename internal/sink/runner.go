@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"queen/commit"
-	"queen/internal/record"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // queueRunner drives one queue: it claims the lease, recovers the committed position, and runs the

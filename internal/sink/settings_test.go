@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

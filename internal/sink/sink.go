@@ -21,9 +21,9 @@ import (
 	"queen/internal/config"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/source"
 	"queen/stages"
+	"queen/stages/sinkapi"
 	"queen/upload/s3client"
 )
 

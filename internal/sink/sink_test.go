@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/sinkapi"
 )
 
 func TestShipsFromTheBeginning(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"sort"
 
 	"queen/commit"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

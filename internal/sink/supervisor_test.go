@@ -10,9 +10,9 @@ import (
 
 	"queen/commit"
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
 )
 
 // supervised is a supervisor and its sinks.

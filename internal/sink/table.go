@@ -11,8 +11,8 @@ import (
 	"queen/iceberg"
 	"queen/internal/sink/scheduler"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 	"queen/upload"
 	"queen/upload/s3client"
 )

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 	"queen/upload"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"queen/internal/client"
 	"queen/internal/jsontext"
-	"queen/internal/record"
 	"queen/internal/retry"
+	"queen/stages/record"
 )
 
 const (

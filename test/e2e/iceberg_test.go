@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/tabletest"
+	"queen/stages/sinkapi"
 	"queen/test/harness"
 )
 

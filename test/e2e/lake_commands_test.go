@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 	"queen/test/harness"
 )
 

@@ -130,7 +130,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "the position is read back from the pointer in milliseconds",
-		file: "internal/sinkapi/entries.go", from: "p.End, err = record.ParseISO(iso)",
+		file: "stages/sinkapi/entries.go", from: "p.End, err = record.ParseISO(iso)",
 		to:  "p.End, err = record.ParseISO(iso); p.End = p.End / 1000 * 1000",
 		pkg: "broker", test: "TestConsecutiveWindowsListEachAppendOnce", wantMessage: "duplicated: append",
 	},

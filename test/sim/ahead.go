@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // aheadQueue gets records only from the faults in this file. They strike while a window is encoded

@@ -11,7 +11,7 @@ import (
 	"text/tabwriter"
 
 	"queen/internal/lake"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // balance compares what was acknowledged in one partition with what the lake has of it.

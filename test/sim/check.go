@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"queen/internal/lake"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // bucketLake exposes the fake bucket to the lake audit.

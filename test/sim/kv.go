@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // faultyKV wraps the KV store of one node's sink. It occasionally drops a batch or its response, or

@@ -24,10 +24,10 @@ import (
 	"queen/broker/raftlog"
 	"queen/internal/config"
 	"queen/internal/lake"
-	"queen/internal/record"
 	"queen/internal/sink"
 	"queen/internal/testutil/crashwal"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 const (

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"time"
 
-	"queen/internal/record"
 	"queen/internal/sink/status"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/fakes3"
 	"queen/internal/testutil/tabletest"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // hintRepairTime is how long a table's hint may name an older version after the bucket has executed

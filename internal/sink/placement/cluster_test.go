@@ -11,8 +11,8 @@ import (
 
 	"queen/commit"
 	"queen/internal/sink/placement"
-	"queen/internal/sinkapi"
 	"queen/internal/testutil/committest"
+	"queen/stages/sinkapi"
 )
 
 // testCluster is one store and the nodes that share its queues. Nothing in it runs by itself.

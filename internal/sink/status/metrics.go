@@ -3,7 +3,7 @@ package status
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // counters are the families without a queue label. The sink that replaces a failed one continues

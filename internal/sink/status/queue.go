@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/commit"
-	"queen/internal/record"
 	"queen/stages"
+	"queen/stages/record"
 )
 
 // State is the state of a queue as operators see it; docs/reference/status.md explains each.

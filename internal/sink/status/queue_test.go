@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // caughtUp is a queue that is always complete through the current safeTime.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Report is the `s3` object of GET /status. Here and in the types below, fields are in alphabetical

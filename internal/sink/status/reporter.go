@@ -20,9 +20,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
-	"queen/internal/record"
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Phase is the state of a sink as a whole.

@@ -3,7 +3,7 @@ package status
 import (
 	"time"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // TableProgress is the state of a queue's Iceberg table.

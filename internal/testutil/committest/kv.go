@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"queen/internal/sinkapi"
 	"queen/stages"
+	"queen/stages/sinkapi"
 )
 
 // Fault is a failure injected into a batch.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/internal/sinkapi"
+	"queen/stages/sinkapi"
 )
 
 // render shows a batch and its response, one line per operation, keys by their last part.

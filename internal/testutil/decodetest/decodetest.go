@@ -10,7 +10,7 @@ import (
 	"io"
 	"iter"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Format identifies the encoding of an object. Every encode.Format implements it.

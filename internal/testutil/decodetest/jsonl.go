@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // MaxLine is the maximum length of a line in bytes. It allows for a record as large as a whole push

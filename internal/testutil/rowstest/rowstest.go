@@ -6,7 +6,7 @@ import (
 	"context"
 	"iter"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Append is one append in memory.

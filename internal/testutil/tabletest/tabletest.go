@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/avro"
 	"github.com/twmb/avro/ocf"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Bucket is the objects of a bucket. A *fakes3.Server is one.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {

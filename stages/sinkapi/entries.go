@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // This file has the only parsers of the sink's KV entries (docs/reference/formats.md section 8).

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/record"
-	"queen/internal/sinkapi"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // commit and the broker read the sink's entries with the same code: both accept and reject the

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // TableNamespace is the Iceberg namespace of all tables of a tenant.

@@ -9,7 +9,7 @@ import (
 	"iter"
 	"time"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // Intent is the entry that fixes window k before anything is uploaded: bounds, and every value that

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"queen/internal/record"
+	"queen/stages/record"
 )
 
 // A sink may take minutes or days to reach a queue: its bucket may be down, or it may be disabled.
