@@ -127,7 +127,6 @@ linters:
             - queen/internal/authfail
             - queen/internal/durable
             - queen/internal/exposition
-            - queen/internal/processors
             - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry
@@ -143,24 +142,26 @@ linters:
         lake:
           list-mode: lax
           files: ["${base-path}/internal/lake/**", "!$test"]
-          allow: [queen/stages/record, queen/stages/sinkapi, queen/internal/parquetfile, queen/upload/s3client]
+          allow:
+            - queen/stages/record
+            - queen/stages/sinkapi
+            - queen/internal/lake/parquetfile
+            - queen/internal/pagecodec
+            - queen/upload/s3client
           deny:
             - {pkg: queen/, desc: "an audit that shares the writer's code shares its bugs"}
         utilities:
           list-mode: lax
           files:
             - "${base-path}/internal/**"
-            - "!${base-path}/internal/client/**"
+            - "!${base-path}/internal/cli/**"
             - "!${base-path}/internal/config/**"
             - "!${base-path}/internal/console/**"
             - "!${base-path}/internal/controlplane/**"
-            - "!${base-path}/internal/ingest/**"
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/proxy/**"
-            - "!${base-path}/internal/replay/**"
             - "!${base-path}/internal/sink/**"
-            - "!${base-path}/internal/tail/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
           allow: [queen/stages/record, queen/internal/pagecodec]
@@ -238,7 +239,7 @@ linters:
           files:
             - "$all"
             - "!${base-path}/encode/parquet/**"
-            - "!${base-path}/internal/parquetfile/**"
+            - "!${base-path}/internal/lake/parquetfile/**"
             - "!${base-path}/internal/pagecodec/**"
           deny:
-            - {pkg: github.com/apache/arrow-go, desc: "use encode/parquet or internal/parquetfile"}
+            - {pkg: github.com/apache/arrow-go, desc: "use encode/parquet or internal/lake/parquetfile"}

@@ -14,7 +14,6 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/consume"
-	"queen/internal/processors"
 	"queen/stages/record"
 )
 
@@ -55,7 +54,7 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 		finish := make(chan struct{})
 		defer close(finish)
 		tenant := uuid.MustParse(record.DefaultTenant)
-		for range processors.Count() {
+		for range runtime.GOMAXPROCS(0) {
 			others.Go(func() {
 				_ = f.st.InTurn(t.Context(), tenant, func() error { <-finish; return nil })
 			})

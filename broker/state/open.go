@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"math"
+	"runtime"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -19,7 +20,6 @@ import (
 	"queen/broker/dedup"
 	"queen/broker/segment"
 	"queen/internal/fdlimit"
-	"queen/internal/processors"
 	"queen/stages/record"
 )
 
@@ -84,7 +84,7 @@ func Load(opts Options) (*State, error) {
 		writeFailed:    make(chan struct{}),
 		closing:        make(chan struct{}),
 		coordinator:    consume.NewCoordinator(),
-		turns:          newTurns(processors.Count()),
+		turns:          newTurns(runtime.GOMAXPROCS(0)),
 		timerQueues:    make(map[*queue]struct{}),
 		timerScheduled: make(chan struct{}, 1),
 		inheritances:   make(map[queueName][]*inheritance),

@@ -3,6 +3,7 @@ package state_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -11,7 +12,6 @@ import (
 
 	"queen/broker/kv"
 	"queen/broker/state"
-	"queen/internal/processors"
 )
 
 func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
@@ -21,7 +21,7 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 		finish := make(chan struct{})
 		var started atomic.Int64
 		var reads sync.WaitGroup
-		for range 40 + processors.Count() {
+		for range 40 + runtime.GOMAXPROCS(0) {
 			reads.Go(func() {
 				_ = n.InTurn(ctx, tenantOne, func() error {
 					started.Add(1)
@@ -37,7 +37,7 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 		cancel() // those that wait must not run any more
 		close(finish)
 		reads.Wait()
-		if got, want := started.Load(), int64(max(processors.Count()/4, 1)); got != want {
+		if got, want := started.Load(), int64(max(runtime.GOMAXPROCS(0)/4, 1)); got != want {
 			t.Errorf("%d pages ran, want %d", got, want)
 		}
 	})

@@ -17,9 +17,9 @@ import (
 	"queen/broker"
 	"queen/broker/api"
 	"queen/broker/snapshot"
-	"queen/internal/client"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 	"queen/internal/durable"
-	"queen/internal/terminal"
 )
 
 const backupHelp = `Save a consistent backup of a running node to FILE, or to standard output if FILE is -.

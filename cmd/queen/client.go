@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/secret"
 	"queen/stages/record"

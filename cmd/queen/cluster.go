@@ -14,8 +14,8 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/raftnode"
-	"queen/internal/client"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 )
 
 const membershipPath = "/api/v1/system/raft/membership"

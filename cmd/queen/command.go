@@ -17,8 +17,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/cli/terminal"
 	"queen/internal/config"
-	"queen/internal/terminal"
 	"queen/stages/record"
 )
 

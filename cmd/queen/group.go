@@ -15,8 +15,8 @@ import (
 
 	"queen/broker/api"
 	"queen/broker/consume"
-	"queen/internal/client"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 )
 
 const groupsPath = "/api/v1/consumer-groups"

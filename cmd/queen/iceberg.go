@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
-	"queen/internal/client"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 	"queen/internal/lake"
-	"queen/internal/terminal"
 	"queen/stages/sinkapi"
 )
 

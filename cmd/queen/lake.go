@@ -14,11 +14,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/node"
-	"queen/internal/terminal"
 	"queen/upload/s3client"
 )
 

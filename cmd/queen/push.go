@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
-	"queen/internal/ingest"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/ingest"
+	"queen/internal/cli/terminal"
 )
 
 const pushHelp = `Push each line of FILE, or of standard input, to a queue, which is created if necessary.

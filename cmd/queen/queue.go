@@ -17,8 +17,8 @@ import (
 	"queen/broker/api"
 	"queen/broker/command"
 	"queen/broker/state"
-	"queen/internal/client"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 )
 
 const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.

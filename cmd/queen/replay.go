@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
+	"queen/internal/cli/replay"
+	"queen/internal/cli/terminal"
 	"queen/internal/lake"
-	"queen/internal/replay"
-	"queen/internal/terminal"
 	"queen/stages/record"
 )
 

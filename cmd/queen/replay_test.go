@@ -17,8 +17,8 @@ import (
 	"testing"
 	"time"
 
-	"queen/internal/client"
-	"queen/internal/replay"
+	"queen/internal/cli/client"
+	"queen/internal/cli/replay"
 	"queen/internal/testutil/fakes3"
 )
 

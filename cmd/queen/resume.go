@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/stages/sinkapi"
 )
 

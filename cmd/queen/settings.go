@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/node"
-	"queen/internal/terminal"
 	"queen/upload/s3client"
 )
 

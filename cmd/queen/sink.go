@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 	"queen/stages/sinkapi"
 )
 

@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"queen/broker/api"
-	"queen/internal/client"
+	"queen/internal/cli/client"
+	"queen/internal/cli/terminal"
 	"queen/internal/console"
 	"queen/internal/retry"
-	"queen/internal/terminal"
 )
 
 const (

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/client"
-	"queen/internal/tail"
-	"queen/internal/terminal"
+	"queen/internal/cli/client"
+	"queen/internal/cli/tail"
+	"queen/internal/cli/terminal"
 )
 
 const tailHelp = `Print the last records of a queue, or those from a time on, and with --follow wait for more.

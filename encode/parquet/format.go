@@ -2,7 +2,7 @@
 //
 // It uses arrow-go's low-level column writers instead of record batches. In a row group the id
 // columns precede the payloads, so each body is read twice and the payloads of a group are never
-// all in memory. The matching reader is internal/parquetfile.
+// all in memory. The matching reader is internal/lake/parquetfile.
 package parquet
 
 import (

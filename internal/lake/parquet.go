@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 )
 
 // readParquet copies one data object to a temporary file, since its footer, which says where

@@ -12,7 +12,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sort"
 	"strings"
 
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 )
 

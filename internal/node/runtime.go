@@ -6,7 +6,7 @@ import (
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
-	"queen/internal/processors"
+	"queen/internal/node/processors"
 )
 
 // MemoryLimit returns the memory limit of the process in bytes: the container's limit, or else the

@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"queen/internal/processors"
+	"queen/internal/node/processors"
 )
 
 // If the user has configured the garbage collector or the number of processors, the node does not

@@ -8,7 +8,7 @@ import (
 	"queen/internal/config"
 	"queen/internal/fdlimit"
 	"queen/internal/logline"
-	"queen/internal/processors"
+	"queen/internal/node/processors"
 	"queen/internal/sink"
 )
 

@@ -4,7 +4,7 @@
 // arrow-go's encoder uses an 8 MiB window for 1 MiB pages and so holds 18 MB, and its decoder
 // expands up to 64 GB whatever size a page declares. This codec needs a quarter of the memory and
 // stops at the declared size. arrow-go accepts codecs only through a global table that must be set
-// in an init function, so both encode/parquet and internal/parquetfile import this package.
+// in an init function, so both encode/parquet and internal/lake/parquetfile import this package.
 package pagecodec
 
 import (

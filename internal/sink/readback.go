@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/encode/codec"
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 	"queen/stages/record"
 	"queen/upload"
 )

@@ -4,7 +4,7 @@ import (
 	"io"
 	"iter"
 
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 )
 
 // decodeParquet reads an object back, strictly. The footer comes last, so the object is copied to a

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"queen/broker/api"
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/jsontext"
 )

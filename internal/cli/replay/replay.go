@@ -24,7 +24,7 @@ import (
 	"net/http"
 	"slices"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/stages/record"
 )

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/internal/jsontext"
 	"queen/internal/retry"
 	"queen/stages/record"

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"queen/encode"
-	"queen/internal/parquetfile"
+	"queen/internal/lake/parquetfile"
 	"queen/internal/testutil/rowstest"
 	"queen/stages/record"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"queen/internal/client"
+	"queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/stages/record"
 )

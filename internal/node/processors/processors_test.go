@@ -4,7 +4,7 @@ import (
 	"runtime"
 	"testing"
 
-	"queen/internal/processors"
+	"queen/internal/node/processors"
 )
 
 // TestCPUQuotaDisablesOversubscription checks that a process that may use fewer processors than the
