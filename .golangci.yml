@@ -17,7 +17,7 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|test)/|_test\.go$
+      - path: ^(cmd|bench|test|internal/sim)/|_test\.go$
         linters: [forbidigo]
       # Tests compare errors by identity to check that they are passed on unchanged.
       - path: _test\.go$
@@ -161,6 +161,7 @@ linters:
             - "!${base-path}/internal/lake/**"
             - "!${base-path}/internal/node/**"
             - "!${base-path}/internal/proxy/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/sink/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
@@ -179,6 +180,7 @@ linters:
             - "$all"
             - "!${base-path}/cmd/**"
             - "!${base-path}/test/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/node/**"
           deny:
             - {pkg: queen/internal/node, desc: "only programs start a node"}
@@ -187,6 +189,7 @@ linters:
           files:
             - "$all"
             - "!${base-path}/test/**"
+            - "!${base-path}/internal/sim/**"
             - "!${base-path}/internal/testutil/**"
             - "!$test"
           deny:
@@ -231,6 +234,7 @@ linters:
             - "!${base-path}/internal/testutil/**"
             - "!${base-path}/cmd/demo/**"
             - "!${base-path}/test/**"
+            - "!${base-path}/internal/sim/**"
             - "!$test"
           deny:
             - {pkg: github.com/klauspost/compress, desc: "the codec determines object bytes; use encode/codec"}

@@ -29,7 +29,7 @@ PLATFORMS := linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
 # other target would compile all dependencies again instead of sharing them with `go test`.
 BUILD_STATIC := CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w'
 
-MODULES    := . cmd/demo test test/sim
+MODULES    := . cmd/demo test
 # The slowest package comes first, so that the others run beside it.
 CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal/sink/scheduler \
 	./internal/sink/status ./internal/node ./broker ./broker/raftnode ./broker/raftlog
@@ -107,7 +107,7 @@ demo-test: ## test make dev, and run the demo to the end
 	dir=$$(mktemp -d) && $(GO) -C cmd/demo run . --dir "$$dir" && rm -r "$$dir"
 
 sim-fixed: ## simulate a three-node cluster under faults, with fixed seeds
-	cd test/sim && $(GO) test -count=1 -vet=off -timeout 20m .
+	$(GO) test -count=1 -vet=off -timeout 20m ./internal/sim
 
 ##@ Slow or randomized
 
@@ -170,7 +170,7 @@ chaos: .venv/ready ## inject faults into three real nodes for CHAOS=5m (needs ro
 	cd test && CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 24h -v ./chaos
 
 sim: ## run the simulation with new seeds: SIM=3m, or SIM=200 seeds (SEED=n repeats one)
-	cd test/sim && SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v .
+	SIM=$(SIM) $(GO) test -count=1 -timeout 24h -v ./internal/sim
 
 fuzz: ## run each fuzz target for FUZZ=20s
 	test/fuzz.sh $(FUZZ)

@@ -17,13 +17,13 @@ var simulationTable = []mutation{
 	{invariant: tables, description: "a redo takes in the windows that were committed after its intent",
 		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
 		to:  "p.readWindows(ctx, in.From, s.pointer.K)",
-		pkg: "test/sim", test: "TestSim", wantMessage: "is listed twice", faults: "tables,tables,crash"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "is listed twice", faults: "tables,tables,crash"},
 	{invariant: timestamps, description: "the timestamp is what was proposed, not what the applied log allows",
 		file: "broker/state/apply.go", from: "m.now = max(proposed, before+1)", to: "m.now = proposed",
-		pkg: "test/sim", test: "TestSim", wantMessage: "share timestamp", faults: "clock,crash,partition"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "share timestamp", faults: "clock,crash,partition"},
 	{invariant: set, description: "retention takes records out of an open window",
 		file: "broker/state/retain.go", from: "p.frozen = retention.Frozen(p.sinks)", to: "p.frozen = nil",
-		pkg: "test/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
 		faults: "manifests,manifests,crash"},
 	{invariant: set, description: "which appends a window holds is what its queue had before its intent",
 		file: "broker/log.go",
@@ -37,35 +37,35 @@ var simulationTable = []mutation{
 			{"var errNoQueue = ", "var early sync.Map; var errNoQueue = "},
 			{"\t\"iter\"\n", "\t\"iter\"; \"sync\"\n"},
 		},
-		pkg: "test/sim", test: "TestSim", wantMessage: "the lake of q3: ",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "the lake of q3: ",
 		altMessage: "was sent with two different bodies",
 		faults:     "outage,outage,manifests"},
 	{invariant: set, description: "bytes that were encoded ahead are sent although the listing has changed",
 		file: "commit/intentstage.go", from: "listing.Digest() != previewed",
 		to:  "listing.Digest() != previewed && false",
-		pkg: "test/sim", test: "TestSim", wantMessage: "the lake of ahead: ", faults: "ahead-retention,ahead-delete"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "the lake of ahead: ", faults: "ahead-retention,ahead-delete"},
 	{invariant: bytes, description: "an open intent is not redone; its window is cut again, with another end",
 		file: "commit/ledger.go", from: "if in.K == l.k+1 {", to: "if in.K == l.k+2 {",
-		pkg: "test/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "was sent with two different bodies",
 		faults: "crash,bucket,stop"},
 	{invariant: bytes, description: "appends are not sorted",
 		file: "window/sort.go", from: "\tpermute(l.Appends, place)\n", to: "\t_ = place\n",
-		pkg: "test/sim", test: "TestSim", wantMessage: "appends out of order", faults: "crash,stop"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "appends out of order", faults: "crash,stop"},
 	{invariant: fence, description: "the fence does not ask for the version that this node wrote",
 		file: "commit/lease.go", from: "Expect:   &version,\n\t\tRequired: true,",
 		to:  "Required: version > 0,",
-		pkg: "test/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
+		pkg: "internal/sim", test: "TestSim", wantMessage: "while the lease was held by node-",
 		faults: "stall,stall,bucket,partition"},
 	{invariant: consumers, description: "an ack without effect does not roll a transaction back",
 		file: "broker/state/atomic.go", from: "return r.Rejection != 0 || r.Noop }", to: "return r.Rejection != 0 }",
-		pkg: "test/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "did not take effect exactly once", faults: "crash,stop"},
 	{invariant: consumers, description: "a leased partition stays ready",
 		file: "broker/consume/group.go", from: "c.head != 0 && c.lease.deadline == 0 && ", to: "c.head != 0 && ",
-		pkg: "test/sim", test: "TestSim", wantMessage: "two live leases", faults: "crash,stop"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "two live leases", faults: "crash,stop"},
 	{invariant: consumers, description: "an ack moves the cursor in memory, but does not store it",
 		file: "broker/consume/ack.go", from: "return out.cursor.update(tx, out.next)",
 		to:  "out.cursor.set(out.next); return nil",
-		pkg: "test/sim", test: "TestSim", wantMessage: "an ack was undone", faults: "crash,stop"},
+		pkg: "internal/sim", test: "TestSim", wantMessage: "an ack was undone", faults: "crash,stop"},
 }
 
 // Time limits for finding a seed that exposes a mutation.
@@ -142,7 +142,7 @@ func buildSimulation(t *testing.T, overlay string) (binary string) {
 		args = append(args, "-overlay", overlay)
 	}
 	cmd := exec.Command("go", append(args, ".")...)
-	cmd.Dir = filepath.Join(root(), "test", "sim")
+	cmd.Dir = filepath.Join(root(), "internal", "sim")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("the simulation does not build: %v\n%s", err, out)
 	}

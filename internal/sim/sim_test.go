@@ -97,6 +97,9 @@ func TestTakeoversWhileTablesArePublished(t *testing.T) {
 }
 
 func run(t *testing.T, seed uint64, chosen []fault, withConsumers bool) (counts map[string]int) {
+	if testing.Short() {
+		t.Skip("takes about 10 s per seed: run make sim-fixed")
+	}
 	t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			sim := newSimulation(t, seed)
