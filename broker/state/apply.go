@@ -9,9 +9,9 @@ import (
 	"queen/stages/record"
 )
 
-// maxTTLStep limits how far one command advances the TTL clock, on which leases and documents
-// expire, so that a jump of the log clock cannot expire them all at once (contract R4,
-// docs/reference/formats.md section 2).
+// maxTTLStep limits how far one command advances the TTL clock: 1 s. Leases and documents expire on
+// the TTL clock, so without the limit a jump of the log clock would expire them all at once
+// (contract R4, docs/reference/formats.md section 2).
 const maxTTLStep = record.Micros(1_000_000)
 
 // step is one decoded command: its proposed time and its effect.
@@ -27,8 +27,8 @@ type Activity struct {
 	Tenant [16]byte // zero for the broker's own commands
 }
 
-// Applying returns the command that Apply is working on, or worked on last. It takes no lock, so it
-// can tell why the lock is not released.
+// Applying returns the command that Apply is working on, or worked on last. Applying takes no lock,
+// so it can tell which command holds the lock when the state is stuck.
 func (s *State) Applying() Activity {
 	if a := s.applying.Load(); a != nil {
 		return *a
@@ -43,10 +43,10 @@ type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry with the given index and returns one result per command, of the type
-// that its effect documents, or nil. An entry that was applied before a restart is skipped and has
-// no results. Only one goroutine may call Apply, with increasing indexes. Any error is fatal: the
-// node must stop.
+// Apply applies the raft entry with the given index and returns one result per command, which may
+// be nil. Each effect's apply method documents the type of its result. An entry that was applied
+// before a restart is skipped and has no results. Only one goroutine may call Apply, with
+// increasing indexes. Any error is fatal: the node must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
 		return nil, nil

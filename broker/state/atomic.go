@@ -11,12 +11,13 @@ import (
 	"queen/broker/timer"
 )
 
-// Rollback is why a transaction changed nothing. Zero means that it was committed.
+// Rollback is the reason why a transaction changed nothing. Zero means that the transaction was
+// committed.
 type Rollback uint8
 
 // The reasons for a rollback.
 const (
-	RollbackStale      Rollback = iota + 1 // as PushResult.Stale: it must be prepared again
+	RollbackStale      Rollback = iota + 1 // as PushResult.Stale: prepare the transaction again
 	RollbackAck                            // an ack was rejected, or had no effect; see Acks
 	RollbackLease                          // a required lease is over
 	RollbackDuplicate                      // a transaction ID is in the deduplication window
@@ -40,8 +41,9 @@ type TransactionResult struct {
 	DeadLetters int // how many were removed
 }
 
-// transactionEffect is a decoded transaction. The state has no undo, so everything that can reject
-// it is checked first. The KV batch is the last check, and writes all or nothing itself.
+// transactionEffect is a decoded transaction. The state has no undo, so all checks run before the
+// first write. The KV batch comes last among the checks, because it checks and writes in one
+// all-or-nothing step.
 type transactionEffect struct {
 	command.Transaction
 	push, scheduled *pushEffect    // nil if there is none
@@ -121,7 +123,8 @@ func (t *transactionEffect) apply(tx *transaction) (any, error) {
 	return out, err
 }
 
-// check sets out.Rollback if anything but the KV batch rejects the transaction. It changes nothing.
+// check runs every check except that of the KV batch, and sets out.Rollback if a check fails. It
+// does not change the state.
 func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []*consume.Settlement, err error) {
 	if t.push != nil && t.push.isStale(tx.s) || t.scheduled != nil && t.scheduled.isStale(tx.s) {
 		out.Rollback = RollbackStale
@@ -135,7 +138,8 @@ func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []
 		return nil, err
 	}
 	out.Acks = results
-	// An ack without effect rejects it too: a repeated transaction must not push again.
+	// An ack without effect also rejects the transaction: a repeated transaction must not push
+	// again.
 	ineffective := func(r consume.AckResult) bool { return r.Rejection != 0 || r.Noop }
 	isOver := func(id consume.LeaseID) bool { return !tx.s.coordinator.IsLive(tx.consumers(), t.Tenant, id) }
 	switch {

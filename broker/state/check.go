@@ -6,8 +6,8 @@ import (
 	"queen/broker/kv"
 )
 
-// Estimates of work, in the unit of command.Load.Cost. They need not be exact: they decide whose
-// turn it is, not what is accepted.
+// Estimates of work, in the unit of command.Load.Cost. The estimates need not be exact: they decide
+// which tenant proposes next, not which commands are accepted.
 const (
 	bytesPerCost      = 512
 	partitionsPerCost = 256 // that a new group compares with its start

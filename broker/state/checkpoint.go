@@ -28,9 +28,9 @@ type QueueTail struct {
 }
 
 // Checkpoint flushes everything applied so far and writes a pebble checkpoint (hard links and small
-// files) to a new directory. Every frame that the checkpoint references is durable. It may run
-// concurrently with Apply and delays it no longer than a flush does. ReadPosition returns the
-// applied index of the checkpoint.
+// files) to a new directory. Every frame that the checkpoint references is durable. Checkpoint may
+// run concurrently with Apply, and delays Apply no longer than a flush does. ReadPosition returns
+// the applied index of the checkpoint.
 func (s *State) Checkpoint(dir string) error {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()

@@ -15,7 +15,7 @@ func (s *State) RecoveryID() (id [16]byte, ok bool) {
 	return s.meta.recoveryID, s.meta.recoveryID != [16]byte{}
 }
 
-// upgradeEffect raises the cluster version. It never lowers it.
+// upgradeEffect raises the cluster version. A lower version is ignored.
 type upgradeEffect struct{ version int }
 
 func (f upgradeEffect) apply(tx *transaction) (any, error) {
@@ -24,7 +24,7 @@ func (f upgradeEffect) apply(tx *transaction) (any, error) {
 }
 
 // recoverEffect sets the recovery ID. The node that wrote the command was the only member, so the
-// cluster supports the version that introduced it.
+// cluster supports the version that introduced the recover command.
 type recoverEffect struct{ id [16]byte }
 
 func (f recoverEffect) apply(tx *transaction) (any, error) {

@@ -23,13 +23,14 @@ import (
 const (
 	// minGarbageBytes is how much the tombstones of a table must free to be worth a compaction.
 	minGarbageBytes = 4 << 20
-	// largeValueBytes is the size from which a tombstone carries the size of its value. For other
-	// tombstones, pebble assumes the average size of the values nearby.
+	// largeValueBytes is the value size from which a tombstone records how large the deleted value
+	// was. For other tombstones, pebble assumes the average size of the values nearby.
 	largeValueBytes = 1 << 10
 )
 
-// CompactDeleted compacts the table whose tombstones free the most, if that is worthwhile, and
-// reports whether it did. It must not run concurrently with Close.
+// CompactDeleted compacts the table whose tombstones free the most space, if that is at least
+// minGarbageBytes. It reports whether a table was compacted, and must not run concurrently with
+// Close.
 func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 	levels, err := s.db.SSTables()
 	if err != nil {
@@ -49,8 +50,8 @@ func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 	if start == nil {
 		return false, nil
 	}
-	// A table may span all keys, and compacting that range would rewrite the whole database. One key
-	// is enough to select the table, which then moves down as a whole.
+	// A table may span all keys, and compacting that range would rewrite the whole database. One
+	// key is enough to select the table, which then moves down as a whole.
 	err = s.db.Compact(ctx, start, append(bytes.Clone(start), 0), false)
 	if err != nil && !errors.Is(err, errNoRoomToCompact) {
 		return false, fmt.Errorf("compact deleted entries: %w", wrapCorruption(err))
@@ -69,12 +70,12 @@ func (tx *transaction) noteValue(key, value []byte) {
 	tx.valueSizes[string(key)] = uint32(min(len(value), math.MaxInt32))
 }
 
-// deleteEntry deletes an entry, and tells pebble how much that frees if it is a lot. A wrong size
-// only affects when pebble compacts.
+// deleteEntry deletes an entry. For a large value, it tells pebble how many bytes the delete frees.
+// A wrong size only affects when pebble compacts.
 func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
 	size := tx.valueSizes[string(key)]
 	if size == 0 && consume.IsDeadRecordKey(key) {
-		size = minGarbageBytes // it may have megabytes, and is deleted without being read
+		size = minGarbageBytes // such a record may have megabytes, and is deleted without being read
 	}
 	if size == 0 {
 		return docs.Delete(key, nil)
@@ -94,9 +95,9 @@ const (
 // old ones and tries again.
 var errNoRoomToCompact = errors.New("not enough disk space for a compaction")
 
-// compactionGuardFS keeps compactions from filling the disk. A compaction writes all its files
-// before it removes any. If it took the last free byte, the next flush would end the process, and
-// the same would happen after every restart.
+// compactionGuardFS keeps compactions from filling the disk. A compaction writes all its new files
+// before it removes the old files. If a compaction took the last free byte, the next flush would
+// end the process, and the same would happen after every restart.
 type compactionGuardFS struct {
 	vfs.FS
 	dir     string

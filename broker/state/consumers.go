@@ -14,7 +14,7 @@ import (
 	"queen/stages/record"
 )
 
-// This file connects package consume, which has the rules, to the state.
+// This file connects the state to package consume, which has the rules for pops, acks and leases.
 
 // defaultLeaseSeconds applies to a queue whose leaseTime is not positive.
 const defaultLeaseSeconds = 60
@@ -65,7 +65,8 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 	q.watches.NotifyOne(key)
 }
 
-// Watches returns the registry for long polls. The state notifies these keys:
+// Watches returns the registry for long polls. The state notifies the following keys, and wakes
+// either all of a key's waiters or one:
 //
 //	tenant                           all: a queue was created or configured
 //	tenant, queue                    all: it was deleted, or a group was created, moved or deleted
@@ -108,12 +109,13 @@ func (t consumerTx) First(
 	return view.First(p, from, low)
 }
 
-// maxEntryRead limits the bytes that one raft entry reads and copies for dead letters, and with
-// them its time and memory. The record that exceeds it is still copied.
+// maxEntryRead limits the bytes that one raft entry reads and copies for dead letters, which bounds
+// the entry's time and memory. The record that crosses the limit is still copied.
 const maxEntryRead = 64 << 20
 
-// minLetterRead is what a dead letter counts at least, from BoundedWorkVersion on. A small one
-// still costs a search and three writes, so a raft entry makes at most 4,096.
+// minLetterRead is the minimum that a dead letter counts against maxEntryRead, from
+// BoundedWorkVersion on. Even a small dead letter costs a search and three writes, so a raft entry
+// creates at most 4,096.
 const minLetterRead = maxEntryRead / 4096
 
 // copiedFrame is the frame that a raft entry has read last.
@@ -245,7 +247,8 @@ func (tx *transaction) commitSettlements(settlements []*consume.Settlement) erro
 	return nil
 }
 
-// findOwner returns the queue that has a partition, or nil if the tenant has none.
+// findOwner returns the queue that a partition belongs to, or nil if the tenant has no such
+// partition.
 func (s *State) findOwner(tenant [16]byte, id record.PartitionID) *queue {
 	if uint64(id) >= uint64(len(s.owners)) {
 		return nil

@@ -47,7 +47,8 @@ func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, erro
 	return q.ids.Find(ids, at.Partition.ID, dedup.HashOf(txID), r.s.meta.now, q.config.dedupHorizon())
 }
 
-// DedupBuckets returns in how many one-hour buckets a push to a queue looks for each transaction ID.
+// DedupBuckets returns the number of one-hour buckets that a push to the queue searches for each
+// transaction ID.
 func (r *Reader) DedupBuckets(id record.QueueID) int {
 	q := r.s.queues[id]
 	return q.ids.Buckets(r.s.meta.now, q.dedupTimes().window)
@@ -57,8 +58,8 @@ func (r *Reader) DedupBuckets(id record.QueueID) int {
 const progressPageSize = 256
 
 // ScanProgress calls fn with the exact position of a group in each partition of a queue, in
-// creation order. It reads in turns of the tenant, and calls fn between them. A group that does not
-// exist has completed nothing.
+// creation order. Each page of partitions waits for the tenant's turn (InTurn), and fn is called
+// between turns. A group that does not exist has completed nothing.
 func (s *State) ScanProgress(
 	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
@@ -114,7 +115,8 @@ func (s *State) readProgress(page []position, id record.QueueID, group string, f
 	return page, err
 }
 
-// ResolveProgress makes an inexact position exact.
+// ResolveProgress makes an inexact position exact, by looking up the group's next record in the
+// log.
 func ResolveProgress(view segment.View, id record.PartitionID, p *consume.Progress) error {
 	if !p.Inexact {
 		return nil

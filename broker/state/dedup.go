@@ -19,8 +19,9 @@ import (
 // after it. Only the raft log determines when IDs are stored, so all nodes have the same data at
 // the same index:
 //
-//   - The IDs of one queue are moved at the end of a raft entry that begins a new bucket for it, or
-//     that removes its last record: the frames that hold the IDs may then be deleted (reclaim.go).
+//   - The IDs of one queue are moved to pebble at the end of a raft entry that begins a new bucket
+//     for the queue, or that removes the queue's last record. The frames that hold the IDs may then
+//     be deleted (reclaim.go).
 //   - The IDs of one queue are discarded by a retain command that finds them all expired.
 //   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
 //     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
@@ -28,13 +29,13 @@ import (
 // Limits for IDs that are only in memory at the end of a raft entry.
 const (
 	maxRecent      = 16 << 10 // IDs, 1 MB: pushes wait some milliseconds while they are moved to pebble
-	maxRecentBytes = 64 << 20 // bytes of the frames that hold them
+	maxRecentBytes = 64 << 20 // bytes of the frames that hold these IDs
 )
 
 // dedupMarker records which transaction IDs of a queue are in pebble.
 type dedupMarker struct {
 	below  segment.Tail // all IDs in frames below this position
-	stored uint64       // how many of them are in the newest bucket; 0 if an older version wrote them
+	stored uint64       // how many of these IDs are in the newest bucket; 0 if written by an older version
 }
 
 func (p dedupMarker) append() []byte {
@@ -69,8 +70,8 @@ func (t dedupTx) Get(key []byte, read func(value []byte) error) error {
 // Append relies on the merger, which concatenates values (concat.go).
 func (t dedupTx) Append(key, value []byte) error { return t.batch.Merge(key, value, nil) }
 
-// Rewrite bypasses the batch, so readers can call it too. Even the read lock keeps Apply from
-// appending to the entry between Get and Rewrite.
+// Rewrite bypasses the batch, so readers can call it too. The read lock is enough to keep Apply
+// from appending to the entry between Get and Rewrite.
 func (t dedupTx) Rewrite(key, value []byte) error { return t.s.db.Set(key, value, pebble.NoSync) }
 
 func (t dedupTx) DeleteRange(lower, upper []byte) error {
@@ -87,8 +88,8 @@ func (s *State) addRecentBytes(q *queue, bytes int64) {
 	}
 }
 
-// storeIDs moves IDs from memory to pebble where that is due. The frames of the raft entry must be
-// in the segments.
+// storeIDs moves IDs from memory to pebble in the cases that the top of this file lists. The frames
+// of the raft entry must be in the segments.
 func (tx *transaction) storeIDs() error {
 	s := tx.s
 	if s.ids.RecentCount() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
@@ -135,8 +136,8 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	return tx.set(queueKey(tableIDs, q.config.ID), q.dedupMarker.append())
 }
 
-// hasExpiredIDs reports whether a retain command would drop transaction IDs of a queue. A push drops
-// them too, but an idle queue gets none, and neither does any queue on a full disk.
+// hasExpiredIDs reports whether a retain command would drop transaction IDs of a queue. A push also
+// drops expired IDs, but no push reaches an idle queue, or any queue while the disk is full.
 func (s *State) hasExpiredIDs(q *queue) bool {
 	return s.meta.clusterVersion >= command.BoundedWorkVersion && q.ids.HasExpired(s.meta.now, q.config.dedupHorizon())
 }
@@ -212,9 +213,9 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 	return nil
 }
 
-// scanIDs scans stored transaction IDs until fn returns false. They are numerous and read only
-// once, so the scan is kept out of the share of the cache meant for the memtables, which are still
-// small after startup.
+// scanIDs scans stored transaction IDs until fn returns false. The IDs are numerous and read only
+// once. Right after startup the memtables are small, and the scan would fill their share of the
+// cache, so that share is reserved during the scan.
 func (s *State) scanIDs(lower, upper []byte, fn func(key, value []byte) bool) error {
 	release := s.cache.Reserve(cacheBytes - blockCacheBytes)
 	defer release()

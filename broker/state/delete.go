@@ -14,8 +14,8 @@ import (
 type DeleteResult struct {
 	Existed bool
 	RetainResult
-	// Rest is nil unless later commands have to record the losses. RetainResult is then empty, and
-	// arrives here once this node has applied the last of them.
+	// Rest is nil unless later commands have to record the losses. In that case RetainResult is
+	// empty, and the result arrives on Rest once this node has applied the last of these commands.
 	Rest <-chan RetainResult
 }
 
@@ -28,10 +28,10 @@ func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
 	return d
 }
 
-// deleteEffect removes a queue with its groups, dead letters and timers. Its name is free at once.
-// Records that a sink had not read are lost, and its next window lists them (deletion.go).
-// Records in an open window stay readable under the queue's ID until the window is committed
-// (design invariant 2).
+// deleteEffect removes a queue with its groups, dead letters and timers. The queue's name is free
+// at once. Records that a sink had not read are lost, and the sink's next window lists them
+// (deletion.go). Records in an open window stay readable under the queue's ID until the window is
+// committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -83,9 +83,10 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	return out, err
 }
 
-// isHeldByOlderQueue reports whether a deleted queue with the name of q is already kept for a
-// window. q was then created after the end of the window, and has none of its records. Keeping q
-// too would let a tenant with a dead bucket pile up queues that count as one (kept_names.go).
+// isHeldByOlderQueue reports whether an earlier deleted queue with the same name as q is already
+// kept for this window. If so, q was created after the end of the window and has none of the
+// window's records. Keeping q too would let a tenant with a dead bucket pile up deleted queues,
+// which all count as a single queue (kept_names.go).
 func (s *State) isHeldByOlderQueue(q *queue, hold windowHold) bool {
 	if s.meta.clusterVersion < command.BoundedWorkVersion {
 		return false
@@ -118,8 +119,8 @@ func (s *State) hiddenQueues(name queueName) []*queue {
 	return nil
 }
 
-// advanceStartsToEnd moves the start offsets of a hidden queue to its end, because it has no
-// readers.
+// advanceStartsToEnd moves the start offset of each partition of a hidden queue to the partition's
+// end, because a deleted queue has no consumers.
 func (s *State) advanceStartsToEnd(q *queue) {
 	for _, p := range q.partitions {
 		if p.Start != p.Next {

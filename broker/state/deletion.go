@@ -10,14 +10,15 @@ import (
 )
 
 // A sink that is behind loses a range of every partition of a deleted queue. A million ranges take
-// seconds to write, so the delete command writes only the first ones, and retain commands continue.
+// seconds to write, so the delete command writes only the first ranges, and retain commands write
+// the rest.
 //
 // Invariants:
 //   - The ranges are the same as if one command had written them all. They depend only on the log
 //     of the queue, which no longer changes, and on where the sinks were at the delete.
 //   - No record is removed from the queue before the last range is written.
-//   - Until then, no window that could have one of the ranges is listed (lossesPending), so none is
-//     committed. A window that was open at the delete has none of them.
+//   - Until then, a window that could contain one of the ranges is not listed (lossesPending), and
+//     so cannot be committed. A window that was open at the delete contains none of the ranges.
 
 // deletion is the progress of recording the losses of a deleted queue.
 type deletion struct {
@@ -35,8 +36,8 @@ type sinkDeletion struct {
 	lost           int64 // records so far
 }
 
-// partitionCost is how many appends of a command's budget one lost partition takes, because it may
-// need a search in the index files.
+// partitionCost is what one lost partition takes from a command's budget, which is counted in
+// appends. A partition costs more than an append because it may need a search in the index files.
 const partitionCost = 10
 
 func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
@@ -47,7 +48,7 @@ func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
 	return d
 }
 
-// continueDeletion records losses until budget is exhausted. With the last of them it removes the
+// continueDeletion records losses until budget is exhausted. After the last loss, it removes the
 // records, sets q.deletion to nil, and returns all losses of the delete.
 func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
 	d := q.deletion

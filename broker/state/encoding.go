@@ -47,8 +47,9 @@ const (
 	// the tables of removed data (W, Z, F, L).
 	metaVersion = 3
 
-	// upgradedMetaVersion adds the cluster version and the recovery ID. It is written only once the
-	// cluster version was raised: until then, a node may go back to an earlier build.
+	// upgradedMetaVersion adds the cluster version and the recovery ID. This version is written
+	// only after the cluster version has been raised. Until then, a node may go back to an earlier
+	// build.
 	upgradedMetaVersion = 4
 )
 
@@ -124,7 +125,7 @@ type QueueConfig struct {
 	// Version has the queue ID in its upper 32 bits and a counter, incremented by each configure
 	// command, in the lower 32. Builds before 0.1 started at 1.
 	Version uint64
-	Options []command.Option // only those that were given a value, sorted by number; see Option for the others
+	Options []command.Option // only the options that were set, sorted by number; Option adds the defaults
 	// Key is the fingerprint of the queue's encryption key. It is 0 until the first encrypted
 	// payload is stored.
 	Key encryption.Fingerprint
@@ -169,7 +170,8 @@ func decodeQueue(id record.QueueID, value []byte) (*QueueConfig, error) {
 	return q, r.End()
 }
 
-// Partition is one incarnation of a partition: a deleted and recreated one has a new ID.
+// Partition is one incarnation of a partition: a partition that is deleted and created again has a
+// new ID.
 type Partition consume.Partition
 
 func (p *Partition) append(dst []byte) []byte {
@@ -219,8 +221,8 @@ func appendPosition(t segment.Tail) []byte {
 
 // headsMarker records how current the stored partition entries of a queue are.
 type headsMarker struct {
-	below   segment.Tail  // they count every frame below this position
-	removed record.Micros // their start offsets account for everything removed below this timestamp
+	below   segment.Tail  // the entries count every frame below this position
+	removed record.Micros // the start offsets account for everything removed below this timestamp
 }
 
 func (h headsMarker) append() []byte {

@@ -12,8 +12,8 @@ import (
 	"queen/stages/record"
 )
 
-// Limits for the lookups that one raft entry spends on keeping counters exact. Deleting a thousand
-// dead letters of 8 MB each must not read them all.
+// Limits for the lookups that one raft entry spends on keeping counters exact. Without them,
+// deleting a thousand dead letters of 8 MB each would read 8 GB.
 const (
 	maxCounterReadBytes = 8 << 20
 	minCounterReadBytes = 1 << 10 // what a lookup counts as, at least
@@ -29,10 +29,11 @@ func (e *entrySize) add(entries, bytes int64) {
 
 // entryCounter is the size of the entries that one tenant or queue has in one table.
 //
-// Sizes are not stored, so a scan has to find them once (storage.go). From then on, Apply adds
-// each entry that it writes. It also looks up and subtracts the entry that it replaces or deletes,
-// but only while the counter is exact. Otherwise the counter is too high until the next scan. The
-// zero value is not exact, so a tenant whose storage nobody asks for causes no lookups.
+// Sizes are not stored, so a scan has to find them once (storage.go). From then on, Apply adds each
+// entry that it writes. While the counter is exact, Apply also looks up and subtracts each entry
+// that it replaces or deletes. A counter that is not exact stays too high until the next scan. A
+// new counter is not exact, so there are no lookups for a tenant until somebody asks for its
+// storage.
 //
 // Counters are local to a node, and have no effect on the results of Apply.
 type entryCounter struct {

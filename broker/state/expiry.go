@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// maxExpirySteps limits one search, which holds no lock. It is far more than a tenant can write
-	// while one expire command is applied, so a search gets past a backlog that is still growing.
+	// maxExpirySteps limits one search, which holds no lock. The limit is far more than a tenant
+	// can write while one expire command is applied, so a search gets past a backlog that is still
+	// growing.
 	maxExpirySteps = 256 << 10
-	// maxBacklogs limits the tenants with a search of their own, because each passes the same keys.
+	// maxBacklogs limits how many tenants get a search of their own, because every such search
+	// steps over the same keys.
 	maxBacklogs = 16
 )
 
@@ -23,7 +25,7 @@ const (
 // The index is in the order of expiry, and a tenant can write documents faster than they are
 // removed. With a single search, the expired documents of all other tenants would wait behind that
 // backlog, and count against their quotas. So when the shared search fills a page, the page's first
-// tenant gets a search of its own until it has caught up. The searches take turns.
+// tenant gets a separate search until its backlog is gone. The searches take turns.
 type ExpiryCursor struct {
 	shared   []byte // for all tenants without a backlog
 	backlogs []expiryBacklog
@@ -36,7 +38,8 @@ type expiryBacklog struct {
 }
 
 // PrepareExpire searches for expired documents, with limited work (limitedReader). If more is set,
-// the caller should call it again as soon as the command is applied, or at once if that is empty.
+// the caller should call PrepareExpire again as soon as the command is applied, or at once if the
+// command is empty.
 func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more bool, err error) {
 	if s.ClusterVersion() < command.BoundedWorkVersion {
 		return expire, false, nil
@@ -57,7 +60,7 @@ func (s *State) PrepareExpire(cursor *ExpiryCursor) (expire command.Expire, more
 	return expire, more, nil
 }
 
-// next runs the search whose turn it is.
+// next runs the next search in the rotation.
 func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.DocumentID, more bool, err error) {
 	turn := c.turn % (len(c.backlogs) + 1)
 	c.turn = turn + 1
@@ -93,8 +96,9 @@ func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv
 	return page.Documents, page.More || len(c.backlogs) > 0, nil
 }
 
-// ExpireAmong returns a command that removes the expired ones of up to kv.MaxSweep documents. It is
-// empty below command.BoundedWorkVersion, where every raft entry removes expired documents.
+// ExpireAmong returns a command that removes the named documents that have expired. The caller
+// passes at most kv.MaxSweep names. The command is empty below command.BoundedWorkVersion, where
+// every raft entry removes expired documents.
 func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.Expire, err error) {
 	if r.s.meta.clusterVersion < command.BoundedWorkVersion {
 		return expire, nil

@@ -10,8 +10,8 @@ import (
 	"queen/stages/record"
 )
 
-// Limits of one fire command, besides command.MaxFiredTimers. It always fires at least one timer
-// that is due.
+// Limits of one fire command, besides command.MaxFiredTimers. The command always fires at least one
+// due timer.
 const (
 	maxFiredBytes   = 8 << 20
 	maxFiredCursors = 8 << 10 // timers times the consumer groups of their queues
@@ -19,11 +19,11 @@ const (
 )
 
 // PrepareFire searches for timers that are due at now, with limited work (limitedReader). If due is
-// false there is nothing to propose, and NextTimer says when to call it again.
+// false there is nothing to propose, and NextTimer says when to call PrepareFire again.
 //
-// Queues take turns: the 64 that have waited longest get equal shares, and the command names the
-// first timer of each before any second one. So a backlog of a million timers delays the timer of
-// another queue by one command.
+// Queues take turns. The 64 queues that have waited longest get equal shares of the command, which
+// lists the first timer of every queue, then the second, and so on. So a backlog of a million
+// timers delays the timer of another queue by only one command.
 func (s *State) PrepareFire(now record.Micros) (fire command.Fire, due bool, err error) {
 	if s.ClusterVersion() < command.BoundedWorkVersion {
 		return fire, true, nil
@@ -69,8 +69,8 @@ func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
 	return timers, nil
 }
 
-// nextTimerQueues returns queues that may have a timer that is due, those that have waited longest
-// for their turn first.
+// nextTimerQueues returns up to maxFiredQueues queues that may have a due timer. The queue that has
+// waited longest for its turn comes first.
 func (s *State) nextTimerQueues(now record.Micros) (queues []*queue) {
 	for q := range s.timerQueues {
 		if q.firstTimer.Due <= now {
@@ -88,7 +88,7 @@ func (s *State) endTimerTurn(q *queue) {
 	q.timerTurn = s.timerTurns
 }
 
-// fireEffect pushes the messages of the timers that it names, until it reaches a limit. Timers that
+// fireEffect pushes the records of the timers that it names, until it reaches a limit. Timers that
 // are left over stay due.
 type fireEffect struct{ command.Fire }
 

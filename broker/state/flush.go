@@ -18,11 +18,11 @@ import (
 //	Flush:                           sync segments -> write heads -> flush pebble
 //	the first file after FlushBegin: sync segments -> create the file
 //
-// pebble calls FlushBegin once the contents of a flush are fixed and before any is written,
-// including for flushes that it starts itself. Frames are written before the entries that reference
-// them are committed, so a sync after FlushBegin covers the whole flush. Syncing inside FlushBegin,
-// where pebble holds its lock, would stall pushes for tens of milliseconds, so the sync runs when
-// pebble creates its next table file.
+// pebble calls FlushBegin once the contents of a flush are fixed and before any of the contents are
+// written, including for flushes that it starts itself. Frames are written before the entries that
+// reference them are committed, so a sync after FlushBegin covers the whole flush. Syncing inside
+// FlushBegin, where pebble holds its lock, would stall pushes for tens of milliseconds, so the sync
+// runs when pebble creates its next table file.
 //
 // A failed sync terminates the process, but not immediately. Until then, or until Close, file
 // creation blocks, so no flush can complete. Unflushed writes are lost and replayed from the raft
@@ -131,7 +131,7 @@ func (s *State) writeHeads(taken []queueHeads) error {
 }
 
 // syncBeforeFlush runs before pebble creates a table file. Concurrent callers also wait for the
-// sync, because any of them may be creating the file for the flush.
+// sync, because any caller may be creating the flush's file.
 func (s *State) syncBeforeFlush() {
 	s.syncMu.Lock()
 	defer s.syncMu.Unlock()

@@ -16,19 +16,20 @@ import (
 
 // A sink that is renamed or resumed inherits the lost ranges of its old name (rename.go). A million
 // ranges take seconds to copy, so a raft entry copies only maxSweep, and sweep commands continue.
-// Meanwhile, other commands would add ranges under both names, and the sink would list half of
-// them. So the rest of the work on that queue name waits.
+// Meanwhile, other commands would add ranges under both names, and the sink would list only some of
+// the ranges. So all other work on that queue name waits until the copy is done.
 //
 // Invariants, while a queue name has an unfinished inheritance:
 //   - No window of the name is listed (lossesPending).
-//   - Retention removes none of its records (planRemoval), and its deleted queues keep their
-//     windows (planHidden).
-//   - Its inheritances and deletions record losses in the order of their commands. The result is
-//     therefore the same as if each command had done all its work at once.
+//   - Retention removes no records of the name (planRemoval), and deleted queues of the name keep
+//     their windows (planHidden).
+//   - The inheritances and deletions of the name record losses in the order of their commands. The
+//     result is therefore the same as if each command had done all its work at once.
 //   - Only the commit of a window that was listed earlier can take ranges from the old name. The
 //     manifest of that window reports them.
 
-// inheritance is the progress of replacing the lost ranges of a sink by those of its old name.
+// inheritance is the progress of replacing the lost ranges of a sink with the ranges of the sink's
+// old name.
 type inheritance struct {
 	lossKey                // of the new name
 	sequence uint64        // orders the unfinished inheritances of a queue name
@@ -48,8 +49,8 @@ func (h *inheritance) source() lossKey {
 	return lossKey{sink: sinkID{tenant: h.sink.tenant, name: h.old.sink}, queue: h.queue}
 }
 
-// inherit gives a renamed sink the losses of its old name from a timestamp on, in place of its own.
-// The sink must have no open window.
+// inherit replaces the losses of a renamed sink with the losses that its old name had at or after
+// from. The sink must have no open window.
 func (tx *transaction) inherit(sink sinkID, oldName, queue string, from record.Micros) error {
 	old, _, err := tx.sinkReader(sink.tenant).readSink(oldName, queue)
 	if err != nil {
@@ -132,7 +133,8 @@ func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done
 		}
 	}
 	for _, q := range tx.s.hiddenQueues(h.name()) {
-		// A deletion that is left came after the rename, and records the window under the new name.
+		// An unfinished deletion at this point came after the rename, and records the window under
+		// the new name itself.
 		if q.deletion != nil || !slices.Contains(q.holds, h.old) {
 			continue
 		}
@@ -145,8 +147,8 @@ func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done
 	return tx.copyLostRanges(h, budget)
 }
 
-// recordAbandoned records the loss of what a deleted queue keeps for the old name's open window.
-// Only that name can finish the window.
+// recordAbandoned records as lost the records that a deleted queue keeps for the old name's open
+// window. Only a sink with the old name could finish that window.
 func (tx *transaction) recordAbandoned(h *inheritance, q *queue, budget *uint64) (done bool, err error) {
 	plan := removalPlan{sinks: []retention.Sink{{Name: h.sink.name, Position: record.Beginning}}}
 	r := tx.newRemover(q, plan, budget)
@@ -162,8 +164,8 @@ func (tx *transaction) recordAbandoned(h *inheritance, q *queue, budget *uint64)
 	return !r.exhausted, r.lost[0].store()
 }
 
-// copyLostRanges copies the next ranges of the old name, except those that a commit has listed and
-// a sweep has yet to delete.
+// copyLostRanges copies the next ranges of the old name, except for ranges that a commit has
+// already listed and that a sweep has yet to delete.
 func (tx *transaction) copyLostRanges(h *inheritance, budget *uint64) (done bool, err error) {
 	source := h.source()
 	from := h.from

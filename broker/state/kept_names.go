@@ -2,12 +2,13 @@ package state
 
 import "slices"
 
-// A deleted queue takes memory, here and in a sink, until that sink has committed its open window
-// and listed its lost records. With a dead bucket, that is never. So its name is kept: it counts as
-// one queue until then, or until a new queue takes the name and counts in its place.
+// A deleted queue takes memory, here and in a sink, until the sink has committed its open window
+// and listed the lost records. With a dead bucket, that never happens. So the queue's name is
+// "kept": the name still counts as one queue against the limits, until the sink is done or a new
+// queue takes the name and counts instead.
 //
-// A sink that no longer covers the name, because it was removed or renamed, keeps no name. Its
-// losses and its open window stay in case it comes back, but it gets no further names.
+// A sink that was removed or renamed no longer covers the queue, and keeps no names. The sink's
+// losses and open window stay in case the sink comes back, but later deletes add nothing to them.
 
 type queueName struct {
 	tenant [16]byte
@@ -16,8 +17,8 @@ type queueName struct {
 
 func (q *queue) name() queueName { return queueName{tenant: q.config.Tenant, name: q.config.Name} }
 
-// KeptNames returns the number of kept names of all tenants, and of one tenant. It visits all of
-// them, so it is only for requests that create a queue.
+// KeptNames returns the number of kept names of all tenants, and of one tenant. It visits every
+// kept name, so call it only for requests that create a queue.
 func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
 	keeps := r.nameKeeper()
 	kept := map[queueName]bool{}
@@ -46,8 +47,9 @@ func (r *Reader) KeptNames(tenant [16]byte) (all, own int) {
 	return len(kept), own
 }
 
-// NewNames returns how many queues it adds to create queues with these names, which must be
-// distinct and not in use: one for each name that is not kept. It looks up only these names.
+// NewNames returns how much the queue count grows if queues with these names are created. A kept
+// name counts already, so only the other names add to the count. The names must be distinct and not
+// in use. Unlike KeptNames, NewNames looks up only the given names.
 func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 	if len(names) == 0 {
 		return 0
@@ -78,8 +80,8 @@ func (r *Reader) NewNames(tenant [16]byte, names ...string) int {
 	return len(names) - len(kept)
 }
 
-// nameKeeper returns a function that reports whether a sink keeps the name of a deleted queue, for
-// which it has losses or an open window.
+// nameKeeper returns a function that reports whether a sink keeps the name of a deleted queue. Call
+// the function only for a name for which the sink has losses or an open window.
 func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 	coverage := map[[16]byte]func(sink, queue string) bool{}
 	return func(sink sinkID, queue string) bool {
@@ -93,8 +95,9 @@ func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 	}
 }
 
-// coverageOf returns a function that reports whether a sink of the tenant covers a queue. It takes
-// constant time, unlike Registration.Coverage. If the registrations are not known, every sink does.
+// coverageOf returns a function that reports whether a sink of the tenant covers a queue. The
+// function takes constant time, unlike Registration.Coverage. If the registrations are not known,
+// every sink counts as covering every queue.
 func (r *Reader) coverageOf(tenant [16]byte) func(sink, queue string) bool {
 	registered, err := r.Registrations(tenant)
 	if err != nil || !r.UsesRegistrations() {

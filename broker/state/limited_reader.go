@@ -20,9 +20,10 @@ const (
 // limitedReader is a kv.Reader whose scans together take a limited number of steps, and then end
 // with a *kv.ScanLimitError.
 //
-// pebble keeps a deleted key until a compaction removes it, and a scan steps over each one. So a
-// scan that returns nothing can take any time. The deleted keys that are left differ between nodes,
-// and with them the point at which a limitedReader stops: no effect of a command may depend on it.
+// pebble keeps a deleted key until a compaction removes it, and a scan steps over every such key.
+// So even a scan that returns nothing can take arbitrarily long. Nodes compact at different times,
+// so a limitedReader stops at a different point on each node. No effect of a command may depend on
+// that point.
 type limitedReader struct {
 	from  pebble.Reader
 	steps int // that are left
@@ -30,15 +31,16 @@ type limitedReader struct {
 
 func (r *limitedReader) Get(key []byte) ([]byte, error) { return get(r.from, key) }
 
-// Scan exceeds the limit by the versions of at most two keys.
+// Scan may exceed the step limit by the versions of at most two keys.
 func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) error {
 	if r.steps <= 0 {
 		return &kv.ScanLimitError{}
 	}
 	var it *pebble.Iterator
 	stepsTaken := func() int { return it.Stats().ForwardStepCount[pebble.InternalIterCall] }
-	// pebble has no limit on steps. But it shows each key to SkipPoint, deleted or not, and
-	// compares each with a limit key. Lowering that key stops the iterator before the next one.
+	// pebble has no limit on steps. But pebble passes each key to SkipPoint, deleted or not, and
+	// compares each key with a limit key. Lowering the limit key stops the iterator before the next
+	// key.
 	limit := []byte{0xff} // above all tables
 	var last []byte
 	it, err := r.from.NewIter(&pebble.IterOptions{

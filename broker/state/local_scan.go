@@ -9,10 +9,11 @@ import (
 
 // LocalScan runs the getMany and getPrefix operations of one KV batch on this node only.
 //
-// A getPrefix has to stop after a limited number of deleted keys, and where that is differs between
-// nodes (limitedReader). So it cannot be part of the command's result. But it must see exactly what
-// the batch has written, and nothing later. The command therefore carries an ID, and the node that
-// knows the ID runs the reads while it applies the command. Other nodes, and a replay, skip them.
+// A getPrefix has to stop after a limited number of deleted keys, and that point differs between
+// nodes (limitedReader). So a getPrefix cannot be part of the command's replicated result. But the
+// read must see exactly what the batch has written, and nothing later. The command therefore
+// carries an ID, and the node that knows the ID runs the reads while it applies the command. Other
+// nodes, and a replay, skip them.
 type LocalScan struct {
 	state   *State
 	id      uint64
@@ -21,7 +22,8 @@ type LocalScan struct {
 
 // StartLocalScan prepares a batch that is about to be proposed. random must be new for each call.
 // The caller must call Complete once this node has applied the batch, and Close in any case. The
-// LocalScan is nil, which is valid, if the batch needs none or the cluster does not support it yet.
+// result is nil if the batch needs no local scan or the cluster does not support local scans yet.
+// The methods of a nil LocalScan do nothing.
 func (s *State) StartLocalScan(batch *command.KV, random uint64) *LocalScan {
 	isScan := func(op kv.Op) bool { return op.Kind == kv.GetPrefix }
 	if !slices.ContainsFunc(batch.Ops, isScan) || s.ClusterVersion() < command.BoundedWorkVersion {
@@ -52,8 +54,8 @@ func (l *LocalScan) Close() {
 	}
 }
 
-// replicatedOps returns the operations that every node runs. Those of a LocalScan become reads of
-// no keys, so that the others keep their indexes.
+// replicatedOps returns the operations that every node runs. The reads of a LocalScan are replaced
+// by empty reads, so that the other operations keep their indexes.
 func replicatedOps(batch command.KV) []kv.Op {
 	if batch.Scan == 0 {
 		return batch.Ops
@@ -67,7 +69,8 @@ func replicatedOps(batch command.KV) []kv.Op {
 	return ops
 }
 
-// runLocalScan runs the reads of a batch that has just written, if this node waits for them.
+// runLocalScan runs the reads of a batch right after its writes, if a request on this node waits
+// for the results.
 func (tx *transaction) runLocalScan(batch command.KV) (err error) {
 	waiting, _ := tx.s.localScans.LoadAndDelete(batch.Scan)
 	scan, ok := waiting.(*LocalScan)

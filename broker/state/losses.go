@@ -13,8 +13,8 @@ type Losses struct {
 	Queue   string
 	Records int64
 	First   record.Micros // timestamp of the oldest lost record
-	// Placeholder is the ID by which the sink addresses the name while no queue has it. It is local
-	// to this process, and ends with the last lost range.
+	// Placeholder is the queue ID that the sink uses while no queue has the name. The ID is local
+	// to this process, and valid until the last lost range is deleted.
 	Placeholder record.QueueID
 
 	newest record.Micros // timestamp at which the newest range begins
@@ -40,8 +40,8 @@ type lossIndex struct {
 	sweeps        map[lossKey]*lostSweep
 }
 
-// add counts lost records, the oldest of which has the timestamp first. newest is where the newest
-// of their ranges begins, or 0 if they only extend ranges.
+// add counts lost records. first is the timestamp of the oldest record. newest is the timestamp at
+// which the newest new range begins, or 0 if the records only extend existing ranges.
 func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest record.Micros) {
 	if x.bySink == nil {
 		x.bySink = map[sinkID]map[string]*Losses{}
@@ -65,7 +65,7 @@ func (x *lossIndex) add(sink sinkID, queue string, records int64, first, newest 
 	}
 }
 
-// subtract takes away lost records. first is the timestamp of the oldest one that remains.
+// subtract takes away lost records. first is the timestamp of the oldest lost record that remains.
 func (x *lossIndex) subtract(sink sinkID, queue string, records int64, first record.Micros) {
 	l := x.bySink[sink][queue]
 	l.Records -= records

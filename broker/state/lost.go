@@ -15,15 +15,16 @@ import (
 	"queen/stages/record"
 )
 
-// Records removed before a sink has read them are tracked until the window that reports them is
-// committed (contract B6). There is one lost range per sink and partition incarnation, or two while
-// a window is open. Ranges are keyed by queue name rather than ID, because the records lost to a
-// delete are reported after their queue is gone. For the same reason they store partition names.
+// Retention or a delete may remove records before a sink has read them. Such a loss must never be
+// silent, so the records are tracked as lost ranges until the window that reports them is committed
+// (contract B6). There is one lost range per sink and partition incarnation, or two while a window
+// is open. Ranges are keyed by queue name rather than ID, because the records lost to a delete are
+// reported after their queue is gone. For the same reason ranges store partition names.
 //
-// A range belongs to the next window with first < tEnd. It starts below the sink's position only
-// after a resume, which moves the pointer without a window. The listing of an open window must not
-// change, so a range is extended only while it cannot belong to one; otherwise a new range is
-// started.
+// A range belongs to the next window whose end (tEnd) is after the range's first timestamp. A range
+// starts below the sink's position only after a resume, which moves the commit pointer without a
+// window. The listing of an open window must not change, so a range that could belong to an open
+// window is never extended; a new range is started instead.
 
 // lostRange is an entry of tableLost.
 type lostRange struct {
@@ -103,8 +104,8 @@ func scanLost(
 	return next, cmp.Or(err, decodeErr)
 }
 
-// prefixEnd returns the first key above all keys with this prefix. The prefix needs one byte below
-// 0xff; its table byte is one.
+// prefixEnd returns the first key above all keys with this prefix. The prefix must contain a byte
+// below 0xff, such as its table byte.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for i := len(end) - 1; ; i-- {
@@ -156,8 +157,9 @@ func (l *lossRecorder) add(p *partition, at record.Micros, from, to int64) error
 	return nil
 }
 
-// newest returns the last lost range of a partition, or nil. A command may look up thousands, and
-// creating an iterator would dominate the cost, so all lookups share one.
+// newest returns the last lost range of a partition, or nil. A command may look up thousands of
+// partitions, and creating an iterator for each would dominate the cost, so all lookups share an
+// iterator.
 func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 	if lost, known := l.ranges[id]; known {
 		return lost, nil
@@ -206,7 +208,7 @@ func (l *lossRecorder) store() error {
 	if l.count > 0 {
 		l.tx.s.losses.add(l.sink, l.queue, l.count, l.oldest, l.newestRange)
 	}
-	// There may be thousands, and pebble inserts sorted keys twice as fast.
+	// There may be thousands of ranges, and pebble inserts sorted keys twice as fast.
 	for _, id := range slices.Sorted(maps.Keys(l.ranges)) {
 		if lost := l.ranges[id]; lost != nil {
 			if err := l.put(lost); err != nil {

@@ -10,11 +10,11 @@ import (
 	"queen/stages/record"
 )
 
-// A commit deletes the lost ranges that its window has listed. Usually those are all of them, and
-// one range deletion does it. Otherwise they lie between newer ones, because keys are in partition
-// order, and have to be deleted one by one. If there are more than maxSweep, sweep commands
-// continue. The next window is not listed until they are done (lossesPending), and Losses still
-// includes the ranges that are left.
+// A commit deletes the lost ranges that its window has listed. Usually the window has listed all
+// ranges, and a single range deletion is enough. Otherwise listed and newer ranges are interleaved,
+// because keys are in partition order, and each listed range is deleted separately. Beyond maxSweep
+// ranges, sweep commands continue the work. Until the sweep is done, the next window is not listed
+// (lossesPending), and Losses still includes the ranges that are left.
 
 // lossKey names the lost ranges of one sink and one queue name.
 type lossKey struct {
@@ -22,7 +22,8 @@ type lossKey struct {
 	queue string
 }
 
-// lostSweep is the progress of deleting listed ranges. It is stored under their prefix.
+// lostSweep is the progress of deleting listed ranges. Its key in pebble is the key prefix of the
+// ranges.
 type lostSweep struct {
 	lossKey
 	below record.Micros // ranges that begin before this timestamp are deleted
@@ -89,8 +90,9 @@ func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 	return cmp.Or(err, docs.Set(prefix, value))
 }
 
-// completeSweep ends a sweep, at any cost, if it would delete new ranges that begin at from. That
-// takes a pointer that has moved backwards.
+// completeSweep finishes a running sweep at once, without a limit, if the sweep would otherwise
+// delete new ranges that begin at from. This happens only after a commit pointer has moved
+// backwards.
 func (tx *transaction) completeSweep(key lossKey, from record.Micros) error {
 	if sweep := tx.s.losses.sweeps[key]; sweep != nil && from < sweep.below {
 		return tx.sweepLost(sweep, math.MaxInt)
@@ -116,7 +118,8 @@ func (s *lostSweep) compare(other *lostSweep) int {
 		cmp.Compare(s.queue, other.queue))
 }
 
-// loadSweep adds a stored sweep. Its ranges are loaded after it, which restores oldestKept.
+// loadSweep adds a stored sweep. The sweep's ranges are loaded afterwards, which restores
+// oldestKept.
 func (x *lossIndex) loadSweep(key lossKey, value []byte) error {
 	r, err := newValueReader(value)
 	if err != nil {

@@ -29,15 +29,16 @@ const (
 	memTableBytes = 32 << 20
 	filterBits    = 10 // per key, for a false positive rate of 1 %
 
-	// pebble counts its memtables against the cache, and keeps two: the one in use and a spare.
-	// Only the rest holds blocks. Without any, each lookup reads the filter and the index of every
-	// table again.
+	// pebble counts its memtables against the cache, and keeps two: the active memtable and a
+	// spare. Only the rest of the cache holds blocks. Without room for blocks, each lookup would
+	// read the filter and the index of every table again.
 	blockCacheBytes = 16 << 20
 	cacheBytes      = 2*memTableBytes + blockCacheBytes
 
-	// memory for the filters of transaction IDs. They take 2 to 8 bytes for each ID that was pushed
-	// in the last hour or two, and less if that does not fit. Without a filter each pushed ID is
-	// looked up on disk, and a push takes many times as long.
+	// defaultFilterBytes is the memory for the Bloom filters of transaction IDs. The filters take 2
+	// to 8 bytes for each ID that was pushed in the last hour or two, and less if that does not
+	// fit. Without a filter each pushed ID is looked up on disk, and a push takes many times as
+	// long.
 	defaultFilterBytes = 512 << 20
 	// maxStartupIDs limits the IDs read at startup to rebuild filters. More would take seconds, so
 	// the rest are read in the background (rebuild.go).
@@ -295,7 +296,7 @@ func (s *State) loadHeads(key, value []byte) error {
 }
 
 // attachLogs verifies that the segments hold everything up to the tails. It also compares the last
-// timestamp: files of another log differ in it even if they have the right length.
+// timestamp, which exposes files of another log even if they have the right length.
 func (s *State) attachLogs() error {
 	for _, id := range (&Reader{s: s}).QueueIDs() {
 		q := s.queues[id]

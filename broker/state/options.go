@@ -39,7 +39,7 @@ func allSpecs() []OptionSpec {
 	minPop.Clamp = true
 	all := []OptionSpec{
 		any64(command.OptLeaseTime, "leaseTime", 300),    // seconds
-		any64(command.OptRetryLimit, "retryLimit", 3),    // failures of a batch before it is a dead letter
+		any64(command.OptRetryLimit, "retryLimit", 3),    // failures before a message becomes a dead letter
 		any64(command.OptRetryDelay, "retryDelay", 1000), // milliseconds
 		any64(command.OptPriority, "priority", 0),
 		maxSize,
@@ -87,7 +87,8 @@ func boolOption(number uint64, name string, def bool) OptionSpec {
 		Default: command.Option{Number: number, Type: command.TypeBool, Bool: def}}
 }
 
-// sinkName matches the values that a string option may have. The only one holds the name of a sink.
+// sinkName matches the values that a string option may have. The only string option holds the name
+// of a sink.
 var sinkName = regexp.MustCompile(`^[A-Za-z0-9._-]{0,64}$`)
 
 // Check returns why a value is rejected for this option, or nil. Values that get clamped are not
@@ -148,7 +149,7 @@ func (q *QueueConfig) Int(number uint64) int64 { return q.Option(number).Int }
 // Bool returns the value of a boolean option.
 func (q *QueueConfig) Bool(number uint64) bool { return q.Option(number).Bool }
 
-// dedupHorizon returns how long the transaction IDs of the queue are kept at least.
+// dedupHorizon returns the minimum time for which the queue's transaction IDs are kept.
 func (q *QueueConfig) dedupHorizon() record.Micros {
 	return dedup.Horizon(q.Int(command.OptDedupWindowSeconds), q.Int(command.OptCompletedRetentionSeconds))
 }

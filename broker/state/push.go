@@ -21,9 +21,9 @@ type PushResult struct {
 	// Stale means that nothing was stored and the push must be prepared again: one of its queues
 	// has since enabled encryption, or uses a different key.
 	Stale bool
-	// Unfinished means that nothing was stored, because the push repeats too many transaction IDs to
-	// look them all up in one command (dedup.MaxEntries). Appends has the duplicates found so far.
-	// The caller proposes the push again without them.
+	// Unfinished means that nothing was stored, because the push repeats too many transaction IDs
+	// to look them all up in one command (dedup.MaxEntries). Appends has the duplicates found so
+	// far. The caller proposes the push again without these duplicates.
 	Unfinished bool
 	Appends    []AppendResult // one per append of the push; nil when Stale
 }
@@ -247,7 +247,8 @@ func (p *pushEffect) foundDuplicates(s *State, a *preparedAppend) (dups []Duplic
 	return dups
 }
 
-// findID returns the message that has the transaction ID of a record, within the window of q.
+// findID returns the stored record whose transaction ID has the hash h, within the deduplication
+// window of q.
 func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup.Hash) (dedup.Record, bool, error) {
 	if a.search == nil { // a timer, or a push that creates the queue
 		return q.ids.Find(dedupTx{transaction: tx}, p.ID, h, tx.now(), q.dedupTimes().window)
@@ -256,10 +257,11 @@ func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup
 	return first, found, nil
 }
 
-// isStale reports whether the push was prepared for different encryption settings. That is the case
-// if it has plaintext for a queue that has since enabled encryption, plaintext for an encrypted
-// queue that already has a key (a node without the key must not fall back to plaintext), or
-// payloads encrypted with a key other than the queue's. Other configuration changes are irrelevant.
+// isStale reports whether the push was prepared for different encryption settings. Other
+// configuration changes are irrelevant. There are three cases. The push has plaintext for a queue
+// that has since enabled encryption. Or the push has plaintext for an encrypted queue that already
+// has a key: a node without the key must not fall back to plaintext. Or the payloads are encrypted
+// with a key other than the queue's.
 func (p *pushEffect) isStale(s *State) bool {
 	for i := range p.appends {
 		named := p.Queues[p.appends[i].Queue]
@@ -321,8 +323,8 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	return AppendResult{Base: base, Duplicates: dups}, err
 }
 
-// deduplicate finds the records of an append that are duplicates. It records the others with the
-// offsets that they will get, and adds up their weight.
+// deduplicate finds the records of an append that are duplicates. It adds the other records to the
+// index, with the offsets that they will get, and sums their weights.
 func (tx *transaction) deduplicate(
 	q *queue, p *partition, a *preparedAppend,
 ) (dups []Duplicate, weight int64, err error) {

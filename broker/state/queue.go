@@ -28,7 +28,7 @@ type queue struct {
 	byName        map[string]*partition
 	partitions    []*partition  // in creation order, which is the order of their IDs
 	last          record.Micros // timestamp of the newest append
-	pushed        int64         // records appended since this process loaded it
+	pushed        int64         // records appended since this process loaded the queue
 	tail          segment.Tail  // end of its log
 	heads         headsMarker   // what its partition entries cover
 	dirty         []*partition  // partitions whose partition entry is out of date
@@ -37,7 +37,7 @@ type queue struct {
 	dropped       segment.DroppedSet // segments that are removed or about to be
 	hidden        bool               // deleted, but kept for open windows
 	holds         []windowHold       // the sinks that have these windows open
-	deletion      *deletion          // nil unless it is hidden and the losses of its sinks are not all recorded
+	deletion      *deletion          // nil unless the queue is hidden and losses remain to be recorded
 	inReclaimList bool               // in State.reclaim
 	times         dedupTimes
 
@@ -48,14 +48,15 @@ type queue struct {
 	unstored    bool         // in State.unstored
 	recentBytes int64        // bytes of the frames whose IDs are only in memory
 
-	// lastAppends repeats Last of each partition. A seek compares them all, which is ten times as
-	// fast in one array.
+	// lastAppends has a copy of each partition's Last. A seek compares all these timestamps, which
+	// is ten times as fast in a single array.
 	lastAppends []record.Micros
 
 	consumers *consume.Queue
 
-	// firstTimer is its earliest timer; Due is 0 if it has none. From command.BoundedWorkVersion on
-	// it is only a lower bound that differs between nodes, so no effect may depend on it.
+	// firstTimer is the queue's earliest timer; Due is 0 if there are no timers. From
+	// command.BoundedWorkVersion on, firstTimer is only a lower bound that differs between nodes,
+	// so no effect may depend on it.
 	firstTimer timer.Position
 	timerTurn  uint64 // rises when its timers had their turn (fire.go); local to this node
 }

@@ -30,8 +30,9 @@ func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 type Counts struct{ Queues, Partitions int }
 
 // CountPartitions returns what a queue counts against the limit on partitions. A partition counts
-// once for each consumer group, and at least once, because each group may keep a cursor for it. A
-// group needs memory even if the queue has no partition, so it then counts as one.
+// once for each consumer group, and at least once, because each group may keep a cursor for it. For
+// example, 100 partitions with 3 groups count as 300. A group needs memory even if the queue has no
+// partition, so each group then counts as one partition.
 func CountPartitions(partitions, groups int) int { return max(partitions*groups, partitions, groups) }
 
 func (c *Counts) add(t *tenant) {
@@ -148,9 +149,10 @@ func (r *Reader) PartitionCount(id record.QueueID) int {
 	return 0
 }
 
-// Partitions returns up to limit partitions of a queue in creation order: those with an ID above
-// after and an append with a timestamp at or after since. record.Beginning also includes partitions
-// that were never written. more reports whether the result was truncated.
+// Partitions returns up to limit partitions of a queue, in creation order. A partition is included
+// if its ID is above after and it has an append at or after since. With since = record.Beginning,
+// partitions that were never written are included too. more reports whether the result was
+// truncated.
 func (r *Reader) Partitions(
 	id record.QueueID, after record.PartitionID, since record.Micros, limit int,
 ) (page []Partition, more bool) {
@@ -258,17 +260,19 @@ func (r *Reader) IsHidden(id record.QueueID) bool {
 	return q != nil && q.hidden
 }
 
-// ErrLossesPending means that the lost ranges of a window are not final yet, because a delete, a
-// commit, a rename or a resume is being continued. The caller should wait for later raft entries.
+// ErrLossesPending means that the lost ranges of a window are not final yet, because later commands
+// still have to finish a delete, a commit, a rename or a resume. The caller should wait for later
+// raft entries.
 var ErrLossesPending = errors.New("lost ranges are still being recorded")
 
-// LostListing lists the records of a queue that a sink has lost and not reported yet. It takes one
-// lock of the state for each page, since there may be a million ranges. The pages fit together if
-// the window is open in each view: its ranges do not change.
+// LostListing lists the records of a queue that a sink has lost and not reported yet. There may be
+// a million ranges, so they are read in pages, and the state's lock is released between pages. The
+// pages are consistent as long as the window stays open, because the ranges of an open window do
+// not change.
 type LostListing struct {
 	ranges []lostRange
 	next   lostPosition
-	// The listing starts again if one of these changes.
+	// The listing starts again if either of these fields changes.
 	before      record.Micros
 	placeholder record.QueueID
 }
@@ -359,8 +363,8 @@ func (r *Reader) DueForRetention(
 	return due, 0, nil
 }
 
-// mayBeDue is a cheap precheck that ignores sinks, which can only lower the cutoff. It runs for
-// every queue every few seconds.
+// mayBeDue is a cheap precheck that ignores sinks, which can only lower the cutoff. The precheck
+// runs for every queue every few seconds.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) {
 		return true, nil

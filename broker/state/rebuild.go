@@ -62,7 +62,8 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	needed := true
 	untilCheck := 0
 	err = s.scanIDs(r.From, r.To, func(key, value []byte) bool {
-		// Check rarely: it takes the lock, which Apply holds for long while a filter is missing.
+		// Check rarely: the check takes the lock, which Apply holds for a long time while a filter
+		// is missing.
 		if untilCheck -= len(value); untilCheck <= 0 {
 			needed = s.rebuildNeeded(r)
 			untilCheck = rebuildCheckBytes

@@ -11,16 +11,18 @@ import (
 
 // File removal. The replicated state determines which records are removed; each node deletes its
 // files later, independently. A segment may be deleted once it has no live records and startup
-// would not read it, that is, its frames are covered by the stored heads and its transaction IDs
-// are in pebble.
+// would not read it. Startup skips a segment if its frames are covered by the stored heads and its
+// transaction IDs are in pebble.
 //
 //	Reclaim:  add the segment to the dropped set -> drop it from memory -> flush pebble
 //	Remove:   (package segment) delete the files, a while later
 //
-// A crash before the flush leaves both the files and a state that references them. After a later
-// crash, startup deletes the files in the dropped set; everything committed before it (removed
-// spans, heads and dedup markers) is durable too. Only whole segments are deleted. Removed data is
-// contiguous, so at most one segment at each end of it, and of each open window, is partly dead.
+// A crash before the flush leaves both the files and a state that references them. After a crash
+// that follows the flush, startup deletes the files in the dropped set. Everything committed before
+// the dropped set (removed spans, heads and dedup markers) is durable too.
+//
+// Only whole segments are deleted. Removed data is contiguous, so few segments are partly dead: at
+// most one at each end of the removed data and at each end of an open window.
 
 // markReclaimable notes that a queue may have files to delete.
 func (s *State) markReclaimable(q *queue) {
@@ -98,8 +100,8 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	return removals, batch.Commit(pebble.NoSync)
 }
 
-// deadSegments returns the segments that can be deleted now. more reports whether there are
-// other dead ones, which startup would still read.
+// deadSegments returns the segments that can be deleted now. more reports whether there are other
+// dead segments, which startup would still read.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {

@@ -27,8 +27,8 @@ type registrationEntry struct {
 	sinks   sinkapi.Registrations
 }
 
-// readRegistrations returns a tenant's entry. Retention reads it for every queue, and it may name
-// thousands of them, so each version is parsed only once.
+// readRegistrations returns a tenant's entry. Retention reads the entry for every queue, and the
+// entry may name thousands of queues, so each version is parsed only once.
 func (r sinkReader) readRegistrations() (registrationEntry, error) {
 	key := uuid.UUID(r.tenant).String()
 	doc, ok, err := kv.Find(r.tx, RegistrationTenant, r.s.meta.now, r.s.meta.ttlNow, registrationNamespace, key)
@@ -65,9 +65,9 @@ func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
 	})
 }
 
-// RegistrationOps returns the KV operation that replaces a tenant's registrations by the result of
-// change, or none if that changes nothing. The operation fails its batch if the registrations have
-// changed since this view.
+// RegistrationOps returns the KV operation that replaces a tenant's registrations with the result
+// of change. It returns no operation if the result is the same as before. The operation fails its
+// batch if the registrations have changed since this view.
 func (r *Reader) RegistrationOps(
 	tenant [16]byte, change func(sinkapi.Registrations) sinkapi.Registrations,
 ) ([]kv.Op, error) {

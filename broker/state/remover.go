@@ -39,7 +39,8 @@ func (tx *transaction) newRemover(q *queue, p removalPlan, budget *uint64) *remo
 	return r
 }
 
-// firstUnread returns the lowest timestamp that is neither in a sink's lake nor in its open window.
+// firstUnread returns the lowest timestamp that a sink has neither committed nor included in its
+// open window.
 func firstUnread(s retention.Sink) record.Micros { return max(s.Position, s.Open.To) }
 
 // close releases the iterators. It must always be called, after the last removal.
@@ -128,8 +129,8 @@ func (r *remover) finish() (QueueRemoval, error) {
 	return out, r.tx.removeRecords(q, r.plan)
 }
 
-// removeRecords removes the records of a plan. If nothing of a deleted queue is kept any more, it
-// removes the rest of it.
+// removeRecords removes the records of a plan. If no record of a deleted queue is kept any more,
+// the queue itself is purged.
 func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
 	q.removed = q.removed.Remove(plan.before, plan.frozen)
 	if q.hidden && len(q.removed.Kept) == 0 {
@@ -166,9 +167,9 @@ func (r *remover) recordDeleted(d *deletion) error {
 	return nil
 }
 
-// recordSuffixes records the loss of everything that a sink has not read and retention has not
-// passed. That is a suffix of each partition, so only its first append is looked up. There may be a
-// hundred million others, and pushes are blocked meanwhile.
+// recordSuffixes records as lost everything that a sink has not read and that retention has not
+// removed. These records are a suffix of each partition, so only the first append of each suffix is
+// looked up. Visiting every append could mean a hundred million of them, while pushes are blocked.
 func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 	from := max(r.q.removed.Below, firstUnread(s.Sink))
 	var parts []*partition
@@ -190,8 +191,8 @@ func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 	return err
 }
 
-// firstAppends returns, for each of some partitions, its first append with a timestamp at or after
-// from. Each must have one.
+// firstAppends returns the first append at or after from for each of the given partitions. Every
+// partition must have such an append.
 func (r *remover) firstAppends(parts []*partition, from record.Micros) (firsts []segment.FirstAppend, err error) {
 	var older []int // indexes into parts: partitions that were created before from
 	for i, p := range parts {

@@ -15,13 +15,14 @@ import (
 )
 
 // Lost ranges are stored under the name of a sink. A sink that is renamed continues the same lake,
-// so it has to list what was lost under its old name. It inherits those ranges twice: when it is
-// registered, and, for a queue that has windows already, when an operator resumes it. This file
-// decides what it inherits, and inheritance.go copies the ranges.
+// so it has to list what was lost under its old name. The sink inherits the old name's ranges at
+// two points: when the sink is registered, and when an operator resumes a queue that already has
+// windows. This file decides which ranges are inherited, and inheritance.go copies them.
 
-// formerPosition returns how far a sink got under its former names, if that is beyond its window k,
-// or else record.Beginning. The sink is then stopped until a resume moves its pointer there, so the
-// records before that are in the lake, and not lost.
+// formerPosition returns how far a sink got under its former names, if a former name committed a
+// window after window k. Otherwise the result is record.Beginning. A sink that is behind its former
+// name is stopped until a resume moves its commit pointer to that position. The records before the
+// position are already in the lake, so they do not count as lost.
 func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros, error) {
 	position := record.Beginning
 	if !r.usesRegistrations() {
@@ -44,7 +45,7 @@ func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros,
 	return position, err
 }
 
-// rename is a registration that replaces another one of the same lake.
+// rename is a registration that replaces another registration for the same lake.
 type rename struct {
 	sink    sinkID
 	oldName string
@@ -81,8 +82,8 @@ func (tx *transaction) findRenames(batch command.KV) (renames []rename, err erro
 	return renames, nil
 }
 
-// inheritAtRename skips the queues for which the new name has a start entry: their losses have been
-// recorded under that name all along.
+// inheritAtRename passes the old name's losses to the new name. It skips the queues for which the
+// new name has a start entry: their losses have been recorded under the new name all along.
 func (tx *transaction) inheritAtRename(r rename) error {
 	old := sinkID{tenant: r.sink.tenant, name: r.oldName}
 	queues := slices.Collect(maps.Keys(tx.s.losses.bySink[old]))
@@ -109,8 +110,9 @@ func (tx *transaction) inheritAtRename(r rename) error {
 	return nil
 }
 
-// inheritAtResume runs when a resume has moved a sink's pointer to end. If another name wrote the
-// window that ends there, it has the exact record of what was removed since.
+// inheritAtResume runs when a resume has moved a sink's pointer to end. If the window that ends
+// there was written under another sink name, that name has the exact list of records lost since
+// then, and the sink inherits the list.
 func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Micros) error {
 	reader := tx.sinkReader(sink.tenant)
 	sinks, err := reader.sinksOf(queue)
@@ -122,7 +124,7 @@ func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Mic
 		case old.Name == sink.name:
 		case known && pointer == end:
 			return tx.inherit(sink, old.Name, queue, record.Beginning)
-		case old.Open.To == end: // it was uploaded but not committed, and its manifest lists the earlier ranges
+		case old.Open.To == end: // uploaded but not committed; the window's manifest lists the earlier ranges
 			return tx.inherit(sink, old.Name, queue, end)
 		}
 	}

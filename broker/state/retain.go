@@ -14,8 +14,8 @@ import (
 // Unbounded puts no limit on the number of appends.
 const Unbounded = uint64(math.MaxUint64)
 
-// RetainResult is the result of a retain command: one element for each queue that lost records,
-// and one for the queue at which the command reached its limit.
+// RetainResult is the result of a retain command: an element for each queue from which records were
+// removed, and for the queue at which the command reached its limit.
 type RetainResult []QueueRemoval
 
 // QueueRemoval describes how much was removed from a queue.
@@ -24,8 +24,8 @@ type QueueRemoval struct {
 	Records int64       // for a deleted queue, only records that a sink had not read
 	Lost    []LostCount // one for each sink that covers the queue and had not read all of it
 
-	// StoppedAt is the ID of the queue if the command reached its limit there, and otherwise 0. More
-	// may be due in this queue, and the queues after it have not had their turn.
+	// StoppedAt is the ID of the queue if the command reached its limit there, and otherwise 0.
+	// More may be due in this queue, and the command has not reached the remaining queues.
 	StoppedAt record.QueueID
 	Deleted   bool // the command has completed a delete, and these are all losses of that delete
 }
@@ -104,8 +104,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	}
 	now := reader.s.meta.now
 	if !reader.usesRegistrations() && now.Sub(q.config.Created) < time.Minute {
-		// Older builds give a sink a minute to find a new queue. Entries of their logs, and those of
-		// a cluster that still has such a member, must be applied as they do.
+		// Older builds give a sink a minute to find a new queue. Raft entries that such a build
+		// wrote, or that are written while the cluster still has such a member, must be applied in
+		// the same way.
 		names, err := reader.sinkNames()
 		if err != nil {
 			return p, err
@@ -127,8 +128,8 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 }
 
 // planHidden describes what may be removed from a deleted queue: everything except the windows that
-// were open at the delete and still are. The losses of the other sinks were recorded at the delete.
-// While an inheritance may have to read the windows, they all stay.
+// were open at the delete and are still open. The losses of the other sinks were recorded at the
+// delete. All windows stay while an unfinished inheritance may have to read them.
 func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 	p.before = q.removed.Below
 	if len(reader.s.inheritances[q.name()]) > 0 {

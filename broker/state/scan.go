@@ -11,17 +11,18 @@ import (
 )
 
 // A read that visits a million partitions would block Apply if it held the lock throughout, and 40
-// of them would take all cores even if they did not. So long reads work in pages of about a
-// millisecond, and each page waits for a turn (docs/reference/costs.md).
+// such reads at once would take all cores even without the lock. So long reads work in pages of
+// about a millisecond, and each page waits for a turn (docs/reference/costs.md).
 
-// turns limits how many pages of long reads run at once. One tenant may have half of them, so it
-// cannot keep another waiting. Both limits serve their waiters in order.
+// turns limits how many pages of long reads run at once. A tenant may use half of the node's turns,
+// so a single tenant cannot keep the others waiting. With 8 cores, the node runs 4 pages at once,
+// and a tenant 2. Both limits serve their waiters in order.
 type turns struct {
 	perTenant int
 	node      chan struct{} // one element per running page
 
 	mu      sync.Mutex
-	tenants map[[16]byte]*tenantTurns // only those with a page that runs or waits
+	tenants map[[16]byte]*tenantTurns // only tenants with a page that runs or waits
 }
 
 type tenantTurns struct {
@@ -39,7 +40,8 @@ func newTurns(cores int) *turns {
 	}
 }
 
-// join returns the limit of a tenant, which exists until as many calls of leave.
+// join returns the semaphore that limits a tenant's pages. The semaphore exists until every join
+// has been matched by a leave.
 func (t *turns) join(tenant [16]byte) chan struct{} {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -62,8 +64,9 @@ func (t *turns) leave(tenant [16]byte) {
 	}
 }
 
-// InTurn runs one page of a tenant's long read when it is its turn, unless ctx ends first. Other
-// reads wait for page, so it must not write to a client, wait for memory or take another turn.
+// InTurn waits for the tenant's turn and then runs one page of a long read, unless ctx ends first.
+// Other reads wait while the page function runs, so that function must not write to a client, wait
+// for memory or take another turn.
 func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) error {
 	own := s.turns.join(tenant)
 	defer s.turns.leave(tenant)
@@ -81,14 +84,15 @@ func (s *State) InTurn(ctx context.Context, tenant [16]byte, page func() error) 
 	return page()
 }
 
-// ReadInTurn is Read in a turn of the tenant.
+// ReadInTurn is like Read, but first waits for the tenant's turn (InTurn).
 func (s *State) ReadInTurn(ctx context.Context, tenant [16]byte, fn func(*Reader) error) error {
 	return s.InTurn(ctx, tenant, func() error { return s.Read(fn) })
 }
 
-// ReadEntries lets fn read stored entries in a turn of the tenant, while commands are applied. A
-// scan has to step over deleted keys until pebble compacts them, which may be millions, so it must
-// not hold the lock. Each Get or Scan sees whole raft entries, but a later one may see more.
+// ReadEntries waits for the tenant's turn and lets fn read stored entries without the lock, while
+// commands are applied. A scan may have to step over millions of deleted keys that pebble has not
+// compacted yet, which would hold the lock too long. Each Get or Scan sees whole raft entries, but
+// a later call may see more entries.
 func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Reader) error) error {
 	return s.InTurn(ctx, tenant, func() error {
 		if err := s.Read(func(*Reader) error { s.entryReads.Add(1); return nil }); err != nil {
@@ -103,7 +107,8 @@ func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Rea
 const partitionPageSize = 4096
 
 // ScanPartitions calls fn for the partitions of a queue with an ID above after, in creation order,
-// until it returns false. fn runs under the read lock, in turns of the tenant.
+// until fn returns false. fn runs under the read lock, and each page waits for the tenant's turn
+// (InTurn).
 func (s *State) ScanPartitions(
 	ctx context.Context, tenant [16]byte, id record.QueueID, after record.PartitionID, fn func(*Partition) bool,
 ) (err error) {

@@ -19,11 +19,12 @@ const SinkNamespace = "queen-s3"
 const sinkPrefix = "s3:"
 
 // maxEscapedName is the longest queue name that fits into a segment of an object key. Every sink
-// rejects a longer one with an error (contract B9), and could never list its losses.
+// rejects a longer name with an error (contract B9), so no sink could ever list the losses of such
+// a queue.
 const maxEscapedName = 255 - len("queue=")
 
-// sinkReader reads the registrations and the KV entries of a tenant's sinks, always in their current
-// state.
+// sinkReader reads the registrations and the KV entries of a tenant's sinks, always in their
+// current state.
 type sinkReader struct {
 	s      *State
 	tx     kv.Reader
@@ -38,7 +39,7 @@ func (r *Reader) sinkReader(tenant [16]byte) sinkReader {
 	return sinkReader{s: r.s, tx: dbReader{s: r.s}, tenant: tenant}
 }
 
-// UsesRegistrations is false while the cluster may have members that know no registrations.
+// UsesRegistrations is false while the cluster may have members that do not support registrations.
 func (r *Reader) UsesRegistrations() bool {
 	return r.s.meta.clusterVersion >= command.RegistrationVersion
 }
@@ -99,8 +100,8 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 	return sinks, err
 }
 
-// readStart returns a sink as it was before its first window: from its start entry or, until it has
-// written one, from its registration.
+// readStart returns the state of a sink before its first window. The state comes from the sink's
+// start entry, or from the registration if the sink has not written a start entry yet.
 func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
@@ -192,8 +193,8 @@ func sinkKeyPrefix(sink, queue string) string {
 	return sinkPrefix + sink + ":" + record.EscapeName(queue) + ":"
 }
 
-// handleCommits runs after a KV batch. For each commit pointer in it, it updates the lost ranges and
-// purges any deleted queue that was kept only for the window.
+// handleCommits runs after a KV batch. For each commit pointer in the batch, it updates the lost
+// ranges and purges any deleted queue that was kept only for the window.
 func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 	for i := range ops {
 		if ops[i].NS != SinkNamespace {

@@ -22,23 +22,24 @@ type Options struct {
 	Segments    *segment.Store // record bodies; the caller closes it after the State
 	FilterBytes int64          // memory for deduplication filters; 0 means 512 MiB
 	// Fatal is called once, when the state cannot continue. After a failed sync, written data may
-	// be lost, and only a restart from the raft log is safe. Fatal must end the process, but may
-	// return before that: nothing is applied, read or written any more. It is called while pebble
-	// holds locks, so it must not wait for Close.
+	// be lost, and only a restart from the raft log is safe. Fatal must end the process. Returning
+	// before the process ends is safe, because nothing is applied, read or written any more. Fatal
+	// is called while pebble holds locks, so it must not wait for Close.
 	Fatal func(error)
 }
 
 // State is the state machine.
 //
-// Invariants, each one with a test:
+// Invariants, each with a test:
 //   - Apply is the only writer, and all effects of a raft entry become visible together: Apply
 //     holds the write lock from the first effect to the last, and readers hold the read lock.
-//   - The log clock increases with every command, whatever time was proposed (contract R4). The
-//     timestamp of a push is the clock after its step, the same in all its partitions.
+//   - The log clock increases with every command, whatever time was proposed, so a wall clock that
+//     goes back cannot reorder records (contract R4). The timestamp of a push is the clock after
+//     that increase, and is the same in all partitions of the push.
 //   - Nothing is added at or before safeTime (design invariant 1): Applied and Now advance last,
 //     after the writes to the segments and pebble, and later commands get higher timestamps.
-//   - TTLs run on the TTL clock. A command advances it by at most one second, so a clock jump,
-//     pause or election expires nothing.
+//   - TTLs run on the TTL clock. A command advances that clock by at most one second, so a clock
+//     jump, pause or election expires nothing.
 //   - Offsets of a partition are contiguous from 0. A push that contains only duplicates uses no
 //     offset and writes no frame.
 //   - pebble's files never reference a frame that is not durable (flush.go), and each raft entry is
@@ -48,7 +49,8 @@ type Options struct {
 //     faulty; in both cases the state serves no more requests.
 //
 // Outline of Apply:
-//  1. Skip an index that is not above the applied one: it was applied before a restart.
+//  1. Skip the entry if its index is not above the applied index: the entry was applied before a
+//     restart.
 //  2. Decode all commands and their records, before taking the lock.
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
@@ -110,7 +112,7 @@ type State struct {
 	sweepDue  chan struct{}             // see SweepDue
 
 	losses        lossIndex
-	inheritances  map[queueName][]*inheritance // unfinished ones, oldest first
+	inheritances  map[queueName][]*inheritance // only unfinished inheritances, oldest first
 	registrations sync.Map                     // cache: tenant to registrationEntry
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
@@ -182,7 +184,7 @@ func (s *State) Changed() <-chan struct{} {
 }
 
 // Read calls fn with a consistent view, under the read lock. fn blocks Apply, so it should only do
-// short lookups; scan.go has the means for long reads. Segment views remain usable afterwards, but
+// short lookups; scan.go has helpers for long reads. Segment views remain usable afterwards, but
 // the Reader does not.
 func (s *State) Read(fn func(r *Reader) error) error {
 	s.mu.RLock()

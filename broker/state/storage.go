@@ -13,12 +13,13 @@ import (
 	"queen/broker/timer"
 )
 
-// This file measures what a tenant stores, for its quota. The sizes of segments and transaction
-// IDs are in memory anyway. Those of pebble's other entries are in counters (entry_counter.go),
+// This file measures what a tenant stores, for its quota. The sizes of segments and transaction IDs
+// are in memory anyway. The sizes of pebble's other entries are in counters (entry_counter.go),
 // which start with a scan of a pebble snapshot. So nothing is added to the stored state or to
 // startup, and a restored or older data directory needs no migration.
 
-// maxCountedTenants limits the tenants that have counters. One that loses them is scanned again.
+// maxCountedTenants limits the tenants that have counters. A tenant whose counters are evicted is
+// scanned again when they are next needed.
 const maxCountedTenants = 1 << 15
 
 // Storage is what a tenant stores on this node, in bytes.
@@ -30,7 +31,8 @@ type Storage struct {
 	KV          int64
 	LostRanges  int64
 
-	// Documents describes the KV entries as clients see them, without the overhead that KV includes.
+	// Documents describes the KV entries as clients see them, without the overhead that KV
+	// includes.
 	Documents kv.Usage
 	// Parts is how many queues, segments and hours of IDs were added up: the cost of measuring.
 	Parts int
@@ -46,7 +48,7 @@ func (s Storage) Total() int64 {
 type storageIndex struct {
 	mu      sync.Mutex
 	tenants map[[16]byte]*tenantCounters
-	rescan  chan struct{} // held during a scan other than a tenant's first, so that they use one core
+	rescan  chan struct{} // held during every scan but a tenant's first, so that rescans use one core
 }
 
 type tenantCounters struct {
@@ -60,8 +62,8 @@ type tenantCounters struct {
 //
 // The first call for a tenant waits for a scan of its entries, which does not block Apply and
 // continues if ctx ends. After a very large delete, the result is too high until another scan has
-// ended. Storage starts that scan, but waits for it only if the total is above exactAbove, and only
-// until ctx ends.
+// ended. Storage starts that scan, and waits for the scan only if the total is above exactAbove.
+// The wait ends with ctx.
 func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) (Storage, error) {
 	storage, t, err := s.measure(tenant)
 	if err != nil || t.scanDone == nil || (t.scanned && storage.Total() <= exactAbove) {
@@ -180,7 +182,8 @@ type counterScan struct {
 }
 
 // scanCounters scans the entries of a tenant's counters that are not exact. Apply keeps changing
-// the counters meanwhile, so they are corrected by their error at the time of the snapshot.
+// the counters meanwhile, so each counter is corrected by the difference between what the scan
+// found and what the counter was when the snapshot was taken.
 func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 	var scans []counterScan
 	include := func(c *entryCounter, prefix []byte) {

@@ -8,8 +8,8 @@ import (
 
 // Some commands cause more work than one raft entry may do: a million leases expire together, a
 // configure ends a million delays, a commit makes a million lost ranges obsolete, or a renamed sink
-// inherits them. What is left of such work is part of the state, and the leader proposes sweep
-// commands until there is none.
+// inherits a million ranges. The remaining work is part of the state, and the leader proposes sweep
+// commands until the work is done.
 
 // maxSweep is how many cursors, and how many lost ranges, one command visits: about 10 ms each.
 const maxSweep = 4096
@@ -22,7 +22,8 @@ func (tx *transaction) sweepLimit() int {
 	return maxSweep
 }
 
-// sweepEffect continues such work. Leases need nothing here: every raft entry ends some.
+// sweepEffect continues the remaining work. Expired leases need no code here, because every raft
+// entry ends some of them.
 type sweepEffect struct{}
 
 func (sweepEffect) apply(tx *transaction) (any, error) {

@@ -43,10 +43,11 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
-// DocumentNames returns the names of up to limit documents of a tenant, live or expired. It
-// holds no lock, because a purge has deleted all keys before them, and there may be millions.
-// To pass these keys only once, a search begins at the first name that the previous call returned.
-// If nothing is left from there on, it begins again with the tenant's first key.
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired. A purge
+// calls it repeatedly and deletes the documents, so a scan from the tenant's first key may step
+// over millions of deleted keys. DocumentNames therefore holds no lock, and begins at the first
+// name that the previous call returned. If nothing is left from there on, the search begins again
+// at the tenant's first key.
 func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
 	err = s.ReadEntries(ctx, tenant, func(entries kv.Reader) (err error) {
 		if from, resume := s.purgeCursors.LoadAndDelete(tenant); resume {

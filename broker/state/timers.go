@@ -19,12 +19,13 @@ import (
 // TimerResult is the result of one command.TimerOp.
 type TimerResult struct {
 	Existed bool          // a timer with this key was replaced or cancelled
-	Due     record.Micros // of the new timer, or of the cancelled one
+	Due     record.Micros // of the new timer, or of the cancelled timer
 	TxID    string        // of its message
 	ID      [16]byte      // likewise
 }
 
-// decodeTimers gives each operation that schedules a timer its message.
+// decodeTimers pairs each operation that schedules a timer with the record that the timer will
+// push.
 func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer, error) {
 	timers := make([]*timer.Timer, len(ops))
 	unused := make(map[int][]byte) // the rest of the block, by append
@@ -53,8 +54,8 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 }
 
 // applyTimers schedules and cancels timers. Scheduling does what a push does except for the append:
-// it creates the queue and the partition, and fixes the key. So firing needs no key and cannot be
-// rejected.
+// it creates the queue and the partition, and records the encryption key's fingerprint. So firing
+// needs no key and cannot be rejected.
 func (t *transactionEffect) applyTimers(tx *transaction) (results []TimerResult, err error) {
 	results = make([]TimerResult, len(t.Timers))
 	for i, op := range t.Timers {
@@ -79,7 +80,7 @@ func (t *transactionEffect) applyTimers(tx *transaction) (results []TimerResult,
 	return results, nil
 }
 
-// replaceTimer removes the timer with this key, if there is one, and stores next unless it is nil.
+// replaceTimer removes any timer with this key, and stores next unless next is nil.
 func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (TimerResult, error) {
 	docs := tx.documents()
 	old, err := timer.Take(docs, q.config.ID, key)
@@ -146,7 +147,7 @@ func (s *State) NextTimer() record.Micros { return record.Micros(s.nextTimer.Loa
 func (s *State) TimerScheduled() <-chan struct{} { return s.timerScheduled }
 
 // fireOldest is the effect of a fire command below command.BoundedWorkVersion. It pushes the
-// messages of timers that are due, the queue that is furthest behind first.
+// records of timers that are due, the queue that is furthest behind first.
 func (tx *transaction) fireOldest() error {
 	s := tx.s
 	now := tx.now()
@@ -173,8 +174,8 @@ func (tx *transaction) fireOldest() error {
 	return nil
 }
 
-// fireTimer removes a timer, which must exist, and pushes its message unless that is a duplicate.
-// It returns the size of the message in bytes.
+// fireTimer removes a timer, which must exist, and pushes the timer's record unless the record is a
+// duplicate. It returns the size of the record in bytes.
 func (tx *transaction) fireTimer(q *queue, key string) (int, error) {
 	t, err := timer.Take(tx.documents(), q.config.ID, key)
 	if t == nil {

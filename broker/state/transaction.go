@@ -27,7 +27,7 @@ type transaction struct {
 	touched []*queue // queues whose IDs may have to be moved to pebble
 
 	lastFrame copiedFrame // for dead letters
-	readBytes int         // read and copied for them
+	readBytes int         // read and copied for dead letters
 
 	valueSizes map[string]uint32 // of the large values that were read, by key (compact.go)
 }
@@ -122,9 +122,9 @@ type documentTx struct {
 
 var _ kv.Tx = (*documentTx)(nil)
 
-// maxPointGets is how many entries are looked up one by one before an iterator pays off. A batch
-// looks up its keys in order, so each is only a few entries after the one before. Stepping there is
-// cheaper than a search in every level.
+// maxPointGets is how many entries are looked up separately before an iterator pays off. A batch
+// looks up its keys in order, so each key is only a few entries after the previous key. Stepping an
+// iterator there is cheaper than a search in every level.
 const maxPointGets = 8
 
 // documents returns the transaction for changes of documents.

@@ -13,9 +13,8 @@ const (
 	KindPartition byte = 'p'
 )
 
-// UUID returns the UUID that users see for a queue or partition of a cluster
-// (docs/reference/formats.md 5.3): version 8, from the first half of SHA-256 of (cluster ID, kind,
-// ID).
+// UUID returns the UUID that users see for a queue or partition. It is a version 8 UUID, made from
+// the first half of the SHA-256 of (cluster ID, kind, ID). See docs/reference/formats.md 5.3.
 func UUID(clusterID [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(clusterID, kind, id)).String()
 }
