@@ -18,12 +18,12 @@ import (
 	"queen/internal/durable"
 )
 
-// Backup takes a snapshot of everything that this node has applied, and opens it as a stream of
-// size bytes, which the caller must close. Until then, another call fails with
+// Backup takes a snapshot of everything that this node has applied, and opens the snapshot as a
+// stream of size bytes. The caller must close the stream. Until then, another call fails with
 // snapshot.ErrBackupRunning.
 //
 // The snapshot has a directory of its own, so a slow reader delays neither the node's snapshots nor
-// the truncation of its log.
+// the truncation of the raft log.
 func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 	if !b.backingUp.CompareAndSwap(false, true) {
 		return nil, 0, snapshot.ErrBackupRunning
@@ -51,12 +51,12 @@ func (b *Broker) Backup() (stream io.ReadCloser, size int64, err error) {
 	return &outgoingSnapshot{ReadCloser: stream, release: release}, snapshot.StreamSize(m), nil
 }
 
-// Restore makes a data directory from the stream of Backup, verifies every record in it, and
-// returns the manifest of the backup. dir must be empty, or missing from an existing parent. If
-// Restore fails, dir is as it was.
+// Restore makes a data directory from the stream of Backup, verifies every record, and returns the
+// manifest of the backup. dir must be empty, or missing from an existing parent. If Restore fails,
+// dir is left unchanged.
 //
-// The directory belongs to no node yet. The first one that opens it becomes the only member of a
-// new cluster (recover.go).
+// The directory belongs to no node yet. The first node that opens the directory becomes the only
+// member of a new cluster (recover.go).
 func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Manifest, err error) {
 	dir = filepath.Clean(dir)
 	if err = os.Mkdir(dir, 0o700); err == nil {
@@ -81,7 +81,8 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	if err := checkEmpty(dir); err != nil { // another process may have had the lock meanwhile
 		return nil, errors.Join(err, lock.release())
 	}
-	// Errors of the state also come back from the calls that read and close it.
+	// Fatal does nothing here, because the calls that read and close the state return the same
+	// errors.
 	b := &Broker{disk: vfs.Default, opts: Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}}
 	if m, err = b.unpackBackup(ctx, backup); err == nil {
 		_ = restrictDataDir(dir) // the node that opens dir tries again, and logs a failure
@@ -112,8 +113,8 @@ func checkEmpty(dir string) error {
 	return nil
 }
 
-// unpackBackup fills an empty data directory. It writes FORMAT last, so that no node starts on what
-// a killed process has left.
+// unpackBackup fills an empty data directory. It writes FORMAT last, so that no node starts on a
+// directory that a killed process has left half filled.
 func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.Manifest, error) {
 	dir := b.opts.Dir
 	snap, err := snapshot.Import(b.disk, b.snapshotsPath(), backup)
@@ -136,8 +137,8 @@ func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.
 	return m, writeFormat(b.disk, dir, formatTruncatedLog, m.ClusterID)
 }
 
-// verifyData reads the whole state and all records. The checksums of the stream do not cover
-// corruption that happened on the disk of the node that sent it.
+// verifyData reads the whole state and all records. The stream's checksums are not enough: they
+// miss corruption that happened earlier, on the sender's disk.
 func (b *Broker) verifyData(ctx context.Context, m *snapshot.Manifest) (err error) {
 	defer func() { err = errors.Join(err, b.unload()) }()
 	if err := b.load(m.ClusterID); err != nil {

@@ -11,23 +11,25 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// maxBallastBytes has room for a new raft log file and for what pebble writes during a replay. On a
-// small disk, the ballast takes an eighth.
+// maxBallastBytes is the size of the ballast: enough for a new raft log file and for what pebble
+// writes during a replay. On a small disk, the ballast takes an eighth of the disk.
 const maxBallastBytes = 256 << 20
 
-// ballast is a file that only holds disk space, as in CockroachDB.
+// ballast is a file whose only purpose is to occupy disk space that can be freed in an emergency,
+// as in CockroachDB.
 //
 // The reserve does not stop another program from filling the disk. A node cannot start without any
-// free space, and so could not be told to delete anything. Such a node removes its ballast when it
-// starts. A running node never does: the program that fills the disk would take that space too.
+// free space, and so could not be told to delete anything. A node on a full disk therefore removes
+// its ballast at startup. A running node never removes the ballast, because the program that fills
+// the disk would take that space too.
 //
 // While the file is missing, its size is added to the reserve, so clients cannot use the space.
 type ballast struct {
 	missing atomic.Int64 // size of the file that is still to be created; 0 if there is none to create
 }
 
-// releaseBallastIfNeeded removes the ballast if less is free than it holds. It runs at startup,
-// before anything is written.
+// releaseBallastIfNeeded removes the ballast if the free space is less than the ballast's size. It
+// runs at startup, before anything is written.
 func (b *Broker) releaseBallastIfNeeded() error {
 	usage, err := b.disk.GetDiskUsage(b.opts.Dir)
 	if err != nil {
@@ -55,7 +57,7 @@ func (b *Broker) releaseBallastIfNeeded() error {
 	return nil
 }
 
-// restoreBallast creates the ballast if it is missing and the disk has room for it.
+// restoreBallast creates the ballast if the file is missing and the disk has room.
 func (b *Broker) restoreBallast() {
 	size := b.ballast.missing.Load()
 	if size == 0 || b.space.full.Load() {
@@ -75,8 +77,8 @@ func (b *Broker) restoreBallast() {
 	b.ballast.missing.Store(0)
 }
 
-// allocateFile creates a file that takes size bytes of the disk, without writing them. It leaves no
-// file if it fails.
+// allocateFile creates a file that takes size bytes of the disk, without writing the bytes. After
+// an error, no file is left.
 func allocateFile(disk vfs.FS, path string, size int64) error {
 	f, err := disk.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {

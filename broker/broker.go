@@ -30,15 +30,15 @@ import (
 type Options struct {
 	Dir    string // data directory; created if missing
 	NodeID int    // raft ID of this node, 1 or more
-	// Cluster makes this node a cluster member; nil means single-node mode. The broker closes its
-	// listener, even if Open fails.
+	// Cluster makes this node a cluster member; nil means single-node mode. The broker closes
+	// Cluster.Listener, even if Open fails.
 	Cluster *Cluster
 	Now     func() time.Time // wall clock
 	// Elapsed is a monotonic clock with an arbitrary origin; nil means the monotonic reading of
 	// Now.
 	Elapsed func() time.Duration
 	Log     zerolog.Logger
-	Key     *encryption.Key // decrypts payloads for readers; nil: they get the stored bytes
+	Key     *encryption.Key // decrypts payloads for readers; nil: readers get the stored bytes
 	// FS holds everything except the raft log. If it is nil, the OS file system is used and the
 	// directory is locked against other processes.
 	FS        vfs.FS
@@ -51,15 +51,15 @@ type Options struct {
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
-	// Fatal is called once, with the error after which only a restart is safe. It must not wait for
-	// Close.
+	// Fatal is called once, with the error after which only a restart is safe. The function must
+	// not wait for Close.
 	Fatal func(error)
 	// FilterBytes is the memory for the filters that avoid most lookups of transaction IDs; 0 means
 	// 512 MiB.
 	FilterBytes int64
 	// Restart is called once, when a snapshot from another node is about to replace the state. The
-	// owner then has to close this broker and open another one on the same directory. Required with
-	// Cluster; it must not wait for Close.
+	// owner then has to close this broker and open a new broker on the same directory. Restart is
+	// required with Cluster, and must not wait for Close.
 	Restart func()
 	// ForceRecover makes this node the only member of its cluster, unless the previous start had
 	// this option too (recover.go).
@@ -91,7 +91,7 @@ func (opts Options) Validate() error {
 	return errors.Join(append(errs, opts.Cluster.Validate())...)
 }
 
-// Broker is one node: the replicated log and the state that results from it.
+// Broker is one node: the replicated log and the state that results from the log.
 //
 // Open takes the lock, reads FORMAT and validates snapshots, segments, state and raft log
 // (startup.go). Validation modifies nothing unless the state or the segments must be restored from
@@ -99,8 +99,8 @@ func (opts Options) Validate() error {
 // remaining entries, and the cluster is bootstrapped if it is new. Close works in reverse: raft, so
 // that nothing more is applied; the state, which flushes; the segments; the lock.
 //
-// Invariant: readers see only applied entries, and nothing until the whole log from before the
-// startup is applied.
+// Invariant: readers see only applied entries. After startup they see nothing until every entry
+// that was already in the log is applied.
 type Broker struct {
 	opts            Options
 	disk            vfs.FS
@@ -244,7 +244,8 @@ func (b *Broker) fatal(err error) {
 	}
 }
 
-// Close stops the node in order and flushes what it has applied. It is safe to call twice.
+// Close stops the node's components in order and flushes the applied state. It is safe to call
+// twice.
 func (b *Broker) Close() error {
 	b.closeOnce.Do(func() {
 		var errs []error
@@ -272,7 +273,7 @@ func (b *Broker) Close() error {
 }
 
 // Propose makes one command durable, applies it, and returns the state's result
-// (raftnode.Node.Propose). While the disk of a live member has less than its reserve free, a
+// (raftnode.Node.Propose). While any live member has less free disk space than its reserve, a
 // command that stores data fails with a raftnode.DiskFullError.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	b.awaitClusterVersion(ctx, kind.ClusterVersion())

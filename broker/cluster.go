@@ -44,10 +44,12 @@ func (c *Cluster) Validate() error {
 	return errors.Join(errs...)
 }
 
-// handshakeID returns the ID by which nodes tell their cluster from others: that of the latest
-// recovery, or else the cluster ID. storedID is the cluster ID from FORMAT, or zero. It is
-// advertised until the state has one again, which may require a leader: an initial voter that lost
-// its disk asks its peers whether a cluster already exists.
+// handshakeID returns the ID by which nodes tell their own cluster from other clusters: the latest
+// recovery ID, or else the cluster ID. storedID is the cluster ID from FORMAT, or zero.
+//
+// storedID is used while the state has no cluster ID, which may last until a leader is elected. The
+// node must advertise an ID meanwhile, because an initial voter that lost its disk asks its peers
+// whether a cluster already exists.
 func (b *Broker) handshakeID(storedID [16]byte) [16]byte {
 	if id, ok := b.state.RecoveryID(); ok {
 		return id
@@ -93,7 +95,7 @@ func (b *Broker) openPeerPort(storedID [16]byte) (*raftnode.Cluster, error) {
 	return &raftnode.Cluster{Mux: b.mux, Self: c.Self, InitialVoters: c.InitialVoters}, nil
 }
 
-// closePeerPort closes the raft port, which the raft node has already done if it was started.
+// closePeerPort closes the raft port. If the raft node was started, it has closed the port already.
 func (b *Broker) closePeerPort() error {
 	switch {
 	case b.opts.Cluster == nil:
@@ -107,9 +109,9 @@ func (b *Broker) closePeerPort() error {
 // readyPollInterval is the poll interval of a node that waits for its cluster.
 const readyPollInterval = 50 * time.Millisecond
 
-// awaitCluster waits until this node has applied the log it had at startup and knows the cluster
-// ID, which a leader proposes. It then writes the ID to FORMAT and marks the broker ready. A
-// failure is fatal.
+// awaitCluster waits until this node has applied every entry that was in its log at startup, and
+// knows the cluster ID, which a leader proposes. awaitCluster then writes the ID to FORMAT and
+// marks the broker ready. A failure is fatal.
 func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()
@@ -161,6 +163,6 @@ func (b *Broker) persistClusterID(storedID, appliedID [16]byte) error {
 	return markClustered(b.disk, b.opts.Dir, appliedID)
 }
 
-// Ready returns a channel that is closed once this node has applied the log it had at startup.
-// From then on it serves reads and accepts commands.
+// Ready returns a channel that is closed once this node has applied every entry that was in its log
+// at startup. From then on the node serves reads and accepts commands.
 func (b *Broker) Ready() <-chan struct{} { return b.ready }

@@ -44,9 +44,9 @@ const (
 	noClusterID        = "seed -"       // the node does not know its cluster ID yet
 )
 
-// loadOrCreateClusterID reads the cluster ID from FORMAT, which it creates if the directory is new.
-// A single node then generates a random ID. A cluster member learns the ID from the log, and has
-// the zero ID until then.
+// loadOrCreateClusterID reads the cluster ID from FORMAT, and creates that file if the directory is
+// new. A single node then generates a random ID. A cluster member learns the ID from the log, and
+// has the zero ID until then.
 func loadOrCreateClusterID(disk vfs.FS, dir string, random io.Reader, clustered bool) (clusterID [16]byte, err error) {
 	text, err := readSmallFile(disk, filepath.Join(dir, formatFile))
 	switch {
@@ -98,7 +98,8 @@ func checkSubdirClusterIDs(disk vfs.FS, dir string, clusterID [16]byte) error {
 		if err != nil {
 			return err
 		}
-		// A zero ID remains if the process stopped while recording a newly learned one.
+		// A zero ID remains if the process stopped while recording a cluster ID that it had just
+		// learned.
 		if foundID != clusterID && clusterID != [16]byte{} && foundID != [16]byte{} {
 			return clusterMismatchError(dir, subdir, foundID, clusterID)
 		}
@@ -125,7 +126,7 @@ func listDataFiles(disk vfs.FS, dir string) ([]string, error) {
 }
 
 // checkNoData rejects a directory that has data but has lost its FORMAT: a new cluster ID would
-// change every UUID derived from it.
+// change every UUID derived from the old ID.
 func checkNoData(disk vfs.FS, dir string) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir, snapshotsDir} {
 		names, err := disk.List(filepath.Join(dir, name))
@@ -255,11 +256,11 @@ func createSubdirs(disk vfs.FS, dir, format string, clusterID [16]byte) error {
 	return nil
 }
 
-// dirLock is an flock on the LOCK file, held while the node runs. The kernel releases it however
-// the process ends.
+// dirLock is an flock on the LOCK file, held while the node runs. The kernel releases the lock
+// however the process ends.
 //
-// Do not replace it with vfs.FS.Lock: that uses fcntl locks, which on Linux do not conflict with
-// flock, so an older and a newer binary could open the same directory at once.
+// Do not replace dirLock with vfs.FS.Lock, which uses fcntl locks. On Linux these do not conflict
+// with flock, so an older and a newer binary could open the same directory at once.
 type dirLock struct{ file *os.File }
 
 // lockDataDir locks the data directory, and fails at once if another process holds the lock.

@@ -13,15 +13,17 @@ import (
 )
 
 const (
-	// defaultDiskReserve is the default of Options.DiskReserve. It has room for the last command
-	// that was admitted, a new raft log file, and pebble's flushes and compactions.
+	// defaultDiskReserve is the default of Options.DiskReserve. The reserve has room for the last
+	// command that was admitted, a new raft log file, and pebble's flushes and compactions.
 	defaultDiskReserve = 512 << 20
-	// lowSpaceMargin is the free space above the reserve at which the broker begins to release what
-	// the raft log and the snapshot hold, so that pushes are not rejected because of them.
+	// lowSpaceMargin is the free space above the reserve at which the broker starts to free the
+	// space that the raft log and the snapshot hold. Otherwise pushes could be rejected while that
+	// space is still reclaimable.
 	lowSpaceMargin = 256 << 20
 	diskCheckBytes = 1 << 20 // free space is checked each time apply has written this many bytes
 
-	// minLogRoom is how many bytes of commands that store nothing may always be in flight.
+	// minLogRoom is the total size of growsLog commands that may be in flight however little disk
+	// space is free.
 	minLogRoom = 4 << 20
 	// maxSpaceWait is how long a command waits for disk space. Two rounds of the flush loop are
 	// enough to truncate the raft log.
@@ -30,13 +32,15 @@ const (
 
 // diskSpace keeps commands from filling the disk.
 //
-// Free space shows only what was written, and a command is written some time after it is admitted.
-// A hundred small acks that are admitted together can copy gigabytes of dead letters. So a command
-// claims the most that it can write, until it is applied, and waits while earlier claims exceed the
-// room that is left. The reserve is then overdrawn by one command at most.
+// Free space shows only what was written, but a command is written some time after it is admitted.
+// A hundred small acks that are admitted together can copy gigabytes of dead letters. So each
+// command claims the most that it can write, and holds the claim until it is applied. A command
+// waits while the earlier claims exceed the free space above the reserve. At most one command can
+// therefore reach into the reserve.
 //
-// A tenant's own claims count twice against it, so it takes about half of the room that the others
-// leave. Its commands may wait in the proposer for seconds, and must not hold up those of others.
+// A tenant's commands may wait in the proposer for seconds, and must not hold up other tenants. So
+// a tenant's own claims count twice, and a tenant gets about half of the room that the other
+// tenants leave: 50 of 100 MiB, or 30 MiB if the others have claimed 40.
 //
 // Commands that store nothing, such as pops, may use half of the reserve, because they only make
 // the raft log grow. Beyond that they wait until a snapshot has truncated the log.
@@ -64,7 +68,7 @@ func DiskReserve(option int64, total uint64) uint64 {
 }
 
 // checkDiskSpace checks whether the disk still has its reserve. A file system that does not report
-// its free space (in memory) is never full.
+// its free space (such as an in-memory file system) is never full.
 func (b *Broker) checkDiskSpace() {
 	s := &b.space
 	s.checkMu.Lock()
@@ -121,8 +125,8 @@ func (b *Broker) claimSpace(ctx context.Context, use diskUse) (release func(), e
 	}
 }
 
-// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without
-// one, the log grows only into the file that it has already allocated.
+// hasSealedLog reports whether the raft log has a full file, which a snapshot would free. Without a
+// full file, the log grows only into space that is already allocated.
 func (b *Broker) hasSealedLog() bool {
 	select {
 	case <-b.ready:
@@ -168,7 +172,7 @@ func (s *diskSpace) tryClaim(
 	return s.changed, &raftnode.DiskFullError{Node: node}
 }
 
-// anyFull reports whether this node or another member has less than its reserve free.
+// anyFull reports whether this node or another member has less free space than its reserve.
 func (s *diskSpace) anyFull() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -176,7 +180,7 @@ func (s *diskSpace) anyFull() bool {
 	return full
 }
 
-// fullNode returns a node that has less than its reserve free. The caller holds mu.
+// fullNode returns a node that has less free space than its reserve. The caller holds mu.
 func (s *diskSpace) fullNode() (id string, found bool) {
 	if s.full.Load() {
 		return s.self, true
@@ -189,8 +193,8 @@ func (s *diskSpace) fullNode() (id string, found bool) {
 	return "", false
 }
 
-// leastRoom returns the node that will have the least room for data once it has applied what this
-// node has. written is the current state.Written. The caller holds mu.
+// leastRoom returns the node that will have the least room for data after catching up with this
+// node. written is the current state.Written. The caller holds mu.
 func (s *diskSpace) leastRoom(written int64) (node string, room int64) {
 	node = s.self
 	room = s.dataRoom

@@ -16,11 +16,11 @@ import (
 // leader already has the reports.
 //
 // A report is out of date when it arrives, and a lagging member has yet to store some entries. So a
-// report names the last entry that the member has applied, and what this node has written for later
-// entries counts against it. If node 3 reports 100 MiB of room at entry 50, and entries 51 to 60
-// took 30 MiB here, node 3 has 70 MiB left.
+// report names the last entry that the member has applied, and the bytes that this node has written
+// for later entries are subtracted from the report. If node 3 reports 100 MiB of room at entry 50,
+// and entries 51 to 60 took 30 MiB here, node 3 has 70 MiB left.
 //
-// A member without a recent report limits nothing: the cluster must work while a node is down.
+// A member without a recent report is ignored: the cluster must work while a node is down.
 const (
 	spacePollInterval = time.Second // also the timeout of a poll
 	maxMissedPolls    = 5           // after which a member's report is dropped
@@ -47,7 +47,8 @@ type writeMark struct {
 // writeMarks has a mark for each recent poll, oldest first.
 type writeMarks []writeMark
 
-// writtenAt returns written of the last mark at or before index, or else of the oldest mark.
+// writtenAt returns the written field of the last mark at or before index, or else of the oldest
+// mark.
 func (marks writeMarks) writtenAt(index uint64) int64 {
 	for _, m := range slices.Backward(marks) {
 		if m.index <= index {
@@ -58,7 +59,8 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 }
 
 // reportSpace returns this node's report for the other members. A node that waits for a snapshot
-// has none: it stores no entries until then, and must not block writes if the snapshot never fits.
+// sends no report. Such a node stores no entries until the snapshot arrives, and must not block
+// writes if the snapshot never fits.
 func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
 	applied := b.state.Applied() // before the check, so that the check accounts for this entry
 	if applied < b.snapshots.offeredIndex.Load() {

@@ -9,13 +9,14 @@ import (
 	"queen/broker/state"
 )
 
-// diskClass says how far a command may go on a disk that fills up (see diskSpace).
+// diskClass says how much of a nearly full disk a command may use (see diskSpace).
 type diskClass uint8
 
 const (
-	// storesData commands add something that stays. They are rejected below the reserve.
+	// storesData commands add data that stays. They are rejected below the reserve.
 	storesData diskClass = iota
-	// growsLog commands read, make progress or delete, but a client can send any number of them.
+	// growsLog commands read, make progress or delete, so they store nothing. But each makes the
+	// raft log grow, and a client can send any number of them.
 	growsLog
 	// essential commands are never held back: the cluster, the sink or the operator needs them to
 	// free space, and no client can send many.
@@ -26,11 +27,11 @@ const (
 type diskUse struct {
 	tenant [16]byte // zero for the broker's own commands
 	class  diskClass
-	bytes  int64 // about the most that it writes
+	bytes  int64 // about the most that the command writes
 }
 
 // maxCopiedBytes is about the most that a command copies from stored data: the dead letters of an
-// ack, or the messages of timers.
+// ack, or the records of timers.
 const maxCopiedBytes = 64 << 20
 
 // diskUseOf classifies a command. A new kind that stores data needs a case here.
@@ -64,8 +65,8 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	return use, err
 }
 
-// kvClass classifies a KV batch. Only the broker writes the entries of sinks and of the control
-// plane, which checks the disk itself before it adds any.
+// kvClass classifies a KV batch. Entries of sinks and of the control plane are essential: no client
+// can write them, and the control plane checks the disk itself before adding an entry.
 func kvClass(body []byte) (diskClass, error) {
 	batch, err := command.DecodeKV(body)
 	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }
@@ -92,7 +93,7 @@ func (b *Broker) classifyTransaction(use *diskUse, body []byte) error {
 	return b.addDeadLetters(use, t.Acks)
 }
 
-// addDeadLetters adds to use the dead letters that acks may store.
+// addDeadLetters increases use by the dead letters that the acks may store.
 func (b *Broker) addDeadLetters(use *diskUse, cursors []command.CursorAcks) error {
 	if command.MayStoreDeadLetters(cursors) {
 		use.class = storesData
@@ -105,7 +106,8 @@ func (b *Broker) addDeadLetters(use *diskUse, cursors []command.CursorAcks) erro
 	return nil
 }
 
-// queueCommandClass classifies a pop, a configure or a delete, which depends on what exists.
+// queueCommandClass classifies a pop, a configure or a delete. The class depends on whether the
+// queue and the group exist.
 func (b *Broker) queueCommandClass(kind command.Kind, body []byte) (class diskClass, err error) {
 	class = growsLog
 	err = b.state.Read(func(r *state.Reader) error {

@@ -9,11 +9,11 @@ import (
 )
 
 // expiryInterval is the wait after all expired documents were removed. Nobody can read an expired
-// document, so this only delays freeing its space.
+// document, so the wait only delays freeing disk space.
 const expiryInterval = time.Second
 
-// expiryLoop proposes expire commands while this node leads, one after the other while documents
-// have expired.
+// expiryLoop proposes expire commands while this node leads. As long as expired documents are left,
+// it proposes the next command without a pause.
 func (b *Broker) expiryLoop(ctx context.Context) {
 	var cursor state.ExpiryCursor
 	for ctx.Err() == nil {

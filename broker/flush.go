@@ -11,15 +11,16 @@ import (
 const (
 	flushInterval      = 5 * time.Second // keeps the replay after a restart short
 	smallFlushBytes    = 16 << 20        // with fewer unflushed bytes, wait for maxFlushDelayTicks
-	smallFlushTime     = time.Second     // unless applying them took this long, as their replay would
+	smallFlushTime     = time.Second     // flush anyway if applying took this long, because a replay would too
 	maxFlushDelayTicks = 6               // in units of flushInterval
 	flushBytes         = 256 << 20       // keeps pebble's memory small
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
 	compactInterval    = 2 * time.Second // between compactions for deleted entries
 )
 
-// stateMachine is the state that raft drives. As entries are applied, it wakes the flush loop and
-// checks disk space. That check cannot be left to the loop, which may be busy for seconds.
+// stateMachine is the state that raft drives. As entries are applied, stateMachine wakes the flush
+// loop and checks disk space. The disk check cannot be left to the loop, which may be busy for
+// seconds.
 type stateMachine struct {
 	*state.State
 	broker *Broker
@@ -51,9 +52,9 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 }
 
 // flushLoop makes the applied state durable outside of the raft log, every 5 s and after every 256
-// MiB. If little was applied, it waits up to 30 s: a broker that only renews leases keeps rewriting
-// the same keys, and each flush costs pebble a table and compaction work. The loop also checks disk
-// space, deletes obsolete files and takes snapshots.
+// MiB. If little was applied, the loop waits up to 30 s: a broker that only renews leases keeps
+// rewriting the same keys, and each flush costs pebble a table and compaction work. The loop also
+// checks disk space, deletes obsolete files and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
@@ -116,15 +117,16 @@ func (b *Broker) compactLoop(ctx context.Context) {
 	}
 }
 
-// flushDue reports whether to flush the state, given the ticks since the last flush. Any unflushed
-// data is due if it is urgent: files await deletion, or it would take long to replay.
+// flushDue reports whether to flush the state, given the ticks since the last flush. With urgent
+// set, any amount of unflushed data is due. That is the case when files await deletion, or when a
+// replay would take long.
 func flushDue(unflushed int64, ticks int, urgent bool) bool {
 	return unflushed >= smallFlushBytes || unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent)
 }
 
 // reclaim deletes the files of records removed by retention or a queue deletion. It waits one tick
-// after the last reference is gone, so that readers that found the files earlier can finish. It
-// holds the snapshot lock because a concurrent snapshot would miss the files.
+// after the last reference is gone, so that readers that found the files earlier can finish. The
+// snapshot lock is held because a concurrent snapshot would miss the files.
 func (b *Broker) reclaim() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
@@ -142,7 +144,8 @@ func (b *Broker) reclaim() error {
 	return err
 }
 
-// flush makes the state durable, and the part of the raft log that is not synced with each entry.
+// flush makes the state durable, along with the part of the raft log that is not synced with each
+// entry.
 func (b *Broker) flush() error {
 	if err := b.state.Flush(); err != nil {
 		return err

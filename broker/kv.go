@@ -54,8 +54,8 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 	return results, nil, nil
 }
 
-// toKVOps converts the sink's operations to those of package kv, and validates them: every
-// command in the log must be applicable.
+// toKVOps converts the sink's operations to kv.Ops and validates them, because a command that
+// cannot be applied would stop every node.
 func toKVOps(ops []sinkapi.Op) ([]kv.Op, error) {
 	out := make([]kv.Op, len(ops))
 	for i, op := range ops {

@@ -22,8 +22,8 @@ var errNoQueue = errors.New("unknown queue")
 // tenantLog implements sinkapi.Log over the applied state of one tenant.
 //
 // Invariant: everything that a call returns comes from one view. The view of a queue's log is taken
-// under the state's read lock, together with the metadata that determines what to read. It is read
-// after the lock is released, which is safe because appends are immutable.
+// under the state's read lock, together with the metadata that determines what to read. The log is
+// read after the lock is released, which is safe because appends are immutable.
 type tenantLog struct {
 	state     *state.State
 	segments  *segment.Store
@@ -60,7 +60,8 @@ func (l *tenantLog) ChangedQueues(
 	return changed, safe, err
 }
 
-// Headers yields the appends with from <= TS < before in timestamp order, except removed ones.
+// Headers yields the appends with from <= TS < before in timestamp order, except for removed
+// appends.
 func (l *tenantLog) Headers(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) iter.Seq2[record.Header, error] {
@@ -110,7 +111,8 @@ func (l *tenantLog) lookupQueue(r *state.Reader, id record.QueueID) (*state.Queu
 	return meta, nil
 }
 
-// Listing lists window k from a single view, in which the intent of k must be open.
+// Listing lists window k from a single view of the state. The intent of window k must be open in
+// that view.
 func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error) {
 	bounds := func(r *state.Reader, name string) (start, end record.Micros, err error) {
 		return openWindowBounds(func(key string) ([]byte, error) {
@@ -125,7 +127,7 @@ func (l *tenantLog) Listing(ctx context.Context, queue record.QueueID, sink stri
 	return list, nil
 }
 
-// Preview lists window k before its intent.
+// Preview lists window k before its intent is written.
 func (l *tenantLog) Preview(
 	ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 ) (record.Listing, error) {
@@ -173,8 +175,8 @@ func (l *tenantLog) listWindow(
 	return list, l.fillPartitionNames(queue, list.Partitions)
 }
 
-// readPages calls read with a new view each time until it reports that there is no more. While the
-// lost ranges are not final, it waits for the next raft entry.
+// readPages calls read repeatedly, each time with a new view, until read reports that there is no
+// more. While the lost ranges are not final, readPages waits for the next raft entry.
 func (l *tenantLog) readPages(ctx context.Context, read func(*state.Reader) (more bool, err error)) error {
 	for {
 		var more bool
@@ -211,7 +213,7 @@ func (l *tenantLog) queueName(r *state.Reader, id record.QueueID, sink string) (
 }
 
 // checkListable rejects a deleted queue or a placeholder unless the sink's next window comes from
-// it. Otherwise the window might leave out the records of another queue of that name.
+// that queue. Otherwise the window might leave out the records of another queue of that name.
 func (l *tenantLog) checkListable(r *state.Reader, id record.QueueID, sink, name string) error {
 	if !r.IsHidden(id) && !state.IsPlaceholder(id) {
 		return nil
@@ -265,8 +267,8 @@ func (l *tenantLog) Bodies(
 	return l.segments.Bodies(ctx, list, appends, visit)
 }
 
-// Positions returns, for each partition of a queue, the offset at which reading resumes from time
-// at, which must not be ahead of the log clock.
+// Positions returns, for each partition of a queue, the offset at which reading resumes from the
+// time at. That time must not be ahead of the log clock.
 func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
 	if state.IsPlaceholder(queue) {
 		return nil, nil

@@ -8,11 +8,11 @@ import (
 	"syscall"
 )
 
-// restrictDataDir closes a data directory to other users. It may have been made by an operator, or
-// by an earlier build, whose files have mode 0644.
+// restrictDataDir closes a data directory to other users. The directory may have been made by an
+// operator, or by an earlier build, whose files have mode 0644.
 //
-// Changing the directory and its subdirectories is enough to protect all files below them. The
-// directory itself stays as it is if it also serves another purpose, as /tmp or /var/lib would.
+// Changing the directory and its subdirectories is enough to protect all files below them. The top
+// directory is left unchanged if it also serves another purpose, as /tmp or /var/lib would.
 func restrictDataDir(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -35,10 +35,11 @@ func restrictDataDir(dir string) error {
 }
 
 // restrictDir removes the permissions of the group and of others from a directory that this process
-// owns, unless the sticky bit marks it as one for all users.
+// owns. A directory with the sticky bit is meant for all users, and is left unchanged.
 //
-// With the setgid bit, the group keeps its permissions. Kubernetes sets both for fsGroup, and would
-// restore them on every file of the volume at each start.
+// With the setgid bit, the group keeps its permissions. Kubernetes sets the setgid bit and the
+// group's permissions for fsGroup, and would restore both on every file of the volume at each
+// start.
 func restrictDir(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {

@@ -14,16 +14,16 @@ import (
 // purgeMaxCommands limits the commands of one call of PurgeTenant.
 const purgeMaxCommands = 32
 
-// ErrSinkActive means that a sink of the tenant has not stopped yet, or that its node has failed
-// and its leases have not expired yet.
+// ErrSinkActive means that a sink of the tenant has not stopped yet, or that the sink's node has
+// failed and its sink leases have not expired yet.
 var ErrSinkActive = errors.New("a sink still has a lease or a presence entry")
 
-// PurgeTenant removes a bounded part of a tenant's KV entries and queues, and reports whether this
-// node's state has nothing left of them. If there is nothing to remove, it proposes nothing. Calls
-// may run concurrently on any nodes. It does not prevent new writes.
+// PurgeTenant removes a bounded part of a tenant's KV entries and queues, and reports whether all
+// of them are gone from this node's state. If there is nothing to remove, no command is proposed.
+// Calls may run concurrently on any nodes. PurgeTenant does not prevent new writes.
 //
-// It returns ErrSinkActive, and removes nothing, while a sink may be writing a window. That would
-// leave objects without a manifest in the lake.
+// While a sink may be writing a window, PurgeTenant removes nothing and returns ErrSinkActive. A
+// purge at that point would leave objects without a manifest in the lake.
 func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, "", func(_ *state.Reader, entry kv.Entry) error {
 		if entry.Expires != kv.Never { // only leases, presence entries and flush requests expire
@@ -37,7 +37,8 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 	var kind command.Kind
 	for range purgeMaxCommands {
 		var names []kv.Name
-		// Queues go after the KV entries. Another search would only pass all deleted keys again.
+		// Queues are deleted after the KV entries, so no entries are left by then. Another search
+		// would only step over all the deleted keys again.
 		if kind != command.KindDelete && kind != command.KindRetain {
 			if names, err = b.state.DocumentNames(ctx, tenant, kv.MaxOps); err != nil {
 				return false, err
@@ -58,9 +59,10 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 	return false, nil
 }
 
-// nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if there is
-// none. Registrations and KV entries go first: without those of the sinks, deleting a queue neither
-// keeps an open window nor records lost ranges. names are the tenant's first KV entries.
+// nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if no data
+// is left. Registrations and KV entries go first: once the sinks' entries are gone, deleting a
+// queue neither keeps an open window nor records lost ranges. names are the tenant's first KV
+// entries.
 func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind command.Kind, body []byte, err error) {
 	unregister, err := r.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 	if err != nil {
@@ -87,8 +89,8 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
 		return command.KindRetain, retain.Append(nil), nil
 	}
-	// Only the commit of a window removes lost ranges. The next command deletes its intent and its
-	// pointer again.
+	// Only the commit of a window removes lost ranges, so write an intent and a commit pointer that
+	// cover all of them. The next command deletes both entries again.
 	key := r.PointerWithLosses(tenant)
 	if key == "" {
 		return 0, nil, nil

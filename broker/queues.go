@@ -34,7 +34,8 @@ func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	return found, ok && err == nil
 }
 
-// findForSink returns the queue that a sink has to write its next window from. That is the first of:
+// findForSink returns the queue that a sink has to write its next window from. That is the first of
+// these that exists:
 //  1. a deleted queue that is kept for the sink's open window,
 //  2. the queue that has the name now,
 //  3. a placeholder without records, if the sink has losses to list.
@@ -125,8 +126,8 @@ func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 	return urgent
 }
 
-// Start implements sinkapi.Queues. A queue that the registration does not cover starts at its
-// beginning: the sink is about to be replaced, and must not skip anything until then.
+// Start implements sinkapi.Queues. A queue that the registration does not cover starts at the
+// queue's first record: the sink is about to be replaced, and must not skip anything until then.
 func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	start = record.Beginning
 	err = q.state.Read(func(r *state.Reader) error {
@@ -147,7 +148,7 @@ func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	return start, cmp.Or(q.tenantErr, err)
 }
 
-// UnreportedLosses implements sinkapi.Queues. It returns none if the state has failed.
+// UnreportedLosses implements sinkapi.Queues. It returns no losses if the state has failed.
 func (q *tenantQueues) UnreportedLosses(name string) (losses sinkapi.Losses) {
 	_ = q.state.Read(func(r *state.Reader) error {
 		found := r.Losses(q.tenant, q.sink, name)

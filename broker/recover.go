@@ -17,15 +17,15 @@ import (
 	"queen/internal/durable"
 )
 
-// A recovery makes this node the only member of a new cluster with the data of the old one. It runs
-// before raft starts: at the first start after Restore, and for Options.ForceRecover.
+// A recovery makes this node the only member of a new cluster that has the old cluster's data. The
+// recovery runs before raft starts: at the first start after Restore, and for Options.ForceRecover.
 //
 // Invariants:
 //
 //   - The new cluster and the old one never exchange raft messages, although their logs have
 //     different entries at the same indexes: handshakes carry the new recovery ID.
-//   - A recovery that has begun is finished by the next start, whatever its options.
-//   - ForceRecover has no effect if the previous start had it too.
+//   - A recovery that has begun is finished by the next start, whatever options that start has.
+//   - ForceRecover has no effect if the previous start also had ForceRecover.
 //
 // The file RECOVERY holds one of these lines.
 const (
@@ -91,8 +91,8 @@ func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
 	return b.recoverCluster()
 }
 
-// checkQuorumLost fails if other voters respond that make a majority with this node. A node in
-// single-node mode has no token and cannot ask.
+// checkQuorumLost fails if this node and the other voters that respond make a majority. A node in
+// single-node mode has no token, so it cannot ask other voters and skips the check.
 func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	r := b.recovery()
 	voters, err := r.Voters()

@@ -15,9 +15,9 @@ import (
 	"queen/internal/durable"
 )
 
-// findSnapshots returns the newest valid snapshot, if any, and the errors of newer corrupt ones,
-// which it also logs. They are not needed while state and log are intact, and a new snapshot will
-// replace them.
+// findSnapshots returns the newest valid snapshot, if any. It also logs and returns the errors of
+// newer snapshots that are corrupt. A corrupt snapshot is not needed while the state and the log
+// are intact, and a new snapshot will replace it.
 func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapshotErrs error, err error) {
 	found, err := snapshot.Find(b.disk, filepath.Join(b.opts.Dir, snapshotsDir), clusterID)
 	if err != nil {
@@ -38,8 +38,8 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 	return nil, snapshotErrs, nil
 }
 
-// withSnapshotErrors adds the errors of corrupt snapshots, which might have allowed recovery, to a
-// startup error. The result is one line.
+// withSnapshotErrors adds the errors of corrupt snapshots to a startup error, because an intact
+// snapshot might have allowed recovery. The result is one line.
 func withSnapshotErrors(err, snapshotErrs error) error {
 	if err == nil || snapshotErrs == nil {
 		return err
@@ -49,9 +49,9 @@ func withSnapshotErrors(err, snapshotErrs error) error {
 }
 
 // restore replaces the state and the segments with a snapshot and loads them. reason is the error
-// from loading the old ones; nil means that the state is merely older than the snapshot. Before it
-// changes anything, restore checks that the snapshot opens and that the log covers the range from
-// the snapshot to the old state's last entry.
+// from loading the old state and segments; nil means that the state is merely older than the
+// snapshot. Before changing anything, restore checks that the snapshot opens and that the log
+// covers the range from the snapshot to the old state's last entry.
 func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) error {
 	if reason == nil {
 		reason = fmt.Errorf("state at entry %d is older than the snapshot", b.state.Applied())
@@ -135,8 +135,8 @@ func (b *Broker) unpackSnapshot(snap *snapshot.Info, statePath, segmentsPath str
 }
 
 // installSnapshot performs the restore recorded in the RESTORE file. It always starts over,
-// regardless of how far an earlier process got, which is safe because it never modifies the
-// snapshot.
+// regardless of how far an earlier process got. That is safe because the snapshot is never
+// modified.
 func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	segmentsPath := filepath.Join(b.opts.Dir, segmentsDir)
 	if err := b.unpackSnapshot(snap, filepath.Join(b.opts.Dir, stateDir), segmentsPath); err != nil {

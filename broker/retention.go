@@ -16,9 +16,9 @@ import (
 
 const retentionInterval = 5 * time.Second
 
-// retentionLoop proposes retention commands every 5 s, and at once for a delete that has to be
-// continued. It only finds the queues with expired records. What is removed is decided when the
-// command is applied, from the log clock and the state at that point.
+// retentionLoop proposes retain commands every 5 s, and at once for an unfinished delete. The loop
+// only finds the queues with expired records. What is removed is decided when the command is
+// applied, from the log clock and the state at that point.
 func (b *Broker) retentionLoop(ctx context.Context) {
 	tick := time.NewTicker(retentionInterval)
 	defer tick.Stop()
@@ -44,7 +44,7 @@ func (b *Broker) retentionLoop(ctx context.Context) {
 
 // enforceRetention removes everything that is due, with one command after the other. If that takes
 // long, it looks for more due queues every 5 s. If this node is not the leader, its disk is full or
-// the outcome of a command is unknown, it leaves the rest to the next round.
+// the outcome of a command is unknown, the rest is left for the next round.
 func (b *Broker) enforceRetention(ctx context.Context) error {
 	var line retentionLine
 	var searched time.Time
@@ -98,10 +98,11 @@ type retentionLine struct {
 	waiting map[record.QueueID]bool // the same queues
 }
 
-// retentionMaxQueues limits the queues of one command. Each needs a few lookups of sink entries.
+// retentionMaxQueues limits the queues of one command. Each queue needs a few lookups of sink
+// entries.
 const retentionMaxQueues = 64
 
-// add puts the queues that are not in the line yet at its end.
+// add appends the queues that are not in the line yet.
 func (l *retentionLine) add(queues ...record.QueueID) {
 	if l.waiting == nil {
 		l.waiting = make(map[record.QueueID]bool)
@@ -114,8 +115,8 @@ func (l *retentionLine) add(queues ...record.QueueID) {
 	}
 }
 
-// front returns the queues for the next command, which takes them only in ascending order. The
-// line must not be empty.
+// front returns the queues for the next command. A command takes queue IDs only in ascending order,
+// so the result ends where the line stops ascending. The line must not be empty.
 func (l *retentionLine) front() []record.QueueID {
 	n := 1
 	for n < min(len(l.queues), retentionMaxQueues) && l.queues[n-1] < l.queues[n] {
@@ -124,7 +125,8 @@ func (l *retentionLine) front() []record.QueueID {
 	return l.queues[:n]
 }
 
-// advance takes out the queues that have had their turn in a command for front.
+// advance removes the queues that the command for front has finished. A queue at which the command
+// reached its limit goes to the end of the line.
 func (l *retentionLine) advance(front []record.QueueID, result state.RetainResult) {
 	var stoppedAt record.QueueID
 	for _, removal := range result {
@@ -140,8 +142,9 @@ func (l *retentionLine) advance(front []record.QueueID, result state.RetainResul
 	}
 }
 
-// sweepLoop proposes sweep commands while this node leads and the state has work for them. Each
-// command that leaves some asks for the next one. After an error, the next raft entry does.
+// sweepLoop proposes sweep commands while this node leads and the state has work for them. A
+// command that leaves work behind triggers the next command. After an error, the next raft entry
+// triggers another attempt.
 func (b *Broker) sweepLoop(ctx context.Context) {
 	for {
 		select {
@@ -163,7 +166,7 @@ func isRetriable(err error) bool {
 }
 
 // logLostRecords logs, once, the records that a command removed before a sink had read them. The
-// window that reports them has to wait for the bucket.
+// lake reports the loss too, but only once the bucket is reachable.
 func (b *Broker) logLostRecords(response any) {
 	var removed state.RetainResult
 	isDelete := false

@@ -13,8 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// RegisterSink makes a sink cover its queues from now on, in addition to those that it covers
-// already (sinkapi.Registrations.Add). It can be repeated, and then changes nothing.
+// RegisterSink makes a sink cover its queues from now on, in addition to the queues that the sink
+// already covers (sinkapi.Registrations.Add). A repeated call changes nothing.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
 	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
 		return rs.Add(spec, now)
@@ -22,7 +22,7 @@ func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.S
 }
 
 // UnregisterSink ends the registration of a sink, or its selection of one queue
-// (sinkapi.Registrations.Remove). found is false if there was none.
+// (sinkapi.Registrations.Remove). found is false if there was nothing to remove.
 func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
 		rs, found = rs.Remove(sink, queue)
@@ -31,9 +31,9 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 	return found, err
 }
 
-// changeRegistrations replaces the registrations of a tenant by the result of change, which also
-// gets the lowest timestamp that a new record can have. If another node changes them first, change
-// is called again.
+// changeRegistrations replaces the registrations of a tenant with the result of change. change also
+// gets the lowest timestamp that a new record can have. If another node changes the registrations
+// first, change is called again.
 func (b *Broker) changeRegistrations(
 	ctx context.Context, tenant string, change func(sinkapi.Registrations, record.Micros) sinkapi.Registrations,
 ) error {
@@ -64,7 +64,8 @@ func (b *Broker) changeRegistrations(
 }
 
 // barrier returns when this node has applied everything that was committed before the call. Unlike
-// CatchUp it goes through the log, so it is exact, and it works with a leader of any earlier build.
+// CatchUp, barrier goes through the log. That makes it exact, and works with a leader of any
+// earlier build.
 func (b *Broker) barrier(ctx context.Context) error {
 	_, _, err := b.KV(record.DefaultTenant).Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "barrier"}})
 	return err
@@ -73,8 +74,8 @@ func (b *Broker) barrier(ctx context.Context) error {
 // flushPrefix and the escaped name of a queue make the KV key of its flushRequest.
 const flushPrefix = "flush:"
 
-// flushRequest asks the sinks of a queue to close their open window. It is a KV entry, because any
-// node may own the queue.
+// flushRequest asks the sinks of a queue to close their open window. The request is a KV entry,
+// because any node may own the queue.
 type flushRequest struct {
 	Queue   string        `json:"queue"`
 	Through record.Micros `json:"through"` // timestamp of the last record that has to be committed
@@ -83,16 +84,16 @@ type flushRequest struct {
 // flushPollInterval is how often PrepareDelete reads the sinks' positions.
 const flushPollInterval = 50 * time.Millisecond
 
-// PrepareDelete has the sinks of a queue close their open window, and waits until they have
+// PrepareDelete asks the sinks of a queue to close their open windows, and waits until they have
 // committed every record that the queue has now. wait is a whole number of seconds, and may be 0.
-// It is not an error if the sinks take longer: the delete then lists the rest as lost.
+// Sinks that take longer cause no error: the delete then lists the rest as lost.
 //
-// gone is true if another request has deleted the queue in the meantime. Its name may then belong
+// gone is true if another request has deleted the queue in the meantime. The name may then belong
 // to a new queue, which must not be deleted.
 func (b *Broker) PrepareDelete(
 	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
 ) (gone bool, err error) {
-	b.awaitClusterVersion(ctx, command.RegistrationVersion) // before it, the delete may record no loss
+	b.awaitClusterVersion(ctx, command.RegistrationVersion) // below that version, a delete may record no loss
 	if wait == 0 {
 		return false, nil
 	}
@@ -133,8 +134,8 @@ func (b *Broker) PrepareDelete(
 	}
 }
 
-// checkFlush reports whether no sink needs the records of a request any more, and whether the queue
-// was deleted.
+// checkFlush reports whether every sink is done with the records of a flush request, and whether
+// the queue was deleted.
 func (b *Broker) checkFlush(tenant [16]byte, id record.QueueID, request flushRequest) (flushed, gone bool, err error) {
 	err = b.state.Read(func(r *state.Reader) error {
 		queue, exists := r.Queue(tenant, request.Queue)

@@ -13,14 +13,15 @@ import (
 const (
 	// defaultSnapshotBytes is the default of Options.SnapshotBytes.
 	defaultSnapshotBytes = 512 << 20
-	// maxPinnedBytes is the total size of files kept only by the current snapshot at which a new
-	// snapshot is taken to release them.
+	// maxPinnedBytes is a threshold for pinned files: obsolete files that only the current snapshot
+	// keeps on disk. When their total size reaches the threshold, a new snapshot is taken to
+	// release them.
 	maxPinnedBytes = 1 << 30
 	// lowSpaceSnapshotBytes replaces both thresholds while disk space is low. On a full disk the
-	// log does not grow, so they would never be reached.
+	// log does not grow, so the normal thresholds would never be reached.
 	lowSpaceSnapshotBytes = 4 << 20
 	// maxPinnedTicks is the number of flush ticks (5 minutes) after which lowSpaceSnapshotBytes of
-	// such files are released even on a disk with room.
+	// pinned files are released even on a disk with room.
 	maxPinnedTicks = 60
 	// snapshotRetryTicks is the number of flush ticks between a failed snapshot and the next
 	// attempt.
@@ -37,13 +38,14 @@ type snapshotState struct {
 
 	pinnedTicks int // ticks for which newest has kept lowSpaceSnapshotBytes of obsolete files
 
-	// sending counts the streams of the newest snapshot to other nodes. Incrementing it requires
-	// mu; decrementing does not.
+	// sending counts the streams of the newest snapshot to other nodes. Incrementing requires mu;
+	// decrementing does not.
 	sending atomic.Int64
 	// pendingIndex is the index of a received snapshot that will be installed at the next startup,
 	// or 0. Until then, no snapshot is taken or removed.
 	pendingIndex uint64
-	// offeredIndex is the index of the last snapshot that a leader began to send to this node, or 0.
+	// offeredIndex is the index of the last snapshot that a leader began to send to this node, or
+	// 0.
 	offeredIndex atomic.Uint64
 }
 

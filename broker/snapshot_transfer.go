@@ -32,7 +32,7 @@ func (t snapshotTransfer) Latest() (uint64, raftnode.SnapshotMeta, int64, bool) 
 }
 
 // Send opens the newest snapshot as a stream. Until the stream is read to its end or closed, no
-// other snapshot is taken, because that would remove this one.
+// other snapshot is taken, because a new snapshot would remove the files being sent.
 func (t snapshotTransfer) Send(index uint64) (io.ReadCloser, error) {
 	s := &t.broker.snapshots
 	s.mu.Lock()
@@ -72,8 +72,8 @@ func (s *outgoingSnapshot) Close() error {
 	return s.ReadCloser.Close()
 }
 
-// Receive begins to receive a snapshot. Once it is complete, this node takes no snapshots of its
-// own until the restart.
+// Receive begins to receive a snapshot. Once the snapshot is complete, this node takes no snapshots
+// of its own until the restart.
 func (t snapshotTransfer) Receive(index uint64, p raftnode.SnapshotMeta) (raftnode.IncomingSnapshot, error) {
 	b := t.broker
 	clusterID, _ := b.state.ClusterID()
@@ -99,9 +99,10 @@ type incomingSnapshot struct {
 	broker *Broker
 }
 
-// Commit verifies that the received snapshot opens and makes it the newest one, to be installed at
-// the next startup. It writes RESTORE before renaming the snapshot into place: otherwise startup
-// would mistake it for a local snapshot and expect the log to continue from it.
+// Commit verifies that the received snapshot opens, and makes it the newest snapshot, to be
+// installed at the next startup. RESTORE is written before the snapshot is renamed into place.
+// Otherwise startup would mistake the snapshot for a local snapshot, and expect the log to continue
+// from its index.
 func (r *incomingSnapshot) Commit() error {
 	s := &r.broker.snapshots
 	s.mu.Lock()
@@ -125,7 +126,8 @@ func (r *incomingSnapshot) Commit() error {
 	return nil
 }
 
-// requestRestart asks the owner to close this broker and to open another one on the same directory.
+// requestRestart asks the owner to close this broker and to open a new broker on the same
+// directory.
 func (b *Broker) requestRestart() {
 	if b.failure.Load() == nil {
 		b.opts.Restart()

@@ -19,9 +19,9 @@ import (
 
 // loadAndValidate loads the state, the segments and the raft log, and fails if they are
 // inconsistent. Startup then permanently removes everything from the segments that the state does
-// not cover, which is safe only if the log contains it. loadAndValidate modifies the disk in only
-// two cases: it repairs a raft log torn by a power loss, and it restores missing or outdated state
-// and segments from a snapshot.
+// not cover, which is safe only if the raft log can replay that data. loadAndValidate modifies the
+// disk in only two cases: it repairs a raft log torn by a power loss, and it restores missing or
+// outdated state and segments from a snapshot.
 func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err := b.finishRestore(clusterID); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return err
 	}
-	return b.checkStateClusterID(clusterID) // before raft starts, or it would apply another cluster's log
+	return b.checkStateClusterID(clusterID) // before raft could apply another cluster's log
 }
 
 // unload closes what load opened.

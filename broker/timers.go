@@ -11,12 +11,13 @@ import (
 const (
 	// timerRetryDelay is the wait after a timer was due but did not fire, such as on a follower.
 	timerRetryDelay = 50 * time.Millisecond
-	// maxTimerSleep bounds the effect of a step of the wall clock.
+	// maxTimerSleep bounds how late a timer fires after the wall clock steps forward.
 	maxTimerSleep = time.Second
 )
 
-// timerLoop proposes fire commands while this node leads, one after the other while timers are due.
-// The wall clock only decides when to propose: the log clock decides whether a timer fires.
+// timerLoop proposes fire commands while this node leads. As long as timers are due, it proposes
+// the next command without a pause. The wall clock only decides when to propose: the log clock
+// decides whether a timer fires.
 func (b *Broker) timerLoop(ctx context.Context) {
 	var clock logClockEstimate
 	for ctx.Err() == nil {
@@ -51,9 +52,9 @@ func (b *Broker) proposeIfLeader(ctx context.Context, kind command.Kind, body []
 	return err == nil
 }
 
-// logClockEstimate predicts the timestamp of the next command. That is the wall clock, except while
-// the leader refuses to follow a jump (raftnode.Clock). Timers then look due although they are not,
-// until one fire command has shown by how much the wall clock is ahead.
+// logClockEstimate predicts the timestamp of the next command. The timestamp is normally the wall
+// clock, except while the leader refuses to follow a jump (raftnode.Clock). Timers then look due
+// although they are not, until one fire command has shown by how much the wall clock is ahead.
 type logClockEstimate struct{ ahead record.Micros }
 
 func (c *logClockEstimate) at(wall, logNow record.Micros) record.Micros {

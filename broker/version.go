@@ -16,7 +16,8 @@ const upgradeLogInterval = time.Minute
 const maxUpgradeWait = 3 * time.Second
 
 // upgradeLoop raises the cluster version, one step at a time, whenever this node leads and all
-// members support the next one. It returns once the cluster has the highest version of this build.
+// members support the next version. It returns once the cluster has the highest version of this
+// build.
 func (b *Broker) upgradeLoop(ctx context.Context) {
 	tick := time.NewTicker(b.opts.UpgradeInterval)
 	defer tick.Stop()
@@ -43,7 +44,8 @@ func (b *Broker) upgradeLoop(ctx context.Context) {
 	}
 }
 
-// awaitClusterVersion gives a cluster that has just started the time to reach a version.
+// awaitClusterVersion waits briefly for a cluster version. A cluster that has just started needs
+// some time to raise its version.
 func (b *Broker) awaitClusterVersion(ctx context.Context, version int) {
 	supported := func() bool { return b.state.ClusterVersion() >= version }
 	if supported() {

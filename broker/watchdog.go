@@ -11,12 +11,12 @@ import (
 	"queen/broker/state"
 )
 
-// stallTimeout is how long one raft entry may be applied before the node counts as stalled.
+// stallTimeout is how long applying one raft entry may take before the node counts as stalled.
 const stallTimeout = 10 * time.Second
 
 // watchdog reports a raft entry that is not applied within stallTimeout. The cause is a disk that
 // hangs, or a command that is too expensive. Meanwhile the node can serve no request that reads the
-// state, and without the watchdog it would still look healthy.
+// state, and without the watchdog the node would still look healthy.
 type watchdog struct {
 	timeout time.Duration // stallTimeout; lower in tests
 	log     zerolog.Logger
@@ -40,7 +40,7 @@ func (w *watchdog) begin(index uint64) {
 	}
 }
 
-// end is called when the entry is applied, which took the given time.
+// end stops watching the entry. took is how long the entry took to apply.
 func (w *watchdog) end(took time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

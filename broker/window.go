@@ -18,8 +18,8 @@ func openWindowBounds(
 	if err != nil {
 		return 0, 0, err
 	}
-	// An unreadable intent counts as absent: the sink overwrites it, and this node has not applied
-	// that yet.
+	// An unreadable intent counts as absent: the sink overwrites such an intent, and this node has
+	// not applied that write yet.
 	intent, err := sinkapi.ParseIntent(value)
 	if err != nil || intent.K != k {
 		return 0, 0, sinkapi.ErrNoIntent
