@@ -28,9 +28,9 @@ type Scope uint8
 // Scopes.
 const (
 	// ScopeNode routes expose or change the node or the cluster. No tenant may use them, whatever
-	// its access level.
+	// the tenant's access level.
 	ScopeNode Scope = iota
-	// ScopeTenant routes expose or change nothing of any tenant but the caller's.
+	// ScopeTenant routes expose or change only the data of the caller's own tenant.
 	ScopeTenant
 )
 
@@ -43,19 +43,19 @@ type Principal struct {
 	Subject string
 	// Expires, unless it is zero, is when the caller's token stops being valid.
 	Expires time.Time
-	// Recheck, if not nil, authorizes a request again after it has waited. It returns nil if the
-	// request may continue, and otherwise a handler that sends the rejection.
+	// Recheck, if not nil, authorizes a request again after the request has waited. Recheck returns
+	// nil if the request may continue, and otherwise a handler that sends the rejection.
 	Recheck func() http.Handler
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
 	// PushBlocked denies whatever stores data: messages, timers, KV values, dead letters, and new
 	// queues and groups.
 	PushBlocked bool
-	// Quotas are those of the tenant, if the principal comes from WithPrincipal.
+	// Quotas are the tenant's quotas, if the principal comes from WithPrincipal.
 	Quotas quota.Limits
 }
 
-// Allows reports whether p has an access level, or one that includes it.
+// Allows reports whether p has this access level, or a higher level that includes it.
 func (p Principal) Allows(level Access) bool {
 	switch level {
 	case AccessPublic:
@@ -73,8 +73,8 @@ func (p Principal) Allows(level Access) bool {
 type principalKey struct{}
 
 // WithPrincipal returns the context for a request that was already authenticated in this process.
-// The handler then ignores the Authorization, Host and tenancy headers. It still enforces the
-// route's access level, and denies reserved tenants and all routes with ScopeNode.
+// The handler then ignores the Authorization, Host and tenancy headers. The handler still enforces
+// the route's access level, and denies reserved tenants and all routes with ScopeNode.
 func WithPrincipal(ctx context.Context, p Principal) context.Context {
 	return context.WithValue(ctx, principalKey{}, p)
 }

@@ -32,8 +32,8 @@ type ackItem struct {
 	partition record.PartitionID
 	ack       consume.Ack // resolveAcks sets the offset
 
-	failure       string // why it could not be resolved; empty if it was
-	cursor, index int    // its place in the command, if it was
+	failure       string // why the ack could not be resolved; empty after success
+	cursor, index int    // the position of a resolved ack in the command
 }
 
 // ackFields are the known members of an ack.
@@ -52,7 +52,7 @@ func (f *ackFields) members() []member {
 	}
 }
 
-// unknownLease stands for a lease ID that is not a UUID. No lease has it.
+// unknownLease stands for a lease ID that is not a UUID. No real lease has this ID.
 var unknownLease = consume.LeaseID{15: 1}
 
 func parseLeaseID(text []byte) consume.LeaseID {
@@ -63,7 +63,7 @@ func parseLeaseID(text []byte) consume.LeaseID {
 	return cmp.Or(id, unknownLease)
 }
 
-// item validates the fields. group applies unless the ack names one.
+// item validates the fields. group applies unless the ack names its own group.
 func (f *ackFields) item(index int, group string) (ackItem, error) {
 	txID, txErr := parseString(f.txID, "transactionId")
 	lease, leaseErr := parseString(f.lease, "leaseId")
@@ -91,7 +91,7 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 		return it, badRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
 	}
 	text, err := parseString(f.text, "error")
-	if err != nil { // it is only shown to people, so any JSON will do
+	if err != nil { // the text is only shown to people, so any JSON will do
 		text = f.text.Text
 	}
 	it.ack.Error = strings.ToValidUTF8(string(text[:min(len(text), consume.MaxErrorText)]), "")
@@ -140,8 +140,9 @@ func (s *server) handleAckBatch(w http.ResponseWriter, r *http.Request, _ []stri
 	return s.serveAcks(w, r, items)
 }
 
-// serveAcks applies acks and writes one result for each. A rejected ack is a 200, too,
-// unless no ack succeeded and a dead letter could not be stored.
+// serveAcks applies acks and writes one result for each. The status is 200 even if acks are
+// rejected. The exception is a request in which no ack succeeded and a dead letter could not be
+// stored.
 func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackItem) error {
 	cursors, err := s.resolveAcks(r, items)
 	if err != nil {
@@ -189,8 +190,8 @@ func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackIt
 	return nil
 }
 
-// outcome returns the result of the ack, and why it failed if it did. Clients look for the words
-// "lease", "committed" and "unresolv".
+// outcome returns the result of the ack, and the reason if the ack failed. Clients match the words
+// "lease", "committed" and "unresolv" in the reason, so these words must stay.
 func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, failure string) {
 	if it.failure != "" {
 		return result, it.failure
@@ -214,7 +215,8 @@ func (it *ackItem) outcome(results state.AckResults) (result consume.AckResult, 
 	return result, failure
 }
 
-// handleExtend serves POST /api/v1/lease/:leaseId/extend. A lease that is over is a 200, too.
+// handleExtend serves POST /api/v1/lease/:leaseId/extend. The status is 200 even if the lease has
+// ended.
 func (s *server) handleExtend(w http.ResponseWriter, r *http.Request, params []string) error {
 	seconds := int64(defaultExtensionSeconds)
 	if _, err := s.decodeBody(w, r, member{name: "seconds", to: &seconds}); err != nil {

@@ -15,12 +15,13 @@ import (
 	"queen/stages/record"
 )
 
-// A client names a message by its transaction ID, and a command by its offset. The node that
-// receives an ack translates it. That needs no lock, because the record at an offset never changes:
-// whether the ack is still valid is decided when the command is applied.
+// A client names a message by its transaction ID, but a command names the message by its offset.
+// The node that receives an ack translates the ID to the offset. The translation needs no lock,
+// because the record at an offset never changes. Whether the ack is still valid is decided when the
+// command is applied.
 
-// resolveAcks finds the offsets of acks and groups them for a command. Those that it cannot find
-// get a failure instead.
+// resolveAcks finds the offsets of acks and groups them for a command. An ack whose offset is not
+// found gets a failure instead.
 func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.CursorAcks, error) {
 	type cursorKey struct {
 		group     string
@@ -73,7 +74,7 @@ func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.Cursor
 
 const unresolvable = "unresolvable transaction: no such message is leased or was pushed to this partition recently"
 
-// resolveCursor resolves acks for one group and partition. inLease reports whether all of them are
+// resolveCursor resolves acks for one group and partition. inLease reports whether all the acks are
 // for the last delivery that this node knows.
 func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool, err error) {
 	tenant := callerOf(r.Context()).tenantID
@@ -121,9 +122,9 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	})
 }
 
-// matchIDs resolves the acks whose transaction IDs are among those of the records from offset from
-// on. If an ID repeats, its nth mention means its nth record, so a repeated call completes no more
-// than the first did.
+// matchIDs resolves acks by comparing their transaction IDs with hashes, the hashed IDs of the
+// records that begin at offset from. If an ID repeats, the nth ack with that ID means the nth
+// record with that ID. So a repeated call completes no more records than the first call did.
 func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 	first := make(map[uint64]int, len(items)) // the first item with this ID that has no record yet
 	following := make([]int, len(items))      // the next item with the same ID, or -1
@@ -150,8 +151,8 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 	}
 }
 
-// resolveOutsideLease looks an ack up in the deduplication index. It will be a repeated or a stale
-// one.
+// resolveOutsideLease looks an ack up in the deduplication index. An ack outside the current lease
+// is either repeated or stale.
 func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
 	return s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		at, ok := rd.Locate(tenant, it.partition)
@@ -167,8 +168,8 @@ func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
 	})
 }
 
-// leasedIDs returns the hashes of the transaction IDs of a group's last delivery, from offset from
-// on. Records that retention has removed are only known to the node that delivered them.
+// leasedIDs returns the hashes of the transaction IDs of a group's last delivery, starting at
+// offset from. Records that retention has removed are only known to the node that delivered them.
 func (s *server) leasedIDs(
 	r *http.Request, view segment.View, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {

@@ -17,8 +17,8 @@ import (
 // Security configures who may use the API (docs/security.md). With the zero value, every client
 // except a web page is an administrator of the node and of the default tenant.
 type Security struct {
-	// Verify returns the caller that a bearer token identifies. The text of its error is sent to
-	// the client. Nil disables authentication.
+	// Verify returns the caller that a bearer token identifies. The text of an error is sent to the
+	// client. Nil disables authentication.
 	Verify func(token string) (Principal, error)
 	// Failures is told of each missing or invalid token. It may be nil.
 	Failures *authfail.Guard
@@ -30,7 +30,7 @@ type Security struct {
 	Loopback bool
 	// AllowedHosts are the names, without a port, that the Host check accepts besides local ones.
 	AllowedHosts []string
-	// OnlyAllowedHosts says that AllowedHosts has all names of the node.
+	// OnlyAllowedHosts says that AllowedHosts is the complete list of the node's names.
 	OnlyAllowedHosts bool
 }
 
@@ -38,14 +38,14 @@ type Security struct {
 type caller struct {
 	Principal
 	tenantID [16]byte
-	// operator is false if a proxy sent the request on behalf of a tenant, even the default one.
+	// operator is false if a proxy sent the request on behalf of a tenant, even the default tenant.
 	operator bool
-	// firstWait numbers the requests in the order in which they first waited for a memoryBudget. It
-	// is 0 if the request has not waited.
+	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
+	// The number is 0 if the request has not waited.
 	firstWait uint64
 
 	checked   time.Time    // when the credentials were last found valid; zero if they cannot lapse
-	rejection http.Handler // the response, if they have lapsed
+	rejection http.Handler // the response, if the credentials have lapsed
 
 	// quota is nil if no quotas apply.
 	quota *quotaUse
@@ -124,8 +124,8 @@ func (sec *Security) authenticate(r *http.Request) (*caller, *denial) {
 		}
 	}
 	if values := r.Header.Values(record.TenantHeader); sec.TrustTenantHeader && len(values) > 0 {
-		// A proxy may have appended its header to a forged one. Joined, they are not a valid
-		// tenant.
+		// A proxy may have appended its header to a header that the client forged. The joined
+		// values are not a valid tenant, so such a request is rejected.
 		c.Tenant = strings.Join(values, ",")
 		c.operator = false
 	}
@@ -155,9 +155,9 @@ func (c *caller) resolveTenant() *denial {
 }
 
 // acceptsHost prevents DNS rebinding, in which a web page points its own name at an unauthenticated
-// node and so becomes same-origin. A browser's GET may look like that of any other client. But a
-// node that other machines can reach may not know its names, and then only checks requests with an
-// Origin header.
+// node and so becomes same-origin. Every request should be checked, because a browser's GET may
+// look like the GET of any other client. But a node that other machines can reach may not know all
+// its names. Such a node checks only requests with an Origin header.
 func (sec *Security) acceptsHost(r *http.Request) bool {
 	if sec.Verify != nil {
 		return true
@@ -174,7 +174,8 @@ func (sec *Security) acceptsHost(r *http.Request) bool {
 
 // isCrossOrigin reports whether a browser sent a request for a page of another origin.
 func isCrossOrigin(r *http.Request) bool {
-	// Check exempts GET, but here the access level says whether a route changes state.
+	// CrossOriginProtection exempts GET requests, so the request is checked as a POST. Here the
+	// access level, not the method, says whether a route changes state.
 	post := http.Request{Method: http.MethodPost, URL: r.URL, Host: r.Host, Header: r.Header}
 	return new(http.CrossOriginProtection).Check(&post) != nil
 }

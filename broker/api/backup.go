@@ -17,7 +17,8 @@ const BackupPath = "/api/v1/system/backup"
 const backupChunkBytes = 256 << 10
 
 // handleBackup serves GET /api/v1/system/backup. The backup has every write that was acknowledged
-// before the request. With ?stale=true it has what this node has applied, which needs no quorum.
+// before the request. With ?stale=true the backup has only what this node has applied, and needs no
+// quorum.
 func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string) error {
 	switch stale := r.URL.Query().Get("stale"); stale {
 	case "true":
@@ -53,7 +54,8 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 func (s *server) sendBackup(w http.ResponseWriter, stream io.Reader) error {
 	var chunk bytes.Buffer
 	for !s.stopping() {
-		// Reading ahead ends the stream before the client has all of it and may ask for another.
+		// Read a whole chunk before sending it. The stream then ends, and releases the snapshot,
+		// before the client has the last byte and can ask for another backup.
 		n, err := chunk.ReadFrom(io.LimitReader(stream, backupChunkBytes))
 		if err != nil {
 			return err

@@ -14,15 +14,17 @@ const (
 	// maxPrealloc limits how many bytes the broker allocates because of a Content-Length alone.
 	maxPrealloc = 1 << 20
 	// smallBody is the size in bytes up to which a body does not count against the budget, so that
-	// small requests work under any load. The connection limit bounds their total.
+	// small requests work under any load. The connection limit bounds the total size of small
+	// bodies.
 	smallBody = 16 << 10
-	// maxWaitingBody is the Content-Length up to which a request waits for its share of the budget,
-	// which it takes in one step. A larger body is rejected as soon as it does not fit.
+	// maxWaitingBody is the Content-Length up to which a request waits for memory, and takes its
+	// whole share of the budget in one step. A larger body is rejected as soon as the budget has no
+	// room for the next part.
 	maxWaitingBody = 256 << 10
 )
 
-// bufferPool is a pool of buffers in size classes, each about twice as large as the one before. A
-// buffer that is not returned is garbage-collected as usual.
+// bufferPool is a pool of buffers in size classes, each about twice as large as the previous class.
+// A buffer that is not returned is garbage-collected as usual.
 type bufferPool struct{ classes [bufferClasses]sync.Pool }
 
 // Sizes of buffers, in bytes. A class has room for a power of two and a little more, such as the
@@ -54,7 +56,8 @@ func (p *bufferPool) get(n int) []byte {
 	return make([]byte, 0, capacity)
 }
 
-// getBounded is get for a buffer that a client can hold for long: its capacity is at most about 2n.
+// getBounded is like get, but the capacity is at most about 2n. It is for buffers that a slow
+// client can keep in use for a long time.
 func (p *bufferPool) getBounded(n int) []byte {
 	if n <= minBufferSize/2 {
 		return make([]byte, 0, n)
@@ -70,8 +73,8 @@ func (p *bufferPool) put(b []byte) {
 }
 
 // readBody reads the whole request body and decompresses it. A body over the limit is rejected
-// before it is parsed, and if its length is known, before it is read. The caller may put the result
-// into s.buffers when it is done with it.
+// before parsing, or even before reading if the length is known. The caller may put the result into
+// s.buffers after use.
 func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.ContentLength > s.opts.MaxBody {
 		return nil, s.bodyTooLarge()
@@ -109,11 +112,11 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 }
 
 // readAll reads in to its end, into a buffer that counts against the budget of r. length is the
-// declared number of bytes, or -1. The error is an *Error if a limit is exceeded, or else that of
-// in.
+// declared number of bytes, or -1. If a limit is exceeded, the error is an *Error. Any other error
+// comes from in.
 //
-// A large buffer doubles as it fills, and starts small once a quarter of the budget is in use, so
-// that a client cannot fill the budget with bytes that it has not sent.
+// A client must not be able to fill the budget by declaring bytes that it never sends. So a large
+// buffer doubles as it fills, and starts small once a quarter of the budget is in use.
 func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte, err error) {
 	size := min(length, maxPrealloc)
 	reserve := (*memoryBudget).grow

@@ -13,8 +13,8 @@ import (
 )
 
 // By default, request bodies may take a 32nd of the process's memory, within these bounds in bytes.
-// Until it is stored, a push of a million records takes ten times the size of its body, and Go's
-// heap may be twice the size of its live data.
+// The fraction is small because a push of a million records takes ten times the size of its body
+// until the push is stored, and Go's heap may be twice the size of the live data.
 const (
 	bodyMemoryDivisor    = 32
 	minDefaultBodyMemory = 64 << 20
@@ -22,15 +22,16 @@ const (
 )
 
 const (
-	// maxLag is the Conn.Lag beyond which a request is evicted if another one needs its memory.
+	// maxLag is the Conn.Lag beyond which a request is evicted when another request needs the
+	// memory.
 	maxLag = time.Second
-	// maxBudgetWait is how long a request waits for memory. It exceeds maxLag, so that the request
-	// outlasts clients that have only just stalled.
+	// maxBudgetWait is how long a request waits for memory. The wait exceeds maxLag, so that a
+	// client that has only just stalled can be evicted before the wait ends.
 	maxBudgetWait = 3 * time.Second
 	// evictionInterval is how often the lags are checked while requests wait.
 	evictionInterval = 100 * time.Millisecond
 	// smallResponse is the memory in bytes up to which a response does not count against the
-	// budget. The connection limit bounds their total.
+	// budget. The connection limit bounds the total size of small responses.
 	smallResponse = 64 << 10
 )
 
@@ -51,13 +52,16 @@ func (o Options) bodyMemory() int64 {
 // memoryBudget limits the memory that all requests together hold for one purpose. A request's share
 // is held until its response is sent.
 //
-//   - A request may not hold more than it leaves free, so large requests cannot lock out smaller
-//     ones. Nor may all requests of one tenant together, so a tenant cannot lock out another.
-//   - A request that is alone always fits, so no budget makes a valid request impossible.
-//   - A request that does not fit evicts those whose clients lag, so slow clients cannot lock out
-//     prompt ones. Eviction closes the connection, which ends the handler's read or write at once.
-//   - Only a request without a share waits, so requests cannot deadlock. The newest is admitted
-//     first, so a burst of slow clients does not delay those that arrive after it.
+//   - A request may use half of what the other requests leave: 50 of 100 MiB, or 30 MiB if the
+//     others hold 40. So large requests cannot lock out smaller requests. The same limit applies to
+//     all requests of a tenant together, so a tenant cannot lock out other tenants.
+//   - A request always fits if no other request holds memory, so even a small budget serves every
+//     valid request.
+//   - A request that does not fit evicts requests whose clients are slow to send or read
+//     (Conn.Lag), so slow clients cannot lock out fast clients. Eviction closes the connection,
+//     which ends the handler's read or write at once.
+//   - Only a request without a share waits, so requests cannot deadlock. The newest request is
+//     admitted first, so a burst of slow clients does not delay later requests.
 //   - A request's age counts from its first wait in any budget. Otherwise slow clients that leave
 //     the queue for bodies would enter the queue for responses as the newest.
 type memoryBudget struct {
@@ -96,14 +100,15 @@ func newMemoryBudget(capacity int64, waits *atomic.Uint64) *memoryBudget {
 	}
 }
 
-// tryGrow raises the share of a request to size if that much is free, and reports whether it is.
+// tryGrow raises the share of a request to size if that much is free, and reports whether that
+// succeeded.
 func (b *memoryBudget) tryGrow(r *http.Request, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.admit(b.shareOf(r), size, nil)
 }
 
-// grow is tryGrow, but evicts lagging requests if necessary. Newer requests that wait get the
+// grow is like tryGrow, but evicts lagging requests if necessary. Newer requests that wait get the
 // evicted memory first.
 func (b *memoryBudget) grow(r *http.Request, size int64) bool {
 	b.mu.Lock()
@@ -117,7 +122,8 @@ func (b *memoryBudget) grow(r *http.Request, size int64) bool {
 	return b.admit(s, size, evictable)
 }
 
-// acquire is grow, but gives up the current share and waits for up to maxBudgetWait if necessary.
+// acquire is like grow. But if grow fails, acquire gives up the current share and waits for up to
+// maxBudgetWait.
 func (b *memoryBudget) acquire(r *http.Request, size int64) bool {
 	if b.grow(r, size) {
 		return true
@@ -155,7 +161,7 @@ func (b *memoryBudget) shrink(r *http.Request, size int64) {
 	}
 }
 
-// release releases the share of a request, if it has one.
+// release frees any share that a request holds.
 func (b *memoryBudget) release(r *http.Request) { b.shrink(r, 0) }
 
 // heldBy returns the share of a request in bytes.
@@ -175,7 +181,8 @@ func (b *memoryBudget) usedBytes() int64 {
 	return b.used
 }
 
-// poll evicts for the waiters. Nothing signals that a client has begun to lag.
+// poll evicts lagging requests to make room for the waiters. Polling is needed because nothing
+// signals that a client has begun to lag.
 func (b *memoryBudget) poll() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -191,8 +198,8 @@ func (b *memoryBudget) shareOf(r *http.Request) *share {
 	return &share{request: r, caller: callerOf(r.Context()), conn: ConnOf(r.Context())}
 }
 
-// placeOf returns the index in waiters from which all are newer than the request of c. A request
-// that has never waited is the newest. The caller holds mu.
+// placeOf returns the index of the first waiter that is newer than the request of c. A request that
+// has never waited is the newest. The caller holds mu.
 func (b *memoryBudget) placeOf(c *caller) int {
 	if c.firstWait == 0 {
 		return len(b.waiters)
@@ -205,7 +212,7 @@ func (b *memoryBudget) placeOf(c *caller) int {
 // admitWaiters admits the waiters that fit, and schedules a poll for the rest. The caller holds mu.
 func (b *memoryBudget) admitWaiters(evictable []*share) { b.admitWaitersFrom(0, evictable) }
 
-// admitWaitersFrom is admitWaiters, but leaves the waiters before index first waiting.
+// admitWaitersFrom is like admitWaiters, but skips the waiters before index first.
 func (b *memoryBudget) admitWaitersFrom(first int, evictable []*share) {
 	for _, w := range slices.Backward(b.waiters[first:]) {
 		if b.admit(w.share, w.bytes, evictable) {
@@ -219,8 +226,9 @@ func (b *memoryBudget) admitWaitersFrom(first int, evictable []*share) {
 	}
 }
 
-// admit raises a share to size if it fits, after evicting as many of evictable as that takes. A
-// tenant does not evict the requests of one that holds less. The caller holds mu.
+// admit raises a share to size, and evicts shares from evictable until the new size fits. It
+// reports whether the share was raised. A tenant never evicts the requests of a tenant that holds
+// less memory. The caller holds mu.
 func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 	if s.bytes >= size {
 		return true
@@ -231,7 +239,7 @@ func (b *memoryBudget) admit(s *share, size int64, evictable []*share) bool {
 		}
 		holdsLess := b.byTenant[victim.caller.tenantID] < b.byTenant[s.caller.tenantID]
 		if victim.bytes > 0 && (s.caller.operator || !holdsLess) {
-			_ = victim.conn.Close() // it is unusable even if this fails
+			_ = victim.conn.Close() // the connection is unusable even if this fails
 			b.resize(victim, 0)
 		}
 	}
@@ -283,8 +291,9 @@ func (b *memoryBudget) exhausted(purpose string) error {
 		fmt.Sprintf("the %d MiB for %s are in use (QUEEN_BODY_MEMORY_MB): try again", b.capacity>>20, purpose))
 }
 
-// responseShare returns how much of the budget a response with size bytes of memory takes. It is at
-// most a quarter, because a steady load of smaller responses would otherwise starve it.
+// responseShare returns how much of the budget a response with size bytes of memory takes. The
+// share is at most a quarter of the budget, because a steady load of smaller responses would
+// otherwise starve a large response.
 func (s *server) responseShare(size int) int64 {
 	if size <= smallResponse {
 		return 0
@@ -292,8 +301,9 @@ func (s *server) responseShare(size int) int64 {
 	return min(int64(size), s.responses.capacity/4)
 }
 
-// reserveResponse makes sure that size bytes are reserved for the response to r. A handler calls it
-// before it loads data that it holds while it writes, other than the buffer of a stream.
+// reserveResponse makes sure that size bytes are reserved for the response to r. A handler calls
+// reserveResponse before loading data that stays in memory while the response is written. The
+// buffer of a stream needs no reservation.
 func (s *server) reserveResponse(r *http.Request, size int) error {
 	if share := s.responseShare(size); share > 0 && !s.responses.acquire(r, share) {
 		return s.responses.exhausted("responses")
@@ -301,8 +311,8 @@ func (s *server) reserveResponse(r *http.Request, size int) error {
 	return nil
 }
 
-// loadReserved is reserveResponse for data whose size is only known once it is loaded. If the data
-// does not fit, it is dropped, and loaded again after the wait.
+// loadReserved is like reserveResponse, for data whose size is only known after loading. Data that
+// does not fit is dropped, and loaded again after the wait.
 func loadReserved[T any](s *server, r *http.Request, load func() (data T, size int, err error)) (none T, _ error) {
 	data, size, err := load()
 	if err != nil || s.responses.grow(r, s.responseShare(size)) {

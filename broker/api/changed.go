@@ -16,8 +16,9 @@ import (
 const (
 	badCursor      = "BAD_CURSOR"
 	maxChangedPage = 1000 // partitions per page of one entry
-	// maxChangedScan limits the partitions that the entries with `since` may have to visit together,
-	// unless there is only one. It is twice the default limit for all partitions.
+	// maxChangedScan limits the partitions that all entries with `since` may have to visit
+	// together. A request with a single entry is exempt. The value is twice the default limit on
+	// the number of partitions.
 	maxChangedScan = 10_000_000
 )
 
@@ -38,9 +39,9 @@ type changedPage struct {
 }
 
 // handleChanged serves POST /api/v1/partitions/changed. It lists the partitions of a queue in
-// creation order, all of them or those written since some time, from this node's applied state.
-// safeTime is read before the first page, so the pages miss nothing with a timestamp at or below
-// it.
+// creation order, from this node's applied state. With `since`, only partitions written since that
+// time are listed. safeTime is read before the first page, so the pages miss nothing with a
+// timestamp at or below it.
 func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
@@ -85,7 +86,7 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 }
 
 // checkChangedScan rejects entries that may have to visit too many partitions. An entry without
-// `since` visits only those that it returns.
+// `since` visits only the partitions that are returned.
 func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry) error {
 	partitions := 0
 	for _, e := range entries {

@@ -54,7 +54,7 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	})
 }
 
-// proposeConfigure proposes cmd, unless it would create a queue beyond the limit.
+// proposeConfigure proposes cmd, unless the command would create a queue beyond the limit.
 func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (meta *state.QueueConfig, err error) {
 	missing := func(rd *state.Reader) state.Counts {
 		if _, ok := rd.Queue(cmd.Tenant, cmd.Queue); ok {
@@ -74,8 +74,8 @@ func (s *server) proposeConfigure(ctx context.Context, cmd *command.Configure) (
 	return meta, err
 }
 
-// checkNewQueue calls checkStorage unless the caller has this queue. Options can always be changed:
-// a shorter retention frees space.
+// checkNewQueue calls checkStorage unless the queue exists. The options of an existing queue can
+// always be changed, because a shorter retention frees space.
 func (s *server) checkNewQueue(ctx context.Context, name string) error {
 	exists := false
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -175,7 +175,7 @@ func unknownOptions(members map[string]jsontext.Value) []string {
 }
 
 // objectMembers returns the members of an object by decoded name. If a name occurs several times,
-// the last one counts.
+// the last occurrence counts.
 func objectMembers(object jsontext.Value) (map[string]jsontext.Value, error) {
 	out := make(map[string]jsontext.Value)
 	c := jsontext.NewCursor(object.Text)
@@ -185,7 +185,7 @@ func objectMembers(object jsontext.Value) (map[string]jsontext.Value, error) {
 			return err
 		}
 		v.Offset += object.Offset
-		if key, ok := name.Text(); ok { // a name without a UTF-8 form cannot be a known one
+		if key, ok := name.Text(); ok { // a name without a UTF-8 form cannot be an option
 			out[string(key)] = v
 		}
 		return nil
@@ -260,8 +260,8 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) err
 }
 
 // parseLabels reads namespace and task from the top level, or else from the options. At the top
-// level, null means "not set", because clients send it that way. As an option, null means the
-// default, which comes from the queue's name.
+// level, null means "not set", because clients send null for an unset value. As an option, null
+// means the default, which comes from the queue's name.
 func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value) error {
 	namespace, rest, _ := strings.Cut(cmd.Queue, ".")
 	task, _, _ := strings.Cut(rest, ".")

@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// Conn is the connection of a request. The handler uses it to take resources back from clients that
-// misuse them.
+// Conn is the connection of a request. The handler uses Conn to take resources back from clients
+// that misuse them.
 type Conn interface {
-	// Lag returns how far the client is behind a prompt one in sending the current request or in
-	// reading its response. It is 0 unless the server is waiting for the client.
+	// Lag returns how far the client is behind, compared with a client that never stalls, in
+	// sending the current request or in reading its response. The lag is 0 unless the server is
+	// waiting for the client.
 	Lag() time.Duration
-	// Drain says that the rest of the request body is only discarded. Reading it fails after
+	// Drain says that the rest of the request body is only discarded. Reading the body fails after
 	// timeout, and the connection may be closed earlier if another client needs its slot.
 	Drain(timeout time.Duration)
 	Close() error
@@ -24,8 +25,8 @@ func WithConn(ctx context.Context, c Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// ConnOf returns the connection of a request, given its context. Without WithConn, it is one that
-// never lags.
+// ConnOf returns the connection of a request, given its context. Without WithConn, the result is a
+// connection that never lags.
 func ConnOf(ctx context.Context) Conn {
 	if c, ok := ctx.Value(connKey{}).(Conn); ok {
 		return c

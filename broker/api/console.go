@@ -31,9 +31,10 @@ type ConsoleRequest struct {
 	Operator bool
 	// Admin callers also see the addresses of the nodes, if they are operators.
 	Admin bool
-	// Tenant is the tenant to show. Only an operator may choose another than its own.
+	// Tenant is the tenant to show. Only an operator may choose a tenant other than its own.
 	Tenant uuid.UUID
-	// OwnTenant says that Tenant is the caller's, so that it may read its records.
+	// OwnTenant says that Tenant is the caller's own tenant, so the caller may read the tenant's
+	// records.
 	OwnTenant bool
 
 	Queue         string

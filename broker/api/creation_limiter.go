@@ -11,16 +11,17 @@ import (
 )
 
 // maxPushQueues limits the queues of one push, and the queues that concurrent requests create. Each
-// costs a directory, a file and possibly an fsync, while all other writes wait.
+// new queue costs a directory, a file and possibly an fsync, while all other writes wait.
 const maxPushQueues = 1024
 
 // creationLimiter enforces the limits on the total number of queues and partitions.
 //
-// It decides before a command is proposed: the limits are settings of one node, on which the state
-// machine must not depend. They are exact for the requests to one node. A cluster can exceed them
-// by what the other nodes have in flight.
+// The limiter decides before a command is proposed, because the limits are settings of one node,
+// and the state machine must not depend on such settings. The limits are exact for the requests to
+// one node. A cluster can exceed the limits by what the other nodes have in flight.
 //
-// A tenant may not have more than it leaves free, so that it cannot use up a limit.
+// A tenant may use half of what the other tenants leave, so a single tenant cannot use up a limit:
+// 50 of 100 queues, or 30 if the others have 40.
 type creationLimiter struct {
 	broker Broker
 	limit  state.Counts
@@ -32,14 +33,16 @@ type creationLimiter struct {
 
 // creation is what some requests create.
 type creation struct {
-	state.Counts     // what they add to the totals if no other request is in flight
+	state.Counts     // what the requests add to the totals if no other request is in flight
 	groups       int // consumer groups
-	partitions   int // at least the number of new partitions; those that groups add do not count
-	// surplus is what they may add to Partitions besides. The first group of a queue with 100
-	// partitions adds nothing, but it adds 100 if another group gets there first.
+	partitions   int // an upper bound for the new partitions, without the counts that new groups add
+	// surplus is what the requests may add to Partitions beyond Counts. The first group of a queue
+	// with 100 partitions adds nothing, but the same group adds 100 if another group is created
+	// first.
 	surplus int
-	// A push that was admitted for a queue with 2 groups may be applied after a third was created.
-	// So finished groups count while partitions are in flight, and the other way round.
+	// A push that was admitted for a queue with 2 groups may be applied after a third group was
+	// created. So groups whose requests have finished still count while new partitions are in
+	// flight, and finished partitions count while new groups are in flight.
 	finishedGroups, finishedPartitions int
 }
 
@@ -53,14 +56,14 @@ func (c creation) plus(n int, other creation) creation {
 	return c
 }
 
-// worstCase returns the most that the requests can add together: every new group may meet every
-// new partition.
+// worstCase returns the most that the requests can add together: every new group may get a cursor
+// in every new partition.
 func (c creation) worstCase() state.Counts {
 	pairs := (c.groups+c.finishedGroups)*c.partitions + c.groups*c.finishedPartitions
 	return state.Counts{Queues: c.Queues, Partitions: c.Partitions + c.surplus + pairs}
 }
 
-// finish returns c without one of its requests.
+// finish returns c without a request that has ended.
 func (c creation) finish(request creation) creation {
 	c = c.plus(-1, request)
 	c.finishedGroups += request.groups
@@ -86,9 +89,10 @@ func newCreationLimiter(opts Options) *creationLimiter {
 	}
 }
 
-// admit calls propose if there is room for the queues and partitions that missing counts, and fails
-// with limit_exceeded if not. If that depends on commands in flight, which may create the same
-// names, it waits for them. A request that creates nothing neither waits nor fails.
+// admit calls propose if there is room for the queues and partitions that the request would create,
+// as counted by missing. Otherwise it fails with limit_exceeded. Commands in flight may create the
+// same names, so if the answer depends on such commands, admit waits for them. A request that
+// creates nothing neither waits nor fails.
 func (l *creationLimiter) admit(
 	ctx context.Context, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
 ) error {
@@ -98,7 +102,7 @@ func (l *creationLimiter) admit(
 	}, propose)
 }
 
-// admitCreation is admit for a request that may create a consumer group.
+// admitCreation is like admit, for a request that may create a consumer group.
 func (l *creationLimiter) admitCreation(
 	ctx context.Context, missing func(*state.Reader) creation, propose func(context.Context) error,
 ) error {
@@ -117,12 +121,13 @@ func (l *creationLimiter) admitCreation(
 		return err
 	}
 	defer l.release(callerOf(ctx), need)
-	// The command is applied even if its client disconnects, so the reservation has to outlast
-	// that.
+	// The command is applied even if its client disconnects, so the reservation must not end with
+	// the request.
 	return propose(context.WithoutCancel(ctx))
 }
 
-// usage is what exists: in total, and of the caller if it is a tenant.
+// usage counts the queues and partitions that exist: in total, and for the caller if the caller is
+// a tenant.
 type usage struct {
 	total state.Counts
 	own   *state.Counts
@@ -163,7 +168,7 @@ func (l *creationLimiter) count(
 	return need, have, err
 }
 
-// reserve adds what a request would create to pending, and returns it.
+// reserve adds what a request would create to pending, and returns that amount.
 func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reader) creation) (creation, error) {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
@@ -180,8 +185,8 @@ func (l *creationLimiter) reserve(ctx context.Context, missing func(*state.Reade
 	}
 }
 
-// tryReserve is one attempt of reserve. If retry is not nil, the caller waits for it and tries
-// again.
+// tryReserve is one attempt of reserve. If retry is not nil, the caller waits on that channel and
+// tries again.
 func (l *creationLimiter) tryReserve(
 	c *caller, missing func(*state.Reader) creation,
 ) (need creation, retry <-chan struct{}, err error) {
@@ -196,7 +201,7 @@ func (l *creationLimiter) tryReserve(
 	}
 	own := l.pending[c.tenantID].plus(1, need)
 	worst := own.worstCase()
-	worst.Partitions -= need.surplus // one group of a queue is the first
+	worst.Partitions -= need.surplus // some group of a queue is created first, and has no surplus
 	for tenant, other := range l.pending {
 		if tenant != c.tenantID {
 			worst.Queues += other.Queues

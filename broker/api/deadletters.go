@@ -23,7 +23,8 @@ import (
 const (
 	maxPageSize   = 1000
 	maxPageOffset = 100_000
-	// letterPageSize is how many dead letters are read per turn, and removed per command.
+	// letterPageSize is how many dead letters one page of a scan reads, and how many one command
+	// removes.
 	letterPageSize = 512
 	letterIDMemory = 16 // bytes
 )
@@ -102,8 +103,8 @@ func parseLetterFilter(q *query) letterFilter {
 }
 
 // scanLetters calls fn with the matching dead letters of a queue, a page at a time and newest
-// first, until it returns an error. errStopReading is not returned. The letters lack their Error,
-// which would be 2 MiB for a page.
+// first, until fn returns an error. errStopReading ends the scan without an error. The letters'
+// Error field is cleared, because the texts could take 2 MiB for a page.
 func (s *server) scanLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
@@ -171,7 +172,7 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 			return nil, 0, err
 		}
 		d.message, _, err = segment.NextMessage(d.record.Data)
-		return &d, 2 * len(d.record.Data), err // it may have to be decrypted
+		return &d, 2 * len(d.record.Data), err // twice: the record may have to be decrypted
 	})
 }
 
@@ -263,7 +264,7 @@ func (s *server) newestLetters(
 
 func (s *server) writeLetter(r *http.Request, list *listStream, id consume.LetterID) error {
 	d, err := s.loadLetter(r, id)
-	if d == nil || err != nil { // it may have been removed meanwhile
+	if d == nil || err != nil { // the dead letter may have been removed meanwhile
 		return err
 	}
 	payload, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
@@ -294,8 +295,8 @@ type DeleteLettersResponse struct {
 	Deleted       int   `json:"deleted"`
 }
 
-// handleDeleteLetters serves DELETE /api/v1/dlq. It takes several commands, so after an error some
-// may be deleted.
+// handleDeleteLetters serves DELETE /api/v1/dlq. The delete takes several commands, so some dead
+// letters may already be gone after an error.
 func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ []string) error {
 	q := parseQuery(r)
 	name, filter := q.text("queue"), parseLetterFilter(q)
@@ -356,7 +357,7 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 	return s.replay(w, r, parseLetterID(params[0]))
 }
 
-// replay pushes a dead letter as a new message and removes it, in one transaction.
+// replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
 	var queue, partition string
 	_, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition})

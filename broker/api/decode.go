@@ -14,20 +14,21 @@ import (
 )
 
 // member names a member of a JSON object and where its value goes: a *string, *int64, *bool,
-// *jsontext.Value or envelope. null leaves the first three unchanged.
+// *jsontext.Value or envelope. A JSON null leaves a *string, *int64 or *bool unchanged.
 type member struct {
 	name string
 	to   any
 }
 
-// envelope is a value that has payloads some levels down. Those levels do not count against the
-// depth of the payloads.
+// envelope is a JSON value that has payloads nested some levels down. These outer levels do not
+// count against the depth limit of the payloads.
 type envelope struct {
 	to     *jsontext.Value
 	levels int
 }
 
-// skipValue validates the next value, whose outer levels do not count as its depth.
+// skipValue validates the next value. The given number of outer levels does not count against the
+// depth limit.
 func skipValue(c *jsontext.Cursor, levels int) error {
 	switch kind, _ := c.Peek(); {
 	case levels > 0 && kind == jsontext.Array:
@@ -84,7 +85,7 @@ func (m member) decode(c *jsontext.Cursor) error {
 }
 
 // decodeList calls element for each element of a list that c has read before, with the cursor in
-// front of it. An absent list is empty.
+// front of that element. An absent list is empty.
 func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int, element func() error) error {
 	if list.Absent() {
 		return nil
@@ -120,7 +121,8 @@ func (s *server) decodeBody(w http.ResponseWriter, r *http.Request, members ...m
 	return c, asBadBody(err)
 }
 
-// asBadBody converts an error from parsing a body to an *Error, unless it is nil or one already.
+// asBadBody converts an error from parsing a body to an *Error. It returns nil and an *Error
+// unchanged.
 func asBadBody(err error) error {
 	if err == nil || errors.As(err, new(*Error)) {
 		return err
@@ -132,7 +134,8 @@ func badRequestf(format string, args ...any) error {
 	return newError(codeBadRequest, fmt.Sprintf(format, args...))
 }
 
-// query reads the parameters of a request. An empty one counts as absent. The first error is kept.
+// query reads the parameters of a request. An empty parameter counts as absent. The first error is
+// kept.
 type query struct {
 	values url.Values
 	err    error
@@ -174,7 +177,8 @@ func (q *query) flag(name string, fallback bool) bool {
 	return fallback
 }
 
-// number returns an integer of low or more. One above high is lowered to it.
+// number returns an integer parameter. A value below low is an error, and a value above high is
+// lowered to high.
 func (q *query) number(name string, fallback, low, high int) int {
 	if !q.has(name) {
 		return fallback
@@ -186,7 +190,7 @@ func (q *query) number(name string, fallback, low, high int) int {
 	return min(n, high)
 }
 
-// timestamp returns a time, which is raised to the epoch if it is earlier.
+// timestamp returns a time parameter. A time before the epoch is raised to the epoch.
 func (q *query) timestamp(name string, fallback record.Micros) record.Micros {
 	if !q.has(name) {
 		return fallback

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxDecoders is how many bodies are decompressed at once. It bounds the CPU that this takes,
-	// and the memory of the decoders.
+	// maxDecoders is how many bodies are decompressed at once. The limit bounds the CPU time and
+	// the memory of the decoders.
 	maxDecoders = 4
 	// maxZstdWindow is the limit that RFC 9659 sets for HTTP, in bytes. A decoder allocates the
 	// window that a frame asks for.

@@ -112,8 +112,8 @@ type Error struct {
 
 func (e *Error) Error() string { return string(e.Code) + ": " + e.Text }
 
-// newError returns an Error with the table's values for code. An empty text is replaced by the one
-// in the table.
+// newError returns an Error with the table's values for code. An empty text is replaced by the
+// table's text.
 func newError(code Code, text string) *Error {
 	for _, r := range errorTable() {
 		if r.code == code {
@@ -188,7 +188,7 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.RetryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(e.RetryAfter))
 	}
-	if e.Code == codeBodyTooLarge { // rejected before the body is parsed; clients expect this one as plain text
+	if e.Code == codeBodyTooLarge { // rejected before the body is parsed; clients expect plain text here
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(e.Status)

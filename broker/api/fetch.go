@@ -30,7 +30,7 @@ type fetchCursor struct {
 	view      segment.View
 	low, high int64           // lowest readable offset; offset of the next write
 	appends   []record.Header // listed but not read yet
-	next      int64           // offset after them
+	next      int64           // offset after the listed appends
 	ts        record.Micros   // of the last append that was listed; 0 if there was none
 	errCode   string          // error code of the entry
 }
@@ -71,7 +71,7 @@ func (s *server) handleFetch(w http.ResponseWriter, r *http.Request, _ []string)
 }
 
 // waitForRecords waits until at least minBytes are available, an entry has an error, or the time is
-// up. It reserves the memory of the cursors, and holds none while it waits.
+// up. The memory of the cursors is reserved for each attempt, and released during the wait.
 func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor, error) {
 	tenant := callerOf(r.Context()).tenantID
 	poll := s.newLongPoll(r, time.Duration(f.waitMs)*time.Millisecond)
@@ -97,7 +97,7 @@ func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor
 		if err := poll.reserve(held); err != nil {
 			return nil, err
 		}
-		s.bodies.release(r) // only the parsed entries are left of it
+		s.bodies.release(r) // only the parsed entries are still needed, not the body
 		poll.waiter = s.opts.Broker.State().Watches().Watch(keys...)
 		defer poll.waiter.Stop() // and look again, so that no change is missed
 	}
@@ -125,13 +125,13 @@ func (f *fetchRequest) memory() (size int) {
 	return size
 }
 
-// maxCachedAppends is how many listed appends of a fetch are kept until their entries are written,
-// but at least one per entry; the rest is listed again.
+// maxCachedAppends is how many listed appends a fetch keeps until it writes their entries. Each
+// entry keeps at least one append. Appends beyond the limit are listed again later.
 const maxCachedAppends = 100
 
 // openCursors returns a cursor for each entry. ready means that the fetch need not wait: an entry
-// has an error, or there are about minBytes, or there are maxFetchRecords appends. The last is
-// because a waiting fetch lists its appends again after each push.
+// has an error, or there are about minBytes, or there are maxFetchRecords appends. The limit on
+// appends exists because a waiting fetch lists its appends again after each push.
 func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fetchCursor, ready bool, err error) {
 	tenant := callerOf(ctx).tenantID
 	err = s.inTurnIf(ctx, len(f.entries) > freeLookups, func() error {
@@ -228,8 +228,8 @@ func (cur *fetchCursor) appendBounds(b []byte) []byte {
 	return b
 }
 
-// listAppends finds the next appends, enough for this many bytes and records. It returns their
-// approximate size: each record counts its weight without the fixed part.
+// listAppends finds the next appends, enough for this many bytes and records. It returns the
+// approximate size of the appends, in which each record counts its weight without the fixed part.
 func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error) {
 	cur.appends = cur.appends[:0]
 	isDone := func() bool { return cur.next >= cur.high || size >= bytes || records <= 0 }
@@ -270,8 +270,8 @@ const recordOverhead = 64
 // errEntryFull stops reading when an entry has reached its limits.
 var errEntryFull = errors.New("entry is full")
 
-// readMemory returns the memory in bytes that reading the listed appends takes. It allows for the
-// appends that are listed next, so that the fetch rarely waits a second time.
+// readMemory returns the memory in bytes that reading the listed appends takes. The estimate
+// includes the appends that are listed next, so that the fetch rarely waits a second time.
 func (cur *fetchCursor) readMemory(maxBytes int) int {
 	total := 0
 	for _, h := range cur.appends {
@@ -282,19 +282,21 @@ func (cur *fetchCursor) readMemory(maxBytes int) int {
 	return appendsMemory(cur.appends, min(batches*total, maxBytes))
 }
 
-// fetchBudget is what remains of the maxBytes of a whole fetch. Its first record is returned
-// whatever its size.
+// fetchBudget is what remains of the maxBytes of a whole fetch. The first record of a fetch is
+// returned however large it is.
 type fetchBudget struct {
 	left    int64
 	started bool
 	read    int64 // bytes of the appends that were read
 }
 
-// maxFetchRead limits the bytes that a fetch reads, whether it returns them or not. An append is
-// read as a whole, so 1,024 entries that each want a record of a 32 MiB append would read 32 GiB.
+// maxFetchRead limits the bytes that a fetch reads, whether or not the bytes are returned. An
+// append is read as a whole, so 1,024 entries that each want a record of a 32 MiB append would read
+// 32 GiB.
 const maxFetchRead = 256 << 20
 
-// take reports whether a payload fits. After one that does not, none does.
+// take reports whether a payload fits. After the first payload that does not fit, take always
+// returns false.
 func (b *fetchBudget) take(size int) bool {
 	fits := !b.started || int64(size) <= b.left
 	b.started = true
@@ -303,7 +305,7 @@ func (b *fetchBudget) take(size int) bool {
 }
 
 // appendEntry writes one entry. held is the memory in bytes that the fetch holds for all entries.
-// cur is a copy, so that the appends that it lists are not kept after the entry.
+// cur is a copy, so that the listed appends are freed once the entry is written.
 func (s *server) appendEntry(
 	r *http.Request, out *stream, e *fetchEntry, cur fetchCursor, held int, call *fetchBudget,
 ) error {

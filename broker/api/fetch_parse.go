@@ -131,8 +131,8 @@ func setText(to *string, v jsontext.Value, field string) error {
 	return err
 }
 
-// parseInteger reads a whole number. null leaves the value unchanged. A number beyond 64 bits
-// becomes the largest or smallest one.
+// parseInteger reads a whole number. null leaves the value unchanged. A number beyond 64 bits is
+// clamped to the range of int64.
 func parseInteger(c *jsontext.Cursor, field string, to *int64) error {
 	v, err := c.Value()
 	if err != nil || v.Kind() == jsontext.Null {

@@ -16,7 +16,8 @@ import (
 	"queen/stages/record"
 )
 
-// laggingAfter is the age in seconds of its oldest open message from which a group is Lagging.
+// laggingAfter is the consumer lag in seconds from which a group's state is Lagging. The lag is the
+// age of the oldest message that the group has not completed.
 const laggingAfter = 300
 
 // subscription is a consumer group of one queue.
@@ -30,7 +31,7 @@ func newSubscription(queue *state.QueueConfig, g *consume.Group) subscription {
 	return subscription{queue: queue, Subscription: g.Subscription, cursors: g.NumCursors()}
 }
 
-// subscriptions returns the caller's groups with one name.
+// subscriptions returns the caller's consumer groups that have this name, one for each queue.
 func (s *server) subscriptions(r *http.Request, name string) ([]subscription, error) {
 	return loadReserved(s, r, func() (list []subscription, size int, err error) {
 		err = s.scanCurrent(r, func(rd *state.Reader) error {
@@ -45,7 +46,7 @@ func (s *server) subscriptions(r *http.Request, name string) ([]subscription, er
 	})
 }
 
-// queueSubscriptions returns the groups of one queue, which may have been deleted.
+// queueSubscriptions returns the groups of one queue, or nothing if the queue has been deleted.
 func (s *server) queueSubscriptions(queue *state.QueueConfig) (list []subscription, err error) {
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, ok := rd.QueueByID(queue.ID); ok {
@@ -58,8 +59,8 @@ func (s *server) queueSubscriptions(queue *state.QueueConfig) (list []subscripti
 	return list, err
 }
 
-// forEachSubscription calls fn for all groups of the caller. There can be millions, so it lists
-// them one queue at a time.
+// forEachSubscription calls fn for all groups of the caller. There can be millions of groups, so
+// they are listed one queue at a time.
 func (s *server) forEachSubscription(r *http.Request, fn func(subscription) error) error {
 	queues, err := s.selectQueues(r, "")
 	if err != nil {
@@ -77,9 +78,9 @@ func (s *server) forEachSubscription(r *http.Request, fn func(subscription) erro
 	return nil
 }
 
-// lag sums up the positions of a group.
+// lag is the consumer lag of a group, summed over partitions.
 type lag struct {
-	total, open, leased, ready      int64 // messages; open ones are not completed, and include the others
+	total, open, leased, ready      int64 // messages; open means not completed, and includes leased and ready
 	openPartitions, readyPartitions int
 	oldest                          record.Micros // timestamp of the oldest open message, or 0
 }
@@ -99,7 +100,7 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 	l.leased += progress.Leased()
 }
 
-// scanProgress is state.State.ScanProgress in turns of the caller.
+// scanProgress calls state.State.ScanProgress for the caller's tenant.
 func (s *server) scanProgress(
 	ctx context.Context, queue record.QueueID, group string, fn func(state.Partition, consume.Progress) error,
 ) error {
@@ -131,7 +132,7 @@ type GroupInfo struct {
 	PartitionCursors      int     `json:"partitionCursors"`
 	PartitionsWithLag     int     `json:"partitionsWithLag"`
 	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
-	MaxTimeLag            int64   `json:"maxTimeLag"` // age of the oldest of them, in seconds
+	MaxTimeLag            int64   `json:"maxTimeLag"` // age of the oldest such message, in seconds
 	State                 string  `json:"state"`      // Stable or Lagging
 	SubscriptionMode      string  `json:"subscriptionMode"`
 	SubscriptionTimestamp *string `json:"subscriptionTimestamp"`
@@ -283,7 +284,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []strin
 }
 
 // DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not
-// completed; they include those that are processing (leased) or ready (to be claimed now).
+// completed; they include the messages that are processing (leased) or ready (can be claimed now).
 type DepthResponse struct {
 	Queue             Text             `json:"queue"`
 	Group             *Text            `json:"group"` // null if the queue has none
@@ -308,15 +309,16 @@ type PartitionDepth struct {
 }
 
 // Backlog is the oldest message of a queue that some group has not completed.
-// completedRetentionSeconds removes nothing from then on.
+// completedRetentionSeconds removes neither this message nor any later message.
 type Backlog struct {
 	Group     Text   `json:"group"`
 	Partition Text   `json:"partition"`
 	Since     string `json:"since"`
 }
 
-// slowestGroup returns the group of a queue that is furthest behind, or "" if it has none, and what
-// it is behind with, or nil.
+// slowestGroup returns the group of a queue that is furthest behind, and the oldest message that
+// this group has not completed. The name is "" if the queue has no group, and the Backlog is nil if
+// every group is up to date.
 func slowestGroup(rd *state.Reader, queue record.QueueID) (string, *Backlog) {
 	consumers := rd.Consumers(queue)
 	if oldest, ok := consumers.OldestBacklog(); ok {
@@ -425,8 +427,9 @@ type DeleteGroupResponse struct {
 	Queues            []Text `json:"queues"` // empty if there was no such group
 }
 
-// handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or one. With
-// deleteMetadata=false the group stays, and starts again where it first did or was last moved to.
+// handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
+// With deleteMetadata=false the group is kept, and is moved back to its start: the position of its
+// last seek, or else where it first began.
 func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) (err error) {
 	q := parseQuery(r)
 	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0])}
@@ -470,7 +473,8 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 	if err != nil {
 		return err
 	}
-	// Only a seek without any member means the end: a misspelled timestamp must not skip a backlog.
+	// Without toEnd, only a body without any member means the end: a misspelled timestamp must not
+	// skip a backlog.
 	toEnd = toEnd || len(params) > 1 && !bytes.ContainsRune(body.Text(), ':')
 	to, ok := parseTimestamp(timestamp)
 	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: true}

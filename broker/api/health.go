@@ -44,7 +44,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 }
 
 // handleLiveness serves GET /livez. It depends on neither a quorum, disk space nor the bucket,
-// because a restart would fix none of them. After an error that needs one, the process exits.
+// because a restart would fix none of them. After an error that needs a restart, the process exits.
 func (s *server) handleLiveness(w http.ResponseWriter, _ *http.Request, _ []string) error {
 	return writeJSON(w, http.StatusOK, LivenessResponse{Status: "alive"})
 }
@@ -69,7 +69,7 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 }
 
 // handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
-// It names tenants and queues, so anonymous callers do not get it.
+// That block names tenants and queues, so anonymous callers get a response without it.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
 	if s.opts.Security.isAnonymous(w, r) || s.opts.Status == nil {
 		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})

@@ -35,11 +35,13 @@ func IsIceberg(r *http.Request) bool { return strings.HasPrefix(rawPath(r.URL), 
 type IcebergConfigResponse struct {
 	Defaults  struct{} `json:"defaults"`
 	Overrides struct{} `json:"overrides"`
-	// Endpoints are the supported operations. Clients refuse others without sending a request.
+	// Endpoints are the supported operations. Clients refuse other operations without sending a
+	// request.
 	Endpoints []string `json:"endpoints"`
 }
 
-// IcebergNamespacesResponse lists namespaces. Each is a list of levels, and has one.
+// IcebergNamespacesResponse lists namespaces. In the protocol, a namespace is a list of levels.
+// Here it always has a single level.
 type IcebergNamespacesResponse struct {
 	Namespaces [][]string `json:"namespaces"`
 }
@@ -109,8 +111,8 @@ func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 		"this catalog is read-only: only Queen writes its tables; push records to the queue instead"))
 }
 
-// catalogError converts an error of sinkapi.Tables. The text of one from the bucket has no secret,
-// and /status shows the same to the same callers.
+// catalogError converts an error of sinkapi.Tables. The text of a bucket error is safe to send: it
+// contains no secret, and /status shows the same text to the same callers.
 func catalogError(err error) error {
 	if errors.Is(err, sinkapi.ErrNoIceberg) {
 		return newError(codeNotFound, err.Error())
@@ -118,7 +120,8 @@ func catalogError(err error) error {
 	return newError(codeTimeout, fmt.Sprintf("the catalog is unavailable: %.1024s", err.Error()))
 }
 
-// checkNamespace fails unless namespace is the only one, which exists even without tables.
+// checkNamespace fails unless namespace is sinkapi.TableNamespace, the only namespace. That
+// namespace exists even without tables.
 func checkNamespace(namespace string) error {
 	if namespace == sinkapi.TableNamespace {
 		return nil
@@ -129,8 +132,9 @@ func checkNamespace(namespace string) error {
 	return e
 }
 
-// noSuchTable is also the error for a table in an unknown namespace. Spark asks for the table
-// "snapshots" in the namespace "queen.orders", and only after this error for those of "orders".
+// noSuchTable returns the error for an unknown table, even if its namespace is unknown too. Spark
+// depends on this: for queen.orders.snapshots, it first asks for the table "snapshots" in the
+// namespace "queen.orders". Only after this error does Spark ask for the snapshots of "orders".
 func noSuchTable(namespace, table string) error {
 	e := newError(codeNotFound, fmt.Sprintf("table %.128q does not exist in namespace %.128q: "+
 		"a queue is %s.%s once its first window is published", table, namespace,

@@ -55,7 +55,7 @@ func (g *idGenerator) readRandom(b []byte) error {
 	return nil
 }
 
-// reserve fills entropy and reserves one tick for each 8 bytes of it.
+// reserve fills entropy and reserves one tick for each 8 bytes of entropy.
 func (g *idGenerator) reserve(entropy []byte) (first uint64, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -66,7 +66,7 @@ func maxOutcomeMemory(ops []kv.Op) (size int) {
 		switch op := &ops[i]; {
 		case op.Kind.MultiKey():
 			entries += op.Limit + len(op.Keys)
-		case op.Kind == kv.Put && op.Expect == nil: // it cannot fail, so it returns its own value
+		case op.Kind == kv.Put && op.Expect == nil: // such a put cannot fail, and returns its own value
 			size += len(op.Value)
 		default:
 			size += kv.MaxValue
@@ -109,9 +109,9 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 	return out, err
 }
 
-// admitKV checks that the caller may run a batch, and reserves the memory for its outcome.
+// admitKV checks that the caller may run a batch, and reserves the memory for the batch's outcome.
 //
-// Clients can read the sink's leases, intents and pointers but never write them, even while the
+// Clients can read sink leases, intents and commit pointers but never write them, even while the
 // sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
 // lake.
 func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
@@ -127,7 +127,7 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 			return e
 		}
 	}
-	return s.reserveResponse(r, maxOutcomeMemory(ops)) // once the batch is applied, it is too late
+	return s.reserveResponse(r, maxOutcomeMemory(ops)) // now: an applied batch cannot be rejected
 }
 
 func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {

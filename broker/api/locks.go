@@ -15,8 +15,8 @@ import (
 	"queen/stages/record"
 )
 
-// A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. Its version
-// is the fencing token. So locks need no command of their own.
+// A permit of a lock or semaphore is a KV entry with the key <name>#<slot> and a TTL. The entry's
+// version is the fencing token. So locks need no command of their own.
 const (
 	lockNamespace = "queen-locks"
 	maxLockOps    = 64
@@ -32,8 +32,8 @@ type lockOp struct {
 	ttlSeconds, limit, slot, token int64
 }
 
-// LockResult is the result of one operation on a lock. Of the four flags, it has the one for its
-// operation.
+// LockResult is the result of one operation on a lock. Only one of the four flags is set: Acquired
+// for an acquire, Renewed for a renew, and so on.
 type LockResult struct {
 	Index    int    `json:"index"`
 	Op       string `json:"op"`
@@ -53,7 +53,7 @@ type Permit struct {
 	Token   uint64    `json:"token"`
 	Owner   *Text     `json:"owner"`
 	Guard   LockGuard `json:"guard"`
-	Already bool      `json:"already,omitempty"` // the owner had it before this call
+	Already bool      `json:"already,omitempty"` // the owner had the permit before this call
 }
 
 // LockGuard is a KV operation that fails its batch or transaction unless the permit is current.
@@ -176,7 +176,8 @@ func (op lockOp) permit(h LockHolder) *Permit {
 	return &Permit{Slot: h.Slot, Token: h.Token, Owner: h.Owner, Guard: guard}
 }
 
-// putPermit writes a permit if its slot has this version, and returns whoever holds the slot then.
+// putPermit writes a permit if the slot's KV entry has this version, and returns the holder of the
+// slot after the attempt.
 func (s *server) putPermit(
 	r *http.Request, op lockOp, slot int64, version uint64, value permitValue,
 ) (applied bool, holders []LockHolder, err error) {
@@ -193,7 +194,7 @@ func (s *server) putPermit(
 	return out.Results[0].Applied, appendHolder([]LockHolder{}, out.Results[1].Entry), nil
 }
 
-// appendHolder appends the holder of a KV entry, unless that is not a permit.
+// appendHolder appends the holder of a KV entry, if the entry is a permit.
 func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 	_, text, _ := strings.Cut(entry.Key, "#")
 	slot, err := strconv.ParseInt(text, 10, 64)
@@ -231,8 +232,8 @@ func (s *server) lockHolders(r *http.Request, name string) ([]LockHolder, error)
 	return holders, nil
 }
 
-// acquireLock takes the lowest free slot. An owner that has one gets it again, so a call can be
-// repeated.
+// acquireLock takes the lowest free slot. An owner that already holds a slot gets the same permit
+// again, so a call can be repeated.
 func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (err error) {
 	var holders []LockHolder
 	for range maxLockAttempts {
@@ -272,8 +273,8 @@ func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (er
 	return nil
 }
 
-// renewLock gives a permit a new TTL and a new token. Its owner may send an outdated token, so a
-// call can be repeated.
+// renewLock gives a permit a new TTL and a new token. The permit's owner may send an outdated
+// token, so a call can be repeated.
 func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error {
 	out, err := s.runKV(r, []kv.Op{op.kvOp(kv.Get, op.slot)})
 	if err != nil {

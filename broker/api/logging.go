@@ -23,7 +23,7 @@ func (s *server) logFor(r *http.Request) *zerolog.Logger {
 	return new(fields.Logger())
 }
 
-// withTenant adds a tenant to the fields of a logger, unless it is the default one.
+// withTenant adds a tenant to the fields of a logger, except for the default tenant.
 func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
 	if tenant == "" || tenant == record.DefaultTenant {
 		return fields
@@ -41,7 +41,7 @@ func (s *server) logIfAdministrative(r *http.Request, route *Route) {
 }
 
 // logChange starts the log line of an administrative change. Only the node that received the
-// request logs it: that node knows the client, and a replay of the log repeats nothing.
+// request logs the change: that node knows the client, and a replay of the log repeats nothing.
 func (s *server) logChange(r *http.Request) *zerolog.Event {
 	return s.logFor(r).Info()
 }

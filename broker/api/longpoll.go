@@ -12,13 +12,14 @@ import (
 
 const (
 	// smallWait is the memory in bytes up to which a waiting request does not count against the
-	// budget. The connection limit bounds their total.
+	// budget. The connection limit bounds the total memory of such requests.
 	smallWait = 16 << 10
 	// headerMemory is the memory in bytes of a parsed header line, without its text.
 	headerMemory = 96
 )
 
-// longPoll is the waiting of a fetch or a pop for records, or of the catalog for the bucket.
+// longPoll is a request that waits: a fetch or a pop waits for records, and a catalog request waits
+// for the bucket.
 type longPoll struct {
 	server  *server
 	request *http.Request
@@ -33,9 +34,9 @@ func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
 	return &longPoll{server: s, request: r, ctx: ctx, cancel: cancel}
 }
 
-// count counts the request as waiting, once, and fails if too many are. A waiting request occupies
-// a connection, and some must remain for other requests. The embedded proxy has its own connections
-// and its own limit.
+// count counts the request as waiting, once, and fails if too many requests are waiting. A waiting
+// request occupies a connection, and some connections must remain for other requests. The embedded
+// proxy has its own connections and its own limit.
 func (l *longPoll) count() error {
 	if l.counted || l.ctx.Value(principalKey{}) != nil {
 		return nil
@@ -48,8 +49,9 @@ func (l *longPoll) count() error {
 	return nil
 }
 
-// reserve reserves the memory that the request holds while it waits: its URL, its headers, and
-// size bytes more. It fails at once if that does not fit, because the other requests may wait long.
+// reserve reserves the memory that the request holds while it waits: its URL, its headers, and size
+// bytes more. If that does not fit, reserve fails at once, because the other waiting requests may
+// keep their memory for a long time.
 func (l *longPoll) reserve(size int) error {
 	r := l.request
 	size += 2 * len(r.RequestURI) // as it was sent, and decoded
@@ -64,9 +66,9 @@ func (l *longPoll) reserve(size int) error {
 	return nil
 }
 
-// wait waits for the waiter, holding size bytes. It returns false if the time is up, the client has
-// left or the node stops. It fails if too many requests are waiting, or if the caller's credentials
-// have lapsed.
+// wait blocks until the waiter is woken, and holds size bytes meanwhile. woken is false if the time
+// is up, the client has left or the node stops. wait fails if too many requests are waiting, or if
+// the caller's credentials have lapsed.
 func (l *longPoll) wait(size int) (woken bool, err error) {
 	if err := cmp.Or(l.count(), l.reserve(size)); err != nil {
 		return false, err

@@ -30,8 +30,8 @@ type MessageInfo struct {
 	Namespace     Text    `json:"namespace"`
 	Task          Text    `json:"task"`
 	IsEncrypted   bool    `json:"isEncrypted"`
-	// Status is processing if a group has leased the message, completed if all have passed it, and
-	// otherwise pending. A lookup also shows dead_letter.
+	// Status is processing if a group has leased the message, completed if all groups have passed
+	// the message, and otherwise pending. A lookup also shows dead_letter.
 	Status         string          `json:"status"`
 	ConsumerGroups []MessageStatus `json:"consumerGroups"`
 	ErrorMessage   *Text           `json:"errorMessage"` // of its newest dead letter; only in a lookup
@@ -97,7 +97,7 @@ func (p *partitionSnapshot) status(offset int64) string {
 	return "completed"
 }
 
-// nextChange returns the first offset above this one that may have another status.
+// nextChange returns the first offset above the given offset that may have another status.
 func (p *partitionSnapshot) nextChange(offset int64) int64 {
 	next := int64(math.MaxInt64)
 	for _, g := range p.groups {
@@ -173,7 +173,7 @@ func (s *server) findPartition(r *http.Request, text string) (*partitionSnapshot
 }
 
 // parsePartitionID returns the ID for a decimal number or a UUID, or 0. A UUID is a hash of the ID,
-// so it is compared with that of each partition of the caller.
+// and cannot be reversed, so the text is compared with the UUID of each of the caller's partitions.
 func (s *server) parsePartitionID(r *http.Request, text string) (id record.PartitionID, _ error) {
 	wanted, ok := parseUUID([]byte(text))
 	if !ok {
@@ -195,7 +195,7 @@ func (s *server) parsePartitionID(r *http.Request, text string) (id record.Parti
 }
 
 // findLetters returns the partition of a message and its dead letters, newest first. There is at
-// most one per group, unless a group was moved back.
+// most one dead letter per group, unless a group was moved back.
 func (s *server) findLetters(
 	r *http.Request, partitionID, txID string,
 ) (p *partitionSnapshot, found []consume.Letter, err error) {
@@ -214,8 +214,8 @@ func (s *server) findLetters(
 	return p, found, err
 }
 
-// handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. It finds a message
-// while its ID is in the deduplication index, or while it has a dead letter.
+// handleGetMessage serves GET /api/v1/messages/:partitionId/:transactionId. A message can be found
+// while its transaction ID is in the deduplication index, or while it has a dead letter.
 func (s *server) handleGetMessage(w http.ResponseWriter, r *http.Request, params []string) error {
 	p, letters, err := s.findLetters(r, params[0], params[1])
 	if err != nil {
@@ -304,7 +304,7 @@ type messageQuery struct {
 }
 
 // maxMessageSteps limits a search for messages, which could otherwise visit the whole log. An
-// append takes a step for each group of its queue, and at least one.
+// append takes a step for each group of its queue, and at least one step.
 const maxMessageSteps = 1_000_000
 
 // handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
@@ -345,7 +345,8 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []
 	return s.finishList(r, list, err)
 }
 
-// inNamespace reports whether a queue has this namespace and task. An empty one matches all.
+// inNamespace reports whether a queue has this namespace and task. An empty namespace or task
+// matches every queue.
 func inNamespace(queue *state.QueueConfig, namespace, task string) bool {
 	return cmp.Or(namespace, queue.Namespace) == queue.Namespace && cmp.Or(task, queue.Task) == queue.Task
 }
@@ -407,7 +408,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 }
 
 // selectOffsets returns the messages of an append that belong on the page. An append may have
-// 100,000, so it takes them in runs of the same status.
+// 100,000 messages, so they are examined in runs of the same status.
 func (mq *messageQuery) selectOffsets(p *partitionSnapshot, h record.Header) (offsets []int64) {
 	end := h.Base + int64(h.Count)
 	for from := h.Base; from < end && len(offsets) < mq.limit; {

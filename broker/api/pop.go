@@ -26,18 +26,20 @@ const (
 	defaultPopMillis = 30_000
 	maxPopMillis     = 60_000
 	maxPopBytes      = 16 << 20 // see consume.Pop.MaxBytes
-	// autopilotShare is the part of the ready partitions that a pop on autopilot takes, so that
-	// some are left for other consumers.
+	// autopilotShare limits a pop on autopilot to about a 16th of the ready partitions, so that
+	// some partitions are left for other consumers.
 	autopilotShare = 16
-	// popGrace is how long after its timeout a pop may wait for a command, twice at most. Clients
-	// give up 5 s after the timeout.
+	// popGrace is how long after its timeout a pop may wait for a command. A pop waits like this at
+	// most twice: for its own command, and for the release of its lease. Clients give up 5 s after
+	// the timeout.
 	popGrace = 2 * time.Second
 	// popRetryDelay is the pause of a waiting pop while there is no leader.
 	popRetryDelay = 100 * time.Millisecond
 	// rejectionMemory is the memory in bytes of an element of popRequest.rejected.
 	rejectionMemory = 512
-	// manyQueues is the number of queues from which a pop by namespace or task looks for one in a
-	// turn. One push wakes all such pops of a group, and each visits all queues of the tenant.
+	// manyQueues is the number of queues from which a pop by namespace or task counts as a long
+	// read, and has to wait for its tenant's turn (state.State.InTurn). One push wakes all such
+	// pops of a group, and each pop visits all queues of the tenant.
 	manyQueues = 256
 )
 
@@ -51,20 +53,21 @@ type popRequest struct {
 	autopilot       bool
 	conflationGiven bool
 
-	began     record.Micros // safe time when it first looked
+	began     record.Micros // safe time when the pop first looked for messages
 	joined    bool          // the group was seen to exist
 	conflates bool          // what the group does, as far as is known
-	cmd       command.Pop   // the last one proposed
-	unknown   bool          // its outcome is unknown
-	creates   bool          // it creates its group
+	cmd       command.Pop   // the last command proposed
+	unknown   bool          // the outcome of cmd is unknown
+	creates   bool          // cmd creates the group
 
-	// A pop by namespace or task skips the queues that have rejected it, unless all have.
+	// A pop by namespace or task skips the queues that have rejected the pop. It fails only if all
+	// queues have.
 	rejected map[string]error
 }
 
 // handlePop serves the pop routes: by queue and partition, by queue, and by namespace or task.
 func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []string) error {
-	if r.Method == http.MethodHead { // it would claim messages and not return them
+	if r.Method == http.MethodHead { // HEAD would claim messages and not return them
 		w.Header().Set("Allow", http.MethodGet)
 		return newError(codeMethod, "")
 	}
@@ -87,7 +90,8 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 		w.WriteHeader(http.StatusNoContent)
 		return nil
 	}
-	// A client that asks for conflation has to learn from its first response whether it gets it.
+	// A client that asks for conflation has to learn from its first response whether conflation is
+	// on.
 	b := append(p.appendHead(nil, p.template.Queue, nil), ']')
 	writeRawJSON(w, http.StatusOK, p.appendTail(b, 0))
 	return nil
@@ -173,10 +177,12 @@ func checkGroupName(queue, group string) error {
 	return nil
 }
 
-// awaitMessages returns a result with claims, or nil if there are none in time. It proposes a
-// command only if this node's state shows something to claim, or the group has to be created.
+// awaitMessages returns a result with claims, or nil if nothing can be claimed before the timeout.
+// It proposes a command only if this node's state shows something to claim, or the group has to be
+// created.
 func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult, error) {
-	// Commands outlast the client, because the lease of one that has left must be released.
+	// Commands continue after the client has left, because the lease of such a client must be
+	// released.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), p.timeout+popGrace)
 	defer cancel()
 	poll := s.newLongPoll(r, p.timeout)
@@ -237,8 +243,9 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 	}
 }
 
-// isQueueRejection reports whether p.cmd failed for a reason that the other queues of a namespace
-// or task may not have. A full disk, for example, rejects only those that the group has not joined.
+// isQueueRejection reports whether p.cmd failed for a reason that may not apply to the other queues
+// of the namespace or task. A full disk, for example, rejects only the queues that the group has
+// not joined.
 func (p *popRequest) isQueueRejection(err error) bool {
 	return asError(err).Status == http.StatusConflict || (p.creates && !isTransient(err))
 }
@@ -251,9 +258,10 @@ func isTransient(err error) bool {
 // errGroupDeleted ends a waiting pop, which would otherwise create its group and queue again.
 var errGroupDeleted = errors.New("the group was deleted")
 
-// preparePop sets p.cmd to a command that is worth proposing, and reports whether there is one.
+// preparePop sets p.cmd to a command that is worth proposing, and reports whether there is such a
+// command.
 func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err error) {
-	if p.unknown && !p.autoAck { // the same lease ID gets the same messages, if it has any
+	if p.unknown && !p.autoAck { // a retry with the same lease ID gets the same messages
 		return true, nil
 	}
 	p.cmd = p.template
@@ -285,7 +293,8 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 	return true, nil
 }
 
-// inspect looks at the queue of the pop. ready is the number of partitions that it could claim.
+// inspect looks at the queue of the pop. ready is the number of partitions that the pop could
+// claim.
 func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error) {
 	var g *consume.Group
 	queue, ok := rd.Queue(p.cmd.Tenant, p.cmd.Queue)
@@ -309,11 +318,11 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 	return ok && g.IsReady(at.Index), 1, nil
 }
 
-// discover picks a queue of the namespace and task: one that the group has not joined yet, or else
-// one with ready partitions, by turn.
+// discover picks a queue of the namespace and task. A queue that the group has not joined yet comes
+// first. Otherwise the queues with ready partitions take turns.
 //
-// A group that wants only new messages starts all its queues when it first appeared, so it gets the
-// first messages of a queue that is created later.
+// A group that wants only new messages starts in every queue at the time when the group first
+// appeared. So the group also gets the first messages of a queue that is created later.
 func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready int, err error) {
 	p.began = cmp.Or(p.began, rd.SafeTime()+1)
 	since := p.began
@@ -362,7 +371,7 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 	return false, 0, nil
 }
 
-// proposePop proposes p.cmd, and returns its result if it has claims.
+// proposePop proposes p.cmd, and returns the result if anything was claimed.
 func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest) (result *state.PopResult, err error) {
 	if p.creates && !p.unknown {
 		if err := s.checkStorage(ctx); err != nil {
@@ -511,13 +520,13 @@ func (s *server) writeClaim(
 	return err
 }
 
-// appendHead appends a response up to its first message. partition is nil if there is none.
+// appendHead appends a response up to its first message. partition is nil if there are no messages.
 func (p *popRequest) appendHead(b []byte, queue string, partition *consume.Partition) []byte {
 	b = appendMember(append(b, `{"success":true,`...), "queue", queue)
 	return append(p.appendLease(append(b, ','), partition), `,"messages":[`...)
 }
 
-// appendLease appends the members that an ack repeats.
+// appendLease appends the JSON members that the client sends back in an ack.
 func (p *popRequest) appendLease(b []byte, partition *consume.Partition) []byte {
 	var name, id, lease string
 	if partition != nil {

@@ -97,8 +97,8 @@ func (p *pushRequest) countMissing(rd *state.Reader) (missing state.Counts) {
 	return missing
 }
 
-// proposePush stores a push. If it repeats very many transaction IDs, that takes several commands:
-// each finds some of the duplicates, and only the last one stores anything.
+// proposePush stores a push. A push that repeats very many transaction IDs takes several commands.
+// Each command finds some of the duplicates, and only the last command stores anything.
 func (s *server) proposePush(
 	ctx, request context.Context, p *pushRequest, ids idBatch,
 ) (result *state.PushResult, err error) {
@@ -113,7 +113,9 @@ func (s *server) proposePush(
 		if err := s.retryStale(ctx, request, attempt); err != nil || !result.Unfinished {
 			return result, err
 		}
-		// IDs that have just left the window cost as much as duplicates, but cannot be omitted.
+		// IDs that have just left the deduplication window cost as much to look up as duplicates,
+		// but cannot be omitted. If they use up most of the limit, another attempt would make too
+		// little progress.
 		if p.omitDuplicates(ids, result) < dedup.MaxEntries/2 {
 			return nil, errTooManyRepeats()
 		}
@@ -154,10 +156,10 @@ func (p *pushRequest) isOmitted(item int) bool {
 	return omitted
 }
 
-// retryStale calls attempt to prepare and propose a command with messages. If that is stale,
-// because it was prepared for settings that have changed, nothing was stored, and attempt is called
-// again. Before that it waits until this node has applied something new: that is what made it
-// stale.
+// retryStale calls attempt to prepare and propose a command with records. The command is stale if
+// it was prepared for queue settings that have since changed. Then nothing was stored, and attempt
+// is called again. The retry first waits until this node has applied another entry, because the
+// node may not know the new settings yet.
 //
 // ctx may outlast the request, but nothing is proposed again once the request has ended.
 func (s *server) retryStale(ctx, request context.Context, attempt func(context.Context) (stale bool, err error)) error {
@@ -179,8 +181,8 @@ func (s *server) retryStale(ctx, request context.Context, attempt func(context.C
 }
 
 // submitPush proposes a command from a pooled buffer and then releases the buffer. If the buffer is
-// too large for the pool, submit keeps no reference to it, so that it can be garbage-collected as
-// soon as the log has its own copy: storing and applying such a push is slow.
+// too large for the pool, submitPush keeps no reference. Storing and applying such a push is slow,
+// and the buffer can then be garbage-collected as soon as the raft log has its own copy.
 func (s *server) submitPush(ctx context.Context, cmd []byte) (*state.PushResult, error) {
 	if cap(cmd) <= maxPooledBuffer {
 		defer s.buffers.put(cmd)
@@ -279,7 +281,7 @@ const (
 	maxPushLookups = 2_500_000 // transaction IDs times buckets: the largest push, with a window of a day
 )
 
-// queueCost has what multiplies the work of a push to a queue.
+// queueCost has the factors that multiply the work of a push to a queue.
 type queueCost struct {
 	groups  int // consumer groups, each with a cursor in every partition
 	buckets int // hours of the deduplication window in which the queue received records
@@ -341,7 +343,7 @@ func newPushOutcomes(p *pushRequest, ids idBatch, result *state.PushResult) *pus
 	return o
 }
 
-// next returns the next item. A duplicate gets the id and offset of the message that was stored
+// next returns the next item. A duplicate gets the id and offset of the record that was stored
 // first.
 func (o *pushOutcomes) next() (it *pushItem, id [16]byte, offset int64, duplicate bool) {
 	it = &o.request.items[o.index]

@@ -18,13 +18,13 @@ const (
 	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
 )
 
-// maxPushRecords limits a push, during which all other writes wait. It also keeps its partitions
-// within command.MaxAppends.
+// maxPushRecords limits the records of a push, because all other writes wait while a push is
+// applied. The limit also keeps the number of partitions within command.MaxAppends.
 const maxPushRecords = 100_000
 
 const defaultPartition = "Default"
 
-// pushItem is one message of a push, in input order. A push may have 100,000 items. So an item
+// pushItem is one record of a push, in input order. A push may have 100,000 items. So an item
 // stores positions, not pointers, which the garbage collector would have to follow.
 type pushItem struct {
 	payload span
@@ -39,7 +39,7 @@ type span struct{ offset, size uint32 }
 
 func spanOf(v jsontext.Value) span { return span{offset: uint32(v.Offset), size: uint32(len(v.Text))} }
 
-// pushGroup holds the totals of all messages for one (queue, partition).
+// pushGroup holds the totals of all records for one (queue, partition).
 type pushGroup struct {
 	queue     int // index into pushRequest.queues
 	partition string
@@ -57,8 +57,8 @@ type pushRequest struct {
 	queues []string    // in order of first appearance
 	groups []pushGroup // likewise
 	items  []pushItem
-	// omitted has the items, by index, that an earlier command found to be duplicates. Their groups
-	// no longer count them. It is nil except after a state.PushResult.Unfinished.
+	// omitted has the items, by index, that an earlier command found to be duplicates. These items
+	// no longer count in their groups. The map is nil except after a state.PushResult.Unfinished.
 	omitted map[int]state.Duplicate
 
 	body []byte
@@ -80,7 +80,7 @@ type groupKey struct {
 	partition string
 }
 
-// estimatedItemSize is a lower estimate of the size of a message in a push, in bytes.
+// estimatedItemSize is a lower estimate of the size of an item in a push, in bytes.
 const estimatedItemSize = 256
 
 func newPushRequest() *pushRequest {
@@ -226,7 +226,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 		return newError(codeBadRequest, fmt.Sprintf("transactionId of item %d has %d bytes, at most %d are allowed",
 			len(p.items), len(tx), MaxTransactionID))
 	}
-	if len(tx)+2 == len(f.tx.Text) { // it has no escapes
+	if len(tx)+2 == len(f.tx.Text) { // the ID has no escapes
 		it.tx = span{offset: uint32(f.tx.Offset) + 1, size: uint32(len(tx))}
 	} else if len(tx) > 0 {
 		it.tx = p.storeExtra(tx)
@@ -250,7 +250,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 }
 
 // parseNames decodes the queue and the partition of an item that starts at this byte of the body.
-// same means that they are the same as for the previous item, and were not decoded.
+// same means that both names are the same as in the previous item, and were not decoded.
 func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []byte, same bool, err error) {
 	if len(p.items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
@@ -279,8 +279,8 @@ func (p *pushRequest) addItem(it *pushItem, hasLineBreaks bool) {
 	p.items = append(p.items, *it)
 }
 
-// addMessage adds a message that is not in a request body, with the transaction id and trace of m.
-// It returns the index of its group.
+// addMessage adds a record that is not in a request body, with the transaction id and trace of m.
+// It returns the index of the record's pushGroup.
 func (p *pushRequest) addMessage(queue, partition string, m segment.Message, payload jsontext.Value) (int, error) {
 	group, err := p.groupOf([]byte(queue), []byte(partition))
 	if err != nil {
@@ -347,8 +347,8 @@ func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	return parseUUID(v.Text[1 : len(v.Text)-1])
 }
 
-// CheckNames enforces the limit on the combined length of the names. The error names the longest
-// one.
+// CheckNames enforces the limit on the combined length of the names. The error names the longer
+// name.
 func CheckNames(queue, partition string) error {
 	tenant := len(record.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= maxNameBytes {

@@ -215,7 +215,7 @@ func newPartitionInfo(
 		if err != nil {
 			return PartitionInfo{}, err
 		}
-		info.OldestMessage = &newest // if it was pushed after the view was taken
+		info.OldestMessage = &newest // if the record was pushed after the view was taken
 		if ok {
 			info.OldestMessage = new(h.TS.ISO())
 		}
@@ -265,7 +265,8 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	} else {
 		resp.Message = "Queue not found"
 	}
-	// The delete has succeeded, and the sink reports a window that it cannot read.
+	// The error is ignored: the delete has succeeded, and the sink itself reports a window that
+	// cannot be read.
 	kept, _ := s.keptRecords(r.Context(), tenant, name)
 	for _, k := range kept {
 		resp.Pending = append(resp.Pending, SinkRecords{Sink: k.Sink, Records: k.Records})
@@ -294,7 +295,8 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// prepareDelete is Broker.PrepareDelete, but gives up when the node stops, as its sink does too.
+// prepareDelete calls Broker.PrepareDelete, but gives up when the node stops, because the node's
+// sink stops too.
 func (s *server) prepareDelete(
 	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
 ) (gone bool, err error) {

@@ -9,17 +9,18 @@ import (
 	"queen/broker/quota"
 )
 
-// abandonedHold is how long the reservations of a request outlast a client that disconnects,
-// because its command may still be applied.
+// abandonedHold is how long the reservations of a request are kept after the client disconnects,
+// because the request's command may still be applied.
 const abandonedHold = 5 * time.Second
 
-// quotaUse is what one request uses of its tenant's quotas. The methods do nothing on nil, which is
-// what an operator's request has.
+// quotaUse is what one request uses of its tenant's quotas. An operator's request has a nil
+// quotaUse, whose methods do nothing.
 type quotaUse struct {
 	tenant *quota.Tenant
 	limits quota.Limits
 	// freeBytes is the size up to which the body does not count. Small acks and fetches are free,
-	// or leases would expire while the tenant pays for a large push.
+	// because otherwise consumer leases would expire while the tenant is throttled after a large
+	// push.
 	freeBytes int64
 
 	declaredBytes int64 // Content-Length, or -1
@@ -38,8 +39,8 @@ func quotaOf(ctx context.Context) *quotaUse {
 	return c.quota
 }
 
-// admitRequest counts a tenant's request against its rates. If it succeeds, the caller must call
-// quotaUse.finish when the request ends.
+// admitRequest counts a tenant's request against the tenant's rate limits. On success, the caller
+// must call quotaUse.finish when the request ends.
 func (s *server) admitRequest(r *http.Request, route *Route) (err error) {
 	c := callerOf(r.Context())
 	if s.opts.Quotas == nil || c.operator || route.Access == AccessPublic || !s.ready() {
@@ -85,8 +86,8 @@ func (u *quotaUse) admitBody(ctx context.Context) error {
 	return u.reserveStorage(ctx)
 }
 
-// reserveStorage reserves the size of the body in the storage quota, as far as it is known. It may
-// be called repeatedly, and before the body is read.
+// reserveStorage reserves the size of the body in the storage quota, as far as the size is known.
+// The method may be called repeatedly, and before the body is read.
 func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	if u == nil || u.limits.StoredBytes == 0 {
 		return nil
@@ -104,7 +105,8 @@ func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	return nil
 }
 
-// finish ends the reservations, and counts a body that broke off or decompressed to too much.
+// finish ends the reservations, and charges the bytes of a body that broke off or was too large
+// after decompression.
 func (u *quotaUse) finish(ctx context.Context) {
 	if u == nil {
 		return

@@ -13,7 +13,7 @@ const recheckInterval = time.Second
 var errLapsed = errors.New("the credentials are no longer valid")
 
 // recheck authorizes a request again. A long poll can wait for a minute, and a body can take longer
-// to arrive. Meanwhile a token may expire, a key be revoked or a cluster be suspended. recheck then
+// to arrive. Meanwhile a token may expire, a key be revoked or a tenant be suspended. recheck then
 // fails, and ServeHTTP sends the response that a new request would get.
 func (s *server) recheck(r *http.Request) error {
 	c := callerOf(r.Context())
@@ -39,8 +39,8 @@ func (s *server) recheck(r *http.Request) error {
 	return nil
 }
 
-// recheckIfDue is recheck for a step that is usually quick. It does nothing within recheckInterval
-// of the last check.
+// recheckIfDue is like recheck, for a step that is usually quick. It does nothing within
+// recheckInterval of the last check.
 func (s *server) recheckIfDue(r *http.Request) error {
 	checked := callerOf(r.Context()).checked
 	if checked.IsZero() || s.opts.Now().Sub(checked) < recheckInterval {

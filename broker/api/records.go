@@ -22,15 +22,15 @@ type recordRange struct {
 // maxReadBytes limits the frames that readRange lists before it reads them.
 const maxReadBytes = 1 << 20
 
-// visitFunc gets one record as it is stored, with the header of its append. m is valid until it
-// returns.
+// visitFunc gets one record as it is stored, with the header of its append. m is valid until the
+// function returns.
 type visitFunc func(h *record.Header, offset int64, m segment.Message) error
 
 // errStopReading ends a read early. It is not returned to the caller of readRange.
 var errStopReading = errors.New("stop reading")
 
 // readRange visits the records of a range, all of which must be in the view. ts is at or before the
-// timestamp of the first; 0 means unknown.
+// timestamp of the first record; 0 means unknown.
 func (s *server) readRange(
 	r *http.Request, view segment.View, rng recordRange, ts record.Micros, visit visitFunc,
 ) error {
@@ -146,7 +146,7 @@ func optionalText(b []byte) *Text {
 // commandTimeout is how long a command of a consumer may wait until it is applied.
 const commandTimeout = 30 * time.Second
 
-// catchUp waits until this node's state has everything that the client may know of from other
+// catchUp waits until this node has applied everything that the client may have seen on other
 // nodes.
 func (s *server) catchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
@@ -154,7 +154,8 @@ func (s *server) catchUp(ctx context.Context) error {
 	return s.opts.Broker.CatchUp(ctx)
 }
 
-// tryCatchUp tries to catch up for a moment. Without a leader, a read shows what this node has.
+// tryCatchUp is like catchUp, but gives up after one second. Without a leader, a read then shows
+// what this node has applied.
 func (s *server) tryCatchUp(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()

@@ -53,8 +53,8 @@ type RaftStatus struct {
 	// StorageReady means that a push can be stored: there was no fatal error, and free disk space
 	// is above the reserve.
 	StorageReady bool `json:"storageReady"`
-	// ClusterVersion is the version that all members support; MaxClusterVersion is the highest one
-	// that this node does.
+	// ClusterVersion is the version that all members support. MaxClusterVersion is the highest
+	// version that this node supports.
 	ClusterVersion    int         `json:"clusterVersion"`
 	MaxClusterVersion int         `json:"maxClusterVersion"`
 	Apply             ApplyStatus `json:"apply"`
@@ -149,7 +149,8 @@ type SegmentCounts struct {
 }
 
 // MessageCounts counts messages by their state for the group that is furthest behind. Without a
-// group, all are pending. Dead letters are those of all groups, and also count as completed.
+// group, all are pending. DeadLetter counts the dead letters of all groups. A dead letter's message
+// also counts as completed.
 type MessageCounts struct {
 	Total      int64 `json:"total"`
 	Pending    int64 `json:"pending"`
@@ -227,7 +228,8 @@ type DeleteQueueResponse struct {
 	Message string `json:"message,omitempty"`
 	// Lost counts the records that were not mirrored, and that the lake will list as lost.
 	Lost []SinkRecords `json:"lost,omitempty"`
-	// Pending counts the records of a window that is still being written. They are kept until then.
+	// Pending counts the records of a window that is still being written. The records are kept
+	// until the window is committed.
 	Pending []SinkRecords `json:"pending,omitempty"`
 }
 

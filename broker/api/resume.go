@@ -63,8 +63,8 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []stri
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// readSinkRequest decodes the body into req, and returns the UUID of the tenant that its field
-// tenant names.
+// readSinkRequest decodes the body into req, and returns the UUID of the tenant that the request
+// names. tenant points to a field of req.
 func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any, tenant *string) (string, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {

@@ -15,8 +15,8 @@ const (
 	lookupsPerTurn = 64
 )
 
-// lookUpAll calls lookUp for 0 to n-1, in turns of the caller if there are many. lookUp must not
-// write to the client or reserve memory.
+// lookUpAll calls lookUp for 0 to n-1. More than freeLookups run in pages, each of which waits for
+// the caller's turn. lookUp must not write to the client or reserve memory.
 func (s *server) lookUpAll(ctx context.Context, n int, lookUp func(i int) error) error {
 	for from := 0; from < n; from += lookupsPerTurn {
 		err := s.inTurnIf(ctx, n > freeLookups, func() error {
@@ -34,12 +34,12 @@ func (s *server) lookUpAll(ctx context.Context, n int, lookUp func(i int) error)
 	return nil
 }
 
-// inTurn runs one page of a long read in a turn of the caller.
+// inTurn waits for the turn of the caller's tenant, and then runs one page of a long read.
 func (s *server) inTurn(ctx context.Context, page func() error) error {
 	return s.opts.Broker.State().InTurn(ctx, callerOf(ctx).tenantID, page)
 }
 
-// inTurnIf runs page at once, unless it is long.
+// inTurnIf is like inTurn if long is set, and otherwise runs page at once.
 func (s *server) inTurnIf(ctx context.Context, long bool, page func() error) error {
 	if long {
 		return s.inTurn(ctx, page)
@@ -47,7 +47,8 @@ func (s *server) inTurnIf(ctx context.Context, long bool, page func() error) err
 	return page()
 }
 
-// scanCurrent is readCurrent for a read that visits all queues of the caller.
+// scanCurrent is like readCurrent, but waits for the caller's turn. It is for a read that visits
+// all queues of the caller.
 func (s *server) scanCurrent(r *http.Request, fn func(*state.Reader) error) error {
 	s.tryCatchUp(r.Context())
 	return s.opts.Broker.State().ReadInTurn(r.Context(), callerOf(r.Context()).tenantID, fn)

@@ -12,13 +12,13 @@ import (
 // startupWait is how long a request waits for a node that is starting.
 const startupWait = 5 * time.Second
 
-// Startup is the handler of a port from the moment at which it is bound. Opening the data directory
+// Startup is the handler of a port from the moment the port is bound. Opening the data directory
 // may take long after a crash, and a liveness probe without a response would restart the node
-// before it is done.
+// before the directory is open.
 //
 // Until Finish is called, /livez returns 200 and /health returns 503. Other requests wait for up to
-// 5 s, and then get 503 no_leader. If too many are waiting, they get it at once: each occupies a
-// connection, and the probes need one too.
+// 5 s, and then get 503 no_leader. If too many requests are waiting, the rest get the 503 at once,
+// because each waiting request occupies a connection, and the probes need connections too.
 type Startup struct {
 	version  string
 	stop     <-chan struct{}
@@ -79,7 +79,7 @@ func (s *Startup) serveWhileStarting(w http.ResponseWriter, r *http.Request) {
 	formatStandard.write(w, r, newError(codeNoLeader, "the node is still opening its data directory: try again"))
 }
 
-// wait reports whether Finish is called while the request may wait.
+// wait waits for Finish, and reports whether Finish was called in time.
 func (s *Startup) wait(r *http.Request) bool {
 	if !s.waiting.TryAcquire(1) {
 		return false

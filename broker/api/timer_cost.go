@@ -7,12 +7,12 @@ import (
 	"queen/broker/timer"
 )
 
-// maxReplacedTimerBytes limits the messages of the timers that one call replaces or cancels. Apply
-// has to read them, and 1,024 of the largest would be a gigabyte.
+// maxReplacedTimerBytes limits the total size of the timers that one call replaces or cancels.
+// Apply has to read these timers, and 1,024 timers of the largest size would be a gigabyte.
 const maxReplacedTimerBytes = 32 * maxTimerPayload
 
-// checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. Commands are
-// applied between its lookups.
+// checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. The state's lock is
+// released between lookups, so that commands can be applied.
 func (s *server) checkReplacedTimers(t *transaction) error {
 	if len(t.timers) <= maxReplacedTimerBytes/maxTimerPayload {
 		return nil

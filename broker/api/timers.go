@@ -128,7 +128,7 @@ func (op *timerOp) CheckNames() error {
 func (op *timerOp) response(index int, result state.TimerResult) TimerResult {
 	resp := TimerResult{OK: true, Queue: Text(op.Queue), TimerKey: Text(op.Key), OpIndex: index}
 	switch {
-	case op.Cancel && !result.Existed: // it may have fired
+	case op.Cancel && !result.Existed: // the timer may have fired
 		resp.OK = false
 		resp.Status = "absent"
 		resp.Txn = optionalText([]byte(op.txn))
@@ -169,7 +169,7 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 		return err
 	}
 	op.Cancel = kind == "cancel"
-	// Replacing a timer removes its message, as cancelling does.
+	// Replacing a timer discards its record, as cancelling does, so both need the same access.
 	writeOnly := !callerOf(r.Context()).Allows(AccessReadWrite)
 	op.OwnOnly = writeOnly && s.opts.Broker.State().ClusterVersion() >= command.BoundedWorkVersion
 	switch {
@@ -219,8 +219,8 @@ func rejectServerOwned(c *jsontext.Cursor) error {
 	})
 }
 
-// decodeTimerPayload returns the payload of a timer's message. It must pass the same check as that
-// of a push, because it ends up in the lake.
+// decodeTimerPayload returns the payload of a timer's record. The payload must pass the same check
+// as a pushed payload, because both end up in the lake.
 func (s *server) decodeTimerPayload(
 	r *http.Request, key string, encoded jsontext.Value, compressed bool,
 ) (payload jsontext.Value, err error) {

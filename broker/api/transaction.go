@@ -152,8 +152,9 @@ func (t *transaction) parseLease(c *jsontext.Cursor) error {
 	return err
 }
 
-// lendLease fences the acks that name no lease, if the request names exactly one. Older clients
-// send leases only as requiredLeases.
+// lendLease gives the request's lease to the acks that name no lease, if the request names exactly
+// one lease. The acks are then rejected once that lease has ended. Older clients send leases only
+// as requiredLeases.
 func (t *transaction) lendLease() {
 	named := make(map[consume.LeaseID]bool)
 	for _, id := range t.leases {
@@ -195,7 +196,8 @@ func (t *transaction) parseKV(list jsontext.Value) (err error) {
 	return nil
 }
 
-// runTransaction applies a transaction, under the same rules as its parts on their own routes.
+// runTransaction applies a transaction, with the same checks that each part would get on its own
+// route.
 func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.TransactionResult, err error) {
 	if len(t.push.items)+len(t.scheduled.items) > 0 {
 		if err := s.checkStorage(r.Context()); err != nil {
@@ -369,8 +371,8 @@ func (t *transaction) rollbackResponse(id string, result *state.TransactionResul
 	return resp
 }
 
-// describeRejectedAck explains the first ack that has no effect. results is nil if one could not be
-// resolved.
+// describeRejectedAck explains the first ack that has no effect. results is nil if some ack could
+// not be resolved.
 func (t *transaction) describeRejectedAck(results state.AckResults) string {
 	for i := range t.acks {
 		it := &t.acks[i]
