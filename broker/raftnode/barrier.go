@@ -13,8 +13,8 @@ import (
 const appliedPath = "/applied"
 
 // LeaderApplied returns an index that covers every command whose result any node has returned so
-// far. It adds nothing to the log. A leader that was replaced without knowing it yet may return a
-// lower one. The error matches ErrNoLeader.
+// far. The call adds nothing to the log. A leader that was replaced without knowing it yet may
+// return a lower index. The error matches ErrNoLeader.
 func (n *Node) LeaderApplied(ctx context.Context) (uint64, error) {
 	if n.forwarder == nil {
 		return n.fsm.state.Applied(), nil

@@ -15,14 +15,15 @@ import (
 
 // A node with an empty log is either new or has lost its disk, and cannot tell which. After a disk
 // loss it has forgotten its votes and acknowledged entries, so its vote could elect a leader that
-// lacks them. Such a node therefore neither votes nor campaigns until it has every entry that was
-// committed when it started. It persists this restriction (voteGateKey) before anything else.
+// lacks these entries. Such a node therefore neither votes nor campaigns until it has every entry
+// that was committed at the time of its start. The node stores this restriction (voteGateKey)
+// before anything else.
 //
 // A node bootstraps a cluster when it reaches a majority of the initial voters, itself included,
-// and none of them knows of an existing cluster. Members added later are not among the initial
-// voters, but they dial this node at least once per dial timeout, and any such contact prevents a
-// bootstrap. A sole initial voter has no peer to probe, so it first waits soleVoterDelay for
-// contact.
+// and none of them knows of an existing cluster. Members that were added later are not among the
+// initial voters, so the node does not probe them. But such members dial this node at least once
+// per dial timeout, and any such contact prevents a bootstrap. A sole initial voter has no peer to
+// probe, so it first waits soleVoterDelay to be contacted.
 const (
 	voteGateKey    = "Fresh"
 	soleVoterDelay = 6 * time.Second // longer than the peers' dial timeout of 5 s
@@ -35,7 +36,8 @@ const (
 // a leader.
 const BootstrapEntries = 1
 
-// errCannotVote rejects a vote request. Peers compare its text, so it is part of the protocol.
+// errCannotVote rejects a vote request. Peers compare the error's text, so the text is part of the
+// protocol.
 var errCannotVote = errors.New("this node came with an empty log and does not vote before it has what the cluster has")
 
 // voteGate blocks voting on a node that started with an empty log, and tracks the commit index that
@@ -96,9 +98,10 @@ func (n *Node) loadVoteGate(applied uint64) error {
 	return n.undoPartialBootstrap()
 }
 
-// undoPartialBootstrap undoes what a power loss between the two writes of raft.BootstrapCluster
-// leaves: term 1 without entry 1. raft would take that for a cluster, and no node would ever lead.
-// This is safe because no vote is given in term 1: the first election is for term 2.
+// undoPartialBootstrap repairs the result of a power loss between the two writes of
+// raft.BootstrapCluster: term 1 is stored, but entry 1 is not. raft would take that for an existing
+// cluster, and no node would ever lead. Resetting the term is safe because no vote is given in term
+// 1: the first election is for term 2.
 func (n *Node) undoPartialBootstrap() error {
 	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
@@ -109,8 +112,8 @@ func (n *Node) undoPartialBootstrap() error {
 	return nil
 }
 
-// waitUntilCanVote waits until this node may vote: either it bootstraps a cluster with others, or
-// it has caught up with an existing one.
+// waitUntilCanVote waits until this node may vote: the node has either bootstrapped a cluster with
+// other nodes, or caught up with an existing cluster.
 func (n *Node) waitUntilCanVote(ctx context.Context) {
 	tick := time.NewTicker(probeInterval)
 	defer tick.Stop()
@@ -161,9 +164,9 @@ func (n *Node) enableVoting() error {
 	return nil
 }
 
-// reachedLeaderCommit reports whether this node has everything that was committed when it started.
-// A leader's commit index counts once it points to an entry of that leader's own term: everything
-// that was committed earlier lies below it.
+// reachedLeaderCommit reports whether this node has everything that was committed when the node
+// started. A leader's commit index counts once it points to an entry of that leader's own term:
+// only then are all earlier commits known to lie below that index.
 func (n *Node) reachedLeaderCommit() (bool, error) {
 	commit, term := n.voteGate.leaderCommit()
 	if commit == 0 || n.raft.CommitIndex() < commit {
@@ -179,8 +182,8 @@ func (n *Node) reachedLeaderCommit() (bool, error) {
 	return e.Term == term, nil
 }
 
-// tryBootstrap bootstraps a cluster if a majority of the initial voters responds and none knows of
-// an existing one.
+// tryBootstrap bootstraps a cluster if a majority of the initial voters responds and none of them
+// knows of an existing cluster.
 func (n *Node) tryBootstrap(ctx context.Context) (bool, error) {
 	voters := n.opts.Cluster.InitialVoters
 	var wg sync.WaitGroup

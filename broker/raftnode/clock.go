@@ -6,14 +6,15 @@ import (
 	"queen/stages/record"
 )
 
-// The limits of the log clock (contract R4, design invariant 1).
+// Limits on how the log clock follows the wall clock. The log clock never goes back, so a jump that
+// is followed too early cannot be undone (contract R4, design invariant 1).
 const (
 	jumpThreshold   = 10 * time.Second // a wall clock further ahead than this has jumped
 	jumpAcceptDelay = 60 * time.Second // how long a jump must persist to be accepted
 )
 
-// confirmationLifetime is how long JumpLimit.Confirmed counts: that day and the next, so that a
-// date which the operator copies shortly before midnight still works.
+// confirmationLifetime is how long JumpLimit.Confirmed is valid: the confirmed day and the next, so
+// that a date which the operator copies shortly before midnight still works.
 const confirmationLifetime = 48 * time.Hour
 
 // JumpLimit says which forward jumps of the wall clock need the operator's confirmation. The log
@@ -22,7 +23,8 @@ const confirmationLifetime = 48 * time.Hour
 type JumpLimit struct {
 	Max time.Duration // the largest jump that needs no confirmation; 0 means no limit
 	// Confirmed is the start of the day that the operator has confirmed as today, or zero. It
-	// allows a jump to that day or the next, and so no later jump if it stays set.
+	// allows a jump only to that day or the next, so a setting that is left in place allows no
+	// later jumps.
 	Confirmed time.Time
 }
 
@@ -34,30 +36,32 @@ func (l JumpLimit) confirms(wall record.Micros) bool {
 // Clock decides which time a leader proposes. It reads no clock itself, and is not safe for
 // concurrent use.
 //
-// It remembers one point: the value of the log clock at a monotonic moment. Two lines rise from
-// this point: the floor at half the monotonic rate, and steady at the full rate. A proposal is the
-// wall clock, with three exceptions:
+// Clock remembers one reference point: the value of the log clock at some moment of the monotonic
+// clock. From that point it extrapolates two values: "steady" advances at the rate of the monotonic
+// clock, and "floor" at half that rate. Clock proposes the wall clock, with three exceptions:
 //
-//   - It is never below the floor: the log clock never runs slower than half the monotonic clock,
-//     however far the wall clock was set back.
-//   - If the wall clock is more than 10 s above steady, it has jumped. A jump is accepted once it
-//     has lasted for 60 s. Until then the log clock follows steady, so that a jump which is
-//     corrected leaves no trace. The first proposal of a process trusts the wall clock immediately,
-//     because there is no monotonic time to compare with.
-//   - Within one term, the log clock gains at most Limit.Max on the monotonic clock: with 30 days,
-//     it follows one jump of 20 days but not a second. Beyond the limit it follows steady, until
-//     the wall clock is corrected or the operator confirms the date.
+//   - A proposal is never below the floor. So the log clock never runs slower than half the
+//     monotonic clock, however far the wall clock was set back.
+//   - If the wall clock is more than 10 s above steady, the wall clock has jumped. A jump is
+//     accepted after it has lasted for 60 s. Until then the log clock follows steady, so that a
+//     jump which is corrected leaves no trace. The first proposal of a process trusts the wall
+//     clock immediately, because there is no monotonic time to compare with.
+//   - Within one term, the log clock gains at most Limit.Max on the monotonic clock. With a limit
+//     of 30 days, the log clock follows one jump of 20 days but not a second jump. Beyond the limit
+//     the log clock follows steady, until the wall clock is corrected or the operator confirms the
+//     date.
 //
-// Each proposal becomes the new point. So does an applied entry above the floor (it came from
-// another leader, or its commands were spread over time). An applied entry below the floor does
-// not: the time from proposal to apply must not slow the clock.
+// Each proposal becomes the new reference point. An applied entry above the floor also becomes the
+// reference point: such an entry came from another leader, or its commands were spread over time.
+// An applied entry below the floor is ignored, because the time from proposal to apply must not
+// slow the clock.
 type Clock struct {
 	Limit JumpLimit
 
 	last   record.Micros // reference point: log clock
 	lastAt time.Duration // reference point: monotonic time
 	// baseOffset is the lowest value of log clock minus monotonic clock since the term began or the
-	// date was confirmed. Limit.Max counts from it.
+	// date was confirmed. Limit.Max counts from this value.
 	baseOffset  record.Micros
 	seenRunning bool // this process has seen a leader advance the log clock, so steady is current
 
@@ -76,12 +80,12 @@ func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 }
 
 // MarkRunning records that a leader is advancing the log clock now. A wall clock that is far ahead
-// of it has therefore jumped, and does not mean that the cluster was off.
+// of the log clock has therefore jumped; the gap cannot come from downtime of the cluster.
 func (c *Clock) MarkRunning() { c.seenRunning = true }
 
 // BeginTerm prepares the clock of a new leader, which has applied all earlier entries. It returns
-// false if the node must not lead: its wall clock exceeds the limit, and it has not seen the log
-// clock run. Then only the operator knows whether the date is wrong or the cluster was off.
+// false if the node must not lead: the wall clock exceeds the limit, and this process has not seen
+// the log clock run. Then only the operator knows whether the date is wrong or the cluster was off.
 func (c *Clock) BeginTerm(wall record.Micros, mono time.Duration) bool {
 	c.baseOffset = c.steady(mono) - micros(mono)
 	if c.seenRunning {

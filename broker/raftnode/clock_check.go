@@ -16,7 +16,7 @@ const (
 	clockAheadThreshold = 30 * time.Second
 )
 
-// beginClockTerm fails if this node must not lead until the operator confirms its date. The check
+// beginClockTerm fails if this node must not lead until the operator confirms the date. The check
 // waits for an election because only then is the node's log known to be current: a follower that
 // was off for 40 days has an old log, and nothing is wrong with its clock.
 func (n *Node) beginClockTerm() error {

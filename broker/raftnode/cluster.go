@@ -12,8 +12,8 @@ import (
 	"queen/broker/peer"
 )
 
-// Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about
-// one more second: clients wait for at most about 4 s (contract R3).
+// Cluster timeouts. Followers detect a dead leader after 1 to 2 s, and an election takes about one
+// more second: clients wait for at most about 4 s while the leader changes (contract R3).
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
@@ -81,8 +81,8 @@ func (o Options) address() raft.ServerAddress {
 	return serverAddress(o.Cluster.Self)
 }
 
-// serverAddress is a member's address in raft's configuration. It is the member's ID while no other
-// node can reach it.
+// serverAddress is a member's address in raft's configuration. A member that has no raft port is
+// addressed by its ID.
 func serverAddress(m peer.Member) raft.ServerAddress {
 	if m.Raft == "" {
 		return raft.ServerAddress(m.ID)
@@ -145,9 +145,9 @@ func (n *Node) addressOf(id string) (string, bool) {
 	return "", false
 }
 
-// tryUpdateAddress stores this node's address in the raft configuration, where it is missing after
-// a single-node bootstrap and stale after a move. It runs at the start of each term, in its own
-// goroutine because it may block.
+// tryUpdateAddress stores this node's address in the raft configuration, where the address is
+// missing after a single-node bootstrap and stale after a move. The call may block, so it runs in
+// its own goroutine at the start of each term.
 func (n *Node) tryUpdateAddress() {
 	if n.opts.Cluster == nil || n.opts.Cluster.Self.Raft == "" {
 		return
@@ -156,6 +156,6 @@ func (n *Node) tryUpdateAddress() {
 	if !ok || current == string(n.opts.address()) {
 		return
 	}
-	// the result does not matter: the next term tries again
+	// The result does not matter: the next term tries again.
 	n.raft.AddVoter(raft.ServerID(n.opts.NodeID), n.opts.address(), 0, rpcTimeout)
 }

@@ -7,13 +7,13 @@ import (
 )
 
 // stallTimeout is how long a stream between nodes may stall in the middle of a transfer, so that an
-// unreachable node does not block the others. raft's own deadlines are not enough: for a snapshot
-// it sets a deadline of days on one end and none on the other, and its main loop neither votes nor
-// stops meanwhile.
+// unreachable node does not block the others. raft's own deadlines are not enough: for a snapshot,
+// raft sets a deadline of days on one end and none on the other, and raft's main loop neither votes
+// nor stops meanwhile.
 const stallTimeout = 10 * time.Second
 
-// outboundConn is an outgoing raft stream. A stalled write closes it, whatever deadline raft has
-// set for the whole call. peerTransport closes the open ones when the node stops.
+// outboundConn is an outgoing raft stream. A stalled write closes the stream, whatever deadline
+// raft has set for the whole call. peerTransport closes all open streams when the node stops.
 type outboundConn struct {
 	net.Conn
 	set *connSet

@@ -11,8 +11,8 @@
 // Invariants:
 //
 //   - When Propose succeeds, the command is durable and applied on this node.
-//   - A command is proposed at most once. After [ErrOutcomeUnknown] it may or may not be applied;
-//     after any other error it is not.
+//   - A command is proposed at most once. After [ErrOutcomeUnknown] the command may or may not be
+//     applied. After any other error, the command is not applied.
 //   - Each term begins with a barrier: no command is proposed before this node has applied
 //     everything that earlier leaders may have committed.
 //   - After the state machine or the log's disk fails, nothing more is applied and no command

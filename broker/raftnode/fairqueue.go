@@ -15,15 +15,15 @@ const (
 // fairQueue holds the commands that wait to be proposed.
 //
 // Entries are applied one at a time, in the order of the log. If commands were proposed in the
-// order of their arrival, a small push could wait for 40 large ones of another tenant. Two rules
+// order of their arrival, a small push could wait for 40 large pushes of another tenant. Two rules
 // prevent that:
 //
 //   - Each tenant has a lane for each kind of command, and the lanes take turns. So a flood of
 //     seeks does not hold up the pushes of the same tenant either.
-//   - A tenant that has maxTenantCost in flight is passed over. So a new command waits for at most
-//     that much work of each other tenant, plus one of its commands.
+//   - A tenant that has maxTenantCost in flight is skipped. So each other tenant delays a new
+//     command by at most maxTenantCost of work, plus one command.
 //
-// It is not safe for concurrent use. The zero value is an empty queue.
+// A fairQueue is not safe for concurrent use. The zero value is an empty queue.
 type fairQueue struct {
 	turns    []*lane          // in the order of their next turn; none is empty
 	inflight map[[16]byte]int // cost by tenant
@@ -37,7 +37,7 @@ type laneKey struct {
 type lane struct {
 	key      laneKey
 	commands []*proposal
-	spent    int // cost of the commands that it has had in its current turn
+	spent    int // cost of the commands taken in the lane's current turn
 }
 
 func (c *proposal) lane() laneKey { return laneKey{tenant: c.load.Tenant, kind: c.kind} }
@@ -64,11 +64,11 @@ func (q *fairQueue) nextTurn() int {
 	return slices.IndexFunc(q.turns, func(l *lane) bool { return q.inflight[l.key.tenant] < maxTenantCost })
 }
 
-// take removes the commands of the next entry: up to maxBytes of them, or a single larger one. They
-// count as in flight until finish is called.
+// take removes the commands for the next entry from the queue: up to maxBytes, or a single larger
+// command. The commands count as in flight until finish is called.
 //
-// Only one tenant may store dead letters in an entry. Otherwise it could use up the entry's limit,
-// and the acks of the others would fail.
+// Only one tenant may store dead letters in an entry. Otherwise that tenant could use up the
+// entry's limit, and the acks of other tenants would fail.
 func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 	var letterTenant *[16]byte
 	for i := q.nextTurn(); i >= 0; i = q.nextTurn() {
@@ -100,7 +100,7 @@ func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 	return group, size
 }
 
-// finish ends the flight of commands that take has returned.
+// finish stops counting commands that take has returned as in flight.
 func (q *fairQueue) finish(group []*proposal) {
 	for _, c := range group {
 		q.inflight[c.load.Tenant] -= c.load.Cost

@@ -51,8 +51,8 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	}
 }
 
-// sendToLeader sends a command to the leader and waits for the response, but only briefly once
-// another node is the leader.
+// sendToLeader sends a command to the leader and waits for the response. If another node becomes
+// the leader, the wait ends after responseGrace.
 func (n *Node) sendToLeader(
 	ctx context.Context, leader raft.ServerID, kind command.Kind, request [16]byte, body []byte,
 ) error {
@@ -73,9 +73,9 @@ func (n *Node) newRequestID() (id [16]byte, err error) {
 	return id, nil
 }
 
-// pendingForwards tracks forwarded commands that await the leader's response, so that they fail
-// soon after a new leader is elected instead of waiting proposeTimeout for a hung one. Their
-// outcome is unknown.
+// pendingForwards tracks forwarded commands that await the leader's response, so that the commands
+// fail soon after a new leader is elected. Otherwise they would wait proposeTimeout for a leader
+// that hangs. The outcome of such a command is unknown.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*pendingForward]struct{}
@@ -87,7 +87,7 @@ type pendingForward struct {
 }
 
 // register tracks a request to leader until done is called. If another node becomes leader first,
-// it calls cancel.
+// cancel is called.
 func (p *pendingForwards) register(leader string, cancel context.CancelCauseFunc) (done func()) {
 	c := &pendingForward{leader: leader, cancel: cancel}
 	p.mu.Lock()

@@ -25,10 +25,10 @@ import (
 )
 
 // A follower forwards its commands to the leader, over HTTP on a separate stream
-// (docs/reference/formats.md section 9). The leader responds once it has applied the command, and
-// sends no result. The follower takes the result from its own state machine when the command, known
-// by its request ID, is applied here. So clients of a follower read their own writes, and results
-// need no encoding.
+// (docs/reference/formats.md section 9). The leader responds once the command is applied, and sends
+// no result. The follower recognizes the command by its request ID, and takes the result from its
+// own state machine when it applies the command. So clients of a follower read their own writes,
+// and results need no encoding.
 const (
 	proposePath   = "/propose"
 	headerKind    = "Queen-Command"
@@ -116,7 +116,7 @@ func (f *forwarder) close() error {
 	return err
 }
 
-// handlePropose handles a forwarded command on the leader: it proposes it like one of its own.
+// handlePropose runs on the leader. It proposes a forwarded command like a local command.
 func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 	f.received.Add(1)
 	kind, err := strconv.ParseUint(r.Header.Get(headerKind), 10, 8)
@@ -126,7 +126,7 @@ func (f *forwarder) handlePropose(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var body bytes.Buffer
-	// avoids copies while a large push is received
+	// Allocating once avoids copies while a large push is received.
 	body.Grow(int(min(max(r.ContentLength, 0), command.MaxEntry)) + bytes.MinRead)
 	if _, err := body.ReadFrom(http.MaxBytesReader(w, r.Body, command.MaxEntry)); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -182,8 +182,8 @@ func (l *borrowedBody) Close() error {
 	return nil
 }
 
-// send forwards a command to the leader. Its errors are those of Propose; nil means that the leader
-// has applied the command.
+// send forwards a command to the leader. It returns the same errors as Propose; nil means that the
+// leader has applied the command.
 func (f *forwarder) send(ctx context.Context, leader string, kind command.Kind, request [16]byte, body []byte) error {
 	l := &borrowedBody{Reader: bytes.NewReader(body), closed: make(chan struct{})}
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+hostPrefix+leader+proposePath, l)

@@ -18,15 +18,15 @@ type StateMachine interface {
 	// index at or below Applied changes nothing. An error names the index, and means that the state
 	// cannot continue.
 	Apply(index uint64, entry []byte) ([]any, error)
-	// Applied returns the index of the latest entry that the state has applied. It may be lower
-	// than the end of the stored log.
+	// Applied returns the index of the latest entry that the state has applied. The index may be
+	// lower than the end of the stored log.
 	Applied() uint64
 	// Now returns the log clock after that entry.
 	Now() record.Micros
 }
 
-// errStateFailed is the outcome of entries after a state machine error. They are in the log, and
-// are applied after a restart.
+// errStateFailed is the outcome of entries after a state machine error. Such entries are in the
+// log, and are applied after a restart.
 var errStateFailed = errors.New("state machine has failed")
 
 // applyResult is the state machine's result for one entry.
@@ -36,10 +36,10 @@ type applyResult struct {
 }
 
 // fsm adapts a StateMachine to raft.FSM. It stops at the first error: later entries must not be
-// applied to a state that lacks one.
+// applied to a state that has missed an entry.
 //
-// It also reports configuration changes, and passes results to callers that forwarded a
-// command and wait until it is applied here.
+// fsm also reports configuration changes, and passes results to callers that have forwarded a
+// command and wait for this node to apply it.
 type fsm struct {
 	state           StateMachine
 	onApply         func(term uint64) // called after each entry that was applied

@@ -14,9 +14,9 @@ import (
 	"queen/broker/raftlog"
 )
 
-// isRoutine matches warnings and errors that raft logs when nothing is wrong: on a single node at
-// every start, in a cluster whenever another node stops, and events that this package logs itself
-// (leadershipLoop, watchLeader).
+// isRoutine matches the warnings and errors that raft logs when nothing is wrong. raft logs them on
+// a single node at every start, and in a cluster whenever another node stops. Some also duplicate
+// events that this package logs itself (leadershipLoop, watchLeader).
 func isRoutine(message string, args []any) bool {
 	switch message {
 	case "heartbeat timeout reached, starting election", "no known peers, aborting election",
@@ -73,7 +73,8 @@ type logFilter struct {
 	lastLogged map[string]time.Time // by peer
 }
 
-// demote reports whether a message belongs at debug level. For some it logs a clearer replacement.
+// demote reports whether a message belongs at debug level. For some messages it logs a clearer
+// replacement.
 func (f *logFilter) demote(message string, args []any) bool {
 	switch {
 	case isRoutine(message, args):

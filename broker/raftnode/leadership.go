@@ -44,8 +44,8 @@ func (n *Node) leadershipLoop(ctx context.Context) {
 	}
 }
 
-// beginTerm accepts proposals once a barrier of this term is applied: then the state holds
-// everything that earlier leaders committed.
+// beginTerm starts to accept proposals once a barrier of this term is applied. At that point the
+// state holds everything that earlier leaders committed.
 func (n *Node) beginTerm() error {
 	if err := n.raft.Barrier(0).Error(); err != nil {
 		return err

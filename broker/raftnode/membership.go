@@ -58,7 +58,7 @@ func (n *Node) Membership() Membership {
 	applied := n.appliedMembers()
 	latest := n.raft.GetConfiguration().Configuration()
 	committed := n.raft.CommitIndex()
-	// raft uses new members before their entry is committed and applied
+	// raft uses new members before their entry is committed and applied.
 	inFlight := !slices.Equal(latest.Servers, applied.config.Servers)
 	_, leader := n.raft.LeaderWithID()
 	m := Membership{
@@ -152,8 +152,8 @@ const defaultChangeTimeout = 30 * time.Second
 // data. The key exists once the membership has changed or entry 1 was truncated
 // (docs/reference/formats.md section 1.2).
 //
-// Snapshots also hold the configuration, but startup does not read it from there: a corrupt
-// snapshot must not prevent a node with an intact state from starting.
+// Snapshots also hold the configuration, but startup does not use that copy: a corrupt snapshot
+// must not prevent a node with an intact state from starting.
 const membersKey = "Members"
 
 // configEntry is a raft configuration and the log entry that holds it.

@@ -47,9 +47,9 @@ func changeErrorf(code, format string, args ...any) *ChangeError {
 	return &ChangeError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// ChangeMembership applies c on the leader, forwarding it there if necessary. It changes one member
-// per step, so that consecutive majorities overlap, and each step is conditional on the
-// configuration index. A failed step does not undo earlier ones; retrying is safe.
+// ChangeMembership applies c on the leader, and forwards c if this node is a follower. Each step
+// changes one member, so that consecutive majorities overlap, and each step is conditional on the
+// configuration index. A failed step does not undo earlier steps; retrying is safe.
 func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, error) {
 	if n.opts.Cluster == nil {
 		return n.Membership(), changeErrorf("bad_request",
@@ -186,8 +186,8 @@ func (n *Node) setVoters(ctx context.Context, m Membership, c Change) error {
 	return nil
 }
 
-// demotionOrder returns the voters that are not in keep. Unreachable ones come first, so that every
-// step has a live majority. The leader comes last, because it steps down when it is demoted.
+// demotionOrder returns the voters that are not in keep. Unreachable voters come first, so that
+// every step has a live majority. The leader comes last, because it steps down when it is demoted.
 func demotionOrder(m Membership, keep []int) []int {
 	var down, up, leader []int
 	for _, member := range m.Members {

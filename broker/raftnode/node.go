@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// electionTimeout applies in single-node mode, where it only delays startup.
+	// electionTimeout applies in single-node mode, where the timeout only delays startup.
 	electionTimeout = 20 * time.Millisecond
 	drainTimeout    = 10 * time.Second // how long Close waits for commands in flight
 )
@@ -39,20 +39,20 @@ type Options struct {
 	Cluster *Cluster
 	// Snapshots stores the snapshots that are sent to followers or received from a leader; required
 	// with Cluster. Base is the entry that the latest snapshot covers: the log may begin right
-	// after it.
+	// after that entry.
 	Snapshots Snapshots
 	Base      raftlog.Base
 	// Restart is called once, when a complete snapshot was received: the owner then closes
-	// everything and starts again. It must not wait for Close.
+	// everything and starts again. The function must not wait for Close.
 	Restart func()
-	// Admit, if set, may reject a command that another node has forwarded. Unless it fails, release
-	// is called when the proposal has ended.
+	// Admit, if set, may reject a command that another node has forwarded. If Admit succeeds,
+	// release is called when the proposal has ended.
 	Admit func(ctx context.Context, kind command.Kind, body []byte) (release func(), err error)
 	// Space, if set, returns this node's report for AskSpace, or false if the node has none.
 	Space func() (SpaceReport, bool)
-	// Check, if set, is called on the leader for every command, before it is proposed. It returns
-	// the command's load, or an error if the command cannot be applied: in the log, such a command
-	// would stop every node.
+	// Check, if set, is called on the leader for every command, before the command is proposed.
+	// Check returns the command's load, or an error if the command cannot be applied. Such a
+	// command would stop every node if it reached the log.
 	Check func(kind command.Kind, body []byte) (command.Load, error)
 	Now   func() time.Time // wall clock
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
@@ -67,7 +67,8 @@ type Options struct {
 	// negative value disables the cache.
 	CacheBytes int64
 	// Fatal is called once, with the error after which the node cannot continue: the state rejected
-	// an entry, the log's disk failed, or the date needs confirmation. It must not wait for Close.
+	// an entry, the log's disk failed, or the date needs confirmation. The function must not wait
+	// for Close.
 	Fatal func(error)
 }
 
@@ -158,7 +159,7 @@ type Node struct {
 
 // Open starts the node in o.Dir. In single-node mode it bootstraps an empty directory and returns
 // once the node is leader and has applied its log. In a cluster it returns immediately; see
-// CaughtUp. It fails if the log does not continue the state in m.
+// CaughtUp. Open fails if the log does not continue the state in m.
 func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -291,8 +292,8 @@ func (n *Node) raftConfig() *raft.Config {
 // Propose makes one command durable, applies it, and returns the state machine's result. It waits
 // for at most 4 s for a leader and 30 s for the result. ErrTooLarge, ErrNoLeader and the end of ctx
 // mean that nothing happened. ErrOutcomeUnknown means that the command may have happened, or may
-// still happen. A full disk is raftlog.ErrDiskFull; for the command that hits it first the outcome
-// is unknown as well. The caller must not change the body before Propose returns.
+// still happen. A full disk gives raftlog.ErrDiskFull. The first command to hit the full disk also
+// gets ErrOutcomeUnknown. The caller must not change the body before Propose returns.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.forwarder == nil {
 		return n.proposeOnce(ctx, kind, body)
@@ -351,7 +352,8 @@ func (n *Node) nextTime() record.Micros {
 }
 
 // observeAppliedTime tells the clock that an entry of the given term was applied. Only an entry of
-// the current term shows that the log clock is running: an earlier one may be months old.
+// the current term shows that the log clock is running: an entry of an earlier term may be months
+// old.
 func (n *Node) observeAppliedTime(term uint64) {
 	now := n.fsm.state.Now()
 	mono := n.opts.Elapsed()
@@ -386,7 +388,7 @@ func (n *Node) Flush() error {
 	return nil
 }
 
-// Close waits for the commands in flight, rejects those in the queue, hands over the leadership,
+// Close waits for the commands in flight, rejects the queued commands, hands over the leadership,
 // and stops raft and its store. It is safe to call twice.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {

@@ -9,7 +9,7 @@ import (
 type progress struct {
 	matched       uint64        // highest index known to be replicated
 	lastAck       time.Duration // time of its last response, monotonic
-	snapshotIndex uint64        // index of the latest snapshot sent to it
+	snapshotIndex uint64        // index of the latest snapshot sent to the follower
 }
 
 // logHold describes a part of the log that is kept for a follower.
@@ -45,8 +45,8 @@ func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	f.byID[id] = p
 }
 
-// recordSnapshot records that a snapshot is being sent to a follower, which will not respond while
-// it installs it.
+// recordSnapshot records that a snapshot is being sent to a follower. The follower will not respond
+// while it installs the snapshot.
 func (f *progressTracker) recordSnapshot(id string, index uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -56,8 +56,8 @@ func (f *progressTracker) recordSnapshot(id string, index uint64) {
 }
 
 // truncationLimit returns index, or a lower index if the follower still needs earlier entries.
-// maxHoldTime applies per follower, so one that responds without making progress does not use up
-// the time of the others.
+// maxHoldTime applies per follower, so a follower that responds without making progress does not
+// use up the time of the others.
 func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()

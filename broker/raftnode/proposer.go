@@ -34,7 +34,8 @@ var (
 	ErrTooLarge       = fmt.Errorf("command exceeds the maximum raft entry size (%d bytes)", command.MaxEntry)
 	ErrUnknownCommand = errors.New(
 		"the cluster does not support this command: run the same version on all nodes")
-	// errInvalidCommand is a bug if the command is this node's own. Another node may run a newer build.
+	// errInvalidCommand means a bug if this node made the command. A forwarded command may instead
+	// come from a newer build.
 	errInvalidCommand = errors.New("command cannot be applied")
 )
 
@@ -47,15 +48,17 @@ type applier interface {
 //
 //   - propose, on the caller's goroutine, queues a command and waits for its response.
 //   - packLoop waits for in-flight capacity, takes up to 256 KiB of queued commands (or one larger
-//     command) from the tenants in turn, timestamps and encodes them, and submits the entry to raft.
+//     command) from the tenants in turn, timestamps and encodes them, and submits the entry to
+//     raft.
 //   - respondLoop awaits the entries in log order and delivers each command's result.
 //
 // raft's channel can buffer all entries in flight, so everything packed during one fsync shares the
-// next: the number of fsyncs does not grow with the number of callers.
+// next fsync: the number of fsyncs does not grow with the number of callers.
 //
 // Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a
 // withdrawn command. Each packed command gets exactly one response. A body is read only under mu
-// and before its command is marked packed, because the caller may give up at any time and reuse it.
+// and before its command is marked packed, because the caller may give up at any time and reuse the
+// body.
 type proposer struct {
 	log   applier
 	now   func() record.Micros // returns the time for the next entry
@@ -141,8 +144,8 @@ func (p *proposer) signal() {
 	}
 }
 
-// abandon ends the wait for a command. If raft has not seen the command, it is withdrawn; otherwise
-// its outcome is unknown.
+// abandon ends the wait for a command. A command that raft has not seen is withdrawn. Otherwise the
+// outcome is unknown.
 func (p *proposer) abandon(c *proposal, reason error) (any, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -211,9 +214,9 @@ func (p *proposer) submitEntry(ctx context.Context) bool {
 	}
 	weight := int64(minEntryWeight)
 	if extra := int64(len(entry)) - weight; extra > 0 {
-		// Only this goroutine acquires capacity, so waiting while holding some cannot deadlock:
-		// respondLoop releases the rest. The wait ignores ctx because the group is already packed
-		// and must not be lost on Close.
+		// Only this goroutine acquires capacity, so waiting while holding some capacity cannot
+		// deadlock: respondLoop releases the rest. The wait ignores ctx because the group is
+		// already packed and must not be lost on Close.
 		if err := p.capacity.Acquire(context.WithoutCancel(ctx), extra); err != nil {
 			panic(err) // cannot happen: there is no deadline, and extra is less than the total
 		}
@@ -281,7 +284,8 @@ func (p *proposer) respondLoop() {
 	}
 }
 
-// finish lets the tenants of an entry that is no longer in flight propose more.
+// finish releases the in-flight cost of an entry's commands, so that their tenants can propose
+// more.
 func (p *proposer) finish(group []*proposal) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

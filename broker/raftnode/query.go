@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// A query asks one member, leader or not, about itself. It uses the stream of forwarded commands
-// and never touches the log, so it works without a quorum.
+// A query asks one member, leader or not, about itself. Queries use the stream of forwarded
+// commands and never touch the log, so they work without a quorum.
 const (
 	queryPath        = "/query"
 	maxQueryRequest  = 1 << 20 // bytes
@@ -25,7 +25,8 @@ var ErrQueryUnsupported = errors.New("the node runs an older version of queen")
 // QueryHandler returns the response to a query. Both are opaque to this package.
 type QueryHandler func(request []byte) ([]byte, error)
 
-// HandleQueries sets the handler for the queries of other nodes. Until then they fail.
+// HandleQueries sets the handler for the queries of other nodes. Queries fail until the handler is
+// set.
 func (n *Node) HandleQueries(handler QueryHandler) {
 	if n.forwarder != nil {
 		n.forwarder.queryHandler.Store(&handler)
@@ -42,7 +43,7 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	r.Header["Idempotency-Key"] = nil // net/http may repeat it if an idle stream was closed
+	r.Header["Idempotency-Key"] = nil // net/http may repeat the request if an idle stream was closed
 	resp, err := n.forwarder.client.Do(r)
 	if urlErr, ok := errors.AsType[*url.Error](err); ok { // neither the URL nor errNotSent describes a query
 		return nil, errors.New(strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": "))

@@ -11,8 +11,8 @@ import (
 )
 
 // Recovery makes a node the only member of its cluster, while raft is not running. It takes the
-// steps of raft.RecoverCluster, which cannot be used because it restores and snapshots the state
-// through raft (see truncate.go).
+// steps of raft.RecoverCluster, which cannot be called here because that function restores and
+// snapshots the state through raft (see truncate.go).
 type Recovery struct {
 	Dir   string      // of the raft log; for error messages
 	Self  peer.Member // without addresses in single-node mode
@@ -47,7 +47,7 @@ func (r Recovery) Voters() ([]peer.Member, error) {
 }
 
 // Run appends a configuration with this node alone and a recover command with the given ID, and
-// applies the whole log, including entries that may not have been committed. It then calls
+// applies the whole log, including entries that may not have been committed. Run then calls
 // snapshot, which must make a durable snapshot of the state, and truncates the log. Nodes that join
 // later therefore start from that snapshot, and never take on the identity of the old cluster.
 //

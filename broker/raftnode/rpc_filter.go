@@ -69,12 +69,13 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 	return true
 }
 
-// skipTruncated makes a request that begins before this node's log begin at the log's oldest entry.
+// skipTruncated trims a request that begins before this node's log, so that the request begins at
+// the log's oldest entry.
 //
 // A leader steps back by one entry whenever a follower rejects a request, even if the reason was a
 // full disk. raft also rejects a request that begins at a truncated entry, so the leader would keep
 // stepping back and the follower would never catch up. Truncated entries are committed, so every
-// leader has the same ones, and they need no comparison.
+// leader has the same entries, and they need no comparison.
 func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
 		return // a heartbeat
@@ -102,9 +103,9 @@ func (r *rpcFilter) close() {
 	r.wg.Wait()
 }
 
-// snapshotReader is a snapshot stream from another node. If it stalls, all accepted raft streams
-// are closed, which ends the wait; the nodes then open new ones. When this node stops, the mux
-// closes the streams.
+// snapshotReader is a snapshot stream from another node. If the stream stalls, all accepted raft
+// streams are closed, which ends the wait. The other nodes then open new streams. When this node
+// stops, the mux closes the streams.
 type snapshotReader struct {
 	io.Reader
 	mux *peer.Mux

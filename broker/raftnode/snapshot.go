@@ -13,8 +13,8 @@ import (
 	"queen/broker/raftlog"
 )
 
-// Snapshots gives access to the broker's snapshots. Only followers that are too far behind for the
-// log need them.
+// Snapshots gives access to the broker's snapshots. A follower needs a snapshot only if the log no
+// longer has the entries that the follower lacks.
 type Snapshots interface {
 	// Latest describes the latest durable snapshot; ok is false when there is none.
 	Latest() (index uint64, p SnapshotMeta, size int64, ok bool)
@@ -30,7 +30,7 @@ type Snapshots interface {
 type IncomingSnapshot interface {
 	io.Writer
 	Commit() error // keeps a complete snapshot
-	Abort() error  // discards an incomplete one
+	Abort() error  // discards an incomplete snapshot
 }
 
 // restartDelay is the time between receiving a snapshot and telling the owner to restart. raft
@@ -39,14 +39,14 @@ const restartDelay = 500 * time.Millisecond
 
 // snapshotStore implements raft.SnapshotStore.
 //
-// At startup it presents the state on this node's disk as a snapshot. raft never opens it
-// (NoSnapshotRestoreOnStart): it only learns that the entries up to that index are applied, and
-// neither reads nor replays them. Later it lists the broker's latest snapshot, which raft sends to
-// a follower that is behind the log.
+// At startup, the store presents the state on this node's disk as a snapshot. raft never opens that
+// snapshot (NoSnapshotRestoreOnStart). raft only learns that the entries up to the snapshot's index
+// are applied, and neither reads nor replays them. Later the store lists the broker's latest
+// snapshot, which raft sends to a follower that is behind the log.
 //
 // raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader
-// sends one. Otherwise Create must return an error, not a sink that discards: raft would take the
-// discarded snapshot for a good one and truncate the log below it.
+// sends a snapshot. Otherwise Create must return an error, not a sink that discards: raft would
+// take the discarded snapshot for valid, and truncate the log.
 type snapshotStore struct {
 	initial    *raft.SnapshotMeta // nil: the state is empty
 	snapshots  Snapshots          // nil in single-node mode
@@ -136,8 +136,9 @@ func (s snapshotStore) latest() (*raft.SnapshotMeta, error) {
 	}, nil
 }
 
-// Open opens the latest snapshot for a follower. raft also opens one that was just received, to
-// restore the state from it. The owner does that at the next startup, so raft gets an empty stream.
+// Open opens the latest snapshot for a follower. raft also opens a snapshot that was just received,
+// in order to restore the state. The broker restores the state itself at the next startup, so raft
+// gets an empty stream.
 func (s snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if s.snapshots == nil {
 		return nil, nil, errNoSnapshots

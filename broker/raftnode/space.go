@@ -28,9 +28,9 @@ func (e *DiskFullError) Error() string { return "the disk of node " + e.Node + "
 // Unwrap returns raftlog.ErrDiskFull.
 func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
 
-// AskSpace returns the report of another member of the cluster. It fails if that member has no
-// report, or runs a build without reports. It also fails if the member lacks entries that this
-// node's log no longer has: the member will get a snapshot, and never store those entries.
+// AskSpace returns the report of another member of the cluster. The call fails if that member has
+// no report, or runs a build without reports. The call also fails if the member lacks entries that
+// this node's log no longer has: the member will get a snapshot, and never store these entries.
 func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	var report SpaceReport
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+spacePath, nil)

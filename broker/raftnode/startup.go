@@ -16,9 +16,10 @@ import (
 const notFound = "not found"
 
 // bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1.
-// Unlike raft.BootstrapCluster it recovers from a power loss between the two writes, which leaves a
-// term without members and so a node that never becomes leader. No election can precede entry 1, so
-// an empty log in a later term has been lost. For multi-node clusters see tryBootstrap.
+// Unlike raft.BootstrapCluster, it recovers from a power loss between the two writes. Such a loss
+// leaves a term without members, and the node would never become leader. No election can precede
+// entry 1, so an empty log in a later term means that the log was lost. For multi-node clusters see
+// tryBootstrap.
 func (n *Node) bootstrapSingleNode() error {
 	last, err := n.store.LastIndex()
 	if err != nil || last > 0 || n.opts.Cluster != nil {
@@ -43,8 +44,8 @@ func (n *Node) bootstrapSingleNode() error {
 	})
 }
 
-// checkMembership reads the cluster membership, and rejects the directory of another node: raft
-// would wait forever for a leader, which this node may not become.
+// checkMembership reads the cluster membership, and rejects the directory of another node. With
+// such a directory this node could never be elected, and raft would wait forever for a leader.
 func (n *Node) checkMembership(id raft.ServerID) (err error) {
 	if n.members, err = readMembers(n.raftLog, n.store); err != nil {
 		return err
@@ -60,8 +61,8 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 			"QUEEN_RAFT_LISTEN)",
 			n.opts.Dir, strings.Join(names, ", "))
 	case found, n.opts.Cluster != nil:
-		// A clustered node may be absent from the configuration before it joins or after its
-		// removal. checkNodeID has verified that the log is its own.
+		// A clustered node may be absent from the configuration before joining or after being
+		// removed. checkNodeID has verified that the log belongs to this node.
 		return nil
 	}
 	return fmt.Errorf("the raft log in %s belongs to node %s, but this is node %s: "+
@@ -110,11 +111,11 @@ func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMet
 	return nil
 }
 
-// ownerKey is the stable store key of the ID of the cluster node that owns the log.
+// ownerKey is the key in the stable store that holds the ID of the node that owns the log.
 const ownerKey = "Node"
 
-// checkNodeID stores which node owns this log, and rejects any other node: it could vote a second
-// time in a term in which the owner has voted.
+// checkNodeID stores which node owns this log, and rejects any other node. Another node could vote
+// a second time in a term in which the owner has voted.
 func (n *Node) checkNodeID() error {
 	owned, err := checkOwner(n.opts.Dir, n.store, n.opts.NodeID)
 	if err != nil || owned || n.opts.Cluster == nil {
@@ -123,7 +124,7 @@ func (n *Node) checkNodeID() error {
 	return n.store.Set([]byte(ownerKey), []byte(n.opts.NodeID))
 }
 
-// checkOwner reports whether the node with this ID owns the log, and fails if another one does.
+// checkOwner reports whether the node with this ID owns the log, and fails if another node owns it.
 func checkOwner(dir string, s raftlog.Store, id string) (bool, error) {
 	owner, err := s.Get([]byte(ownerKey))
 	if err != nil && err.Error() != notFound {
@@ -155,16 +156,16 @@ func lastCommand(l *raftlog.Log, applied, last uint64) (uint64, error) {
 }
 
 // catchUp waits until a leader is known and the state machine has applied the last command that was
-// in the log at startup. If the leader lacks some of those entries, they are removed and never
-// applied; then the current end of the log is enough.
+// in the log at startup. Entries that the leader lacks are removed and never applied. In that case,
+// reaching the current end of the log is enough.
 func (n *Node) catchUp(ctx context.Context, last uint64) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	for {
 		if _, leader := n.raft.LeaderWithID(); leader != "" && n.raft.CommitIndex() > 0 &&
 			n.fsm.state.Applied() >= min(last, n.raft.LastIndex()) {
-			// The log clock comes from another node, so if the local wall clock is far ahead of it,
-			// that is a jump, which must last for jumpAcceptDelay.
+			// The log clock comes from another node. A local wall clock that is far ahead therefore
+			// counts as a jump, and is accepted only after jumpAcceptDelay.
 			if string(leader) != n.opts.NodeID {
 				n.clockMu.Lock()
 				n.clock.started = true

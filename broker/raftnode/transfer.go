@@ -8,23 +8,24 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stopping a leader costs the clients of the other nodes no error:
+// When a leader stops, the clients of the other nodes see no error:
 //
-//  1. The leader rejects new commands with ErrNoLeader, and finishes those in flight (Close). raft
-//     would fail them with an unknown outcome when it steps down.
-//  2. It transfers its leadership, and keeps rejecting commands until no more arrive. If it closed
-//     a stream instead, the sender could not know whether its command was applied.
+//  1. The leader rejects new commands with ErrNoLeader, and finishes the commands in flight
+//     (Close). Otherwise raft would fail them with an unknown outcome when the leader steps down.
+//  2. The leader transfers its leadership, and keeps rejecting commands until no more arrive. If
+//     the leader closed a stream instead, the sender could not know whether its command was
+//     applied.
 //  3. The other nodes send rejected commands again, until the new leader accepts them (Propose).
 const (
-	// leaderWait is how long a command waits for a leader. It also covers the election after a
-	// crash.
+	// leaderWait is how long a command waits for a leader. The wait is long enough for the election
+	// after a crash.
 	leaderWait = 4 * time.Second
 	// Bounds of the delay between two attempts of a command.
 	minRetryDelay = 5 * time.Millisecond
 	maxRetryDelay = 50 * time.Millisecond
 	// quietPeriod is the time without forwarded commands after which a former leader stops.
 	quietPeriod = 5 * maxRetryDelay
-	// responseGrace is how long a former leader has to respond once another one is known.
+	// responseGrace is how long a former leader has to respond once the new leader is known.
 	responseGrace = time.Second
 )
 

@@ -68,12 +68,13 @@ func (c *peerTransport) interrupt() {
 	c.conns.close()
 }
 
-// maxAppendBytes limits the bytes of entries in one RPC (a single entry may be larger). It bounds
-// the memory that a lagging follower costs, and what has to arrive within rpcTimeout.
+// maxAppendBytes limits the bytes of entries in one RPC (a single entry may be larger). The limit
+// bounds the memory that a lagging follower costs, and the data that has to arrive within
+// rpcTimeout.
 const maxAppendBytes = 8 << 20
 
 // limitEntries drops the entries of a request that exceed maxAppendBytes. raft reads the request
-// again afterwards, and continues after the last entry in it.
+// again afterwards, and continues after the request's last entry.
 func limitEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
@@ -120,7 +121,7 @@ func (c *peerTransport) RequestPreVote(
 }
 
 // InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot
-// covers: it may have restarted before its response to an earlier snapshot arrived.
+// covers. The follower may have restarted before its response to an earlier snapshot arrived.
 func (c *peerTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,
@@ -168,9 +169,9 @@ func (c *peerTransport) recordResponse(
 }
 
 // pipeline wraps a raft pipeline and passes each response to a callback. It keeps draining
-// responses when raft does not: raft stops its reader before its sender, and the inner pipeline
-// blocks sends unless responses are consumed. The sender would otherwise hang forever, stalling
-// replication to that follower and preventing shutdown.
+// responses after raft has stopped reading them. raft stops its reader before its sender, and the
+// inner pipeline blocks sends unless responses are consumed. The sender would otherwise hang
+// forever, stalling replication to that follower and preventing shutdown.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture

@@ -7,10 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The broker, not raft, takes snapshots and truncates the log. raft.Snapshot does not fit: it
-// counts entries instead of bytes; its index is the last entry passed to the FSM, which may be a
-// barrier and so differ from the index of the state on disk; and it truncates as soon as the new
-// snapshot exists, before older ones are removed.
+// The broker, not raft, takes snapshots and truncates the log. raft.Snapshot does not fit, for
+// three reasons. It counts entries instead of bytes. Its index is the last entry passed to the FSM,
+// which may be a barrier and so differ from the index of the state on disk. And it truncates the
+// log as soon as the new snapshot exists, before older snapshots are removed.
 //
 // The state's applied index determines which entries may be removed (Truncate), which are read at
 // startup (snapshotStore) and whether a log continues a state (raftlog.Check). raft need not know
@@ -36,10 +36,10 @@ func (n *Node) SnapshotMeta(index uint64) (SnapshotMeta, error) {
 }
 
 // Truncate removes the log entries below index, which a durable snapshot at index replaces. The
-// entry itself stays: its term is needed, and a log is never empty. A leader also keeps, for up to
-// maxHoldTime, the entries that a live follower still lacks; complete reports whether everything
-// was removed. Truncate may run concurrently with Propose. After an error it may be called again:
-// the log is unchanged, or has lost only entries that were to be removed.
+// entry at index stays: its term is needed, and a log is never empty. A leader also keeps, for up
+// to maxHoldTime, the entries that a live follower still lacks; complete reports whether everything
+// was removed. Truncate may run concurrently with Propose. After an error, Truncate may be called
+// again: the log is unchanged, or has lost only entries that were to be removed.
 func (n *Node) Truncate(index uint64) (complete bool, err error) {
 	first, err := n.raftLog.FirstIndex()
 	if err != nil {
@@ -72,8 +72,8 @@ const (
 	maxHoldTime    = 10 * time.Minute // after this a lagging follower gets a snapshot instead
 )
 
-// truncationLimit returns the entry at which the log may be truncated, at most index: no live
-// follower needs the entries below it.
+// truncationLimit returns the highest entry, at most index, below which no live follower needs the
+// log.
 func (n *Node) truncationLimit(index uint64) uint64 {
 	if n.progress == nil || n.raft.State() != raft.Leader {
 		return index
@@ -86,5 +86,5 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 }
 
 // LogBytes returns the size of the sealed log files: about what a snapshot could free, to within
-// one file. It is 0 if the store does not know its size.
+// one file. The result is 0 if the store does not know its size.
 func (n *Node) LogBytes() int64 { return n.raftLog.Size() }

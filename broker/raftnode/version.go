@@ -11,7 +11,7 @@ import (
 )
 
 // RaiseClusterVersion raises the cluster version if this node leads and every member, voter or
-// learner, confirms that it supports the new one. Otherwise the error says what is in the way.
+// learner, confirms that it supports the new version. Otherwise the error says what is in the way.
 func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 	members := n.Members()
 	for _, s := range members {
@@ -40,8 +40,9 @@ func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 	return nil
 }
 
-// checkCanJoin rejects a node that is too old for the cluster or has the data of another one. A
-// node that does not respond may be added: each handshake with it makes the same checks.
+// checkCanJoin rejects a node that is too old for the cluster or has the data of another cluster. A
+// node that does not respond may be added: each later handshake with that node makes the same
+// checks.
 func (n *Node) checkCanJoin(ctx context.Context, m peer.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, min(probeTimeout, timeLeft(ctx)/2))
 	defer cancel()
