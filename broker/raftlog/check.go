@@ -10,8 +10,8 @@ import (
 type Base struct{ Index, Term uint64 }
 
 // Check verifies that the log continues a state at index applied and that every later entry is
-// readable. It returns the last index and changes nothing. Call it before deleting data that only a
-// replay of the log can rebuild.
+// readable. It returns the last index and changes nothing. Call Check before deleting data that
+// only a replay of the log can rebuild.
 //
 // A nil store stands for a missing log, and dir is used in errors only. The log may start right
 // after base.
@@ -42,7 +42,7 @@ func CheckBounds(dir string, s raft.LogStore, applied uint64, base Base) (last u
 	if last, err = s.LastIndex(); err != nil {
 		return 0, fmt.Errorf("read the raft log in %s: %w", dir, err)
 	}
-	// raft also needs the term of the last applied entry, from the log or from base
+	// raft also needs the term of the last applied entry, from the log or from base.
 	if first > 1 && first > applied && (first > applied+1 || base.Index != applied) {
 		return 0, fmt.Errorf("the raft log in %s begins at entry %d but the state ends at entry %d: "+
 			"the entries in between are missing, restore the directory from a backup", dir, first, applied)

@@ -9,10 +9,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft-wal stores a checksum per batch, and verifies only the last one. So each entry carries its
+// raft-wal stores a checksum per batch, and verifies only the last batch. So each entry carries its
 // own checksum, in the extensions field that raft leaves to the store (docs/reference/formats.md
-// section 2.1): a version byte, a CRC32C of the entry, then the original extensions. It covers
-// everything that raft acts on. AppendedAt is left out, because raft only uses it for metrics.
+// section 2.1): a version byte, a CRC32C of the entry, then the original extensions. The checksum
+// covers everything that raft acts on. AppendedAt is left out, because raft only uses that field
+// for metrics.
 const (
 	checksumVersion = 1
 	checksumLen     = 1 + 4
@@ -31,8 +32,8 @@ func entryChecksum(e *raft.Log, ext []byte) uint32 {
 	return crc32.Update(crc32.Update(crc32.Update(0, table, head[:]), table, e.Data), table, ext)
 }
 
-// withChecksum returns a copy of an entry with its checksum added. It is a copy because raft still
-// uses the entry itself.
+// withChecksum returns a copy of an entry with its checksum added. The copy is needed because raft
+// still uses the entry itself.
 func withChecksum(e *raft.Log) *raft.Log {
 	c := *e
 	c.Extensions = binary.BigEndian.AppendUint32(append(make([]byte, 0, checksumLen+len(e.Extensions)),

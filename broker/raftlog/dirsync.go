@@ -16,9 +16,9 @@ import (
 // could remove the file with its acknowledged entries. dirSyncFS therefore syncs the directory
 // before the first write to a reopened file.
 //
-// It also distinguishes two kinds of ENOSPC. Before or during a write, nothing was stored and the
-// caller may retry. During the following sync, the data may still reach the disk, so the error is
-// not reported as ENOSPC.
+// dirSyncFS also distinguishes two kinds of ENOSPC. Before or during a write, nothing was stored
+// and the caller may retry. During the following sync, the data may still reach the disk, so the
+// error is not reported as ENOSPC.
 type dirSyncFS struct {
 	types.VFS
 	mu sync.Mutex // one directory sync at a time: all use the same temporary name
@@ -47,7 +47,7 @@ func (d *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 }
 
 // syncTempFile is created and removed to sync a directory: Delete is the only operation of
-// types.VFS that always syncs it.
+// types.VFS that always syncs the directory.
 const syncTempFile = "sync.tmp"
 
 func (d *dirSyncFS) syncDir(dir string) error {

@@ -28,10 +28,10 @@ type Options struct {
 	Fatal func(error)
 	// Clustered allows truncating the tail, which a new leader may overwrite.
 	Clustered bool
-	// Applied returns the last applied index; truncating it from the tail is fatal. It is required
-	// if Clustered is set.
+	// Applied returns the last applied index. A tail truncation that reaches this index is fatal.
+	// Applied is required if Clustered is set.
 	Applied func() uint64
-	// IsLeader reports whether this node is the raft leader. Nil means that it is not.
+	// IsLeader reports whether this node is the raft leader. Nil counts as false.
 	IsLeader func() bool
 }
 
@@ -39,11 +39,11 @@ type Options struct {
 //
 //   - a cache of the latest entries, bounded in bytes (raft.LogCache counts entries, and one entry
 //     may have 48 MiB);
-//   - a guard that tells a full disk from a broken one;
-//   - a checksum with each entry, so that a corrupt entry is an error that names its index
-//     (contract R7).
+//   - a check that tells a full disk from a broken disk;
+//   - a checksum with each entry, so that a corrupt entry is never applied, but gives an error that
+//     names its index (contract R7).
 //
-// The cache is either empty or holds a contiguous run of entries that ends with the latest one
+// The cache is either empty or holds a contiguous run of entries that ends with the latest entry
 // stored here.
 type Log struct {
 	store raft.LogStore
@@ -69,8 +69,8 @@ func New(store raft.LogStore, opts Options) *Log {
 	return &Log{store: store, opts: opts}
 }
 
-// SetBase records the last entry of the latest snapshot, so that GetLog can return its term even if
-// the log starts after it.
+// SetBase records the last entry of the latest snapshot, so that GetLog can return that entry's
+// term even if the log starts later.
 func (l *Log) SetBase(base Base) { l.base.Store(&base) }
 
 // OldestAfter returns the oldest entry whose term GetLog still knows, if the log was truncated
@@ -159,9 +159,10 @@ func (l *Log) cached(index uint64) *raft.Log {
 // StoreLog makes one entry durable.
 func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs makes entries durable with one fsync. A full disk is ErrDiskFull and can be retried,
-// except where raft already assumes a different log. After any other error it is unknown what the
-// disk holds, so the node stops (design section 4).
+// StoreLogs makes entries durable with one fsync. A full disk gives ErrDiskFull and can be retried,
+// unless raft already assumes a different log: after a tail truncation, or during a membership
+// change. After any other error the content of the disk is unknown, so the node stops (design
+// section 4).
 func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.failed.Load() { // raft would keep writing in a new term
 		return errLogFailed
@@ -196,7 +197,7 @@ func (l *Log) changesMembers(entries []*raft.Log) bool {
 }
 
 // DeleteRange removes a prefix or a suffix of the log. A suffix is removed when another leader
-// overwrites it; nothing in it was applied.
+// overwrites these entries; none of them was applied.
 func (l *Log) DeleteRange(from, to uint64) error {
 	if l.failed.Load() {
 		return errLogFailed

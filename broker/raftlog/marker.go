@@ -18,32 +18,32 @@ import (
 const (
 	markerFile    = "acked"
 	markerSlots   = 2
-	markerSpacing = 512 // bytes between slots; a torn sector affects only one
+	markerSpacing = 512 // bytes between slots; a torn sector affects only one slot
 	markerLen     = 20
 	markerMagic   = "QACK"
 	markerVersion = 1
 )
 
 // tailMarker is a side file that tells a corrupt end of the raft log from a torn write. When the
-// last batch of the log is incomplete, its bytes cannot say which of two things happened: the power
-// failed during the write, before it was acknowledged; or the batch was complete and acknowledged,
-// and was corrupted later. The marker resolves this: it holds the highest stored index, and is
-// written before the batch is acknowledged.
+// last batch of the log is incomplete, the bytes fit two explanations. Either the power failed
+// during the write, before the batch was acknowledged. Or the batch was complete and acknowledged,
+// and was corrupted later. The marker decides between the two: it holds the highest stored index,
+// and is written before the batch is acknowledged.
 //
 // The marker is a lower bound. It is written in place, and not synced with each entry:
 //
-//   - After a kill it is exact, because the page cache still has it.
-//   - After a power loss it may be too old, but never too new: the entry was synced before the
-//     marker was written.
+//   - After a kill the marker is exact, because the page cache survives the process.
+//   - After a power loss the marker may be too old, but never too new: the entry was synced before
+//     the marker was written.
 //
 // Writes alternate between two slots, so that a torn write leaves the other slot intact. A corrupt
 // slot is logged and written again. If both are corrupt, or the marker is missing while the log has
 // entries, the node does not start.
 //
 // On a single node a stored entry is never truncated. In a cluster a follower stores and
-// acknowledges entries that a later leader may overwrite. Before they are removed, the marker is
-// durably rewound in both slots. A power loss in between leaves a marker that is too low: a
-// weaker bound, but not a wrong one.
+// acknowledges entries that a later leader may overwrite. Before such entries are removed, the
+// marker is durably rewound in both slots. A power loss in between leaves a marker that is too low:
+// the bound is weaker, but still true.
 type tailMarker struct {
 	path  string
 	file  types.WritableFile
@@ -73,7 +73,7 @@ func openMarker(dir string, files types.VFS, log zerolog.Logger) (*tailMarker, e
 
 func (m *tailMarker) read(log zerolog.Logger) error {
 	data := make([]byte, markerSlots*markerSpacing)
-	// in a short file the missing slots are blank
+	// In a short file the missing slots are blank.
 	if _, err := m.file.ReadAt(data, 0); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("read %s: %w", m.path, err)
 	}

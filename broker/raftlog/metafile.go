@@ -32,8 +32,9 @@ const (
 // metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote.
 // It is one small file that is replaced atomically at each change (temporary name, sync, rename,
 // directory sync), so it is never torn: bytes that do not match the checksum are corruption, and
-// are rejected. raft-wal's own store, bbolt, falls back to an older state when its newest one is
-// corrupt; raft-wal then removes the log files that the older state does not list.
+// are rejected. raft-wal's own store, bbolt, is not used because it falls back to an older state
+// when the newest state is corrupt. raft-wal then removes the log files that the older state does
+// not list.
 //
 // Changes are rare: an election, a new log file.
 type metaFile struct {
@@ -80,8 +81,8 @@ func (m *metaFile) read() ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// create writes the initial, empty file. It fails if the directory already holds a log: the meta
-// file was lost, and raft-wal would delete every file that is not listed.
+// create writes the initial, empty file. It fails if the directory already holds a log. In that
+// case the meta file was lost, and with an empty list raft-wal would delete every log file.
 func (m *metaFile) create() error {
 	names, err := m.fs.List(m.dir)
 	if err != nil {

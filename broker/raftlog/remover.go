@@ -13,9 +13,9 @@ import (
 // remover removes log files in the background.
 //
 // raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB
-// takes 30 ms: when a snapshot replaced eight of them, pushes stalled for 200 to 400 ms. Also, when
-// a file system frees a lot of space at once, every fsync waits for that. So remover first
-// truncates each file in steps.
+// takes 30 ms: when a snapshot replaced eight files, pushes stalled for 200 to 400 ms. Also, when a
+// file system frees a lot of space at once, every fsync waits for that. So remover first truncates
+// each file in steps.
 //
 // No entry depends on this work: the list of log files is durable before a file is removed, no name
 // is used twice, and the next startup removes files that are not in the list, whatever their
@@ -71,8 +71,8 @@ func (r *remover) Delete(dir, name string) error {
 	return nil
 }
 
-// tryShrink truncates a file in steps, down to at most shrinkStep. If that fails, the file is
-// removed as it is.
+// tryShrink truncates a file in steps, down to at most shrinkStep. If that fails, the rest of the
+// file is removed at once.
 func (r *remover) tryShrink(f truncatableFile) {
 	info, err := f.Stat()
 	if err != nil {

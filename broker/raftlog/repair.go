@@ -21,16 +21,17 @@ import (
 //
 //   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only
 //     after it has acknowledged that batch. If the process stops in between, the file is sealed but
-//     the meta store says that it is not, and every later append fails.
-//   - The remains of a torn batch follow the last intact batch. An index frame in them makes
-//     the file look sealed, and other bytes may be taken for frames once shorter batches are
+//     the meta store lists the file as unsealed, and every later append fails.
+//   - The remains of a torn batch follow the last intact batch. An index frame in these remains
+//     makes the file look sealed, and other bytes may be taken for frames once shorter batches are
 //     written over them.
 //
-// So Load reads the latest file once. If its last intact batch seals the file, Load records that in
-// the meta store; and it overwrites everything after that batch with zeros. A batch with a wrong
-// checksum and an intact batch after it is corruption, not a torn write. So is anything that makes
-// the log end before the marker. Corruption is an error that names the file, and then nothing is
-// changed (contract R7).
+// So Load reads the latest file once. If the last intact batch seals the file, Load records that in
+// the meta store. Load also overwrites everything after that batch with zeros.
+//
+// Two findings mean corruption, not a torn write: a batch with a wrong checksum that is followed by
+// an intact batch, and a log that ends before the marker. Corruption gives an error that names the
+// file, and nothing is changed, because a repair would drop acknowledged entries (contract R7).
 type repairingMetaStore struct {
 	types.MetaStore
 	files  types.VFS
@@ -81,7 +82,7 @@ func (r repairingMetaStore) checkSealed(dir string, info types.SegmentInfo) erro
 	return nil
 }
 
-// repair repairs the latest file. end is the last entry before it.
+// repair repairs the latest file. end is the last entry before that file.
 func (r repairingMetaStore) repair(dir string, s types.PersistentState, end uint64) (types.PersistentState, error) {
 	last := &s.Segments[len(s.Segments)-1]
 	name := segmentPath(dir, *last)
@@ -147,9 +148,9 @@ const (
 
 // tailInfo describes the intact batches of a file.
 type tailInfo struct {
-	end        int64  // offset after the last one; 0: there is none
-	entries    uint64 // number of entries in them
-	indexStart uint64 // offset of the index if they seal the file, else 0
+	end        int64  // offset after the last intact batch; 0: there is none
+	entries    uint64 // number of entries in the intact batches
+	indexStart uint64 // offset of the index if the batches seal the file, else 0
 }
 
 // scanTail reads a file up to its last intact batch.
@@ -199,8 +200,8 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 	return good, nil
 }
 
-// zeroFrom overwrites the file with zeros from an offset to its end, if it is not zero already,
-// and syncs it.
+// zeroFrom overwrites the file with zeros from an offset to its end, and syncs the file. Parts that
+// are already zero are not written.
 func zeroFrom(f types.WritableFile, from int64) error {
 	buf := make([]byte, 256<<10)
 	zeros := make([]byte, 256<<10)

@@ -12,9 +12,9 @@ import (
 // CurrentTermKey is the key under which raft stores its term.
 const CurrentTermKey = "CurrentTerm"
 
-// stableStore stores the term and vote for raft. raft panics when it cannot store a term, and only
-// logs when it cannot store a vote. Either leaves the disk in an unknown state, so stableStore
-// shuts the node down cleanly instead.
+// stableStore stores the term and vote for raft. If a term cannot be stored, raft panics, and if a
+// vote cannot be stored, raft only logs the error. Either failure leaves the disk in an unknown
+// state, so stableStore shuts the node down cleanly instead.
 type stableStore struct {
 	raft.StableStore
 	fatal func(error)
@@ -40,9 +40,9 @@ func (s *stableStore) Set(key, value []byte) error {
 	return s.checkWrite(key, s.StableStore.Set(key, value))
 }
 
-// checkWrite returns an error only when raft can handle it: a vote that does not fit on a full
-// disk is not granted. Any other error ends the calling goroutine, because raft would panic or
-// continue as if nothing had happened. Its deferred calls still run, so raft can be shut down.
+// checkWrite returns an error only when raft can handle it: a vote that does not fit on a full disk
+// is not granted. Any other error ends the calling goroutine, because raft would panic or continue
+// as if nothing had happened. The goroutine's deferred calls still run, so raft can be shut down.
 func (s *stableStore) checkWrite(key []byte, err error) error {
 	if err == nil || errors.Is(err, syscall.ENOSPC) && string(key) != CurrentTermKey {
 		return err

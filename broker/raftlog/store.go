@@ -61,8 +61,8 @@ func OpenDisk(dir string, fileBytes int, log zerolog.Logger) (Store, error) {
 }
 
 // OpenWAL opens raft-wal in an existing directory, on any file system and meta store, with files of
-// the given size. It repairs what a power loss may have left, and rejects a log that
-// lost acknowledged entries (see tailMarker). A rejection leaves the files unchanged.
+// the given size. OpenWAL repairs what a power loss may have left, and rejects a log that lost
+// acknowledged entries (see tailMarker). A rejection leaves the files unchanged.
 func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, log zerolog.Logger) (Store, error) {
 	disk := files
 	files = &dirSyncFS{VFS: disk}
@@ -98,8 +98,8 @@ func OpenWAL(dir string, files types.VFS, meta types.MetaStore, fileBytes int, l
 	return s, nil
 }
 
-// catchPanic turns a panic of raft-wal into an error: raft-wal trusts the bytes that it reads and
-// may panic on corrupt ones.
+// catchPanic turns a panic of raft-wal into an error: raft-wal trusts what it reads, and may panic
+// on corrupt bytes.
 func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -110,7 +110,7 @@ func catchPanic[T any](run func() (T, error)) (got T, err error) {
 }
 
 // GetLog reads one entry. raft-wal alone would still return entries that were truncated from the
-// front of its newest file, until it is opened again.
+// front of its newest file, until the log is reopened.
 func (s *walStore) GetLog(index uint64, dst *raft.Log) error {
 	if first, err := s.FirstIndex(); err == nil && index < first {
 		return raft.ErrLogNotFound
@@ -140,7 +140,7 @@ func (s *walStore) StoreLogs(entries []*raft.Log) error {
 }
 
 // DeleteRange removes entries from either end of the log. It rejects a range that holds the last
-// acknowledged entry: that one must never be lost.
+// acknowledged entry, which must never be lost.
 func (s *walStore) DeleteRange(from, to uint64) error {
 	if acked := s.marker.index.Load(); from <= acked && acked <= to {
 		return fmt.Errorf("raft log: cannot delete entries %d to %d: entry %d was acknowledged", from, to, acked)
@@ -148,8 +148,8 @@ func (s *walStore) DeleteRange(from, to uint64) error {
 	return s.WAL.DeleteRange(from, to)
 }
 
-// TruncateTail removes the entries from this index to the end. They were stored here but never
-// committed.
+// TruncateTail removes the entries from this index to the end. These entries were stored here but
+// never committed.
 func (s *walStore) TruncateTail(from uint64) error {
 	last, err := s.LastIndex()
 	if err != nil || from > last {
@@ -214,7 +214,8 @@ func (z sizingMetaStore) CommitState(s types.PersistentState) error {
 	return err
 }
 
-// updateSize adds up the sealed files. Each counts up to its index, which is at its end.
+// updateSize adds up the sealed files. A file's size is taken to be the offset of its index, which
+// is the last part of the file.
 func (z sizingMetaStore) updateSize(s types.PersistentState) {
 	n := int64(0)
 	for _, f := range s.Segments {
