@@ -9,16 +9,16 @@ import (
 	"queen/stages/record"
 )
 
-// Status is what a consumer reports about a message. If a call has several for one message, the
-// highest counts.
+// Status is what a consumer reports about a message. If a call has several statuses for one
+// message, the highest status counts.
 type Status uint8
 
 // The statuses. All but Completed end the lease of the partition.
 const (
-	Completed  Status = iota // completes the message and all before it
-	Retry                    // delivers it again
-	Failed                   // like Retry, but gives it up once the retry limit is exceeded
-	DeadLetter               // gives it up now
+	Completed  Status = iota // completes the message and all earlier messages
+	Retry                    // delivers the message again
+	Failed                   // like Retry, but gives the message up once the retry limit is exceeded
+	DeadLetter               // gives the message up now
 )
 
 // MaxErrorText limits the error text of an ack, in bytes.
@@ -27,18 +27,19 @@ const MaxErrorText = 4096
 // Ack reports the status of one message.
 type Ack struct {
 	Offset int64
-	Lease  LeaseID // zero: the ack is accepted under any lease, even one that is over
+	Lease  LeaseID // zero: the ack is accepted under any lease, even a lease that has ended
 	Status Status
-	// NoDeadLetter rejects the ack if it would store a dead letter. Only Failed and DeadLetter may
-	// have it.
+	// NoDeadLetter rejects the ack instead of storing a dead letter. The flag is only valid with
+	// the statuses Failed and DeadLetter.
 	NoDeadLetter bool
 	Error        string // for the dead letter
 }
 
-// MayStoreDeadLetter reports whether the ack can store a dead letter, depending on the state.
+// MayStoreDeadLetter reports whether the ack could store a dead letter. Whether it does depends on
+// the state.
 func (a Ack) MayStoreDeadLetter() bool { return a.Status >= Failed && !a.NoDeadLetter }
 
-// Rejection is why an ack had no effect. Zero means that it was accepted.
+// Rejection is the reason why an ack had no effect. Zero means that the ack was accepted.
 type Rejection uint8
 
 // The rejections.
@@ -76,7 +77,7 @@ type deadLetterCopy struct {
 }
 
 // Settle evaluates the acks of one call for one partition, without changing anything. The caller
-// may Commit the result before the partition or the group is changed in any other way.
+// may Commit the result, but only before anything else changes the partition or the group.
 func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (*Settlement, error) {
 	index, _ := q.source.PartitionIndex(id)
 	var c *cursor
@@ -147,7 +148,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 		if stopped && (a.Status == Completed || a.Status == DeadLetter) {
 			result.Rejection = Superseded
 		}
-		if stopped || a.Offset < next { // the latter: it was mentioned before, and is settled
+		if stopped || a.Offset < next { // below next: an earlier ack of this call has settled the message
 			continue
 		}
 		if a.Status != Completed {
@@ -197,7 +198,7 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 	case a.Status == Failed && int64(s.failures) < rules.RetryLimit:
 		s.failures++
 		return false, nil
-	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // the latter: retention has removed it
+	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // below Start: removed by retention
 		return true, nil
 	case a.NoDeadLetter:
 		result.Rejection = DeadLetterRefused

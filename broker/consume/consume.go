@@ -1,6 +1,6 @@
 // Package consume has the rules of consumer groups: cursors, leases, acks, retries and dead letters
-// (docs/consumers.md). It is part of the state machine, so it is deterministic, and reaches the
-// log, the store and the clocks only through Source and Tx.
+// (docs/consumers.md). The package is part of the state machine, so it is deterministic. It reaches
+// the log, the store and the clocks only through Source and Tx.
 //
 // Invariants:
 //   - A cursor has at most one lease, so a group receives a partition in offset order.
@@ -8,8 +8,9 @@
 //   - Every change to a group or cursor is stored with the raft entry that makes it. The indexes in
 //     memory are derived from what is stored, so a restarted node makes the same claims as its
 //     peers.
-//   - Nothing here adds to the log or removes from it.
-//   - A request that cannot be granted has a result. An error means that the storage has failed.
+//   - This package never adds records to the log, and never removes any.
+//   - A request that cannot be granted gets a result that says so. An error means that the storage
+//     has failed.
 //
 // Read group.go for the data, then pop.go and ack.go. encoding.go has the storage format.
 package consume
@@ -24,10 +25,11 @@ import (
 	"queen/stages/record"
 )
 
-// DefaultGroup is the group of the consumers that name none. It starts at the beginning of a queue.
+// DefaultGroup is the group of the consumers that name no group. This group starts at the beginning
+// of a queue.
 const DefaultGroup = "__QUEUE_MODE__"
 
-// MaxGroups limits the groups of a queue. Each adds a step to every push.
+// MaxGroups limits the groups of a queue. Each group adds a step to every push.
 const MaxGroups = 1024
 
 // LeaseID identifies the lease of one pop, which may cover several partitions. Zero means none.
@@ -60,13 +62,13 @@ type Source interface {
 	PartitionIndex(id record.PartitionID) (index int, ok bool)
 	// LastAppends returns Partition.Last of all partitions. The caller must not modify the slice.
 	LastAppends() []record.Micros
-	// NotifyReady is called when a group can claim a partition that it could not claim before.
+	// NotifyReady is called when a group can claim a partition that was not claimable before.
 	NotifyReady(group string, partition int)
-	// NotifyAllReady is NotifyReady for any number of partitions.
+	// NotifyAllReady is like NotifyReady, for any number of partitions.
 	NotifyAllReady(group string)
 }
 
-// Record is a copy of a record as it is stored, still encrypted if it was.
+// Record is a copy of a record as stored. An encrypted payload stays encrypted.
 type Record struct {
 	TS    record.Micros
 	Flags uint32 // of its frame
@@ -88,8 +90,8 @@ type Tx interface {
 	First(q record.QueueID, p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error)
 	// Log returns the log of a queue. Appends below the start of a partition must not be used.
 	Log(q record.QueueID) (segment.View, error)
-	// Record returns the record at an offset that exists and has a timestamp of from or later. It
-	// may fail with ErrReadLimit.
+	// Record returns the record at an offset. The record must exist, and have a timestamp of from
+	// or later. The call may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
 }
 
@@ -100,7 +102,7 @@ type Coordinator struct {
 	delays   deadlineHeap          // delayed cursors, by wake time
 
 	// dropped has the leased cursors that a seek or a delete has dropped, until Expire has taken
-	// them out of leases. They are in no other index, and have no effect on any result.
+	// them out of leases. Such cursors are in no other index, and have no effect on any result.
 	dropped [][]*cursor
 	waking  map[*Group]bool // the groups whose wakeBelow is not 0
 }
@@ -201,7 +203,8 @@ func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration recor
 	return out, nil
 }
 
-// Release ends a lease whose messages did not reach the consumer. It does not count as a delivery.
+// Release ends a lease whose messages did not reach the consumer. The pop then does not count as a
+// delivery attempt.
 func (co *Coordinator) Release(tx Tx, tenant [16]byte, id LeaseID) error {
 	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
 		next := c.cursorState
@@ -257,7 +260,7 @@ func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
 	for _, g := range q.groups {
 		var err error
 		switch c := g.cursors[int32(index)]; {
-		case c != nil && c.next == base: // it had caught up
+		case c != nil && c.next == base: // the group had caught up
 			next := c.cursorState
 			next.head = now
 			err = c.update(tx, next)
@@ -281,8 +284,8 @@ type Backlog struct {
 	Since     record.Micros // at or before the timestamp of the record
 }
 
-// OldestBacklog returns what holds back the removal of completed records. ok is false if every
-// group has completed everything.
+// OldestBacklog returns the oldest record that some group has not completed. Retention of completed
+// records stops there. ok is false if every group has completed everything.
 func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
 	consider := func(g *Group, partition int, since record.Micros) {
 		if !ok || since < oldest.Since {

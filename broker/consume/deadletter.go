@@ -17,8 +17,8 @@ type LetterID struct {
 	Sequence uint64
 }
 
-// Letter is a dead letter: a message that a group has given up. It comes with a copy of the record,
-// because retention may remove the original.
+// Letter is a dead letter: a message that a group has given up. A dead letter comes with a copy of
+// the record, because retention may remove the original.
 type Letter struct {
 	ID        LetterID
 	Group     string
@@ -41,7 +41,7 @@ func (id LetterID) key(table byte) []byte {
 	return binary.BigEndian.AppendUint64(queueKey(table, id.Queue), ^id.Sequence)
 }
 
-// IsDeadRecordKey reports whether key is that of the copy of a message in a dead letter.
+// IsDeadRecordKey reports whether key holds the copied record of a dead letter.
 func IsDeadRecordKey(key []byte) bool { return len(key) > 0 && key[0] == tableDeadRecord }
 
 // NumDeadLetters returns the number of dead letters of the queue.
@@ -102,7 +102,7 @@ func FindRecord(store kv.Reader, id LetterID) (rec Record, ok bool, err error) {
 }
 
 // ListLetters returns up to limit dead letters of from.Queue, newest first, beginning at
-// from.Sequence or the next lower one.
+// from.Sequence or the next lower sequence number.
 func ListLetters(store kv.Reader, from LetterID, limit int) (letters []Letter, err error) {
 	var decodeErr error
 	err = store.Scan(from.key(tableDeadLetter), queueKey(tableDeadLetter, from.Queue+1), func(key, value []byte) bool {

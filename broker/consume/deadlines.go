@@ -6,11 +6,12 @@ import (
 	"queen/stages/record"
 )
 
-// Leases and delays end in the order of their deadlines, across all groups. In one heap for all of
-// them, a seek would have to take out its group's cursors one by one, and there may be a million.
-// So each group has its own heaps, and the Coordinator keeps those in a heap by their first cursor.
+// Leases and delays end in the order of their deadlines, across all groups. With a single heap for
+// all cursors, a seek would have to remove its group's cursors one by one, and there may be a
+// million. So each group has its own heaps, and the Coordinator keeps a heap of these heaps,
+// ordered by their first cursor.
 
-// deadlines has the leased cursors of one group, or its delayed ones.
+// deadlines has either the leased cursors or the delayed cursors of one group.
 type deadlines struct {
 	cursorHeap
 	all   *deadlineHeap

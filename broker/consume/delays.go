@@ -7,7 +7,8 @@ import (
 )
 
 // EndDelays makes the delayed partitions ready, so that the next pop applies changed Rules to them.
-// Each is a write, so it ends at most limit delays. Groups with more are left to Coordinator.Wake.
+// Ending a delay is a write, so at most limit delays are ended here. Groups with more delays are
+// left to Coordinator.Wake.
 func (q *Queue) EndDelays(tx Tx, limit int) error {
 	for _, g := range q.groups {
 		if len(g.delays.cursors) > limit {

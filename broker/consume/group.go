@@ -10,12 +10,12 @@ import (
 // FromNow stands for the timestamp of the command, as the start of a group.
 const FromNow = record.Micros(-1)
 
-// Subscription is what was decided when a group first met a queue.
+// Subscription holds the settings that are fixed when a group first pops from a queue.
 type Subscription struct {
 	Name    string
 	Created record.Micros // unique among all groups: a command creates one at most
-	// Start is where the group begins in a partition for which it has no cursor: at the first
-	// append with this timestamp or a later one. A seek replaces it.
+	// Start is where the group begins in a partition without a cursor: at the first append at or
+	// after this timestamp. A seek replaces Start.
 	Start      record.Micros
 	Conflation bool // only the newest message of a partition is delivered
 }
@@ -25,8 +25,8 @@ type Subscription struct {
 type Group struct {
 	Subscription
 	queue *Queue
-	// Pops visit the partitions in rounds. A round ends with the partitions that existed when it
-	// began, so that new ones cannot starve old ones.
+	// Pops visit the partitions in rounds. A round covers only the partitions that existed when the
+	// round began, so that new partitions cannot starve old partitions.
 	position, roundEnd int
 	// The partitions with an index below wakeBelow may still be delayed by earlier Rules
 	// (delays.go).
@@ -51,9 +51,10 @@ type cursor struct {
 // cursorState is the stored part of a cursor.
 type cursorState struct {
 	next int64         // lowest offset that is not completed; retention may have passed it
-	head record.Micros // timestamp of that record; 0 if and only if it is not pushed yet
-	// attempts counts the deliveries of that record. Those before the cursor reached it count as
-	// one, so that a message is not blamed for the one in front of it.
+	head record.Micros // timestamp of that record; 0 if and only if the record is not pushed yet
+	// attempts counts the deliveries of the record at next. All deliveries from before the cursor
+	// reached that record count as one, so that a message is not blamed for the failures of an
+	// earlier message in its batch.
 	attempts int32
 	failures int32 // of the message at the offset failed
 	failed   int64
@@ -62,17 +63,18 @@ type cursorState struct {
 	nack     nack
 }
 
-// lease is the last delivery from a partition. It is kept when it is over.
+// lease is the last delivery from a partition. The fields are kept after the lease has ended.
 type lease struct {
 	id        LeaseID
 	from, end int64         // offsets; end is exclusive
 	deadline  record.Micros // on the TTL clock; 0 once the lease was ended
 }
 
-// nack records the last call that gave up a lease, so that repeating it has no further effect.
+// nack records the last call that gave up a lease, so that repeating the call has no further
+// effect.
 type nack struct {
 	lease LeaseID
-	from  int64 // lowest offset that it did not complete
+	from  int64 // lowest offset that the call did not complete
 	next  int64 // cursor after the call
 }
 
@@ -109,7 +111,8 @@ func (g *Group) setReady(partition int, ready bool) {
 	g.ready.set(partition, ready)
 }
 
-// cursorAt returns the cursor of a partition. If it has to create one, the caller must update it.
+// cursorAt returns the cursor of a partition. A missing cursor is created empty, and the caller
+// must then update it.
 func (g *Group) cursorAt(partition int) *cursor {
 	c := g.cursors[int32(partition)]
 	if c == nil {
@@ -199,7 +202,8 @@ func (g *Group) Seek(tx Tx, to record.Micros) error {
 	return g.save(tx)
 }
 
-// SeekPartition is Seek for one partition. A timestamp in the future means its end.
+// SeekPartition is like Seek, for one partition. A timestamp in the future means the end of the
+// partition.
 func (g *Group) SeekPartition(tx Tx, id record.PartitionID, to record.Micros) error {
 	index, _ := g.queue.source.PartitionIndex(id)
 	var next cursorState
@@ -216,7 +220,7 @@ func resolveStart(tx Tx, start record.Micros) record.Micros {
 	return start
 }
 
-// Delete removes the group and ends its leases. Its dead letters stay.
+// Delete removes the group and ends its leases. The group's dead letters stay.
 func (g *Group) Delete(tx Tx) error {
 	if err := g.deleteCursors(tx); err != nil {
 		return err
@@ -261,7 +265,7 @@ type Progress struct {
 	Next int64         // lowest offset that exists and is not completed
 	Head record.Micros // at or before the timestamp of that record; 0 if it is not pushed yet
 	// Inexact means that the group starts somewhere within the partition and has no cursor yet.
-	// Next is then too low: the first append at or after Head has the true offset.
+	// Next may then be too low. The true offset is that of the first append at or after Head.
 	Inexact bool
 	Ready   bool // neither leased nor delayed, and Head is not 0
 

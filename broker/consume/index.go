@@ -13,7 +13,8 @@ type bitset struct {
 	count int
 }
 
-// atLeast returns the indexes of the timestamps that are at or after from. None may be negative.
+// atLeast returns the indexes of the timestamps that are at or after from. No timestamp may be
+// negative.
 func atLeast(timestamps []record.Micros, from record.Micros) bitset {
 	b := bitset{words: make([]uint64, (len(timestamps)+63)/64)}
 	for w := range b.words {

@@ -15,7 +15,8 @@ const (
 	// MaxDuration is the longest lease or delay: a hundred years.
 	MaxDuration = record.Micros(100 * 366 * 24 * 3600 * 1_000_000)
 
-	// maxVisits limits the partitions that one pop examines. Delayed ones yield nothing.
+	// maxVisits limits the partitions that one pop examines. The limit is needed because a delayed
+	// partition yields no messages.
 	maxVisits = 256
 )
 
@@ -28,8 +29,8 @@ type Pop struct {
 
 	Batch      int // messages in total, 1 to MaxBatch
 	Partitions int // 1 to MaxPartitions
-	// MaxBytes ends the pop with the message that reaches it (pop_bytes.go). It is at most
-	// MaxPopBytes, and 0 means no limit.
+	// MaxBytes limits the size of the pop: the message that reaches the limit is the last
+	// (pop_bytes.go). MaxBytes is at most MaxPopBytes, and 0 means no limit.
 	MaxBytes int64
 	// Lease is the ID for the lease. Zero completes the messages at once. If the lease exists, the
 	// pop is a retry, and gets the same messages again.
@@ -61,8 +62,8 @@ func (q *Queue) Subscribe(tx Tx, pop *Pop) (*Group, error) {
 	return g, g.save(tx)
 }
 
-// Pop claims messages from the next ready partitions. It may find none although some are still
-// ready.
+// Pop claims messages from the next ready partitions. The result may be empty although some
+// partitions are still ready, because a pop visits at most maxVisits partitions.
 func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
 	if claims, err = g.repeatPop(tx, pop); len(claims) > 0 || err != nil || g.ready.count == 0 {
 		return claims, err
@@ -124,7 +125,7 @@ func (g *Group) deadline(tx Tx, pop *Pop) record.Micros {
 	return tx.TTLNow() + cmp.Or(pop.LeaseTime, g.queue.source.Rules().LeaseTime)
 }
 
-// nextReady returns the ready partition whose turn it is. There must be one.
+// nextReady returns the next ready partition of the round. Some partition must be ready.
 func (g *Group) nextReady() int {
 	index := g.ready.next(g.position)
 	if index < 0 || index >= g.roundEnd {
@@ -135,8 +136,8 @@ func (g *Group) nextReady() int {
 	return index
 }
 
-// claim claims up to limit messages of a ready partition. If the claim is empty, the partition is
-// no longer ready: it is delayed, or retention has removed its records.
+// claim claims up to limit messages of a ready partition. An empty claim means that the partition
+// is no longer ready: either the partition is delayed, or retention has removed its records.
 func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64) (Claim, error) {
 	q := g.queue
 	p := q.source.PartitionAt(index)

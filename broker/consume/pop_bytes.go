@@ -5,20 +5,23 @@ import (
 	"math"
 )
 
-// A pop is limited by bytes as well as by messages. It has to decide before it leases anything, so
-// it cannot read the messages: it goes by the weight in the header of each append, which is the
-// size of the records plus 64 bytes for each (record.Weight).
+// A pop is limited by bytes as well as by messages. The pop has to decide before it leases
+// anything, and cannot read the messages at that point. So it uses the weight in the header of each
+// append: the size of the records plus 64 bytes for each record (record.Weight).
 //
-// From the append in which the limit is reached, the pop takes as many messages as reach it at
-// their average weight, and at least one. Every append that it touches counts in full, because it
-// is read in full and its messages may differ in size. So all appends of a pop but the last weigh
-// less than Pop.MaxBytes together.
+// In the append that reaches the limit, the pop assumes that all messages have the average weight.
+// It takes just enough messages to reach the limit, and at least one. For example, with 250 KB left
+// and an append of 10 messages that weighs 1,000 KB, the pop takes 3 messages.
+//
+// Every append that the pop touches counts in full, because an append is read in full and its
+// messages may differ in size. So all appends of a pop except the last weigh less than Pop.MaxBytes
+// together.
 
 // byteLimit returns how many bytes the pop may claim.
 func (p *Pop) byteLimit() int64 { return cmp.Or(p.MaxBytes, math.MaxInt64) }
 
-// limitBytes shortens a claim to the bytes that are left, which must be positive, and subtracts
-// its appends from them.
+// limitBytes shortens a claim to *left bytes, and subtracts the weight of the claim's appends from
+// *left. *left must be positive.
 func (q *Queue) limitBytes(tx Tx, pop *Pop, claim *Claim, left *int64) error {
 	if pop.MaxBytes == 0 {
 		return nil
