@@ -10,15 +10,15 @@ import (
 	"queen/stages/record"
 )
 
-// Appends yields the appends of partition p in offset order, beginning with the oldest that is
-// timestamped at or after from and holds a record at offset low or above. An error ends the
+// Appends yields the appends of partition p in offset order, beginning with the oldest append that
+// is timestamped at or after from and holds a record at offset low or above. An error ends the
 // sequence.
 //
 // In a queue's log, the timestamps and the offsets of a partition increase together. So the
-// matching appends are always the last ones of the partition, in each segment and overall, and a
-// binary search finds their beginning. It starts with the oldest segment that ends at or after
-// from, so a close lower bound for the timestamp makes the cost independent of the length of the
-// log.
+// matching appends are always a suffix of the partition's appends, in each segment and overall, and
+// a binary search finds where that suffix begins. The search starts with the oldest segment that
+// ends at or after from, so a close lower bound for the timestamp makes the cost independent of the
+// length of the log.
 func (v View) Appends(p record.PartitionID, from record.Micros, low int64) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		s := &appendScan{view: v, partition: p, from: from, low: low, yield: yield}
@@ -59,7 +59,8 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 		case low == high:
 			return record.Header{}, false, nil
 		}
-		// Find the last segment before whose beginning the partition has not passed the offset.
+		// Find the last segment to search from: the partition's first append from that segment on
+		// must start at or before the offset.
 		for high-low > 1 {
 			mid := (low + high) / 2
 			h, ok, err := v.First(p, v.sealed[mid].firstTS, 0)
@@ -162,8 +163,9 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	return true, nil
 }
 
-// partitionFilter is a Bloom filter of the partitions in a sealed segment, with 2 bytes for each.
-// It lets a reader skip the segments between two appends of a partition without reading them.
+// partitionFilter is a Bloom filter of the partitions in a sealed segment, with 2 bytes per
+// partition. The filter lets a reader skip the segments between two appends of a partition without
+// reading them.
 type partitionFilter []uint64
 
 func newPartitionFilter(partitions []record.PartitionID) partitionFilter {
@@ -188,7 +190,7 @@ func (f partitionFilter) locate(p record.PartitionID) (word *uint64, mask uint64
 }
 
 // Read calls visit for each record of some appends of the view, in the given order. The message is
-// valid until visit returns. Errors are those of Store.Bodies.
+// valid until visit returns. Read returns the same errors as Store.Bodies.
 func (v View) Read(
 	ctx context.Context, appends []record.Header, visit func(h *record.Header, offset int64, m Message) error,
 ) error {

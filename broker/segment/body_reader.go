@@ -29,7 +29,8 @@ func (p *bufferPool) get(n int) []byte {
 	return make([]byte, n, max(n, minReadBuffer))
 }
 
-// getBounded is get for a buffer that a slow client can hold for long: it is not much too large.
+// getBounded is like get, but the capacity is at most twice what is needed. It is for buffers that
+// a slow client can keep in use for a long time.
 func (p *bufferPool) getBounded(n int) []byte {
 	b := p.get(n)
 	if size := max(n, minReadBuffer); cap(b) > 2*size {
@@ -39,7 +40,7 @@ func (p *bufferPool) getBounded(n int) []byte {
 }
 
 // ReadBufferSize returns about how many bytes of memory Bodies holds for frames of this total size,
-// given the size of the largest.
+// given the size of the largest frame.
 func ReadBufferSize(total, largest int) int {
 	if largest > maxPooledBuffer {
 		return 0 // mapped
@@ -58,9 +59,9 @@ func (p *bufferPool) put(b []byte) {
 //
 // Each frame is verified first: the header and block checksums, its queue and partition, and that
 // its header matches the listing. The record count is verified while visit reads the records, or
-// afterwards if it did not read them all. A listing of another generation gives record.ErrStaleRef.
-// Any other mismatch wraps record.ErrCorrupt and names the file and offset. An error from visit is
-// returned unchanged. Bodies is safe for concurrent use.
+// afterwards if visit did not read them all. A listing of another generation gives
+// record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names the file and offset. An
+// error from visit is returned unchanged. Bodies is safe for concurrent use.
 //
 // A window (list.K > 0) is read completely, and not in write order. Its segments are therefore
 // memory-mapped, and frames are prefetched in batches so that their cache misses overlap. Other
@@ -249,8 +250,8 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 }
 
 // prefetchFrames frames are prefetched before the first of them is used. Only the first
-// prefetchBytes of each are loaded; after that, the CPU detects the sequential read and prefetches
-// the rest.
+// prefetchBytes of each frame are loaded; after that, the CPU detects the sequential read and
+// prefetches the rest.
 const (
 	prefetchFrames = 32
 	prefetchBytes  = 4 << 10

@@ -46,9 +46,9 @@ type Removal struct {
 	Segments []uint32 // nil: the whole directory
 }
 
-// Drop removes segments from a queue's log: new Views do not show them. Dropping the open segment
-// seals it, without an index. It must not run concurrently with Append. The files stay until
-// Remove.
+// Drop removes segments from a queue's log: new Views do not show them. An open segment that is
+// dropped is sealed without an index. Drop must not run concurrently with Append. The files stay
+// until Remove.
 func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +83,7 @@ func (s *Store) Detach(queue record.QueueID) {
 }
 
 // Remove deletes the files of dropped segments or detached queues. No state on disk may refer to
-// them. A reader that has a file open or mapped can finish; one that opens it later gets
+// them. A reader that has a file open or mapped can finish; a reader that opens the file later gets
 // record.ErrStaleRef. If a crash leaves some files, the next Reconcile removes them.
 func (s *Store) Remove(removals []Removal) error {
 	for _, r := range removals {

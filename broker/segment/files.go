@@ -46,15 +46,15 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 	return uint32(n), "." + ext, true
 }
 
-// evictBatch is how many files are closed when too many are open for appending. If they were
-// written since the last sync, all pushes wait for their fsyncs. The limit should therefore exceed
-// the number of queues written within a few seconds.
+// evictBatch is how many files are closed when too many are open for appending. If these files were
+// written since the last sync, all pushes wait for their fsyncs. The limit on open files should
+// therefore exceed the number of queues written within a few seconds.
 const evictBatch = 64
 
 // appendFile is a segment file that is open for appending, or a sealed segment or its index that is
 // not durable yet. A segment has two handles, because a vfs.File allows only one Write or Sync at a
 // time, and Sync runs concurrently with Append. The second handle is opened before the first write,
-// so that it receives every write-back error. Store.mu guards the flags.
+// so that this handle receives every write-back error. Store.mu guards the flags.
 type appendFile struct {
 	path     string
 	writer   vfs.File // used by the writer; nil: the file is complete
@@ -66,7 +66,7 @@ type appendFile struct {
 }
 
 // writebackBytes is the interval at which the kernel is asked to start writing a segment back to
-// disk. Sync runs only every few seconds, and fsyncs of the raft log wait for everything that it
+// disk. Sync runs only every few seconds, and fsyncs of the raft log wait for everything that Sync
 // has to write. Without early write-back, p99 push latency was 50% higher.
 const writebackBytes = 1 << 20
 
@@ -115,8 +115,8 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	}
 	path := s.opts.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
-		// An existing file was never truncated to the state's tail; overwriting it would mix two
-		// histories.
+		// An existing file was never truncated to the state's tail; overwriting the file would mix
+		// two histories.
 		if _, err := s.opts.FS.Stat(path); err == nil {
 			return fmt.Errorf("create %s: file already exists and was not attached", path)
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -141,9 +141,10 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	return nil
 }
 
-// evictAppendFiles limits the number of files open for appending by closing some of the least
-// recently used. It syncs dirty ones first, because a handle that is opened later would miss their
-// write-back errors. A Sync may use the files for seconds; meanwhile twice as many may be open.
+// evictAppendFiles limits the number of files open for appending by closing the least recently used
+// files. Dirty files are synced first, because a handle that is opened later would miss their
+// write-back errors. A Sync may use the files for seconds; meanwhile twice as many files may be
+// open.
 func (s *Store) evictAppendFiles() error {
 	s.mu.Lock()
 	open := len(s.files)
@@ -188,8 +189,8 @@ func (s *Store) evictAppendFiles() error {
 	return errors.Join(errs...)
 }
 
-// makeDir creates a queue's directory or the store's root. Either may be new, so it marks both
-// parents for the next Sync.
+// makeDir creates a queue's directory or the store's root. Either directory may be new, so the
+// parents of both are marked for the next Sync.
 func (s *Store) makeDir(dir string) error {
 	if err := s.opts.FS.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("create directory %s: %w", dir, err)
@@ -199,9 +200,9 @@ func (s *Store) makeDir(dir string) error {
 	return nil
 }
 
-// markDirDirty records that names in dir have changed. Call it after the change: if it came first,
-// a concurrent Sync could take the mark and sync the directory without the new name, and no later
-// Sync would repeat that.
+// markDirDirty records that names in dir have changed. Call it after the change. If the mark came
+// first, a concurrent Sync could take the mark and sync the directory without the new name, and no
+// later Sync would repeat that.
 func (s *Store) markDirDirty(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -275,7 +276,7 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 
 // writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the
 // fsync is left to the next Sync. If a crash comes first, the partial file fails its checksum and
-// recovery rebuilds it.
+// recovery rebuilds the index.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	if err := s.evictAppendFiles(); err != nil {
 		return err

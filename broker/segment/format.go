@@ -55,7 +55,7 @@ func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 }
 
 // checkSegmentHeader verifies the header of a segment file. An unknown version has its own message,
-// so that it is not mistaken for corruption.
+// so that a newer format is not mistaken for corruption.
 func checkSegmentHeader(b []byte, queue record.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
 		return errors.New("segment header: checksum mismatch")

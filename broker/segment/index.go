@@ -9,11 +9,12 @@ import (
 	"queen/stages/record"
 )
 
-// Each sealed segment has two sparse tables in memory. One has 16 bytes per chunkEntries frames, to
-// find a chunk of the index file by timestamp or position. The other has 24 bytes per runEntries
-// sorted positions, to find a run by (partition, offset). Each element includes the CRC of its part
-// of the file. That is 1.25 bytes per frame: 200 KB for a segment of 400-byte frames. Larger chunks
-// would slow down Appends, which reads and verifies one chunk per step of its search in a run.
+// Each sealed segment has two sparse tables in memory. The first has 16 bytes per chunkEntries
+// frames, and finds a chunk of the index file by timestamp or position. The second has 24 bytes per
+// runEntries sorted positions, and finds a run by (partition, offset). Each element includes the
+// CRC of its part of the file. Together the tables take 1.25 bytes per frame: 200 KB for a segment
+// of 400-byte frames. Larger chunks would slow down Appends, which reads and verifies one chunk per
+// step of its search in a run.
 const (
 	chunkEntries = 32
 	runEntries   = 32
@@ -88,7 +89,7 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 	}
 	var partitions []record.PartitionID
 	for i := range n {
-		// Between two runs that begin with the same partition there is no other.
+		// If this run and the next begin with the same partition, this run has no other partition.
 		if r := i / runEntries; i%runEntries != 0 && r+1 < len(s.runs) && s.runs[r].partition == s.runs[r+1].partition {
 			continue
 		}

@@ -19,13 +19,14 @@ type LinkedFile struct {
 }
 
 // Link hard-links the segments and indexes of an attached queue, up to a current or earlier tail,
-// into an existing directory. It skips the dropped segments. It may run concurrently with Append:
-// bytes before the tail never change, and bytes after it are truncated when the links are used
-// (Attach, Reconcile). The caller must have synced everything up to the tail, and must sync the
-// directory afterwards.
+// into an existing directory. Dropped segments are skipped. Link may run concurrently with Append:
+// bytes before the tail never change, and bytes after the tail are truncated when the links are
+// used (Attach, Reconcile). The caller must have synced everything up to the tail, and must sync
+// the directory afterwards.
 //
-// Index files can be rebuilt, so a missing one is left out. So is the index of a segment that was
-// sealed after the tail: it may not be durable, and covers more frames.
+// Index files can be rebuilt, so a missing index is left out. The index of a segment that was
+// sealed after the tail is left out too: that index may not be durable, and covers more frames than
+// the tail.
 func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
 	var links []LinkedFile
 	dir := s.queueDir(queue)

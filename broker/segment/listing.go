@@ -6,8 +6,8 @@ import (
 	"queen/stages/record"
 )
 
-// NewListing makes a listing of a few appends, so that their bodies can be read. They must belong
-// to one queue and one generation of the store.
+// NewListing makes a listing of a few appends, so that their bodies can be read. The appends must
+// belong to one queue and one generation of the store.
 func NewListing(queue record.QueueID, headers []record.Header) record.Listing {
 	l := newListingBuilder(queue, 0, len(headers))
 	var e []byte

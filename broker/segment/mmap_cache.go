@@ -21,8 +21,8 @@ const (
 
 // mmapCache caches memory mappings of segments for readers.
 //
-// A mapping stays valid until it has been evicted and its last reader has released it. The kernel
-// can reclaim its pages under memory pressure. The store truncates files only in Reconcile, before
+// A mapping stays valid until it is both evicted and released by its last reader. The kernel can
+// reclaim mapped pages under memory pressure. The store truncates files only in Reconcile, before
 // anything is mapped, and files removed later (Store.Remove) stay readable while they are mapped.
 type mmapCache struct {
 	fs          vfs.FS
@@ -51,10 +51,10 @@ type mapping struct {
 	evicted  bool // no longer cached: the last release unmaps it
 }
 
-// acquire returns a mapping of at least the first minSize bytes of a segment, which currently has
-// size bytes, and loads its pages. It returns nil if the segment cannot be mapped: the caller then
-// reads the file, and gets the error there. The first caller creates the mapping. Only callers for
-// the same segment wait for it.
+// acquire returns a mapping of at least the first minSize bytes of a segment, and loads the pages.
+// size is the segment's current length. The result is nil if the segment cannot be mapped: the
+// caller then reads the file, and gets the error there. The first caller creates the mapping, and
+// only callers for the same segment wait meanwhile.
 func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSize, size int64) *mapping {
 	c.mu.Lock()
 	if c.closed || c.unsupported {
@@ -154,8 +154,8 @@ func (c *mmapCache) evictLocked(m *mapping) {
 	}
 }
 
-// evict evicts the mapping of a segment that is being removed. It is unmapped when its last reader
-// is done.
+// evict evicts the mapping of a segment that is being removed. The segment is unmapped when its
+// last reader is done.
 func (c *mmapCache) evict(key mapKey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

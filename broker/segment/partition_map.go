@@ -7,7 +7,7 @@ import (
 )
 
 // partitionMap maps partition IDs to small integers. It uses a slice while the IDs are dense, as
-// those of one queue usually are, and a map otherwise. The slice takes 4 bytes per ID and has at
+// the IDs of one queue usually are, and a map otherwise. The slice takes 4 bytes per ID and has at
 // most limit elements; limit must be at least 1.
 type partitionMap struct {
 	limit    uint64

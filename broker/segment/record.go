@@ -53,8 +53,8 @@ func appendString(dst, s []byte) []byte {
 	return append(dst, s...)
 }
 
-// Messages yields the records of a block in offset order. It is strict: every record that it yields
-// would be encoded to the same bytes again. Anything else ends the sequence with an error that
+// Messages yields the records of a block in offset order. Decoding is strict: every yielded record
+// would be encoded to the same bytes again. Any other input ends the sequence with an error that
 // wraps record.ErrCorrupt.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
@@ -136,9 +136,9 @@ func readString(b []byte) (s, rest []byte, err error) {
 	return b[n:end:end], b[end:], nil
 }
 
-// TxText returns the transaction ID of m as text: the one that the producer sent, or else the
-// message ID in the text form of a UUID. The latter is written to scratch, which is extended to 36
-// bytes if it is shorter.
+// TxText returns the transaction ID of m as text: the ID that the producer sent, or else the
+// message ID in the text form of a UUID. The UUID text is written to scratch, which grows to 36
+// bytes if necessary.
 func TxText(m Message, scratch []byte) []byte {
 	if len(m.TxID) > 0 {
 		return m.TxID
@@ -157,7 +157,7 @@ const hexDigits = "0123456789abcdef"
 // uuidTextOffsets is the position of each byte of an ID in its text form.
 var uuidTextOffsets = [16]uint8{0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34}
 
-// frameBody implements record.Body. A reader reuses one for all appends of a call.
+// frameBody implements record.Body. A reader reuses one frameBody for all appends of a call.
 type frameBody struct {
 	header        record.Header
 	block         []byte

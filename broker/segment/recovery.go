@@ -45,8 +45,8 @@ type missingIndex struct {
 
 // Attach loads and verifies the files of a queue at startup, without modifying them. tail and
 // dropped come from the state. The files may contain more data, which Reconcile removes along with
-// dropped segments. If they contain less, the error is ErrShort. Corruption in the scanned data
-// before the tail, or a tail that is not at a frame boundary, gives an error that wraps
+// dropped segments. If the files contain less, the error is ErrShort. Corruption in the scanned
+// data before the tail, or a tail that is not at a frame boundary, gives an error that wraps
 // record.ErrCorrupt and names the file and offset. Until Reconcile, only the queue's last timestamp
 // can be read.
 func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet) error {
@@ -95,9 +95,9 @@ func (s *Store) LastTimestamp(queue record.QueueID) record.Micros {
 }
 
 // Reconcile makes the disk match what was attached. In each attached queue it removes everything
-// after the tail and writes missing indexes. It removes the directories of all other queues: they
-// were created by entries that the state will apply again. Call it once, after the last Attach and
-// before the first Append.
+// after the tail and writes missing indexes. The directories of all other queues are removed: these
+// queues were created by entries that the state will apply again. Call Reconcile once, after the
+// last Attach and before the first Append.
 func (s *Store) Reconcile() error {
 	if err := s.makeDir(s.opts.Dir); err != nil {
 		return err
@@ -168,7 +168,7 @@ func (r *queueRecovery) listFiles() error {
 
 func (r *queueRecovery) path(name string) string { return r.store.opts.FS.PathJoin(r.log.dir, name) }
 
-// verify reads the log up to the tail. It reads segments in parallel, because there may be
+// verify reads the log up to the tail. Segments are read in parallel, because there may be
 // thousands and startup waits for them.
 func (r *queueRecovery) verify() error {
 	found := make([]loadedSegment, r.tail.Seg)
@@ -229,7 +229,7 @@ func (r *queueRecovery) addSegment(loaded loadedSegment) {
 	}
 }
 
-// loadSegment reads one segment. Calls run concurrently, so it must not modify r.
+// loadSegment reads one segment. Calls run concurrently, so loadSegment must not modify r.
 func (r *queueRecovery) loadSegment(seg uint32) (loadedSegment, error) {
 	size, ok := r.segments[seg]
 	minSize := int64(segmentHeaderLen + frameHeaderLen)

@@ -54,8 +54,8 @@ func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 }
 
 // scanSegment reads all frame headers below size and returns their entries. size must be the end of
-// a frame: a frame that crosses it is a ShortError. Bodies are not read or verified here; their
-// readers do that.
+// a frame: a frame that extends beyond size gives a ShortError. Bodies are not read or verified
+// here; their readers do that.
 func scanSegment(fs vfs.FS, path string, size int64, queue record.QueueID, seg uint32) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"queen/stages/record"
 )
 
-// sortedBlockLen is how many entries of the open segment share one sorted list. It limits the
-// linear part of a lookup in memory.
+// sortedBlockLen is how many entries of the open segment share one sorted list. The value limits
+// the linear part of a lookup in memory.
 const sortedBlockLen = 4096
 
 // sortBlocks adds, for each block of entries that has become full, a list of its positions sorted

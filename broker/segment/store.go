@@ -101,8 +101,8 @@ type Store struct {
 	startWriteback func(f vfs.File, from, length int64) // durable.StartWriteback, except in tests
 }
 
-// queueLog is the log of one queue. Its slices only grow or are replaced (Drop), because Views hold
-// shorter copies of them.
+// queueLog is the log of one queue. Views hold shorter copies of its slices, so the slices only
+// grow or are replaced (Drop).
 type queueLog struct {
 	id        record.QueueID
 	dir       string
@@ -146,7 +146,7 @@ func Open(opts Options) (*Store, error) {
 // Append writes frames, in order, into one segment of the queue. It returns the position of each
 // frame and the new tail. The bytes are not durable until Sync. Timestamps must not decrease within
 // a queue. An invalid frame is rejected before anything is written. A file system error is
-// permanent: this call and all later ones fail.
+// permanent: this call and all later calls fail.
 func (s *Store) Append(queue record.QueueID, frames []Frame) ([]record.Ref, Tail, error) {
 	s.mu.Lock()
 	q := s.queues[queue]

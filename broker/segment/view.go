@@ -17,7 +17,7 @@ import (
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many
 // goroutines may use it until the store is closed.
 //
-// Headers of the open segment come from memory. Those of sealed segments come from index files, a
+// Headers of the open segment come from memory. Headers of sealed segments come from index files, a
 // few thousand at a time. Each chunk is verified against the checksum taken at startup or when the
 // segment was sealed. Corruption therefore never yields a wrong or missing header, only an error
 // that wraps record.ErrCorrupt and names the file and offset.
@@ -32,15 +32,15 @@ type View struct {
 	weight  int32 // see MaxWeight
 }
 
-// MaxWeight returns an upper bound for the weight of any append in the view. It may come from an
-// append that was removed, so it differs between nodes.
+// MaxWeight returns an upper bound for the weight of any append in the view. The bound may come
+// from an append that was removed, so nodes can have different values.
 func (v View) MaxWeight() int32 { return v.weight }
 
 // Tail returns the end of the view.
 func (v View) Tail() Tail { return v.tail }
 
-// NumSegments returns the number of segments in the view. Dropped ones do not count, so it may be
-// lower than the number of the last segment.
+// NumSegments returns the number of segments in the view. Dropped segments do not count, so the
+// result may be lower than the number of the last segment.
 func (v View) NumSegments() int {
 	n := len(v.sealed)
 	if len(v.entries) > 0 { // the open segment
@@ -146,7 +146,7 @@ func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 const chunksPerRead = 64
 
 // forEachEntry calls fn for the entries of a sealed segment from chunk c on, until fn returns
-// false. more is true if it never did.
+// false. more is true if fn never returned false.
 func (v View) forEachEntry(sealed *sealedSegment, c int, fn func(e []byte) bool) (more bool, err error) {
 	return v.readChunks(sealed, c, len(sealed.chunks), func(part []byte) (bool, error) {
 		for ; len(part) > 0; part = part[entryLen:] {
@@ -209,11 +209,12 @@ type FirstAppend struct {
 const searchCost = 1000
 
 // FirstAppends finds, for each of these partitions, the oldest append timestamped at or after from.
-// Each of them must have one.
+// Every partition must have such an append.
 //
 // Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
-// order. It switches to First for the remaining partitions as soon as that is cheaper, and at the
-// latest after searchCost entries for each partition, so that its cost does not grow with the log.
+// order. It switches to First for the remaining partitions as soon as that is cheaper. The scan
+// ends after searchCost entries per partition at the latest, so the cost does not grow with the
+// log.
 func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
@@ -293,8 +294,8 @@ func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Lis
 	return l.finish(), nil
 }
 
-// estimateCount returns the number of appends with from <= TS < before. In each segment that
-// contains from or before it may count up to two chunks too many.
+// estimateCount returns the number of appends with from <= TS < before. The result may be too high,
+// by up to two chunks in each segment that contains a bound of the range.
 func (v View) estimateCount(from, before record.Micros) (n int) {
 	for _, sealed := range v.sealed {
 		if first, last := sealed.chunkRange(from, before); first < last {
@@ -339,9 +340,9 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 	return err
 }
 
-// DeadSegments returns the segments that lie below a position and hold no live append. It calls
-// live with the first and the last timestamp of a segment; live reports whether anything between
-// them is still needed. The open segment is included only if all of it lies below the position.
+// DeadSegments returns the segments that lie below a position and hold no live append. live gets
+// the first and the last timestamp of a segment, and reports whether anything between them is still
+// needed. The open segment is included only if the whole segment lies below the position.
 func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, sealed := range v.sealed {
 		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
