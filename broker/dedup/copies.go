@@ -7,13 +7,14 @@ import (
 )
 
 // While deduplication is off, a producer may push one ID any number of times, and all its copies
-// belong to the same entry. Only the newest is ever found, so the others are removed in two places:
+// belong to the same entry. Only the newest copy is ever found, so the older copies are removed in
+// two places:
 //
 //   - Store leaves out the copies that are superseded in memory. That leaves one copy per Store.
-//   - A search rewrites an entry above maxGroupBytes, such as one that an older version wrote.
+//   - A search rewrites an entry above maxGroupBytes, which an older version may have written.
 //
 // Which entries a node reads depends on its filters and its clients. So nodes may differ in the
-// superseded copies that they still have, but never in what they find.
+// superseded copies that they still have, but a search finds the same record on every node.
 
 // maxGroupBytes is twice the size of a full group of distinct IDs: 114 KiB.
 const maxGroupBytes = 2 * groupIDs * recordSize
@@ -22,7 +23,7 @@ const maxGroupBytes = 2 * groupIDs * recordSize
 const supersededOffset = -1
 
 // Canonical returns the value of a state entry in the form that all nodes agree on: without
-// superseded copies. The entries of other packages, and damaged ones, are returned as they are.
+// superseded copies. The entries of other packages, and damaged entries, are returned unchanged.
 func Canonical(key, value []byte) []byte {
 	if key[0] != tableGroup || checkGroup(value) != nil {
 		return value

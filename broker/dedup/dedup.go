@@ -3,7 +3,7 @@
 // as a whole (docs/reference/formats.md section 5, tables I, U and D).
 //
 // The package is deterministic and reaches storage only through Tx. Its caller,
-// broker/state/push.go, looks up each record and inserts the new ones. Read this file first, then
+// broker/state/push.go, looks up each record and inserts the new IDs. Read this file first, then
 // search.go (lookups), recent.go (in-memory IDs), store.go (writing them to storage), copies.go
 // (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters
 // in the background).
@@ -29,8 +29,8 @@ const (
 	bucketDuration = record.Micros(3600) * second // length of a bucket
 	second         = record.Micros(1_000_000)
 
-	// minHorizon is the minimum time for which an ID is kept, in seconds: an ack also uses it to
-	// find its message.
+	// minHorizon is the minimum time for which an ID is kept, in seconds. Even without
+	// deduplication, an ack uses the index to find its message.
 	minHorizon = 900
 )
 
@@ -43,7 +43,7 @@ func HashOf(txID []byte) Hash {
 	return Hash(sum[:16])
 }
 
-// Record is the message that was stored first under an ID.
+// Record identifies the record that was stored first under an ID.
 type Record struct {
 	Offset int64
 	TS     record.Micros
@@ -57,8 +57,8 @@ type Tx interface {
 	Get(key []byte, read func(value []byte) error) error
 	// Append appends value to the value of key, creating the key if necessary.
 	Append(key, value []byte) error
-	// Rewrite replaces the value that Get has just read with an equivalent one. It takes effect at
-	// once, outside of the raft entry.
+	// Rewrite replaces the value that Get has just read with an equivalent value. The write takes
+	// effect at once, outside of the raft entry.
 	Rewrite(key, value []byte) error
 	// DeleteRange removes the entries with lower <= key < upper.
 	DeleteRange(lower, upper []byte) error
@@ -80,10 +80,10 @@ func (s *Shared) RecentCount() int { return s.recent }
 // Index finds the IDs of one queue.
 //
 // Invariants:
-//   - An ID is either in recent or in storage, and every recent ID is newer than any stored one.
-//   - Between raft entries, all recent IDs belong to the newest bucket. They are the IDs of the
-//     frames after the queue's dedup marker (table U): broker/state calls Store in the raft entry
-//     that starts a new bucket.
+//   - An ID is either in recent or in storage, and every recent ID is newer than any stored ID.
+//   - Between raft entries, all recent IDs belong to the newest bucket. The recent IDs are the IDs
+//     of the frames after the queue's dedup marker (table U): broker/state calls Store in the raft
+//     entry that starts a new bucket.
 //   - Only an insert starts a bucket, so the buckets can be derived from storage.
 //   - Filters are only an optimization: the same IDs are found without them.
 type Index struct {
@@ -229,8 +229,8 @@ func Horizon(dedupWindow, completedRetention int64) record.Micros {
 	return Seconds(max(dedupWindow, completedRetention, minHorizon))
 }
 
-// Seconds converts an option in seconds to microseconds. Negative values count as 0, and large ones
-// saturate.
+// Seconds converts an option in seconds to microseconds. Negative values count as 0, and large
+// values saturate.
 func Seconds(n int64) record.Micros {
 	const limit = int64(1) << 62 / int64(second)
 	return record.Micros(min(max(n, 0), limit)) * second

@@ -6,18 +6,19 @@ import (
 	"sync/atomic"
 )
 
-// filter reports whether an ID may be in a level. It avoids disk lookups, which would dominate the
-// cost of storing a record. A filter either contains every ID of its level or is nil, in which case
-// each new ID is looked up on disk.
+// filter reports whether an ID may be in a level. The filter avoids disk lookups, which would
+// dominate the cost of storing a record. A filter either contains every ID of its level or is nil,
+// in which case each new ID is looked up on disk.
 //
-// A small level has one Bloom filter. A large level, which may never fill up, has several that are
-// allocated on demand, and IDs are added to the last. When the budget runs out, the last one
-// receives all further IDs and its false positive rate increases.
+// A small level has one Bloom filter. A large level may never fill up, so it has several Bloom
+// filters that are allocated on demand. IDs are added to the last Bloom filter. When the budget
+// runs out, that filter receives all further IDs, and its false positive rate increases.
 type filter []*bloom
 
 // bloomCapacity is the number of IDs for which one Bloom filter of a large level is created: a
-// quarter of the level, within limits. Even a quarter of the largest levels seen in practice would
-// take half a gigabyte, and checking twenty small filters for each ID would take too long.
+// quarter of the level, within limits. The upper limit exists because a quarter of the largest
+// levels seen in practice would take half a gigabyte. The lower limit exists because checking
+// twenty small filters for each ID would take too long.
 func bloomCapacity(number uint8) uint64 {
 	return min(max(levelLimit(max(number, 1)-1), 1<<24), 1<<26)
 }
@@ -57,13 +58,13 @@ func (f filter) release(shared *Shared) {
 	}
 }
 
-// bloom is a blocked Bloom filter: an ID sets a few bits within one cache line. When it is full,
-// the false positive rate is 1/700 at 16 bits per ID, 1/40 at 8, 1/6 at 4 and 2/5 at 2. It uses the
-// highest density that the budget allows; even the lowest is better than no filter.
+// bloom is a blocked Bloom filter: an ID sets a few bits within one cache line. When the filter is
+// full, the false positive rate is 1/700 at 16 bits per ID, 1/40 at 8, 1/6 at 4 and 2/5 at 2. A new
+// filter gets the most bits per ID that the budget allows; even 2 bits are better than no filter.
 type bloom struct {
 	blocks   []block
 	probes   int    // bits set per ID
-	capacity uint64 // how many more IDs it is sized for
+	capacity uint64 // how many more IDs the filter is sized for
 	onHeap   bool   // the blocks are on the Go heap
 }
 
@@ -78,9 +79,9 @@ var densities = []struct {
 	probes int
 }{{16, 8}, {8, 5}, {4, 3}, {2, 1}}
 
-// newBloom returns an empty filter for the given number of IDs, or nil if there is no memory for
-// it. It takes at most an eighth of the remaining budget, so that later filters get some too. Only
-// the lowest density may use all of it.
+// newBloom returns an empty filter for the given number of IDs, or nil if there is no memory. A
+// filter takes at most an eighth of the remaining budget, so that later filters get memory too.
+// Only a filter with the lowest density may use the whole remaining budget.
 func newBloom(shared *Shared, ids uint64) *bloom {
 	for i, d := range densities {
 		n := max(ids*d.bits/8/blockBytes, 1)
@@ -134,8 +135,8 @@ func (b *bloom) has(mixed mixedHash) bool {
 	return true
 }
 
-// block returns the block of an ID, and the word that selects its bits: nine bits of low for each.
-// The number of the block comes from high.
+// block returns the block of an ID, and the word that selects its bits: each probe uses nine bits
+// of low. The number of the block comes from high.
 func (b *bloom) block(mixed mixedHash) (blk *block, bit uint64) {
 	i, _ := bits.Mul64(mixed.high, uint64(len(b.blocks)))
 	return &b.blocks[i], mixed.low

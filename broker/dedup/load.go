@@ -88,7 +88,7 @@ func bucketOfKey(key []byte) (uint32, bool) {
 
 // loadFilters rebuilds the filters of a bucket from storage.
 func (x *Index) loadFilters(b *bucket, scan ScanFunc, budget *int) error {
-	// Load small levels first: every lookup checks each level, and a large one could exhaust the
+	// Load small levels first: every lookup checks each level, and a large level could exhaust the
 	// budget.
 	for i := range b.levels {
 		if err := x.loadFilter(b, &b.levels[i], scan, budget); err != nil {
@@ -162,7 +162,7 @@ func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) erro
 
 // filterCapacity is the number of IDs for which the filter of a level is sized. The first batch
 // that is stored in a level may contain IDs that still count for the level before; maxStoreBatch
-// covers them.
+// covers these IDs.
 func (x *Index) filterCapacity(b *bucket, l *level) uint64 {
 	limit := levelLimit(l.number)
 	if n := x.estimateIDs(b, l); n > 0 {

@@ -3,13 +3,13 @@ package dedup
 import "fmt"
 
 // Rebuild reconstructs the filter of one level from storage in the background. A filter is missing
-// if startup skipped it or if there was no memory when the level was created. Without one, each new
-// ID is looked up on disk until the bucket expires.
+// if startup skipped the level or if there was no memory when the level was created. Without a
+// filter, each new ID is looked up on disk until the bucket expires.
 //
 // The owner of the index calls StartRebuild, Grow, Needed and Finish under the lock that guards
-// inserts and lookups. In between, it scans storage and calls Add without the lock, so pushes are
-// not blocked. Store adds concurrently stored IDs to the new filter, so the scan need not see them.
-// The filter is not used before Finish.
+// inserts and lookups. In between, the owner scans storage and calls Add without the lock, so
+// pushes are not blocked. Store adds concurrently stored IDs to the new filter, so the scan need
+// not see these IDs. The filter is not used before Finish.
 type Rebuild struct {
 	index     *Index
 	filter    filter // has at least one element
@@ -25,9 +25,9 @@ func (x *Index) HasMissingFilter(since uint32) bool {
 	return l != nil
 }
 
-// StartRebuild starts to rebuild one filter: that of the smallest level without one, in the newest
-// bucket that has such a level and is not older than since. It returns nil if there is none, or no
-// memory for it.
+// StartRebuild starts to rebuild one missing filter. It picks the newest bucket that lacks a
+// filter, and in that bucket the smallest such level. Buckets older than since are ignored. The
+// result is nil if no filter is missing, or if there is no memory.
 func (x *Index) StartRebuild(since uint32) *Rebuild {
 	b, l := x.findUnfiltered(since)
 	if l == nil {
@@ -85,7 +85,8 @@ func (r *Rebuild) Add(key, value []byte) error {
 // addConcurrent adds an ID that is stored while the rebuild is running.
 func (r *Rebuild) addConcurrent(mixed mixedHash) { r.filter[len(r.filter)-1].addAtomic(mixed) }
 
-// Needed reports whether the filter is still needed. It is not if its bucket was dropped.
+// Needed reports whether the filter is still needed. The result is false once the filter's bucket
+// was dropped.
 func (r *Rebuild) Needed() bool { return r.targetLevel() != nil }
 
 // Finish ends the rebuild after all entries were read. The filter is used from now on.

@@ -14,7 +14,7 @@ type idKey struct {
 	hash      Hash
 }
 
-// idRecord is an ID together with its message.
+// idRecord is an ID together with its record.
 type idRecord struct {
 	idKey
 	record Record

@@ -12,15 +12,16 @@ import (
 )
 
 // MaxEntries is the number of entries with matches that one push may read: up to 230 MB, or about a
-// sixth of a second. Only a push that repeats more IDs than that, to an index of several million,
-// can reach it.
+// sixth of a second. A push reaches the limit only if it repeats more than 4,096 IDs, and the index
+// has several million IDs.
 const MaxEntries = 4096
 
-// ErrLimit means that a search has used up its entries. Find then knows only some of the IDs.
+// ErrLimit means that a search has read as many entries as it may. Find then knows only some of the
+// IDs.
 var ErrLimit = errors.New("dedup search reached its limit")
 
-// Search looks up many IDs of one queue. An entry holds up to a thousand IDs, so reading one for
-// each record of a repeated push would cost several times as much as storing the push. A Search
+// Search looks up many IDs of one queue. An entry holds up to a thousand IDs, so reading an entry
+// for each record of a repeated push would cost several times as much as storing the push. A Search
 // reads each entry at most once: 256 reads for a repeated push of 100,000 records.
 //
 // Call Add for each ID, then Run, then Find. IDs may be inserted between the calls of Find, but the
@@ -50,7 +51,7 @@ func (x *Index) Buckets(now, window record.Micros) int {
 	return len(x.buckets) - sort.Search(len(x.buckets), func(i int) bool { return x.buckets[i].number >= oldest })
 }
 
-// Find is a Search for one ID.
+// Find runs a Search for one ID.
 func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Micros) (Record, bool, error) {
 	s := x.NewSearch(now, window)
 	s.Add(p, h)
@@ -62,7 +63,8 @@ func (x *Index) Find(tx Tx, p record.PartitionID, h Hash, now, window record.Mic
 	return r, found, nil
 }
 
-// Add adds an ID to the search. In most cases the filters rule it out, and it costs nothing more.
+// Add adds an ID to the search. In most cases the filters rule the ID out, and nothing more is done
+// for it.
 func (s *Search) Add(p record.PartitionID, h Hash) {
 	x := s.index
 	key := idKey{mixed: x.shared.mixHash(p, h), partition: p, hash: h}
@@ -89,9 +91,10 @@ func (b *bucket) mayHave(mixed mixedHash) bool {
 
 func (l *level) mayHave(mixed mixedHash) bool { return l.filter == nil || l.filter.has(mixed) }
 
-// Run reads the entries that may have the IDs, newest first. It subtracts one from *entries for each
-// entry in which it finds an ID, and returns ErrLimit when that reaches 0. Entries without a match
-// are not counted: they depend on the filters, and all nodes must stop at the same point.
+// Run reads the entries that may have the IDs, newest first. Each entry with a match decrements
+// *entries, and Run returns ErrLimit when that count reaches 0. Entries without a match are not
+// counted: which of them are read depends on a node's filters, and all nodes must stop at the same
+// point.
 func (s *Search) Run(tx Tx, entries *int) error {
 	// A group is a prefix of mixed.high, so this sorts by group in every level.
 	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.mixed.high, b.mixed.high) })

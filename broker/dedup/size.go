@@ -29,8 +29,8 @@ func (x *Index) Size(now, horizon record.Micros) Size {
 	return size
 }
 
-// estimateLevelBytes returns the size of a level, given one of its entries. That is exact up to
-// 1,024 IDs. Larger levels spread their IDs evenly over the entries.
+// estimateLevelBytes returns the size of a level, given one of the level's entries. The estimate is
+// exact up to 1,024 IDs. Larger levels spread their IDs evenly over the entries.
 func estimateLevelBytes(number uint8, entry []byte) int64 {
 	return min(int64(len(entry))<<groupBits(number), int64(levelLimit(number))*recordSize)
 }

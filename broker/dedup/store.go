@@ -32,7 +32,7 @@ func levelOf(ids uint64) (number uint8) {
 	return number
 }
 
-// levelLimit returns the combined capacity of a level and all lower ones.
+// levelLimit returns the combined capacity of a level and all lower levels.
 func levelLimit(number uint8) uint64 { return firstLevelIDs << (2 * number) }
 
 // groupBits returns how many leading bits the IDs in an entry of this level share. That gives one
@@ -104,8 +104,8 @@ func (x *Index) Drop(tx Tx) error {
 	return nil
 }
 
-// minReuseRecords is the size above which a queue keeps its buffer after Store, since it is busy
-// enough to need it again immediately. Only a few queues can be that busy.
+// minReuseRecords is the size above which a queue keeps its buffer after Store, since such a busy
+// queue needs the buffer again immediately. Only a few queues can be that busy.
 const minReuseRecords = 4 << 10
 
 // maxReuseRecords is the size above which the buffer is released anyway, so that one huge push does
