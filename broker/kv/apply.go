@@ -13,20 +13,23 @@ import (
 
 // MaxRead limits the total size of the keys and values returned by the multi-key reads of a batch.
 // The excess is omitted and Truncated is set, but the first entry is always returned. A getPrefix
-// also counts expired documents and omitted values, because scanning them blocks the state machine.
+// also counts expired documents and omitted values, because scanning these also blocks the state
+// machine.
 const MaxRead = 4 << 20
 
 // Reader reads the ordered entries of the state.
 type Reader interface {
-	// Get returns an entry, or nil if there is none. The caller may keep it but must not change it.
+	// Get returns an entry, or nil if there is none. The caller may keep the value but must not
+	// change it.
 	Get(key []byte) ([]byte, error)
 	// Scan calls fn for each entry with lower <= key < upper, in byte order, until fn returns
 	// false. fn must copy what it keeps, and must not change entries.
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
-// ScanLimitError is returned by the Scan of a Reader that limits its work, including that for
-// deleted entries. Nodes differ in the deleted entries that they still hold, so a Tx has no limit.
+// ScanLimitError is returned by the Scan of a Reader that limits its work, including the work of
+// stepping over deleted entries. A Tx has no such limit, because nodes differ in the deleted
+// entries that they still hold.
 type ScanLimitError struct {
 	Last []byte // the scan is complete up to this key, which may be deleted; nil if it has not begun
 }
@@ -218,7 +221,7 @@ func checkPrecondition(op *Op, live *document) string {
 	return ""
 }
 
-// incr adds to an integer, or creates it. Only creating it sets the expiry.
+// incr adds to an integer document, or creates the document. The expiry is set only on creation.
 func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	old := int64(0)
 	expires := b.expiry(op)
@@ -245,8 +248,8 @@ func (b *batch) expiry(op *Op) record.Micros {
 	return saturatingAdd(b.ttlNow, op.TTL)
 }
 
-// lookup returns the document with this key, including staged changes. It may be live or expired;
-// nil means none.
+// lookup returns the document with this key, including staged changes. The document may be live or
+// expired; nil means that there is no document.
 func (b *batch) lookup(key string) (*document, error) {
 	if c := b.staged[key]; c != nil {
 		return c.next, nil
@@ -254,8 +257,8 @@ func (b *batch) lookup(key string) (*document, error) {
 	return b.load(b.tx, key)
 }
 
-// load returns a stored document, or nil. It remembers the misses: to find that a key was deleted,
-// pebble steps over all its versions in memory, and a batch may name that key a thousand times.
+// load returns a stored document, or nil. Misses are cached: to find that a key was deleted, pebble
+// steps over all versions of the key in memory, and a batch may name that key a thousand times.
 func (b *batch) load(tx Reader, key string) (*document, error) {
 	if b.absent[key] {
 		return nil, nil
@@ -334,7 +337,7 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			decodeErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
-		if !d.isLive(b.ttlNow) { // expired but not swept yet: it must be skipped, and there may be millions of these
+		if !d.isLive(b.ttlNow) { // expired but not swept yet; there may be millions of such documents to skip
 			if b.readBudget -= len(key) + len(value); b.readBudget <= 0 {
 				r.Truncated = true
 				r.lastScanned = string(key[keyStart:])

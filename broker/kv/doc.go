@@ -1,10 +1,11 @@
-// Package kv is the document store: versioned JSON values with an optional expiry. They are changed
-// by conditional batches, which are applied completely or not at all. The sink's lease, fence and
-// pointer depend on it (contract S3, S4, S6).
+// Package kv is the document store: versioned JSON values with an optional expiry. Documents are
+// changed by conditional batches, which are applied completely or not at all. The sink's
+// exactly-once guarantee relies on these batches for the sink lease, the fence and the commit
+// pointer (contract S3, S4, S6).
 //
 // Apply is a pure function of a Tx, the two clocks and the operations, so its outcome is the same
 // on every node. broker/state owns the storage. The package is independent of raft and HTTP, except
-// that ParseBatch parses the HTTP form of a batch, because Apply relies on its validation. See
-// op.go for the types, apply.go for the semantics, and parse.go and validate.go for input
-// validation.
+// that ParseBatch parses the HTTP form of a batch, because Apply relies on that parser's
+// validation. See op.go for the types, apply.go for the semantics, and parse.go and validate.go for
+// input validation.
 package kv

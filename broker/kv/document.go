@@ -66,8 +66,8 @@ func decodeDocument(value []byte) (document, error) {
 	}, nil
 }
 
-// isLive reports whether the document exists at this time of the TTL clock. At exactly its expiry
-// it no longer does.
+// isLive reports whether the document exists at this time of the TTL clock. A document is already
+// gone at the exact time of its expiry.
 func (d document) isLive(ttlNow record.Micros) bool { return d.expires > ttlNow }
 
 // toEntry returns the document as readers see it. Its expiry is converted to the log clock: now

@@ -8,7 +8,8 @@ import (
 	"queen/stages/record"
 )
 
-// DocumentID names a document of any tenant. It is the key of its entry without the table byte.
+// DocumentID names a document of any tenant. The ID is the key of the document's entry without the
+// table byte.
 type DocumentID []byte
 
 // IDOf returns the ID of a tenant's document.
@@ -21,14 +22,15 @@ func (id DocumentID) Tenant() [16]byte { return [16]byte(id) }
 type Expired struct {
 	Documents []DocumentID // at most MaxSweep
 	More      bool         // there may be more
-	// Cursor is where the next search may begin. It lies before Documents, which may not get
-	// removed. No later write can go below it, because a write expires in the future.
+	// Cursor is where the next search may begin. The cursor lies before Documents, because the
+	// command that removes them may fail. No later write can add an entry below the cursor, because
+	// a write expires in the future.
 	Cursor []byte
 }
 
 // FindExpired searches for documents of the selected tenants that have expired at this time of the
-// TTL clock. cursor is nil or that of the previous page, and spares the search the entries that
-// were deleted below it.
+// TTL clock. cursor is nil or the Cursor of the previous page. With a cursor, the search need not
+// step over the deleted entries below it.
 func FindExpired(
 	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant [16]byte) bool,
 ) (Expired, error) {

@@ -6,7 +6,7 @@ import (
 	"queen/stages/record"
 )
 
-// Kind is the kind of an operation; the numbers are those of docs/reference/formats.md section 2.
+// Kind is the kind of an operation; the numbers are defined in docs/reference/formats.md section 2.
 type Kind uint8
 
 // The operations.
@@ -101,8 +101,8 @@ type Result struct {
 	Kind Kind
 	Key  string // single-key operations
 
-	// Writes and check: the new value and version if applied, otherwise the current ones (nil and 0
-	// means no live document). An applied delete returns what it removed.
+	// Writes and check: the new value and version if applied, otherwise the current value and
+	// version (nil and 0 means no live document). An applied delete returns what it removed.
 	Applied bool
 	Reason  string // set if not applied
 	Value   []byte
@@ -136,7 +136,7 @@ type Conflict struct {
 	Value       []byte // of the live document; nil if there is none
 }
 
-// Outcome is the outcome of a batch: one result per operation, or Lost.
+// Outcome is the outcome of a batch: one result per operation, or a Conflict.
 type Outcome struct {
 	Results  []Result
 	Conflict *Conflict

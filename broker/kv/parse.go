@@ -60,9 +60,9 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 }
 
 // objectMembers returns the members of an object that have one of these names. If a name occurs
-// several times, the last one counts. The result is nil if the text, which must be valid JSON, is
-// not an object. Other members are skipped without decoding: a body with millions of them would
-// take fifty times its size in memory.
+// several times, the last occurrence counts. The result is nil if the text, which must be valid
+// JSON, is not an object. Other members are skipped without decoding: a body with millions of
+// members would take fifty times its size in memory.
 func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
 	c := jsontext.NewCursor(text)
 	if kind, _ := c.Peek(); kind != jsontext.Object {

@@ -48,8 +48,8 @@ func writeChange(tx Tx, key []byte, c change) error {
 	return tx.Set(key, next.append(nil))
 }
 
-// prefixEnd returns the first key above all keys with this prefix. There always is one, because a
-// prefix begins with a table byte.
+// prefixEnd returns the first key above all keys with this prefix. Such a key always exists,
+// because a prefix begins with a table byte.
 func prefixEnd(prefix []byte) []byte {
 	end := bytes.Clone(prefix)
 	for len(end) > 0 && end[len(end)-1] == 0xff {
@@ -149,10 +149,11 @@ func Names(tx Reader, tenant [16]byte, from Name, limit int) (names []Name, err 
 // Usage is the number of documents, and the size of their namespaces, keys and values in bytes.
 type Usage struct{ Documents, Bytes int64 }
 
-// Table is the first byte of the keys of documents. The tenant follows it.
+// Table is the first byte of the keys of documents. The tenant's ID comes next.
 const Table = tableDocument
 
-// UsageOf converts a number of entries of Table, and the length of their keys and values.
+// UsageOf returns the Usage for a number of entries of Table, given the total length of their keys
+// and values.
 func UsageOf(entries, bytes int64) Usage {
 	const overhead = 1 + 16 + 1 + documentHeaderSize // table, tenant and length of the namespace
 	return Usage{Documents: entries, Bytes: bytes - entries*overhead}
