@@ -1,10 +1,11 @@
 // Package command is the codec for the content of the raft log: entries, their commands and the
 // bodies of commands, exactly as defined in docs/reference/formats.md section 2.
 //
-// It is only a codec. broker/state defines what a command does; broker/raftnode and broker/api
-// propose commands. Decoders are strict, because every node must read an entry the same way. They
-// reject an unknown version, kind, flag or option, a wrong checksum and extra bytes. Whatever they
-// accept is encoded to the same bytes again. Read push.go, kv.go and configure.go next.
+// The package is only a codec. broker/state defines what a command does; broker/raftnode and
+// broker/api propose commands. Decoders are strict, because every node must read an entry the same
+// way. They reject an unknown version, kind, flag or option, a wrong checksum and extra bytes.
+// Whatever a decoder accepts is encoded to the same bytes again. Read push.go, kv.go and
+// configure.go next.
 package command
 
 import (
@@ -43,7 +44,8 @@ const (
 
 // Sizes, in bytes.
 const (
-	// MaxEntry is the maximum size of a raft entry (contract R6).
+	// MaxEntry is the maximum size of a raft entry. raft-wal cannot reopen a log with an entry of
+	// 64 MiB or more (contract R6).
 	MaxEntry   = 48 << 20
 	HeaderSize = 36 // length of a command before its body
 )
@@ -124,8 +126,8 @@ func AppendCommand(dst []byte, c Command) []byte {
 	return append(dst, c.Body...)
 }
 
-// Decode returns the commands of an entry. It only verifies the checksums of the bodies; DecodePush
-// and the other functions decode them.
+// Decode returns the commands of an entry. It verifies the checksums of the bodies, but leaves
+// decoding the bodies to DecodePush and the other Decode functions.
 func Decode(entry []byte) ([]Command, error) {
 	if len(entry) > MaxEntry {
 		return nil, fmt.Errorf("entry has %d bytes, the limit is %d", len(entry), MaxEntry)
@@ -149,7 +151,7 @@ func Decode(entry []byte) ([]Command, error) {
 }
 
 // RequestIDs returns the request IDs of an entry's commands. The entry must have been decoded
-// before: it is not verified again.
+// before, because nothing is verified here.
 func RequestIDs(entry []byte) [][16]byte {
 	var ids [][16]byte
 	for rest := entry[min(1, len(entry)):]; len(rest) >= HeaderSize; {
@@ -195,7 +197,7 @@ func checksum(header, body []byte) uint32 {
 }
 
 // DecodeBootstrap returns the cluster ID of a bootstrap command. A cluster ID of zeros is rejected,
-// because the state uses it for "none".
+// because the state uses that value for "none".
 func DecodeBootstrap(body []byte) (clusterID [16]byte, err error) {
 	if len(body) != len(clusterID) {
 		return clusterID, fmt.Errorf("bootstrap body has %d bytes, expected %d", len(body), len(clusterID))

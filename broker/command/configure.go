@@ -125,8 +125,8 @@ type Mode uint8
 
 // The modes of a configure command.
 const (
-	Merge   Mode = 0 // they keep their values
-	Replace Mode = 1 // they go back to their defaults
+	Merge   Mode = 0 // unnamed options keep their values
+	Replace Mode = 1 // unnamed options go back to their defaults
 )
 
 // Configure is the body of a configure command. It creates the queue if there is none.

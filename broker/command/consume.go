@@ -17,7 +17,7 @@ type Pop struct {
 	Queue     string
 	Partition string // empty: any
 	// Key is the fingerprint of the receiving node's key, or 0. A node that could not decrypt the
-	// messages gets none.
+	// queue's payloads gets no messages.
 	Key uint64
 	consume.Pop
 }
@@ -84,8 +84,8 @@ type Ack struct {
 	Cursors []CursorAcks
 }
 
-// CursorAcks are the acks of a command for one group and partition. No two elements of a command
-// have the same.
+// CursorAcks are the acks of a command for one group and partition. A command has at most one
+// CursorAcks for each group and partition.
 type CursorAcks struct {
 	Group     string
 	Partition record.PartitionID

@@ -13,11 +13,11 @@ import (
 // MaxFiredTimers limits the timers of one fire command.
 const MaxFiredTimers = 1024
 
-// Fire pushes the messages of timers that are due. Below BoundedWorkVersion it names no timers,
-// which is an empty body, and every node searches for them.
+// Fire pushes the records of timers that are due. Below BoundedWorkVersion the body is empty and
+// names no timers, and every node searches for the due timers itself.
 type Fire struct{ Timers []DueTimer }
 
-// DueTimer names a timer. It does not fire if it was cancelled or has another due time by now.
+// DueTimer names a timer. A timer that has since been cancelled or rescheduled does not fire.
 type DueTimer struct {
 	Queue record.QueueID
 	timer.Position

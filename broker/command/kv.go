@@ -26,8 +26,8 @@ const (
 type KV struct {
 	Tenant [16]byte
 	Ops    []kv.Op
-	// Scan, unless it is 0, leaves the getMany and getPrefix operations to the node that waits for
-	// this ID (state.LocalScan). It needs BoundedWorkVersion.
+	// A Scan other than 0 leaves the getMany and getPrefix operations to the node that waits for
+	// this ID (state.LocalScan). The field needs BoundedWorkVersion.
 	Scan uint64
 }
 

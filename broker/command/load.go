@@ -1,14 +1,16 @@
 package command
 
-// Load says whose command it is, and how much work it may cause. The proposer uses it to let
-// tenants take turns. It is not part of the log, and no result depends on it.
+// Load says which tenant a command belongs to, and how much work the command may cause. The
+// proposer uses the Load to let tenants take turns. A Load is not part of the log, and no result
+// depends on it.
 type Load struct {
 	Tenant [16]byte // zero for the broker's own commands
 	// Cost estimates the work of storing and applying the command. The unit is one small record of
 	// a push, which takes about a microsecond.
 	Cost int
-	// DeadLetters means that it may store some. The commands of a raft entry share one limit for
-	// that, so the proposer does not join such commands of different tenants.
+	// DeadLetters means that the command may store dead letters. The commands of a raft entry share
+	// one limit on dead letters, so the proposer does not put such commands of different tenants
+	// into one entry.
 	DeadLetters bool
 }
 

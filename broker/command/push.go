@@ -9,7 +9,8 @@ import (
 	"queen/stages/record"
 )
 
-// MaxAppends is the maximum number of appends in one push (contract R6).
+// MaxAppends is the maximum number of appends in one push. It bounds the time for which a push
+// blocks other writes (contract R6).
 const MaxAppends = 100_000
 
 const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
@@ -19,7 +20,7 @@ type Push struct {
 	Tenant  [16]byte
 	Queues  []PushQueue // no queue twice
 	Appends []PushAppend
-	// Key is the fingerprint of the key that encrypted the payloads. It is 0 unless an append has
+	// Key is the fingerprint of the key that encrypted the payloads. Key is 0 unless an append has
 	// record.FlagEncrypted.
 	Key uint64
 }
@@ -31,7 +32,8 @@ type PushQueue struct {
 	Config uint64
 }
 
-// PushAppend holds the records for one partition. A push has at most one per (queue, partition).
+// PushAppend holds the records for one partition. A push has at most one PushAppend per (queue,
+// partition).
 type PushAppend struct {
 	Queue     int    // index into Push.Queues
 	Partition string // name

@@ -12,14 +12,14 @@ import (
 // MaxRetainQueues is how many queues one retain command may name.
 const MaxRetainQueues = 256
 
-// DefaultMaxAppends is the MaxAppends of the commands that the broker proposes. It takes a
-// millisecond, or about 40 ms if a sink loses a range with every append.
+// DefaultMaxAppends is the MaxAppends of the commands that the broker proposes. Applying such a
+// command takes a millisecond, or about 40 ms if a sink loses a range with every append.
 const DefaultMaxAppends = 10_000
 
-// Retain asks to remove what the retention rules of some queues allow. The state decides what that
-// is when the command is applied.
+// Retain removes the records that the retention rules of some queues no longer keep. The state
+// decides which records these are when the command is applied.
 type Retain struct {
-	// MaxAppends limits the appends examined, except that those with the same timestamp stay
+	// MaxAppends limits the appends examined, except that appends with the same timestamp stay
 	// together. The next command handles the rest.
 	MaxAppends uint64
 	Queues     []record.QueueID

@@ -13,14 +13,15 @@ type Transaction struct {
 	Tenant [16]byte
 	Push   []byte // the body of a push of the same tenant
 	KV     []byte // the body of a KV command of the same tenant
-	// Scheduled is the body of a push of the same tenant with the messages of Timers. They are
-	// stored for later.
+	// Scheduled is the body of a push of the same tenant with the records of Timers. The records
+	// are stored until their timers fire.
 	Scheduled []byte
 	Timers    []TimerOp
 	Acks      []CursorAcks
 	Leases    []consume.LeaseID // all must be live
-	// DeadLetters are removed. If there is a push, it replays them: they must exist, and its
-	// records may be duplicates, which otherwise fail a transaction.
+	// DeadLetters are removed. A transaction that also has a push is a replay of these dead
+	// letters. In a replay the dead letters must exist, and the pushed records may be duplicates.
+	// In any other transaction, a duplicate causes a rollback.
 	DeadLetters []consume.LetterID
 }
 
@@ -28,10 +29,11 @@ type Transaction struct {
 type TimerOp struct {
 	Queue, Key string
 	Cancel     bool
-	// OwnOnly rolls the transaction back instead of replacing a timer that has another producer
-	// than the new one, or none. It needs BoundedWorkVersion, and excludes Cancel.
+	// OwnOnly rolls the transaction back instead of replacing a timer of another producer, or a
+	// timer without a producer. The flag needs BoundedWorkVersion, and cannot be combined with
+	// Cancel.
 	OwnOnly bool
-	// Unless Cancel is set: the timer is due after Delay, and its message is the next unused record
+	// Unless Cancel is set: the timer is due after Delay, and its record is the next unused record
 	// of the append with this index in Transaction.Scheduled.
 	Delay  record.Micros
 	Append int

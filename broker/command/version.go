@@ -6,13 +6,14 @@ import (
 	"fmt"
 )
 
-// The cluster version says which commands every member can apply. A leader raises it once all
-// members support the next one, and it is never lowered.
+// The cluster version says which commands every member can apply. A leader raises the version once
+// all members support the next version. The version is never lowered.
 //
 // To add a kind of command, increment MaxClusterVersion and return the new value from
 // Kind.ClusterVersion. A new field or a changed effect needs a new version too.
 const (
-	// MinClusterVersion is the version of a new cluster, and of builds that know of no versions.
+	// MinClusterVersion is the version of a new cluster, and of builds from before cluster versions
+	// existed.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
 	MaxClusterVersion = 6
@@ -69,7 +70,7 @@ func CheckUpgrade(version int) error {
 }
 
 // DecodeRecover returns the recovery ID of a recover command. Zeros are rejected, because the state
-// uses them for "none".
+// uses that value for "none".
 func DecodeRecover(body []byte) (id [16]byte, err error) {
 	if len(body) != len(id) || [16]byte(body) == id {
 		return id, errors.New("recover body must be 16 bytes, not all zero")

@@ -92,7 +92,8 @@ func (r *Reader) U8() uint8 {
 // Bool returns the next byte, which must be 0 or 1.
 func (r *Reader) Bool() bool { return r.Bounded(0, 1) == 1 }
 
-// Bounded returns the next uvarint, which must be between low and high. Neither is negative.
+// Bounded returns the next uvarint, which must be between low and high. Neither bound may be
+// negative.
 func (r *Reader) Bounded(low, high int64) int64 {
 	n := r.Uvarint()
 	if n < uint64(low) || n > uint64(high) {
