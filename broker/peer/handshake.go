@@ -19,8 +19,8 @@ import (
 // The kind byte also carries a cluster version (kindBits).
 //
 // A proof is an HMAC-SHA256, keyed with the token, over the sender's role ("dialler" or
-// "acceptor"), both nonces, both node IDs, the kind and the sender's cluster ID. It is therefore
-// valid for one stream in one direction. The token itself is never sent.
+// "acceptor"), both nonces, both node IDs, the kind and the sender's cluster ID. A proof is
+// therefore valid for one stream in one direction. The token itself is never sent.
 const (
 	handshakeMagic   = "QPEER"
 	handshakeVersion = 1
@@ -39,9 +39,9 @@ const (
 	Probe   Kind = 3 // handshake only, to learn the server's cluster ID
 )
 
-// kindBits is the number of low bits that hold the Kind in the first byte of a hello. The others
-// hold the cluster version that the server must support, minus one. Builds that know of no cluster
-// versions thus accept version 1, and reject any other as an unknown kind.
+// kindBits is the number of low bits that hold the Kind in the first byte of a hello. The other
+// bits hold the cluster version that the server must support, minus one. Builds from before cluster
+// versions thus accept version 1, and reject any other version as an unknown kind.
 const kindBits = 3
 
 // maxVersion is the highest cluster version that fits into a hello.
@@ -239,7 +239,7 @@ func readHello(c io.Reader) (h hello, proof []byte, err error) {
 }
 
 // clusterIDsMatch reports whether two nodes may belong to one cluster. A cluster ID of zeros is not
-// known yet and matches any other.
+// known yet and matches any other ID.
 func clusterIDsMatch(a, b [clusterIDLen]byte) bool {
 	var none [clusterIDLen]byte
 	return a == b || a == none || b == none

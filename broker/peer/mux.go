@@ -25,7 +25,7 @@ const (
 )
 
 // MaxHandshakes is how many accepted connections may be in the handshake at once. Beyond that, the
-// oldest is aborted.
+// oldest handshake is aborted.
 const MaxHandshakes = 64
 
 var errDialTimeout = fmt.Errorf(
@@ -45,7 +45,7 @@ type Options struct {
 	// ClusterID returns the cluster ID, or zeros while it is not known.
 	ClusterID func() [16]byte
 	// ClusterVersion returns the cluster version. No stream is opened to a node that does not
-	// support it. Nil means 1.
+	// support this version. Nil means 1.
 	ClusterVersion func() int
 	// MaxVersion is the highest cluster version that this node supports, at most 32; 0 means 1.
 	MaxVersion int
@@ -83,7 +83,7 @@ type Mux struct {
 
 	mu          sync.Mutex
 	accepted    map[net.Conn]Kind // accepted connections; 0 during the handshake
-	handshaking []net.Conn        // those still in the handshake, oldest first
+	handshaking []net.Conn        // connections still in the handshake, oldest first
 	lastLogged  time.Time
 	suppressed  int
 }
@@ -128,7 +128,7 @@ func (m *Mux) ProbeClusterID(ctx context.Context, to, address string) ([16]byte,
 }
 
 // ProbeVersion returns nil if a member confirms that it supports a cluster version, and ErrTooOld
-// if it responds that it does not.
+// if the member rejects the version.
 func (m *Mux) ProbeVersion(ctx context.Context, to, address string, version int) error {
 	c, _, err := m.dial(ctx, to, address, Probe, version)
 	if err != nil {
@@ -159,7 +159,8 @@ func (m *Mux) observeClusterID(clusterID [16]byte) {
 	}
 }
 
-// Dial opens a stream of one kind to a member. address is the one in raft's configuration.
+// Dial opens a stream of one kind to a member. address is the member's address in raft's
+// configuration.
 func (m *Mux) Dial(ctx context.Context, to, address string, k Kind) (net.Conn, error) {
 	c, _, err := m.dial(ctx, to, address, k, m.opts.ClusterVersion())
 	return c, err
@@ -179,7 +180,7 @@ func (m *Mux) dial(
 	if err != nil {
 		return nil, clusterID, err
 	}
-	// c must not be reassigned: this may still run after the return
+	// c must not be reassigned, because this callback may still run after dial has returned.
 	stop := context.AfterFunc(ctx, func() { closeConn(c) })
 	clusterID, err = clientHandshake(c, m.opts.Token, hello{
 		kind:      k,
@@ -264,8 +265,8 @@ func (m *Mux) finishHandshake(c net.Conn, k Kind) {
 	m.handshaking = slices.DeleteFunc(m.handshaking, func(other net.Conn) bool { return other == c })
 }
 
-// trackConn adds or removes an accepted connection. It returns false if the mux is closed; then it
-// has closed the connection.
+// trackConn adds or removes an accepted connection. If the mux is closed, trackConn closes the
+// connection and returns false.
 func (m *Mux) trackConn(c net.Conn, add bool) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -290,7 +291,7 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 	return true
 }
 
-// CloseAccepted closes all accepted streams of one kind. The other ends will open new ones.
+// CloseAccepted closes all accepted streams of one kind. The other ends will open new streams.
 func (m *Mux) CloseAccepted(k Kind) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
