@@ -28,7 +28,7 @@ type Info struct {
 	Name     string    // directory name, made from the index
 	Index    uint64    // last index that its state has applied
 	Manifest *Manifest // nil if it cannot be read
-	Err      error     // why it must not be used; names the file
+	Err      error     // why the snapshot must not be used; names the file
 }
 
 func dirName(index uint64) string { return fmt.Sprintf("%016x", index) }
@@ -39,9 +39,9 @@ func parseDirName(name string) (index uint64, ok bool) {
 }
 
 // Find returns the snapshots in a directory, newest first, and checks each one
-// (docs/reference/formats.md section 6.2). For that it reads only small files, and the lengths of
-// all others. A missing directory has no snapshots. A cluster ID of zeros belongs to a node that
-// does not know its cluster ID yet, and matches any snapshot.
+// (docs/reference/formats.md section 6.2). The check reads only the small files, and compares the
+// lengths of all other files. A missing directory has no snapshots. A cluster ID of zeros belongs
+// to a node that does not know its cluster ID yet, and matches any snapshot.
 func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	names, err := listDir(disk, root)
 	if err != nil {
@@ -116,7 +116,7 @@ func readAll(disk vfs.FS, path string) ([]byte, error) {
 	return text, errors.Join(err, f.Close())
 }
 
-// check verifies the file's length and, if it has one, its checksum.
+// check verifies the file's length and, if the manifest has a checksum for the file, that checksum.
 func (f File) check(disk vfs.FS, path string) error {
 	info, err := disk.Stat(path)
 	if err != nil {
@@ -135,9 +135,10 @@ func (f File) check(disk vfs.FS, path string) error {
 	return err
 }
 
-// PinnedBytes returns the size of files that only the snapshot keeps: the state has rewritten them
-// since, or their records were removed, which gone reports for a segment. It is called every few
-// seconds, and there may be ten thousand queues, so it reads only the state's directory.
+// PinnedBytes returns the size of the files that only the snapshot keeps on disk: files that pebble
+// has since rewritten, and segments whose records were removed, as reported by gone. PinnedBytes is
+// called every few seconds, and there may be ten thousand queues, so it lists only the state's
+// directory.
 func (m *Manifest) PinnedBytes(
 	disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool,
 ) (n int64, err error) {
@@ -178,7 +179,7 @@ func parseSegment(path string) (queue record.QueueID, seg uint32, ok bool) {
 // older or corrupt.
 func Prune(disk vfs.FS, root string, index uint64) error { return Clean(disk, root, dirName(index)) }
 
-// Clean removes unfinished work. If keep names a snapshot, it also removes all others.
+// Clean removes unfinished work. If keep names a snapshot, it also removes all other snapshots.
 func Clean(disk vfs.FS, root, keep string) error {
 	names, err := listDir(disk, root)
 	if err != nil || len(names) == 0 {

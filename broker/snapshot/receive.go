@@ -19,7 +19,7 @@ import (
 const incomingName = "incoming"
 
 // Receiver receives the stream of Send and builds a snapshot from it. If anything goes wrong, no
-// snapshot was added, and the existing ones are unchanged.
+// snapshot was added, and the existing snapshots are unchanged.
 //
 // The manifest and checksums are collected in buf until they are complete; file content is written
 // to disk as it arrives.
@@ -165,7 +165,7 @@ func (r *Receiver) consumeManifest(b []byte) (int, error) {
 }
 
 // checkFits rejects a snapshot that is larger than the free space. Such a transfer would fail only
-// when the disk is full, and so would any other write at that moment, which stops the node.
+// once it had filled the disk. Any other write at that moment would fail too, and stop the node.
 func (r *Receiver) checkFits(m *Manifest) error {
 	if r.disk == nil { // Verify stores nothing
 		return nil
@@ -219,8 +219,8 @@ func (r *Receiver) checkComplete() error {
 	return r.err
 }
 
-// Finish makes the received snapshot complete and durable, and returns it. It is still in its
-// temporary directory.
+// Finish makes the received snapshot complete and durable, and returns it. The snapshot is still in
+// its temporary directory.
 func (r *Receiver) Finish() (Info, error) {
 	if err := r.checkComplete(); err != nil {
 		return Info{}, errors.Join(err, r.Abort())

@@ -13,8 +13,8 @@ import (
 )
 
 // Restore converts a snapshot to a state and segments in two empty directories, durably. Files that
-// never change are hard-linked, the others are copied. It does not change the snapshot. If it
-// fails, the caller must remove what it created.
+// never change are hard-linked, the others are copied. The snapshot is not changed. After an error,
+// the caller must remove what Restore has created.
 func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
 	if f.Err != nil {
 		return f.Err

@@ -14,7 +14,7 @@ import (
 
 // The stream that carries a snapshot to another node (docs/reference/formats.md section 9.2): the
 // magic, the manifest, then each file up to its recorded length, followed by a checksum. The
-// checksums protect the transfer; in the manifest, only some files have one.
+// checksums protect the transfer; the manifest has checksums for only some files.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4
@@ -30,7 +30,7 @@ func StreamSize(m *Manifest) int64 {
 	return size
 }
 
-// Send opens a snapshot as one stream. It must not be removed until the stream is closed.
+// Send opens a snapshot as one stream. The snapshot must not be removed until the stream is closed.
 func Send(disk vfs.FS, f Info) (io.ReadCloser, error) {
 	if f.Err != nil {
 		return nil, f.Err

@@ -33,9 +33,9 @@ type Source struct {
 var ErrNoLinks = errors.New("snapshots and raft log truncation are disabled because the file system does not " +
 	"support hard links: move the data directory to one that does")
 
-// Take takes a snapshot of everything that is applied when it is called, or a little later, and
-// returns it once it is durable. It returns nil if there is nothing new. It may run concurrently
-// with everything else, and copies no records. If it fails, no snapshot was added.
+// Take takes a snapshot of everything that is applied at the time of the call, or a little later.
+// It returns the manifest once the snapshot is durable, or nil if nothing is new. Take copies no
+// records, and may run concurrently with everything else. After an error, no snapshot was added.
 func Take(s Source) (*Manifest, error) {
 	m, err := s.take()
 	if m == nil || err != nil {
@@ -97,7 +97,7 @@ func (s Source) prepareDir() error {
 	if err := s.FS.MkdirAll(s.FS.PathJoin(dir, segmentsName), 0o755); err != nil {
 		return fmt.Errorf("create %s: %w", dir, err)
 	}
-	// checked first, because pebble would silently copy what it cannot link
+	// Check for hard links first, because pebble would silently copy what it cannot link.
 	if err := s.FS.Link(s.Format, s.FS.PathJoin(dir, formatName)); err != nil {
 		return fmt.Errorf("%w (%w)", ErrNoLinks, err)
 	}
@@ -118,8 +118,8 @@ func (s Source) linkSegments(dir string, tails []state.QueueTail, m *Manifest) e
 	return durable.SyncDir(s.FS, subdir)
 }
 
-// listState adds pebble's files and FORMAT to the manifest. It syncs the files that are not hard
-// links, whatever pebble did.
+// listState adds pebble's files and FORMAT to the manifest. It also syncs the files that are not
+// hard links, rather than rely on pebble for that.
 func (s Source) listState(dir string, m *Manifest) error {
 	names, err := s.FS.List(s.FS.PathJoin(dir, stateName))
 	if err != nil {
@@ -145,8 +145,8 @@ func (s Source) listState(dir string, m *Manifest) error {
 	return durable.SyncDir(s.FS, s.FS.PathJoin(dir, stateName))
 }
 
-// isImmutable reports whether a file of the state is one that pebble never changes: the snapshot
-// then shares it through a hard link.
+// isImmutable reports whether pebble never changes this file of the state. The snapshot shares such
+// files through hard links.
 func isImmutable(name string) bool {
 	return strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")
 }
