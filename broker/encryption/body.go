@@ -6,9 +6,9 @@ import (
 	"queen/stages/record"
 )
 
-// DecryptBodies wraps a body callback so that it sees payloads as the producer sent them. A payload
-// that k cannot decrypt is passed on as stored, with record.Record.Encrypted set. The result is not
-// safe for concurrent use: create one per call of sinkapi.Log.Bodies.
+// DecryptBodies wraps a body callback so that the callback sees payloads as the producer sent them.
+// A payload that k cannot decrypt is passed on as stored, with record.Record.Encrypted set. The
+// result is not safe for concurrent use: create a new wrapper for each call of sinkapi.Log.Bodies.
 func DecryptBodies(k *Key, fn func(i int, body record.Body) error) func(i int, body record.Body) error {
 	d := &decryptedBody{key: k}
 	d.records = d.iterate

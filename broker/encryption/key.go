@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// KeyBytes is the length of a key. It is written as twice as many hex digits.
+	// KeyBytes is the length of a key in bytes. In text form, a key has 64 hex digits.
 	KeyBytes = 32
 	// IVBytes is the number of random bytes in an envelope. The first 12 are the GCM nonce; the
 	// others are stored but not used.
@@ -54,8 +54,8 @@ func (f Fingerprint) String() string {
 	return fmt.Sprintf("%016x", uint64(f))
 }
 
-// Key encrypts and decrypts payloads. It is nil on a node without a key, and safe for concurrent
-// use.
+// Key encrypts and decrypts payloads. A node without a key has a nil *Key. A Key is safe for
+// concurrent use.
 type Key struct {
 	aead        cipher.AEAD
 	fingerprint Fingerprint
