@@ -24,8 +24,8 @@ const (
 	minRSABits       = 2048 // RFC 7518, section 3.3
 )
 
-// keyCache holds the keys of a JWKS. It fetches them again when they are old or a token's key is
-// missing, and keeps them if that fails.
+// keyCache holds the keys of a JWKS. The keys are fetched again after an hour, or when a token's
+// key is missing. If a fetch fails, the old keys stay in use.
 //
 // keyfunc's own refresh is not used, because it charges the wait for its rate limiter to the
 // timeout of the fetch: a stream of unknown key IDs could then keep a new key from being loaded.
@@ -49,7 +49,7 @@ func newKeyCache(opts Options) *keyCache {
 	return c
 }
 
-// find returns the key that a token names, or all keys if it names none. The error is
+// find returns the key that a token names, or all keys if the token names no key. The error is
 // ErrUnknownKey.
 func (c *keyCache) find(token *jwt.Token) (any, error) {
 	set := c.current.Load()

@@ -20,8 +20,8 @@ import (
 	"queen/stages/record"
 )
 
-// Error is the reason why a token was rejected, in the words that clients expect. It never contains
-// a part of the token.
+// Error is the reason why a token was rejected, in the words that clients expect. The text never
+// contains a part of the token.
 type Error string
 
 func (e Error) Error() string { return string(e) }
@@ -71,8 +71,8 @@ type Verifier struct {
 	jwks   *keyCache // nil without a URL
 }
 
-// New returns a Verifier. It fetches the JWKS, if there is one. A failure to do so is logged and
-// retried when a token needs it, so that a node can start while the identity provider is down.
+// New returns a Verifier, and fetches the JWKS if a URL is set. A failed fetch is logged, and
+// retried when a token needs a key, so that a node can start while the identity provider is down.
 func New(opts Options) *Verifier {
 	v := &Verifier{
 		opts: opts,
@@ -128,7 +128,8 @@ func (v *Verifier) Verify(text string) (api.Principal, error) {
 	return p, nil
 }
 
-// configuredKey checks the header of a token and returns the secret or the public key for it.
+// configuredKey checks the header of a token and returns the secret or the public key for that
+// token.
 func (v *Verifier) configuredKey(token *jwt.Token) (any, error) {
 	switch {
 	case !slices.Contains(v.opts.Algorithms, token.Method.Alg()), isHMAC(token) && !v.opts.Secret.Set():
