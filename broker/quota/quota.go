@@ -1,6 +1,6 @@
 // Package quota enforces the quotas of tenants on one node: stored bytes, requests per second and
-// bytes per second (docs/tenants.md). It decides before a command is proposed, so the state machine
-// knows nothing of quotas.
+// bytes per second (docs/tenants.md). Quotas are checked before a command is proposed, so the state
+// machine knows nothing of quotas.
 package quota
 
 import (
@@ -14,7 +14,7 @@ import (
 const (
 	// maxTenants limits the tenants that a Limiter remembers. Each takes about 500 bytes.
 	maxTenants = 1 << 15
-	// evictionSample is how many tenants are compared to find one to forget.
+	// evictionSample is how many tenants evict compares.
 	evictionSample = 8
 )
 
@@ -71,8 +71,8 @@ func (l *Limiter) Tenant(id [16]byte) *Tenant {
 	return t
 }
 
-// evict forgets the tenant that was idle for longest among a few random ones. If it comes back, it
-// starts with full token buckets.
+// evict forgets the tenant that was idle for longest among a few random tenants. An evicted tenant
+// that comes back starts with full token buckets.
 func (l *Limiter) evict() {
 	var oldest *Tenant
 	var oldestRequest time.Time

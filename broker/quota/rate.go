@@ -14,7 +14,8 @@ const ratePeriod = 10
 type RateError struct {
 	Unit      string // "requests" or "bytes"
 	PerSecond int64
-	// RetryAfter is when the request will be admitted, unless others of the tenant come first.
+	// RetryAfter is when the request will be admitted, unless other requests of the tenant come
+	// first.
 	RetryAfter time.Duration
 }
 
@@ -23,8 +24,8 @@ func (e *RateError) Error() string {
 		e.PerSecond, e.Unit)
 }
 
-// AdmitRequest counts a request, or fails with a *RateError. If the request has a body that counts,
-// it also fails if AdmitBytes would, so that the body need not be read.
+// AdmitRequest counts a request, or fails with a *RateError. With hasBody, the call also fails if
+// AdmitBytes would fail later, so that the body need not be read.
 func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -45,8 +46,9 @@ func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 
 // AdmitBytes counts a body of n bytes, or fails with a *RateError.
 //
-// A body may be larger than one second's bytes, so it is admitted whenever the tenant is not in
-// debt, and later ones pay for it. At 1 MB/s, a body of 11 MB blocks the next one for 10 s.
+// A single body may be larger than the quota for one second. So a body is admitted whenever the
+// tenant is not in debt, and later requests wait until the debt is paid. At 1 MB/s, a body of 11 MB
+// blocks the next body for 10 s.
 func (t *Tenant) AdmitBytes(limits Limits, n int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -58,7 +60,7 @@ func (t *Tenant) AdmitBytes(limits Limits, n int64) error {
 	return nil
 }
 
-// ChargeBytes counts n bytes that the node has read or decompressed in vain.
+// ChargeBytes counts n bytes that the node has read or decompressed for a request that then failed.
 func (t *Tenant) ChargeBytes(limits Limits, n int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,7 +95,8 @@ type tokenBucket struct {
 	current, previous int64 // tokens taken in that period and in the one before
 }
 
-// update starts a full bucket if the quota has changed, and a new period if it is due.
+// update starts a full bucket if the quota has changed, and a new period if the current period is
+// over.
 func (b *tokenBucket) update(now time.Time, perSecond int64) {
 	if perSecond != b.perSecond {
 		b.perSecond = perSecond

@@ -9,8 +9,9 @@ import (
 
 const (
 	// Measuring a tenant with 10,000 queues before each request would take too long. So a
-	// measurement serves one more request for every partsPerReuse parts that it had to add up, for
-	// at most maxMeasurementAge. A tenant with a few queues is measured every time.
+	// measurement is reused for one more request per partsPerReuse parts that had to be added up,
+	// for at most maxMeasurementAge. For example, a measurement of 6,400 parts is reused 100 times,
+	// and a tenant with a few queues is measured every time.
 	partsPerReuse     = 64
 	maxMeasurementAge = time.Second
 
@@ -21,8 +22,8 @@ const (
 	maxCopies = 8
 )
 
-// ErrStorageReserved means that a request fits into the quota, but not together with others that
-// are in progress. It may fit once they are measured.
+// ErrStorageReserved means that a request fits into the quota, but not together with other requests
+// that are in progress. The request may fit once the others have been stored and measured.
 var ErrStorageReserved = errors.New("requests in progress may fill the storage quota: try again")
 
 // StorageError means that a request does not fit into its tenant's quota of stored bytes.
@@ -34,8 +35,9 @@ func (e *StorageError) Error() string {
 }
 
 // storageAccount keeps concurrent requests from each taking the same free space. A request reserves
-// its size until its command is applied. Both totals only grow, so reserved minus an earlier value
-// of released is an upper bound for what a measurement at that time has missed.
+// its size until its command is applied. Both totals only grow. A measurement notes the value of
+// released when it begins, and the current reserved minus that value is an upper bound for the
+// bytes that the measurement has missed.
 type storageAccount struct {
 	reserved, released int64
 	latest             measurement
@@ -43,13 +45,13 @@ type storageAccount struct {
 
 type measurement struct {
 	bytes    int64
-	released int64 // storageAccount.released when it began
+	released int64 // storageAccount.released when the measurement began
 	began    time.Time
-	reuses   int // how many more requests it may serve
+	reuses   int // how many more requests may use the measurement
 }
 
-// Reserve reserves n bytes of a quota that is not 0, or fails with a *StorageError or
-// ErrStorageReserved. The caller calls Release once the bytes are stored, or will never be.
+// Reserve reserves n bytes of a quota, or fails with a *StorageError or ErrStorageReserved. quota
+// must not be 0. The caller calls Release once the bytes are stored, or the request has failed.
 func (t *Tenant) Reserve(ctx context.Context, quota, n int64) error {
 	m, reused := t.beginMeasurement()
 	if !reused {
@@ -78,8 +80,8 @@ func (t *Tenant) Reserve(ctx context.Context, quota, n int64) error {
 	return nil
 }
 
-// beginMeasurement returns the latest measurement if it may be used again, or else a new one that
-// the caller completes.
+// beginMeasurement returns the latest measurement if it may be used again, or else a new
+// measurement that the caller completes.
 func (t *Tenant) beginMeasurement() (m measurement, reused bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
