@@ -27,8 +27,8 @@ func (s Span) Empty() bool { return s.From >= s.To }
 
 func (s Span) intersect(o Span) Span { return Span{From: max(s.From, o.From), To: min(s.To, o.To)} }
 
-// Removed describes what was removed from a queue: all timestamps below Below, except those in the
-// spans of Kept.
+// Removed describes what was removed from a queue: all timestamps below Below, except the
+// timestamps in the spans of Kept.
 //
 // Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below
 // Below. Below only increases.

@@ -22,7 +22,7 @@ type Rules struct {
 	Seconds int64  // records older than this are removed; 0 means never
 	MaxWait int64  // the same, but without regard to the hold; 0 means never
 	Hold    string // name of the sink that Seconds and Completed wait for; "" means none
-	HoldMax int64  // how long it waits at most, in seconds
+	HoldMax int64  // the longest wait for that sink, in seconds
 
 	// Records older than Completed seconds are removed if they are also below CompletedBelow, up to
 	// which all consumer groups have completed everything. 0 means never.
@@ -36,11 +36,11 @@ func (r Rules) Enabled() bool { return r.Seconds > 0 || r.MaxWait > 0 || r.Compl
 // Sink is the progress of a sink on one queue, as recorded in the KV store.
 type Sink struct {
 	Name     string
-	Position record.Micros // records below it are in the lake or were skipped; initially record.Beginning
+	Position record.Micros // earlier records are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
 	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
-	// Retired means that no registration covers the queue any more. Wait is then 0. Losses are still
-	// recorded, so that the lake has no unexplained gap if the sink comes back.
+	// Retired means that no registration covers the queue any more. Wait is then 0. Losses are
+	// still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool
 }
 
@@ -67,8 +67,9 @@ func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known 
 	return holdForSinks(cutoff, sinks)
 }
 
-// holdForSinks lowers a cutoff to the position of the slowest sink, but for each sink by no more
-// than its Wait.
+// holdForSinks lowers a cutoff to the position of the slowest sink. Each sink can lower the cutoff
+// by at most its Wait. For example, with a cutoff of 10:00 and a Wait of 10 minutes, a sink at 9:55
+// lowers the cutoff to 9:55, and a sink at 9:00 lowers it to 9:50.
 func holdForSinks(cutoff record.Micros, sinks []Sink) record.Micros {
 	lowest := cutoff
 	for _, s := range sinks {
