@@ -25,7 +25,8 @@ func Exists(store kv.Reader, q record.QueueID, at Position) (bool, error) {
 }
 
 // FindDue returns up to limit timers of a queue that are due at now, earliest first. from is a
-// lower bound for all its timers, and first is a closer one. first.Due is 0 if it has no timers.
+// lower bound for all timers of the queue. first is a tighter lower bound, for the next call.
+// first.Due is 0 if the queue has no timers.
 func FindDue(
 	store kv.Reader, q record.QueueID, from Position, now record.Micros, limit int,
 ) (due []Position, first Position, err error) {

@@ -1,8 +1,9 @@
-// Package timer stores messages that are pushed later (docs/consumers.md). It is part of the state
+// Package timer stores records that are pushed later (docs/consumers.md). It is part of the state
 // machine, so it is deterministic. broker/state pushes the timers that are due.
 //
-// A timer belongs to a queue and has a key that is unique there. It is one entry, and a second one
-// in an index by due time (docs/reference/formats.md section 5).
+// A timer belongs to a queue and has a key that is unique in that queue. A timer is stored as two
+// entries: the timer itself, and an entry in an index by due time (docs/reference/formats.md
+// section 5).
 package timer
 
 import (
@@ -24,10 +25,10 @@ const (
 	prefixLen     = 1 + 8 // table and queue
 )
 
-// Table is the first byte of the keys of timers. The queue's ID follows it.
+// Table is the first byte of the keys of timers. The queue's ID comes next.
 const Table = tableTimer
 
-// Timer is a message that waits for its due time.
+// Timer is a record that waits for its due time.
 type Timer struct {
 	Key       string
 	Due       record.Micros // on the log clock, so it also passes while the cluster is down
@@ -67,7 +68,7 @@ func Find(store kv.Reader, q record.QueueID, key string) (*Timer, error) {
 	return decode(key, value)
 }
 
-// List calls fn for the timers whose keys are above after, in byte order, until it returns false.
+// List calls fn for the timers whose keys are above after, in byte order, until fn returns false.
 // The Block of a timer is only valid during the call.
 func List(store kv.Reader, q record.QueueID, after string, fn func(*Timer) bool) error {
 	var decodeErr error
@@ -79,7 +80,7 @@ func List(store kv.Reader, q record.QueueID, after string, fn func(*Timer) bool)
 	return errors.Join(err, decodeErr)
 }
 
-// Put stores a timer. There must be none with its key.
+// Put stores a timer. No timer with the same key may exist.
 func Put(tx kv.Tx, q record.QueueID, t *Timer) error {
 	value := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(t.Due))
 	value = binary.BigEndian.AppendUint32(wire.AppendString(value, t.Partition), t.Flags)
@@ -98,7 +99,7 @@ func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
 }
 
 // Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
-// from is a lower bound for it, which lets the search skip the entries of deleted timers.
+// from is a lower bound for the due time, and lets the search skip the entries of deleted timers.
 func Next(store kv.Reader, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
 	err = store.Scan(dueKey(q, from, ""), prefix(tableDue, q+1), func(entry, _ []byte) bool {
 		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
