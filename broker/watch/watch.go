@@ -1,4 +1,4 @@
-// Package watch wakes the long polls that a change concerns, and no others. It is local to a node
+// Package watch wakes exactly the long polls that a change concerns. The package is local to a node
 // and never affects the replicated state.
 package watch
 
@@ -9,7 +9,7 @@ import (
 )
 
 // Key names something that a request can wait for. Empty fields are not wildcards: a key only
-// matches an equal one.
+// matches an equal key.
 type Key struct {
 	Tenant                  [16]byte
 	Queue, Group, Partition string
@@ -20,10 +20,11 @@ type Registry struct {
 	count atomic.Int64 // waiters; spares notifications the lock while there are none
 
 	mu    sync.Mutex
-	lists map[Key]*list.List // of *Waiter, the one that was woken longest ago first
+	lists map[Key]*list.List // of *Waiter, least recently woken first
 }
 
-// Waiter is one waiting request. Create it first, then read the state, then wait for C.
+// Waiter is one waiting request. To miss no change, create the Waiter first, then read the state,
+// then wait for C.
 type Waiter struct {
 	C <-chan struct{}
 
@@ -33,7 +34,7 @@ type Waiter struct {
 	elements []*list.Element // one per key
 }
 
-// Watch returns a Waiter that is woken by notifications for any of the keys, until it is stopped.
+// Watch returns a Waiter that is woken by notifications for any of the keys, until Stop is called.
 func (r *Registry) Watch(keys ...Key) *Waiter {
 	w := &Waiter{signal: make(chan struct{}, 1), registry: r, keys: keys}
 	w.C = w.signal
@@ -81,8 +82,8 @@ func (r *Registry) NotifyAll(key Key) {
 	})
 }
 
-// NotifyOne wakes one waiter of a key, each in turn. A waiter that may have left the work undone
-// must call NotifyOne after Stop.
+// NotifyOne wakes one waiter of a key; successive calls wake the waiters in turn. A woken waiter
+// that may have left work undone must pass the wakeup on, by calling NotifyOne after Stop.
 func (r *Registry) NotifyOne(key Key) {
 	r.notify(key, func(waiters *list.List) {
 		waiters.Front().Value.(*Waiter).wake()
