@@ -16,7 +16,8 @@ import (
 // maxClusters limits the clusters of a tenant, so that one KV batch can start their purge.
 const maxClusters = 100
 
-// Cluster is a tenant's set of queues and KV entries, as it is stored.
+// Cluster is a tenant's set of queues and KV entries, as it is stored. The broker calls this set a
+// tenant. It is not the raft cluster.
 type Cluster struct {
 	ID       string `json:"id"`
 	TenantID string `json:"tenant_id"`
@@ -36,7 +37,8 @@ func (c Cluster) keys() (string, []string) {
 type ClusterInfo struct {
 	Cluster
 	TenantSlug string `json:"tenant_slug"`
-	// EffectiveStatus is the more restricted of the cluster's and its tenant's status.
+	// EffectiveStatus is the cluster's own status or its tenant's status, whichever is more
+	// restricted.
 	EffectiveStatus Status `json:"effective_status"`
 }
 
@@ -75,7 +77,7 @@ func (s *Store) HasCluster(slug string) (found bool, err error) {
 	return found, err
 }
 
-// cluster is transaction.cluster in a view of its own.
+// cluster calls transaction.cluster in a new read-only transaction.
 func (s *Store) cluster(ref string) (c *ClusterInfo, err error) {
 	err = s.view(func(tx *transaction) error {
 		c, err = tx.cluster(ref)
@@ -129,7 +131,7 @@ func (tx *transaction) createCluster(t *Tenant, req ClusterRequest) (*ClusterInf
 	return newClusterInfo(t, c), clusters.put(tx, c)
 }
 
-// unusedBrokerTenant parses a UUID, and fails unless a new cluster may have it.
+// unusedBrokerTenant parses a UUID, and fails unless a new cluster may use that broker tenant.
 func (tx *transaction) unusedBrokerTenant(text string) (uuid.UUID, error) {
 	id, err := uuid.Parse(text)
 	if err != nil {

@@ -47,7 +47,7 @@ var (
 	CodeStorageFull        = Code{http.StatusInsufficientStorage, "storage_full"}
 )
 
-// Errorf returns an error that WriteError sends to the client as it is.
+// Errorf returns an error that WriteError sends to the client unchanged.
 func (c Code) Errorf(format string, args ...any) error {
 	return &clientError{code: c, text: fmt.Sprintf(format, args...)}
 }

@@ -130,7 +130,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	WriteError(w, r, h.log, err)
 }
 
-// serveRoute runs a route after a barrier, so that it sees all earlier requests to any node.
+// serveRoute runs a route after a barrier, so that the route sees the effects of all earlier
+// requests to any node.
 func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request) error {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {

@@ -85,7 +85,7 @@ type KeyRequest struct {
 // CreatedKey is the response to POST keys.
 type CreatedKey struct {
 	Key
-	APIKey string `json:"api_key,omitempty"` // if it was generated; it cannot be shown again
+	APIKey string `json:"api_key,omitempty"` // set if the key was generated; shown only once
 }
 
 // KeyList is the response to GET clusters/{slug}/keys.
@@ -223,7 +223,7 @@ func (h *handler) handleDeleteKey(w http.ResponseWriter, r *request) error {
 	err := h.store.update(r.Context(), func(tx *transaction) error {
 		key, err := apiKeys.get(tx, r.ref)
 		if err != nil || key == nil {
-			// The ID is not quoted, because it may be the key itself by mistake.
+			// The ID is not quoted, because the caller may have sent the key itself by mistake.
 			return cmp.Or(err, CodeKeyUnknown.Errorf("no key has this ID: GET clusters/{slug}/keys lists them"))
 		}
 		apiKeys.delete(tx, key)

@@ -37,7 +37,7 @@ func (tx *transaction) provision(req ProvisionRequest) (resp ProvisionResponse, 
 	return resp, err
 }
 
-// bootstrap is provision, unless the tenant and its cluster exist.
+// bootstrap is like provision, but creates nothing if the tenant and its cluster exist.
 func (tx *transaction) bootstrap(req ProvisionRequest) (ProvisionResponse, error) {
 	t, err := tenants.lookup(tx, bySlug+req.TenantSlug)
 	if err != nil {

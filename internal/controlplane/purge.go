@@ -34,9 +34,9 @@ type PurgeResponse struct {
 	WaitingForSink string `json:"waiting_for_sink,omitempty"`
 }
 
-// tombstone marks a broker tenant whose data must be removed. It is written before anything is
-// removed, and is permanent: a request that was admitted earlier, or a node that is behind, may
-// still write at any later time.
+// tombstone marks a broker tenant whose data must be removed. The tombstone is written before
+// anything is removed, and is permanent: a request that was admitted earlier, or a node that is
+// behind, may still write at any later time.
 type tombstone struct {
 	BrokerTenant uuid.UUID `json:"broker_tenant"`
 }
@@ -56,8 +56,8 @@ func (tx *transaction) deletingTenant(ref string) (*Tenant, []*Cluster, error) {
 	return t, owned, err
 }
 
-// startPurge removes a tenant's sinks and writes the tombstones of its clusters. From then on, its
-// status cannot change.
+// startPurge removes a tenant's sinks and writes the tombstones of its clusters. From then on, the
+// tenant's status cannot change.
 func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
 	if t.Purge != "" {
 		return nil
@@ -75,7 +75,7 @@ func (tx *transaction) startPurge(t *Tenant, owned []*Cluster) error {
 	return tenants.put(tx, t)
 }
 
-// finishPurge records that a tenant has no data, unless it was deleted in the meantime.
+// finishPurge records that a tenant has no data, unless the tenant was deleted in the meantime.
 func (tx *transaction) finishPurge(tenantID string) error {
 	t, err := tenants.get(tx, tenantID)
 	if err != nil || t == nil || t.Purge == PurgeDone {
@@ -152,7 +152,7 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 }
 
 // deleteTenantRows deletes some rows of a tenant, and reports whether they were the last. A row is
-// deleted no earlier than those that refer to it, so an interrupted delete can be repeated.
+// deleted only with or after the rows that refer to it, so an interrupted delete can be repeated.
 func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) {
 	t, err := tenants.get(tx, tenantID)
 	if err != nil || t == nil {
@@ -179,9 +179,9 @@ func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) 
 	return false, nil
 }
 
-// RunSweeper removes the data of purged tenants until ctx ends: what a purge has not reached, and
-// what was written after it. It runs on every node with the proxy, because the leader may have
-// none.
+// RunSweeper removes the data of purged tenants until ctx ends: data that a purge has not reached,
+// and data that was written after the purge. The sweeper runs on every node that has the proxy on,
+// because the leader may have the proxy off.
 func (s *Store) RunSweeper(ctx context.Context) {
 	ticker := time.NewTicker(sweepInterval)
 	defer ticker.Stop()
@@ -197,8 +197,8 @@ func (s *Store) RunSweeper(ctx context.Context) {
 	}
 }
 
-// Sweep is one round of RunSweeper. Tenants take turns, so that a large one does not hold up the
-// others. It skips tenants whose sinks have not stopped yet.
+// Sweep is one round of RunSweeper. Tenants take turns, so that a large tenant does not hold up the
+// others. A tenant whose sink has not stopped yet is skipped.
 func (s *Store) Sweep(ctx context.Context) error {
 	purged, err := tombstones.all(s)
 	if err != nil {

@@ -46,8 +46,8 @@ func (s *Store) limits(c *Cluster) quota.Limits {
 	}
 }
 
-// QuotasOf returns the quotas of a broker tenant: those of its cluster, or the defaults if it has
-// none.
+// QuotasOf returns the quotas of a broker tenant: the quotas of its cluster, or the defaults if no
+// cluster uses that broker tenant.
 func (s *Store) QuotasOf(brokerTenant [16]byte) (quota.Limits, error) {
 	limits := s.opts.DefaultQuotas
 	err := s.view(func(tx *transaction) error {

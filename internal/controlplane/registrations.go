@@ -13,9 +13,10 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A sink is registered with the broker by the batch that writes its row, whether it is enabled or
-// not, and unregistered by the batch that deletes the row. New settings only add coverage at first,
-// because the old sink keeps running if they turn out to be unusable (contract B10).
+// A sink is registered with the broker by the batch that writes its row, even if the sink is
+// disabled, and unregistered by the batch that deletes the row. New settings only add coverage at
+// first, because the old sink keeps running if the new settings turn out to be unusable (contract
+// B10).
 
 func (tx *transaction) changeRegistrations(
 	tenant uuid.UUID, change func(sinkapi.Registrations) sinkapi.Registrations,
@@ -25,7 +26,8 @@ func (tx *transaction) changeRegistrations(
 	return err
 }
 
-// register covers the queues of a sink's settings. Those that are new are covered from since on.
+// register covers the queues of a sink's settings. Newly covered queues are covered from the
+// timestamp since.
 func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since record.Micros) error {
 	return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
 		return rs.Add(spec, since)
@@ -64,7 +66,7 @@ func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int
 }
 
 // RepairRegistrations makes the registrations match the sinks that an older build has written or
-// deleted. Once it has succeeded in a cluster without such members, it does nothing.
+// deleted. After one success in a raft cluster without older members, later calls do nothing.
 func (s *Store) RepairRegistrations(ctx context.Context) error {
 	if s.opts.Sink == nil || s.opts.SingleTenant || s.repaired.Load() {
 		return nil
@@ -103,7 +105,7 @@ func (s *Store) repairRegistration(tx *transaction, tenant uuid.UUID) error {
 	}
 	cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, row.Config, secret.Mask)
 	if err != nil {
-		return nil // the status of the tenant's sink reports it
+		return nil // the status of the tenant's sink reports the error
 	}
 	since := row.UpdatedAt
 	if registered, err := tx.reader.Registrations(tenant); err != nil {

@@ -72,8 +72,9 @@ func (s sinkRow) response(cluster string) SinkResponse {
 	}
 }
 
-// Sinks returns the sinks that should run now: the enabled ones of clusters that are active or
-// push_blocked. The default tenant has none. It fails until the node has replayed its log.
+// Sinks returns the sinks that should run now: the enabled sinks of clusters that are active or
+// push_blocked. The default tenant's sink is not included. The call fails until the node has
+// replayed its log.
 func (s *Store) Sinks(ctx context.Context) ([]Sink, error) {
 	var running []Sink
 	err := sinks.scan(s, func(tx *transaction, row *sinkRow) error {
@@ -115,7 +116,7 @@ func (s *Store) decrypt(envelope string) (secret.String, error) {
 
 // sinkRequest is the body of PUT clusters/{slug}/s3.
 type sinkRequest struct {
-	secretKey secret.String // unset: keep the stored one
+	secretKey secret.String // unset: keep the stored secret
 	enabled   bool
 	config    []byte // all other fields: compact JSON, sorted by name
 }
@@ -155,8 +156,8 @@ func (s *Store) checkRunsSinks() error {
 	return nil
 }
 
-// checkEndpoint rejects a denied endpoint, unless the request disables the sink. It may look up
-// names, so it must run outside of a transaction.
+// checkEndpoint rejects a denied endpoint, unless the request disables the sink. The check may make
+// DNS lookups, so it must run outside of a transaction.
 func (s *Store) checkEndpoint(ctx context.Context, req sinkRequest) error {
 	var settings struct{ Endpoint string }
 	if s.opts.CheckEndpoint == nil || !req.enabled || json.Unmarshal(req.config, &settings) != nil {
@@ -168,7 +169,8 @@ func (s *Store) checkEndpoint(ctx context.Context, req sinkRequest) error {
 	return nil
 }
 
-// findSink returns a cluster that may have a sink, and its sink or nil.
+// findSink returns a cluster and its sink, which is nil if none is set. It fails if the cluster may
+// not have a sink.
 func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, error) {
 	if err := s.checkRunsSinks(); err != nil {
 		return nil, nil, err

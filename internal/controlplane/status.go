@@ -22,8 +22,8 @@ type StatusRequest struct {
 // Serving reports whether a cluster with this effective status accepts requests and runs its sink.
 func (s Status) Serving() bool { return s == StatusActive || s == StatusPushBlocked }
 
-// effectiveStatus returns the more restricted of two statuses. One that only a newer build knows
-// counts as suspended.
+// effectiveStatus returns the more restricted of two statuses. A status that only a newer build
+// knows counts as suspended.
 func effectiveStatus(tenant, cluster Status) Status {
 	if tenant == StatusGrace {
 		tenant = StatusPushBlocked

@@ -1,6 +1,7 @@
 // Package controlplane manages tenants, their clusters, API keys and S3 sinks, and serves them
 // under /api/cp (docs/tenants.md). A cluster is a set of queues and KV entries, which the broker
-// calls a tenant; here, a tenant is the owner of clusters.
+// calls a tenant; here, a tenant is the owner of clusters. In this package, "cluster" does not mean
+// the raft cluster.
 //
 // All state is in the replicated KV, under record.ProxyTenant (docs/reference/formats.md).
 package controlplane
@@ -53,12 +54,12 @@ type Options struct {
 // Store reads and changes the control plane's state. It is safe for concurrent use.
 //
 //   - A transaction reads one view of the applied state, and writes one KV batch.
-//   - Every batch advances the revision, and applies only if it is still that of the view. So
-//     transactions are serializable across nodes.
+//   - Every batch advances the revision, and applies only if the revision has not changed since the
+//     view. So transactions are serializable across nodes.
 //   - Authenticate, HasCluster and Sinks need no log entry, so their view may be behind.
 type Store struct {
 	opts Options
-	// writer is held during an update, so that only those of different nodes can conflict.
+	// writer is held during an update, so that only updates on different nodes can conflict.
 	writer chan struct{}
 
 	repaired atomic.Bool // see RepairRegistrations
@@ -69,8 +70,9 @@ func NewStore(opts Options) *Store {
 	return &Store{opts: opts, writer: make(chan struct{}, 1)}
 }
 
-// transaction is a view of the state, and the writes that were derived from it. Reads do not see
-// these writes. The state machine waits while a view is open, so the work in it must be bounded.
+// transaction is a view of the state, and the writes that were derived from that view. Reads do not
+// see these writes. The state machine waits while a view is open, so the work in a transaction must
+// be bounded.
 type transaction struct {
 	reader *state.Reader
 	writes []kv.Op
@@ -98,7 +100,7 @@ func (s *Store) view(fn func(*transaction) error) error {
 }
 
 // Revision returns a number that changes whenever this node applies a change to the control plane.
-// It is 0 only before the first one.
+// The number is 0 only before the first change.
 func (s *Store) Revision() (revision uint64, err error) {
 	err = s.view(func(tx *transaction) error {
 		entry, _, err := tx.reader.Document(proxyTenant, revisionNamespace, revisionKey)
@@ -141,8 +143,8 @@ func (s *Store) update(ctx context.Context, fn func(*transaction) error) error {
 	return ctx.Err()
 }
 
-// create is update for a transaction that adds tenants, clusters, keys or sinks. While the disk is
-// full, it may only change rows that exist, such as the credentials of a sink.
+// create is like update, for a transaction that adds tenants, clusters, keys or sinks. While the
+// disk is full, the transaction may only change rows that exist, such as the credentials of a sink.
 func (s *Store) create(ctx context.Context, fn func(*transaction) error) error {
 	if !s.opts.Broker.Status().DiskFull {
 		return s.update(ctx, fn)

@@ -18,7 +18,8 @@ const (
 	tombstones table[tombstone] = "px.purged"
 )
 
-// Prefixes of keys. A row is stored under byID. The others are indexes, whose values are IDs.
+// Prefixes of keys. A row is stored under byID. The other prefixes are indexes, whose values are
+// IDs.
 const (
 	byID           = "#"
 	bySlug         = "slug/"
@@ -45,7 +46,7 @@ func (t table[T]) get(tx *transaction, id string) (*T, error) {
 	return decodeEntry[T](entry)
 }
 
-// mustGet is get for an ID that another entry refers to. A missing row is an error.
+// mustGet is like get, for an ID that another entry refers to. A missing row is an error.
 func (t table[T]) mustGet(tx *transaction, id string) (*T, error) {
 	found, err := t.get(tx, id)
 	if err == nil && found == nil {

@@ -15,7 +15,7 @@ type Usage struct {
 	Queues         int    `json:"queues"`
 	Partitions     int    `json:"partitions"`
 	Messages       int64  `json:"messages"`        // retained
-	MessagesPushed int64  `json:"messages_pushed"` // including those that retention has removed
+	MessagesPushed int64  `json:"messages_pushed"` // including records that retention has removed
 	Bytes          int64  `json:"bytes"`           // of the segment files on this node
 	KVRows         int64  `json:"kv_rows"`
 	KVBytes        int64  `json:"kv_bytes"` // of their namespaces, keys and values
@@ -34,8 +34,8 @@ type StoredUsage struct {
 	LostRanges  int64 `json:"lost_ranges"` // that a sink has yet to report
 }
 
-// QuotaUsage has each quota with its use. The rates are those of the node that responds, in the
-// last complete period of ten seconds.
+// QuotaUsage has each quota with its use. The rates are measured on the node that responds, over
+// the last complete period of ten seconds.
 type QuotaUsage struct {
 	StoredBytes       QuotaFigure `json:"stored_bytes"`
 	RequestsPerSecond QuotaFigure `json:"requests_per_second"`
