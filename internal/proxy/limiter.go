@@ -2,9 +2,10 @@ package proxy
 
 import "sync"
 
-// requestLimiter divides a number of concurrent requests among clusters, and with them the
-// connections and long polls. A cluster gets another slot only while it holds fewer than are free.
-// So one that floods the node gets half of them, and n that do get about 1/(n+1) each.
+// requestLimiter divides a number of concurrent requests among tenants (each a `cluster` in the
+// control plane's routes), and with the requests the connections and long polls. A tenant may use
+// half of what the other tenants leave: 50 of 100 slots, or 30 if the others hold 40. When n
+// tenants flood the node, each gets about 1/(n+1) of the slots.
 type requestLimiter struct {
 	mu   sync.Mutex
 	free int

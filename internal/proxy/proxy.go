@@ -20,20 +20,20 @@ import (
 	"queen/stages/record"
 )
 
-// drainTimeout limits how long the body of a rejected request is read. Its connection does not
-// count toward any cluster's share.
+// drainTimeout limits how long the body of a rejected request is read. The limit is short because
+// such a connection does not count toward any tenant's share.
 const drainTimeout = time.Second
 
 // Options configures the proxy.
 type Options struct {
 	Store  *controlplane.Store
 	Broker http.Handler  // the broker's HTTP API
-	Token  secret.String // of the control plane; unset: it is not served
+	Token  secret.String // of the control plane; unset: the control plane is not served
 	// Failures is told of each missing or invalid key or token. It may be nil.
 	Failures *authfail.Guard
-	// SharedHosts are the hosts, in lower case, on which the API key selects the cluster.
+	// SharedHosts are the hosts, in lower case, on which the API key selects the tenant.
 	SharedHosts []string
-	// MaxRequests limits the concurrent requests of all clusters. One cluster gets at most half.
+	// MaxRequests limits the concurrent requests of all tenants. One tenant gets at most half.
 	MaxRequests int
 	Log         zerolog.Logger
 }
@@ -111,8 +111,8 @@ func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Pr
 	p.opts.Broker.ServeHTTP(w, r.WithContext(api.WithPrincipal(r.Context(), principal)))
 }
 
-// authenticate returns the holder of the request's API key, or nil if it has no valid key. It fails
-// if the host names no cluster, or a cluster other than the key's.
+// authenticate returns the holder of the request's API key, or nil if the request has no valid key.
+// The call fails if the host names no cluster, or a cluster other than the key's.
 func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	caller, err := p.opts.Store.Authenticate(api.BearerToken(r))
 	if err != nil {
@@ -135,7 +135,7 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	return nil, nil
 }
 
-// unauthorized records that a request has no valid key, and returns the error for it.
+// unauthorized records that a request has no valid key, and returns the error to send.
 func (p *proxy) unauthorized(w http.ResponseWriter, r *http.Request) error {
 	p.opts.Failures.Fail(r.Context(), r.RemoteAddr, "missing or invalid API key")
 	w.Header().Set("WWW-Authenticate", "Bearer")
