@@ -1,9 +1,9 @@
 // Package config defines all settings in one table (table.go): name, default, range, scope and
 // description. Parsing, error messages, docs/reference/settings.md and `queen settings` are derived
-// from it. FromEnv reads the environment once, at startup.
+// from that table. FromEnv reads the environment once, at startup.
 //
-// The package reads no flags, and no files except those of the _FILE variables. It only validates
-// values; their effects are documented where they are used.
+// The package reads no flags, and no files except for what the _FILE variables point to. It only
+// validates values; their effects are documented where they are used.
 package config
 
 import (
@@ -115,11 +115,11 @@ type Sink struct {
 	MultipartThresholdSet bool // MultipartThreshold is the user's choice, not the default
 }
 
-// HasQueues reports whether s describes a sink. Otherwise it has only the node-wide settings.
+// HasQueues reports whether s describes a sink. Otherwise s has only the node-wide settings.
 func (s Sink) HasQueues() bool { return s.All || len(s.Queues) > 0 }
 
-// RetentionWait is how long retention waits for the sink past a record's deadline: as long as a
-// sink that keeps up can need (contract S10).
+// RetentionWait is how long retention waits for the sink past a record's deadline. A sink that
+// keeps up needs at most two windows, the guard and a minute (contract S10).
 func (s Sink) RetentionWait() record.Micros {
 	return record.Micros(0).Add(2*s.MaxWindow + s.SafeGuard + time.Minute)
 }

@@ -49,8 +49,8 @@ func Effective(environ []string) ([]Value, error) {
 	return values, err
 }
 
-// display returns a given value in its canonical form, without secrets. Besides the settings that
-// are secrets, a URL may have credentials, and a key may be given in place of its path.
+// display returns a given value in its canonical form, without secrets. Other settings can hold
+// secrets too: a URL may have credentials, and a key may be given in place of its path.
 func (s *Setting) display(v string) string {
 	switch {
 	case s.FromFile, strings.Contains(v, "PRIVATE KEY"):
@@ -72,7 +72,7 @@ func (s *Setting) display(v string) string {
 }
 
 // computedDefault returns a default that depends on other settings, or "" if only a running node
-// knows it.
+// knows the value.
 func (s *Setting) computedDefault(c *Config) string {
 	switch {
 	case s.Env == "QUEEN_BIND_ADDR":

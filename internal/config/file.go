@@ -12,14 +12,15 @@ import (
 	"queen/internal/secret"
 )
 
-// fileSuffix turns the name of a setting into that of the variable with the path of its file.
+// fileSuffix is appended to the name of a setting to get the variable that holds the path of a file
+// with the value.
 const fileSuffix = "_FILE"
 
 const maxSecretFileBytes = 64 << 10
 
-// ReadSecretFile returns the trimmed content of a file. An empty file is an error, because it must
-// not disable what the secret protects. The error leaves out the path, in case the secret itself
-// was given in its place.
+// ReadSecretFile returns the trimmed content of a file. An empty file is an error, because an empty
+// secret must not disable what the secret protects. The error leaves out the path, in case the
+// secret itself was given instead of a path.
 func ReadSecretFile(path string) (secret.String, error) {
 	var content []byte
 	f, err := os.Open(path)
@@ -42,8 +43,9 @@ func ReadSecretFile(path string) (secret.String, error) {
 	return secret.String(text), nil
 }
 
-// readFiles sets the variables of these scopes that are given as files. It must only be called on
-// the environment of the process, never on a tenant's document.
+// readFiles sets the variables of these scopes that are given as files. Call it only on the
+// environment of the process, never on a tenant's document: a tenant must not be able to read this
+// node's files.
 func (env environment) readFiles(scopes ...Scope) error {
 	for _, s := range Settings() {
 		if s.FromFile && slices.Contains(scopes, s.Scope) {

@@ -34,7 +34,7 @@ func (e *Error) Error() string {
 	return e.Message
 }
 
-// environment is the environment of a process: trimmed values, blank ones left out.
+// environment is the environment of a process: trimmed values, blank values left out.
 type environment map[string]string
 
 func parseEnviron(environ []string) environment {
@@ -61,8 +61,8 @@ func FromEnv(environ []string) (Config, error) {
 	return c, nil
 }
 
-// BucketFromEnv reads only the settings that locate a lake and give access to it, by the rules of
-// FromEnv, so that a command that reads a lake does not fail on a setting of the broker.
+// BucketFromEnv reads only the settings that locate a lake and give access to the lake, by the
+// rules of FromEnv. A command that only reads a lake then does not fail on a setting of the broker.
 func BucketFromEnv(environ []string) (Config, error) {
 	env := parseEnviron(environ)
 	c := Config{Sink: &Sink{}, Warnings: quoteWarnings(env)}
@@ -290,9 +290,9 @@ func oneLine(v string) string {
 	return v
 }
 
-// instanceName returns this node's name in leases (contract S3). The default contains the node ID
-// and the host. A configured name gets the suffix /node-<id>, so that two nodes with the same
-// environment never share it.
+// instanceName returns this node's name in sink leases (contract S3). The default contains the node
+// ID and the host. A configured name gets the suffix /node-<id>, so that two nodes with the same
+// environment never share a name.
 func instanceName(given string, node int, host string) string {
 	if given != "" {
 		suffix := fmt.Sprintf("/node-%d", node)

@@ -115,7 +115,7 @@ func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
 		switch {
 		case isNetwork:
 			c.Proxy.S3Networks = append(c.Proxy.S3Networks, network)
-		// Digits alone are an incomplete address, which would match the end of others.
+		// Digits alone are an incomplete address, which would match the end of other addresses.
 		case strings.Trim(host, nameChars) == "" && strings.Trim(host, "0123456789.") != "":
 			c.Proxy.S3Hosts = append(c.Proxy.S3Hosts, host)
 		default: // also an empty item: a list of only commas would allow everything
@@ -126,7 +126,7 @@ func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
-// parseNetwork parses CIDR notation, or an IP address as a network of one.
+// parseNetwork parses CIDR notation, or an IP address as a network with a single address.
 func parseNetwork(text string) (network netip.Prefix, ok bool) {
 	if ip, err := netip.ParseAddr(text); err == nil {
 		return netip.PrefixFrom(ip, ip.BitLen()), true

@@ -220,7 +220,7 @@ func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
 	return nil
 }
 
-// parsePublicKey never includes the value in an error, because it may be the private key.
+// parsePublicKey never includes the value in an error, because the value may be the private key.
 func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
 	block, _ := pem.Decode([]byte(strings.ReplaceAll(v, `\n`, "\n"))) // an env file has no line breaks in values
 	if block == nil {
@@ -303,7 +303,7 @@ func (c *Config) securityWarnings() []string {
 
 // plaintextWarning returns a warning if other machines can reach the raft port and TLS is off.
 func (c *Cluster) plaintextWarning() []string {
-	host, _, _ := net.SplitHostPort(c.Listen) // it has been validated
+	host, _, _ := net.SplitHostPort(c.Listen) // the address has been validated
 	if c.TLS.Cert != "" || strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback() {
 		return nil
 	}

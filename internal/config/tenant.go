@@ -29,8 +29,8 @@ func fieldName(env string) string {
 	return strings.Join(words, "")
 }
 
-// Field returns the setting's name in a tenant's document, or "" if it cannot be set there. Secrets
-// cannot, because a document is stored and shown as it is.
+// Field returns the setting's name in a tenant's document, or "" if a tenant cannot set it. Secrets
+// have no field, because a document is stored and shown in plain text.
 func (s *Setting) Field() string {
 	if s.Scope != PerSink {
 		return ""
@@ -45,9 +45,9 @@ func (s *Setting) Field() string {
 
 // ForTenant returns the settings of a tenant's sink (the guide, "A bucket per tenant"). document is
 // a JSON object of per-sink settings by their field names. The result has the node-wide settings of
-// s, and nothing else of it. It never uses the AWS credentials of the process.
+// s, and no other settings of s. A tenant's sink never uses the AWS credentials of the process.
 //
-// The error is one sentence that names the field. It never contains secretKey.
+// The error is one sentence that names the field. The error never contains secretKey.
 func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String) (*Sink, error) {
 	key := strings.TrimSpace(secretKey.Reveal())
 	switch {
@@ -66,7 +66,7 @@ func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String)
 		}
 		err = errors.New(sinkVar.ReplaceAllStringFunc(err.Error(), fieldName))
 	}
-	if bytes.Contains(document, []byte(key)) { // it was pasted into another field too
+	if bytes.Contains(document, []byte(key)) { // the secret was pasted into another field too
 		err = errors.New(strings.ReplaceAll(err.Error(), key, secret.Mask))
 	}
 	return nil, err

@@ -10,7 +10,7 @@ import (
 )
 
 // unsupportedVars lists variables of the wire-compatible product that have no effect here. Setting
-// one logs a warning (contract R1), so that the operator does not rely on it.
+// such a variable logs a warning, so that the operator does not rely on it (contract R1).
 func unsupportedVars() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "PARTITION_CLEANUP_DAYS",
@@ -83,8 +83,8 @@ func warnings(env environment, sinkEnabled bool) []string {
 	return slices.Concat(out, quoteWarnings(env), ineffectiveWarnings(env, sinkEnabled))
 }
 
-// quoteWarnings warns about values in quotes, which `docker run --env-file` does not remove. They
-// are kept, because they could be part of a secret or a name.
+// quoteWarnings warns about values in quotes, which `docker run --env-file` does not remove. The
+// quotes are kept, because they could be part of a secret or a name.
 func quoteWarnings(env environment) []string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(env)) {

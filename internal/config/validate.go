@@ -32,7 +32,7 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 }
 
 // parseEncryptionKey never includes the value in an error: a mistyped key still reveals the real
-// one.
+// key.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
 		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)
