@@ -15,9 +15,10 @@ import (
 // certCheckInterval is the minimum time between two reads of the certificate files.
 const certCheckInterval = time.Second
 
-// certReloader provides the certificate of the HTTP ports. Handshakes read its files again, which
-// works however they are replaced. While they are unusable, as between the updates of the two, the
-// previous certificate stays in use.
+// certReloader provides the certificate of the HTTP ports. A handshake rereads the certificate and
+// key files, at most once a second, which works however the files are replaced. While the files are
+// unusable, for example when only one of the two has been updated, the previous certificate stays
+// in use.
 type certReloader struct {
 	opts    Options
 	current atomic.Pointer[tls.Certificate]
@@ -54,7 +55,7 @@ func (r *certReloader) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return r.current.Load(), nil
 }
 
-// load reads the files and makes their certificate the current one. The caller holds mu.
+// load reads the files and makes their certificate current. The caller holds mu.
 func (r *certReloader) load() error {
 	r.checked = r.opts.Now()
 	files := r.opts.Config.Security

@@ -18,7 +18,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// bucketCheckTimeout limits each request of a check, for which someone is waiting.
+// bucketCheckTimeout limits each request of a check. The limit is short because a person is waiting
+// for the result.
 const bucketCheckTimeout = 10 * time.Second
 
 // CheckResult is the outcome of one check.

@@ -23,7 +23,8 @@ const (
 	// when a large part of the socket buffer is free, which would hide the progress of a slow
 	// client.
 	writeRetryInterval = 500 * time.Millisecond
-	// promptRate is the bytes per second that a client must send or read in order not to lag.
+	// promptRate is the bytes per second that a client must send or read in order not to count as
+	// lagging (api.Conn.Lag).
 	promptRate = 256 << 10
 
 	// At the connection limit, a connection may be closed when it has had no request for
@@ -31,7 +32,8 @@ const (
 	idleEvictionAge    = 250 * time.Millisecond
 	stalledEvictionAge = time.Second
 	// floodEvictionAge replaces idleEvictionAge for useless connections while they flood the port.
-	// A client waits until all connections before it in the kernel's queue have had their turn.
+	// The age is short because a real client has to wait until every earlier connection in the
+	// kernel's queue has been accepted.
 	floodEvictionAge = 25 * time.Millisecond
 )
 
@@ -51,8 +53,9 @@ const (
 	phaseDraining               // the request was answered, and the rest of it is discarded
 )
 
-// clientConn is a connection to the HTTP API. It renews its deadlines while the client makes
-// progress, and knows for how long the server has been waiting for the client.
+// clientConn is a connection to the HTTP API. The connection's deadlines are renewed while the
+// client makes progress, and the connection tracks for how long the server has been waiting for the
+// client.
 type clientConn struct {
 	net.Conn
 	listener *limitListener
@@ -91,8 +94,8 @@ func (c *clientConn) addProgress(n int) {
 	c.transferred += int64(n)
 }
 
-// addLag records a read or write that has transferred n bytes since waitingSince. Speed reduces the
-// lag, but earns no credit for later. The caller holds mu.
+// addLag records a read or write that has transferred n bytes since waitingSince. A transfer faster
+// than promptRate reduces the lag, but never below 0. The caller holds mu.
 func (c *clientConn) addLag(n int) {
 	now := socketNow()
 	c.lag = max(c.lag+now.Sub(c.waitingSince)-time.Duration(n)*time.Second/promptRate, 0)
@@ -213,7 +216,7 @@ func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) 
 }
 
 // abortRead interrupts a request that has not been fully received, and reports whether there was
-// one.
+// such a request.
 func (c *clientConn) abortRead() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -228,8 +231,8 @@ func (c *clientConn) abortRead() bool {
 	}
 }
 
-// CloseWrite shuts down the sending side. net/http uses it so that a client that is still sending
-// receives the response before the connection is reset.
+// CloseWrite shuts down the sending side. net/http calls CloseWrite so that a client that is still
+// sending receives the response before the connection is reset.
 func (c *clientConn) CloseWrite() error {
 	c.setPhase(phaseDraining)
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {

@@ -17,8 +17,9 @@ const (
 )
 
 // limitListener limits the number of client connections. Unlike netutil.LimitListener, it does not
-// let existing connections lock out new ones. At the limit, it closes a connection that is idle or
-// stalled. If all are busy, the new one waits, and responses ask their clients to disconnect.
+// let existing connections lock out new clients. At the limit, an idle or stalled connection is
+// closed. If all connections are busy, the new connection waits, and responses ask their clients to
+// disconnect.
 type limitListener struct {
 	net.Listener
 	limit int
@@ -46,8 +47,8 @@ func newLimitListener(l net.Listener, limit int, log zerolog.Logger) *limitListe
 	}
 }
 
-// Accept returns the next connection, a *clientConn, once there is a slot for it. It must not be
-// called concurrently.
+// Accept returns the next connection, a *clientConn, once a slot is free. Accept must not be called
+// concurrently.
 func (l *limitListener) Accept() (net.Conn, error) {
 	raw, err := l.Listener.Accept()
 	if err != nil {

@@ -36,8 +36,8 @@ import (
 	"queen/internal/logline"
 )
 
-// Version is the version of this program, as /health shows it. The sink has one of its own, which
-// is part of the lake's format.
+// Version is the version of this program, as /health shows it. The sink has a separate version,
+// which is part of the lake's format.
 const Version = "0.1.0"
 
 // Options configures a Node.
@@ -46,16 +46,16 @@ type Options struct {
 	Now    func() time.Time // wall clock
 	Log    zerolog.Logger
 	Rand   io.Reader // nil: crypto/rand
-	// Fatal is called once with an error after which only a restart is safe. It must not wait for
-	// Close.
+	// Fatal is called once with an error after which only a restart is safe. The function must not
+	// wait for Close.
 	Fatal func(error)
 	// Restart is called once when a snapshot replaces this node's state. The owner must then close
-	// the node and open a new one with the same options. It is required in a cluster.
+	// the node and open a new node with the same options. Restart is required in a cluster.
 	Restart func()
 	// Abort kills the process at a crash point. If it is nil, QUEEN_S3_CRASH_AT is rejected.
 	Abort func()
 	// Memory is the memory limit of the process in bytes, or 0 if unknown. The deduplication
-	// filters may use an eighth of it.
+	// filters may use an eighth of the limit.
 	Memory uint64
 	// Tune, if not nil, adjusts the Go runtime to the sink's load.
 	Tune func(Tuning)
@@ -138,7 +138,7 @@ func New(o Options) (*Node, error) {
 }
 
 // Open binds the port, opens the broker, starts the sink and begins serving. It returns once the
-// node accepts requests. If it fails, nothing stays open.
+// node accepts requests. After an error, nothing stays open.
 func (n *Node) Open(ctx context.Context) error {
 	if err := n.open(ctx); err != nil {
 		return errors.Join(err, n.Close(ctx))
@@ -168,7 +168,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.tls, err = newTLSConfig(n.opts); err != nil {
 		return err
 	}
-	// Bind first, so that a port conflict is reported and /livez responds before the log is replayed.
+	// Bind first, so that a port conflict is reported and /livez responds before the log is
+	// replayed.
 	if n.client, err = n.listen(n.opts.Config.Bind, n.opts.Config.Port, "PORT", n.connectionLimit()); err != nil {
 		return err
 	}
@@ -332,8 +333,8 @@ func (n *Node) Addr() net.Addr { return n.client.addr() }
 // URL returns where a client on this machine reaches the node.
 func (n *Node) URL() string { return n.client.url() }
 
-// Close shuts the node down. It stops accepting connections, /health returns 503 and long polls
-// complete. Concurrently, the sink drains and releases its leases, for at most
+// Close shuts the node down. The node stops accepting connections, /health returns 503 and long
+// polls complete. Concurrently, the sink drains and releases its sink leases, for at most
 // QUEEN_S3_SHUTDOWN_GRACE_MS. Then the broker flushes and closes. If ctx ends first, remaining work
 // is aborted without losing data (contract S13). Close is idempotent.
 func (n *Node) Close(ctx context.Context) error {

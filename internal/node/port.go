@@ -19,16 +19,16 @@ import (
 // Grace periods for requests at shutdown. Long polls complete immediately.
 const (
 	bodyGrace     = 2 * time.Second  // to receive the rest of a request
-	listenerGrace = 30 * time.Second // to handle it and send the response
+	listenerGrace = 30 * time.Second // to handle the request and send the response
 )
 
-// httpPort is a port of the node that serves HTTP or HTTPS. Each has its own connection limit, so
-// the clients of one cannot lock out those of another.
+// httpPort is a port of the node that serves HTTP or HTTPS. Each port has its own connection limit,
+// so a flood on one port cannot lock clients out of another port.
 type httpPort struct {
 	listener *limitListener
 	tls      *tls.Config // nil: plain HTTP
 	server   *http.Server
-	startup  *api.Startup // the handler; Node.open gives it the real one
+	startup  *api.Startup // the handler, until Node.open passes on the real handler
 }
 
 // listen binds a port for at most maxConns connections, and starts to answer its probes. setting

@@ -22,8 +22,8 @@ import (
 // registerTimeout limits one attempt of a cluster member to register its sinks.
 const registerTimeout = 10 * time.Second
 
-// registerSinks registers the sink of this node's settings, and those of the tenants. The node
-// accepts no push before that, so a sink with the start "latest" skips none of them.
+// registerSinks registers the sink of this node's settings, and the sinks of the tenants. The node
+// accepts no push before that, so a sink with the start "latest" skips no push.
 func (n *Node) registerSinks(ctx context.Context) error {
 	cfg := n.opts.Config.Sink
 	if cfg != nil && cfg.HasQueues() {
@@ -82,8 +82,9 @@ func (n *Node) registerSinksInCluster() {
 	}
 }
 
-// keepSinkRegistered registers this node's sink again if an operator has unregistered it through
-// another node, which cannot know these settings. It returns when the node stops.
+// keepSinkRegistered registers this node's sink again if an operator has unregistered the sink
+// through another node, which cannot know this node's settings. The function returns when the node
+// stops.
 func (n *Node) keepSinkRegistered() {
 	cfg := n.opts.Config.Sink
 	if cfg == nil || !cfg.HasQueues() || n.opts.Config.Cluster == nil {
@@ -123,8 +124,8 @@ func (n *Node) untilStopping() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// selects reports whether the settings of this node run a sink with a selection: a queue, "*", or
-// "" for any.
+// selects reports whether this node's settings run the named sink for a selection. queue is a queue
+// name, "*", or "" for any selection.
 func (n *Node) selects(sink, queue string) bool {
 	cfg := n.opts.Config.Sink
 	if cfg == nil || !cfg.HasQueues() || cfg.Name != sink {

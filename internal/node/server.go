@@ -15,7 +15,7 @@ import (
 	"queen/broker/api"
 )
 
-// Limits outside of bodies and responses, which clientConn limits.
+// Limits for headers and idle connections. The limits for bodies and responses are in conn.go.
 const (
 	readHeaderTimeout = 10 * time.Second
 	idleTimeout       = 2 * time.Minute

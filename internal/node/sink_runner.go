@@ -19,7 +19,7 @@ type sinkRunner struct {
 	tuner  *tuner
 	pushes func() uint64
 
-	once    sync.Once // drain uses it up, which prevents a later start
+	once    sync.Once // drain also runs this Once, which prevents a later start
 	abort   context.CancelFunc
 	running sync.WaitGroup
 }
@@ -111,8 +111,8 @@ func (r *sinkRunner) start() {
 }
 
 // drain begins to drain the sinks, and returns a function that waits for them. After the grace
-// period, or when ctx ends, they are aborted. No data is lost: the next owner redoes each window
-// from its intent (contract S13).
+// period, or when ctx ends, the sinks are aborted. No data is lost: the next owner redoes each
+// window from its intent (contract S13).
 func (r *sinkRunner) drain(ctx context.Context) (wait func()) {
 	if r == nil {
 		return func() {}

@@ -20,8 +20,8 @@ func (n *Node) tenantPolicy() *s3client.EndpointPolicy {
 	return policy
 }
 
-// ownAddresses returns host:port of this node's ports and those of the current members. Members do
-// not announce their proxy port, so it is taken to be the same as here.
+// ownAddresses returns host:port of this node's ports and of the current members' ports. Members do
+// not announce their proxy port, so each member is assumed to use the same proxy port as this node.
 func (n *Node) ownAddresses() (addresses []string) {
 	for _, p := range n.ports {
 		addresses = append(addresses, p.addr().String())

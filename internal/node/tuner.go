@@ -11,16 +11,16 @@ import (
 
 // tuner adjusts GOGC and GOMAXPROCS to the sinks' memory use and to push activity.
 //
-// QUEEN_S3_MEMORY_MB bounds the sinks' live memory but not the heap growth on top of it, which at
-// GOGC=100 would double it. So GOGC is lowered as the sinks hold more, which keeps that growth
-// within 32 MiB for up to 512 MiB held. That is half of the overhead that the contract (section 4)
-// allows. The other half covers freed memory that Go retains (a tenth of the heap) and garbage
-// created during a collection. The sinks' memory is mostly pointer-free buffers, so the additional
-// collections are cheap.
+// QUEEN_S3_MEMORY_MB bounds the sinks' live memory but not the heap growth between collections,
+// which at GOGC=100 would double the total. So GOGC is lowered as the sinks hold more, which keeps
+// that growth within 32 MiB for up to 512 MiB held. That is half of the overhead that the contract
+// (section 4) allows. The other half covers freed memory that Go retains (a tenth of the heap) and
+// garbage created during a collection. The sinks' memory is mostly pointer-free buffers, so the
+// additional collections are cheap.
 //
 // Many small windows reserve far more than they use, and are not cheap to collect. So the sinks are
-// assumed to use at most the live heap, and half of the rest of their budget is added to the
-// growth.
+// assumed to use at most the live heap, and the allowed growth is raised by half of their unused
+// budget.
 //
 // GOGC is halved while the node is idle, which is also cheap because there is little garbage. Ten
 // thousand idle queues must cost less than 50 MB (contract section 4), including heap growth.
@@ -138,8 +138,8 @@ func (t *tuner) apply() {
 	}
 }
 
-// gcPercent returns the GOGC value for the bytes in use. It halves with each doubling beyond the
-// allowed growth, so that it rarely changes.
+// gcPercent returns the GOGC value for the bytes in use. The value halves each time the use doubles
+// beyond the allowed growth, so that GOGC rarely changes.
 func gcPercent(used, budget int64) int {
 	percent := defaultGCPercent
 	for limit := maxHeapGrowth + max(0, budget-used)/2; used > limit && percent > minGCPercent; limit *= 2 {

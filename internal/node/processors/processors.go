@@ -2,9 +2,9 @@
 // GOMAXPROCS above that number.
 //
 // Go preempts a CPU-bound goroutine only after 10 ms. When compression, reads and hashing occupy
-// every P, each step of a push waits that long to be scheduled. With spare Ps it gets a thread
-// immediately, and the kernel, which has shorter time slices, favors threads that have used little
-// CPU.
+// every P, each step of a push waits that long to be scheduled. With spare Ps the push gets a
+// thread immediately, and the kernel, which has shorter time slices, favors threads that have used
+// little CPU.
 //
 // On an otherwise idle node, spare Ps make a push about 5% slower. So package node only enables
 // them while windows are being written and pushes arrive.
@@ -37,8 +37,8 @@ func Count() int {
 }
 
 // Oversubscribe raises GOMAXPROCS above the number of CPUs, or restores it. A change stops the
-// world for about 20 µs. Do not call it if GOMAXPROCS was set explicitly, because it restores Go's
-// default.
+// world for about 20 µs. Do not call Oversubscribe if GOMAXPROCS was set explicitly, because
+// switching off restores Go's default.
 func Oversubscribe(on bool) {
 	mu.Lock()
 	defer mu.Unlock()
