@@ -3101,7 +3101,7 @@ components:
           type: array
           items: {type: integer, minimum: 0}
     api.Backlog:
-      description: Backlog is the oldest message of a queue that some group has not completed. completedRetentionSeconds removes nothing from then on.
+      description: Backlog is the oldest message of a queue that some group has not completed. completedRetentionSeconds removes neither this message nor any later message.
       type: object
       required: [group, partition, since]
       properties: {group: {type: string}, partition: {type: string}, since: {type: string}}
@@ -3239,12 +3239,12 @@ components:
           items: {$ref: '#/components/schemas/api.SinkRecords'}
         message: {type: string}
         pending:
-          description: Pending counts the records of a window that is still being written. They are kept until then.
+          description: Pending counts the records of a window that is still being written. The records are kept until the window is committed.
           type: array
           items: {$ref: '#/components/schemas/api.SinkRecords'}
         queue: {type: string}
     api.DepthResponse:
-      description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not completed; they include those that are processing (leased) or ready (to be claimed now).
+      description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not completed; they include the messages that are processing (leased) or ready (can be claimed now).
       type: object
       required:
         - queue
@@ -3314,7 +3314,10 @@ components:
         - conflation
       properties:
         conflation: {type: boolean}
-        maxTimeLag: {description: 'age of the oldest of them, in seconds', type: integer, format: int64}
+        maxTimeLag:
+          description: age of the oldest such message, in seconds
+          type: integer
+          format: int64
         members: {description: 'live leases, at most 2,000', type: integer}
         name: {type: string}
         partitionCursors: {type: integer}
@@ -3361,7 +3364,7 @@ components:
       properties:
         defaults: {type: object}
         endpoints:
-          description: Endpoints are the supported operations. Clients refuse others without sending a request.
+          description: Endpoints are the supported operations. Clients refuse other operations without sending a request.
           type: array
           items: {type: string}
         overrides: {type: object}
@@ -3389,7 +3392,7 @@ components:
       required: [namespace, properties]
       properties: {namespace: {type: array, items: {type: string}}, properties: {type: object}}
     api.IcebergNamespacesResponse:
-      description: IcebergNamespacesResponse lists namespaces. Each is a list of levels, and has one.
+      description: IcebergNamespacesResponse lists namespaces. In the protocol, a namespace is a list of levels. Here it always has a single level.
       type: object
       required: [namespaces]
       properties: {namespaces: {type: array, items: {type: array, items: {type: string}}}}
@@ -3461,12 +3464,12 @@ components:
         slot: {type: integer, format: int64}
         token: {type: integer, minimum: 0}
     api.LockResult:
-      description: LockResult is the result of one operation on a lock. Of the four flags, it has the one for its operation.
+      description: 'LockResult is the result of one operation on a lock. Only one of the four flags is set: Acquired for an acquire, Renewed for a renew, and so on.'
       type: object
       required: [index, op, name]
       properties:
         acquired: {type: boolean}
-        already: {description: the owner had it before this call, type: boolean}
+        already: {description: the owner had the permit before this call, type: boolean}
         guard: {$ref: '#/components/schemas/api.LockGuard'}
         held: {type: boolean}
         holders: {type: array, items: {$ref: '#/components/schemas/api.LockHolder'}}
@@ -3497,7 +3500,7 @@ components:
       required: [rss]
       properties: {rss: {type: integer, format: int64}}
     api.MessageCounts:
-      description: MessageCounts counts messages by their state for the group that is furthest behind. Without a group, all are pending. Dead letters are those of all groups, and also count as completed.
+      description: MessageCounts counts messages by their state for the group that is furthest behind. Without a group, all are pending. DeadLetter counts the dead letters of all groups. A dead letter's message also counts as completed.
       type: object
       required: [total, pending, processing, completed, deadLetter]
       properties:
@@ -3544,7 +3547,7 @@ components:
         queue: {type: string}
         retryCount: {description: likewise, type: integer}
         status:
-          description: Status is processing if a group has leased the message, completed if all have passed it, and otherwise pending. A lookup also shows dead_letter.
+          description: Status is processing if a group has leased the message, completed if all groups have passed the message, and otherwise pending. A lookup also shows dead_letter.
           type: string
         task: {type: string}
         traceId: {type: [string, "null"]}
@@ -3735,7 +3738,7 @@ components:
         applied: {type: integer, minimum: 0}
         apply: {$ref: '#/components/schemas/api.ApplyStatus'}
         clusterVersion:
-          description: ClusterVersion is the version that all members support; MaxClusterVersion is the highest one that this node does.
+          description: ClusterVersion is the version that all members support. MaxClusterVersion is the highest version that this node supports.
           type: integer
         commit: {type: integer, minimum: 0}
         lag: {description: entries committed but not yet applied, type: integer, minimum: 0}
@@ -4196,7 +4199,7 @@ components:
         created_at: {type: string}
         effective_status:
           $ref: '#/components/schemas/controlplane.Status'
-          description: EffectiveStatus is the more restricted of the cluster's and its tenant's status.
+          description: EffectiveStatus is the cluster's own status or its tenant's status, whichever is more restricted.
         id: {type: string}
         quotas: {$ref: '#/components/schemas/controlplane.Quotas'}
         slug: {description: unique among the clusters of all tenants, type: string}
@@ -4229,7 +4232,7 @@ components:
       type: object
       required: [id, cluster_id, name, scopes, created_at]
       properties:
-        api_key: {description: if it was generated; it cannot be shown again, type: string}
+        api_key: {description: set if the key was generated; shown only once, type: string}
         cluster_id: {type: string}
         created_at: {type: string}
         id: {type: string}
@@ -4323,7 +4326,7 @@ components:
         limit: {description: '0: no limit', type: integer, format: int64}
         used: {type: integer, format: int64}
     controlplane.QuotaUsage:
-      description: QuotaUsage has each quota with its use. The rates are those of the node that responds, in the last complete period of ten seconds.
+      description: QuotaUsage has each quota with its use. The rates are measured on the node that responds, over the last complete period of ten seconds.
       type: object
       required: [stored_bytes, requests_per_second, bytes_per_second]
       properties:
@@ -4420,7 +4423,7 @@ components:
         kv_rows: {type: integer, format: int64}
         messages: {description: retained, type: integer, format: int64}
         messages_pushed:
-          description: including those that retention has removed
+          description: including records that retention has removed
           type: integer
           format: int64
         partitions: {type: integer}
