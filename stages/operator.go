@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync/atomic"
 
 	"github.com/reugn/go-streams"
 )
@@ -24,7 +25,7 @@ type operator struct {
 	prev, next      *operator    // nil if the neighbor is not an operator of this package
 	work            func(ctx context.Context) error
 	done            chan struct{} // closed when the operator has ended
-	started         bool
+	started         atomic.Bool
 }
 
 var (
@@ -33,11 +34,18 @@ var (
 	_ streams.Sink   = (*operator)(nil)
 )
 
-// In returns the input channel, for an external sender. The sender must close it.
-func (op *operator) In() chan<- any { return op.in }
+// In returns the input channel, for an external sender, which must close the channel. In starts a
+// sink, because the To method of an external flow only sends and waits. A stage is started later,
+// when its output is connected.
+func (op *operator) In() chan<- any {
+	if op.outType == nil {
+		op.start()
+	}
+	return op.in
+}
 
-// Out returns the output channel, for an external receiver. It starts this operator and those
-// upstream.
+// Out returns the output channel, for an external receiver. It starts this operator and all
+// operators upstream.
 func (op *operator) Out() <-chan any {
 	if op.external == nil {
 		op.external = make(chan any)
@@ -48,7 +56,7 @@ func (op *operator) Out() <-chan any {
 }
 
 // Via connects the next flow. An external flow is already running, so in that case Via starts this
-// operator and those upstream.
+// operator and all operators upstream.
 func (op *operator) Via(f streams.Flow) streams.Flow {
 	next, isOperator := f.(*operator)
 	op.connect(f.In(), next)
@@ -61,11 +69,13 @@ func (op *operator) Via(f streams.Flow) streams.Flow {
 // To connects the sink, starts the pipeline and waits until the sink has finished.
 func (op *operator) To(s streams.Sink) {
 	next, isOperator := s.(*operator)
-	op.connect(s.In(), next)
-	op.start()
 	if isOperator {
-		next.start()
+		op.connect(next.in, next) // not In, which would start the sink before the wiring is checked
+	} else {
+		op.connect(s.In(), nil)
 	}
+	op.start()
+	next.start()
 	s.AwaitCompletion()
 }
 
@@ -110,10 +120,9 @@ func (op *operator) label() string {
 	return op.name
 }
 
-// start starts the operator and all those upstream.
+// start starts the operator and all operators upstream, once each. op may be nil.
 func (op *operator) start() {
-	for ; op != nil && !op.started; op = op.prev {
-		op.started = true
+	for ; op != nil && !op.started.Swap(true); op = op.prev {
 		op.pipeline.operators.Add(1)
 		go op.run()
 	}
@@ -172,7 +181,8 @@ func (op *operator) send(ctx context.Context, v any) error {
 
 // discard drops an unprocessed element, calling its Release method if it has one (see Chunk).
 func discard(v any) {
-	if r, ok := v.(interface{ Release() }); ok {
+	r, ok := v.(interface{ Release() })
+	if ok {
 		r.Release()
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/reugn/go-streams"
 	"github.com/reugn/go-streams/flow"
@@ -124,6 +125,40 @@ func TestForeignFlows(t *testing.T) {
 	if err := run.Wait(); err == nil || err.Error() != "a: got an element of type string, want int" {
 		t.Error(err)
 	}
+}
+
+func TestForeignFlowDirectlyBeforeSink(t *testing.T) {
+	for n, want := range map[int]string{0: "[]", 3: "[0 2 4]"} {
+		synctest.Test(t, func(t *testing.T) {
+			run := NewPipeline(t.Context())
+			gen := countTo(n)
+			if n == 0 {
+				gen = func(context.Context, func(int) error) error { return nil }
+			}
+			var got []int
+			Source(run, "numbers", gen).
+				Via(flow.NewMap(func(i int) int { return i * 2 }, 1)).
+				To(Sink(run, "end", func(_ context.Context, in int) error { got = append(got, in); return nil }))
+			if err := run.Wait(); err != nil || fmt.Sprint(got) != want {
+				t.Errorf("got %v and %v, want %s", got, err, want)
+			}
+		})
+	}
+}
+
+func TestCancelEndsForeignFlowDirectlyBeforeSink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancelCause(t.Context())
+		injected := errors.New("injected")
+		time.AfterFunc(time.Second, func() { cancel(injected) }) // when every goroutine is blocked
+		run := NewPipeline(ctx)
+		Source(run, "numbers", countTo(0)).
+			Via(flow.NewMap(func(i int) int { return i }, 1)).
+			To(Sink(run, "end", func(ctx context.Context, _ int) error { <-ctx.Done(); return nil }))
+		if err := run.Wait(); !errors.Is(err, injected) {
+			t.Error(err)
+		}
+	})
 }
 
 // foreignSource is a plain go-streams source. It ignores cancellation, and ends only when all its
