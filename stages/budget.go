@@ -9,43 +9,49 @@ import (
 
 // Budget limits the total memory of all sinks of a node, in bytes (contract B3).
 //
-// A caller acquires all that it needs in one request and no more while holding it, which rules out
-// deadlock. The next grant goes to the least recently served owner (a sink), and each owner's
-// requests are served in order. So an owner whose requests pile up because its bucket hangs delays
-// another by at most one grant.
+// A window holds its memory until the bucket has stored the window, so a sink whose bucket hangs
+// could keep the memory from all other sinks. Each sink therefore has an Account, and the budget is
+// fair between accounts. To rule out deadlock, a caller acquires all the memory for a piece of work
+// in one request, and asks for no more while it holds that memory.
 //
-// Invariants:
+// The rules, with examples for a limit of 100:
 //
-//  1. Used is the sum of what was granted and not released. It is at most Limit.
-//  2. A request larger than Limit counts as one of Limit: it is granted when nothing else is held,
-//     so every request gets its turn.
-//  3. No request overtakes the one that is next, even if that must wait for capacity, so large
+//  1. Used is the sum of what was granted and not released. Used never exceeds Limit.
+//  2. A request larger than Limit counts as a request for Limit. A request for 150 is granted when
+//     nothing else is held.
+//  3. The account that was served least recently is next, and each account's requests are served in
+//     order. If the next request does not fit yet, the requests behind it wait too, so that large
 //     requests do not starve.
-//  4. Slow owners (see SlowOwner) together get half of Limit, or one request if that is more. They
-//     are passed over beyond that, so any number of buckets that hang leave the rest to the others.
-//  5. While several owners are registered, half of that rest is kept for those that hold nothing,
-//     so an owner with many requests cannot fill the budget.
+//  4. An account is slow while its sink's bucket hangs (see SetSlow). All slow accounts together
+//     may hold half of Limit, so healthy sinks always have the other half. A single larger request
+//     is still granted if no slow account holds anything.
+//  5. While several accounts are active (see SetActive), half of the memory that slow accounts do
+//     not hold is kept for accounts that hold nothing. So one sink with many queues cannot fill the
+//     budget: of four requests for 20, two are granted.
+//
+// A request that rule 4 or 5 holds back does not delay the requests of healthy accounts.
 type Budget struct {
 	limit    int64
 	onChange func(bytes int64)
 
-	mu         sync.Mutex
-	used       int64
-	held       map[any]int64 // bytes by owner; no zero values
-	registered int
-	owners     []any // owners with waiting requests, in arrival order
-	waiting    map[any][]*request
-	lastGrant  map[any]uint64 // sequence number of each owner's last grant
-	grants     uint64
+	mu        sync.Mutex
+	used      int64
+	slowBytes int64      // the part of used that slow accounts hold
+	active    int        // the number of active accounts
+	waiting   []*Account // accounts with waiting requests, in arrival order
+	grants    uint64     // requests granted so far
 }
 
-// SlowOwner is an owner that knows when it is likely to hold memory for long. The budget notices a
-// change at its next Acquire or Release.
-type SlowOwner interface{ Slow() bool }
+// Account is one sink's handle on a Budget. It is safe for concurrent use.
+type Account struct {
+	budget *Budget
 
-func isSlow(owner any) bool {
-	o, ok := owner.(SlowOwner)
-	return ok && o.Slow()
+	// Guarded by budget.mu.
+	held      int64
+	active    bool
+	slow      bool
+	requests  []*request // waiting, oldest first
+	lastGrant uint64     // budget.grants after the account's last grant
 }
 
 type request struct {
@@ -59,26 +65,12 @@ func NewBudget(limit int64, onChange func(bytes int64)) *Budget {
 	if onChange == nil {
 		onChange = func(int64) {}
 	}
-	return &Budget{
-		limit:     max(1, limit),
-		onChange:  onChange,
-		held:      map[any]int64{},
-		waiting:   map[any][]*request{},
-		lastGrant: map[any]uint64{},
-	}
+	return &Budget{limit: max(1, limit), onChange: onChange}
 }
 
-// Register announces an owner, until it calls the returned function.
-func (b *Budget) Register() (unregister func()) {
-	add := func(n int) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.registered += n
-		b.grant()
-	}
-	add(1)
-	return func() { add(-1) }
-}
+// NewAccount returns an account that is neither active nor slow. Such an account costs the budget
+// nothing while it holds no memory, so accounts need no closing.
+func (b *Budget) NewAccount() *Account { return &Account{budget: b} }
 
 // Limit is the number of bytes that may be held.
 func (b *Budget) Limit() int64 { return b.limit }
@@ -94,41 +86,22 @@ func (b *Budget) Used() int64 {
 func (b *Budget) Waiting() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.owners) > 0
-}
-
-// OthersWaiting reports whether a request of another owner, which is not slow, is blocked.
-func (b *Budget) OthersWaiting(owner any) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.ContainsFunc(b.owners, func(o any) bool { return o != owner && !isSlow(o) })
-}
-
-// TryAcquire charges bytes to an owner if they are free and that delays no other request. A slow
-// owner gets nothing.
-func (b *Budget) TryAcquire(owner any, bytes int64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	waiting := slices.ContainsFunc(b.owners, func(o any) bool { return !isSlow(o) })
-	if waiting || isSlow(owner) || b.used+bytes > b.limit || !b.admits(owner, bytes, b.slowBytes()) {
-		return false
-	}
-	b.charge(owner, bytes)
-	return true
+	return len(b.waiting) > 0
 }
 
 // Acquire blocks until the request is granted, and returns the amount to pass to Release. If ctx
-// ends first, it returns the cause and holds nothing.
-func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged int64, err error) {
+// ends first, Acquire returns the cause and charges nothing.
+func (a *Account) Acquire(ctx context.Context, bytes int64) (charged int64, err error) {
 	if bytes < 0 {
 		return 0, fmt.Errorf("budget: negative request of %d bytes", bytes)
 	}
+	b := a.budget
 	r := &request{bytes: min(bytes, b.limit), granted: make(chan struct{})}
 	b.mu.Lock()
-	if _, queued := b.waiting[owner]; !queued {
-		b.owners = append(b.owners, owner)
+	if len(a.requests) == 0 {
+		b.waiting = append(b.waiting, a)
 	}
-	b.waiting[owner] = append(b.waiting[owner], r)
+	a.requests = append(a.requests, r)
 	b.grant()
 	b.mu.Unlock()
 	select {
@@ -140,98 +113,140 @@ func (b *Budget) Acquire(ctx context.Context, owner any, bytes int64) (charged i
 	defer b.mu.Unlock()
 	select {
 	case <-r.granted:
-		b.charge(owner, -r.bytes)
+		b.charge(a, -r.bytes)
 	default:
-		b.dequeue(owner, r)
+		b.dequeue(a, r)
 	}
 	b.grant()
 	return 0, context.Cause(ctx)
 }
 
-// Release returns some or all of the bytes that Acquire charged to an owner.
-func (b *Budget) Release(owner any, charged int64) {
+// TryAcquire charges bytes to the account if they are free and no healthy account is waiting. A
+// slow account gets nothing.
+func (a *Account) TryAcquire(bytes int64) bool {
+	b := a.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.charge(owner, -charged)
+	healthyWaiting := slices.ContainsFunc(b.waiting, func(other *Account) bool { return !other.slow })
+	if healthyWaiting || a.slow || b.used+bytes > b.limit || !b.admits(a, bytes) {
+		return false
+	}
+	b.charge(a, bytes)
+	return true
+}
+
+// Release returns some or all of the bytes that were charged to the account.
+func (a *Account) Release(charged int64) {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.charge(a, -charged)
 	b.grant()
 }
 
-// charge changes the sum of what is held. The caller holds the lock.
-func (b *Budget) charge(owner any, bytes int64) {
-	if b.held[owner] += bytes; b.held[owner] == 0 {
-		delete(b.held, owner)
+// SetSlow says whether the account is likely to hold its memory for a long time (rule 4).
+func (a *Account) SetSlow(slow bool) {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if a.slow {
+		b.slowBytes -= a.held
 	}
-	if b.used += bytes; b.used < 0 {
-		panic(fmt.Sprintf("budget: released %d bytes more than acquired", -b.used))
+	a.slow = slow
+	if a.slow {
+		b.slowBytes += a.held
 	}
+	b.grant()
+}
+
+// OthersWaiting reports whether another account, which is not slow, has a blocked request.
+func (a *Account) OthersWaiting() bool {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(other *Account) bool { return other != a && !other.slow })
+}
+
+// SetActive says whether the account may need memory at any moment, so that the budget keeps some
+// free (rule 5). An account that is not active can still acquire memory.
+func (a *Account) SetActive(active bool) {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if a.active {
+		b.active--
+	}
+	a.active = active
+	if a.active {
+		b.active++
+	}
+	b.grant()
+}
+
+// charge adds bytes, which may be negative, to what an account holds. The caller holds the lock.
+func (b *Budget) charge(a *Account, bytes int64) {
+	a.held += bytes
+	if a.held < 0 {
+		panic(fmt.Sprintf("budget: released %d bytes more than acquired", -a.held))
+	}
+	if a.slow {
+		b.slowBytes += bytes
+	}
+	b.used += bytes
 	b.onChange(b.used)
 }
 
 // grant serves waiting requests while there is capacity. The caller holds the lock.
 func (b *Budget) grant() {
-	for owner, ok := b.nextOwner(); ok; owner, ok = b.nextOwner() {
-		r := b.waiting[owner][0]
+	for a := b.nextAccount(); a != nil; a = b.nextAccount() {
+		r := a.requests[0]
 		if b.used+r.bytes > b.limit {
 			return
 		}
-		b.charge(owner, r.bytes)
+		b.charge(a, r.bytes)
 		b.grants++
-		b.lastGrant[owner] = b.grants
+		a.lastGrant = b.grants
 		close(r.granted)
-		b.dequeue(owner, r)
-	}
-	if b.used == 0 {
-		clear(b.lastGrant) // the budget is idle: drop references to owners that may be gone
+		b.dequeue(a, r)
 	}
 }
 
-// nextOwner returns the waiting owner whose last grant is the oldest, among those that are
-// admitted. The caller holds the lock.
-func (b *Budget) nextOwner() (next any, ok bool) {
-	slowBytes := b.slowBytes()
-	var nextSlow any // slow owners do not overtake each other
-	for _, owner := range b.owners {
-		if isSlow(owner) && (nextSlow == nil || b.lastGrant[owner] < b.lastGrant[nextSlow]) {
-			nextSlow = owner
+// nextAccount returns the least recently served account whose first request is admitted, or nil.
+// The caller holds the lock.
+func (b *Budget) nextAccount() *Account {
+	var nextSlow *Account // slow accounts do not overtake each other
+	for _, a := range b.waiting {
+		if a.slow && a.servedBefore(nextSlow) {
+			nextSlow = a
 		}
 	}
-	for _, owner := range b.owners {
-		if isSlow(owner) && owner != nextSlow || !b.admits(owner, b.waiting[owner][0].bytes, slowBytes) {
-			continue
-		}
-		if !ok || b.lastGrant[owner] < b.lastGrant[next] {
-			next, ok = owner, true
+	var next *Account
+	for _, a := range b.waiting {
+		eligible := !a.slow || a == nextSlow
+		if eligible && b.admits(a, a.requests[0].bytes) && a.servedBefore(next) {
+			next = a
 		}
 	}
-	return next, ok
+	return next
 }
 
-// admits applies invariants 4 and 5 to a request. The caller holds the lock.
-func (b *Budget) admits(owner any, bytes, slowBytes int64) bool {
-	if isSlow(owner) {
-		return slowBytes == 0 || slowBytes+bytes <= b.limit/2
-	}
-	return b.registered <= 1 || b.held[owner] == 0 || b.used-slowBytes+bytes <= (b.limit-slowBytes)/2
+// servedBefore reports whether other is nil or was served more recently than a.
+func (a *Account) servedBefore(other *Account) bool {
+	return other == nil || a.lastGrant < other.lastGrant
 }
 
-// slowBytes returns what slow owners hold. The caller holds the lock.
-func (b *Budget) slowBytes() (sum int64) {
-	for owner, bytes := range b.held {
-		if isSlow(owner) {
-			sum += bytes
-		}
+// admits applies rules 4 and 5 to a request. The caller holds the lock.
+func (b *Budget) admits(a *Account, bytes int64) bool {
+	if a.slow {
+		return b.slowBytes == 0 || b.slowBytes+bytes <= b.limit/2
 	}
-	return sum
+	return b.active <= 1 || a.held == 0 || b.used-b.slowBytes+bytes <= (b.limit-b.slowBytes)/2
 }
 
-// dequeue removes a request from its owner's queue, and the owner if that was its last request. The
-// caller holds the lock.
-func (b *Budget) dequeue(owner any, r *request) {
-	rest := slices.DeleteFunc(b.waiting[owner], func(x *request) bool { return x == r })
-	if len(rest) > 0 {
-		b.waiting[owner] = rest
-		return
+// dequeue removes a request from the waiting requests of its account. The caller holds the lock.
+func (b *Budget) dequeue(a *Account, r *request) {
+	a.requests = slices.DeleteFunc(a.requests, func(other *request) bool { return other == r })
+	if len(a.requests) == 0 {
+		b.waiting = slices.DeleteFunc(b.waiting, func(other *Account) bool { return other == a })
 	}
-	delete(b.waiting, owner)
-	b.owners = slices.DeleteFunc(b.owners, func(x any) bool { return x == owner })
 }

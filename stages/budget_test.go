@@ -23,11 +23,11 @@ type request struct {
 	cancel  context.CancelCauseFunc
 }
 
-func startAcquire(t *testing.T, b *stages.Budget, owner string, bytes int64, then func()) *request {
+func startAcquire(t *testing.T, a *stages.Account, bytes int64, then func()) *request {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	x := &request{cancel: cancel}
 	go func() {
-		x.charged, x.err = b.Acquire(ctx, owner, bytes)
+		x.charged, x.err = a.Acquire(ctx, bytes)
 		x.done = true
 		if then != nil {
 			then()
@@ -39,52 +39,57 @@ func startAcquire(t *testing.T, b *stages.Budget, owner string, bytes int64, the
 
 // Requests for one bucket may pile up, but one for another bucket is served as soon as memory is
 // returned.
-func TestBudgetIsFairBetweenOwners(t *testing.T) {
+func TestBudgetIsFairBetweenAccounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
+		dead, healthy := b.NewAccount(), b.NewAccount()
 		var order []string
-		held := startAcquire(t, b, "dead", 100, nil)
+		held := startAcquire(t, dead, 100, nil)
 		for i := range 3 {
-			startAcquire(t, b, "dead", 60, func() { order = append(order, fmt.Sprint("dead", i)) })
+			startAcquire(t, dead, 60, func() { order = append(order, fmt.Sprint("dead", i)) })
 		}
-		startAcquire(t, b, "healthy", 60, func() { order = append(order, "healthy") })
+		startAcquire(t, healthy, 60, func() { order = append(order, "healthy") })
 		if !held.done || !b.Waiting() || b.Used() != 100 {
 			t.Fatalf("held %v, waiting %v, used %d", held.done, b.Waiting(), b.Used())
 		}
-		b.Release("dead", held.charged)
+		dead.Release(held.charged)
 		for range 4 {
 			synctest.Wait()
-			b.Release(strings.TrimRight(order[len(order)-1], "0123456789"), 60)
+			if order[len(order)-1] == "healthy" {
+				healthy.Release(60)
+			} else {
+				dead.Release(60)
+			}
 		}
-		if got := strings.Join(order, " "); got != "healthy dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
+		got := strings.Join(order, " ")
+		if got != "healthy dead0 dead1 dead2" || b.Used() != 0 || b.Waiting() {
 			t.Errorf("order %s, used %d", got, b.Used())
 		}
 	})
 }
 
-// Small requests can overtake a large one at most once per other owner, so the large one is served.
-// A request above the limit gets all memory.
+// A small request that would fit does not overtake a large request whose turn has come. A request
+// above the limit gets all memory.
 func TestBudgetDoesNotStarveLargeRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
-		small := startAcquire(t, b, "a", 30, nil)
-		large := startAcquire(t, b, "a", 1000, nil)
-		same := startAcquire(t, b, "a", 10, nil)
-		other := startAcquire(t, b, "b", 10, nil)
-		again := startAcquire(t, b, "b", 10, nil)
-		if large.done || same.done || !other.done || again.done {
-			t.Fatalf("large %v, same owner %v, other owner %v and %v", large.done, same.done, other.done, again.done)
+		first, second := b.NewAccount(), b.NewAccount()
+		small := startAcquire(t, first, 30, nil)
+		large := startAcquire(t, second, 1000, nil)
+		same := startAcquire(t, second, 10, nil)
+		other := startAcquire(t, first, 10, nil)
+		if large.done || same.done || other.done {
+			t.Fatalf("large %v, same account %v, other account %v", large.done, same.done, other.done)
 		}
-		b.Release("a", small.charged)
-		b.Release("b", other.charged)
+		first.Release(small.charged)
 		synctest.Wait()
-		if !large.done || large.charged != 100 || same.done || again.done {
-			t.Errorf("large %v with %d, later ones %v %v", large.done, large.charged, same.done, again.done)
+		if !large.done || large.charged != 100 || same.done || other.done {
+			t.Errorf("large %v with %d, later requests %v %v", large.done, large.charged, same.done, other.done)
 		}
-		b.Release("a", large.charged)
+		second.Release(large.charged)
 		synctest.Wait()
-		if !same.done || !again.done || b.Used() != 20 {
-			t.Errorf("later ones %v %v, used %d", same.done, again.done, b.Used())
+		if !same.done || !other.done || b.Used() != 20 {
+			t.Errorf("later requests %v %v, used %d", same.done, other.done, b.Used())
 		}
 	})
 }
@@ -94,20 +99,21 @@ func TestBudgetCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held []int64
 		b, gone := stages.NewBudget(100, func(bytes int64) { held = append(held, bytes) }), errors.New("gone")
-		first := startAcquire(t, b, "a", 90, nil)
-		large := startAcquire(t, b, "a", 50, nil)
-		small := startAcquire(t, b, "b", 10, nil)
+		x, y, z := b.NewAccount(), b.NewAccount(), b.NewAccount()
+		first := startAcquire(t, x, 90, nil)
+		large := startAcquire(t, y, 50, nil)
+		small := startAcquire(t, z, 10, nil)
 		large.cancel(gone)
 		synctest.Wait()
 		if !errors.Is(large.err, gone) || large.charged != 0 || !small.done || b.Used() != 100 {
 			t.Errorf("large %v %d, small %v, used %d", large.err, large.charged, small.done, b.Used())
 		}
-		b.Release("a", first.charged)
-		b.Release("b", small.charged)
+		x.Release(first.charged)
+		z.Release(small.charged)
 		if b.Used() != 0 || b.Waiting() || !slices.Equal(held, []int64{90, 100, 10, 0}) {
 			t.Errorf("used %d, onChange got %v", b.Used(), held)
 		}
-		if _, err := b.Acquire(t.Context(), "a", -1); err == nil {
+		if _, err := x.Acquire(t.Context(), -1); err == nil {
 			t.Error("a negative request was granted")
 		}
 	})
@@ -120,17 +126,21 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			b := stages.NewBudget(100, nil)
+			var accounts [5]*stages.Account
+			for i := range accounts {
+				accounts[i] = b.NewAccount()
+			}
 			var peak, served, ended atomic.Int64
 			var all []context.CancelCauseFunc
 			for i := range 200 {
-				owner := fmt.Sprint(rng.IntN(5))
+				account := accounts[rng.IntN(5)]
 				bytes := rng.Int64N(150)
 				holds := time.Duration(rng.IntN(1000)) * time.Millisecond
 				ctx, cancel := context.WithCancelCause(t.Context())
 				all = append(all, cancel)
 				go func() {
 					defer ended.Add(1)
-					charged, err := b.Acquire(ctx, owner, bytes)
+					charged, err := account.Acquire(ctx, bytes)
 					if err != nil {
 						return
 					}
@@ -138,7 +148,7 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 					}
 					served.Add(1)
 					<-time.After(holds)
-					b.Release(owner, charged)
+					account.Release(charged)
 				}()
 				if i%7 == 0 {
 					all[rng.IntN(len(all))](errors.New("gone"))
@@ -156,44 +166,62 @@ func TestBudgetNeverExceedsLimit(t *testing.T) {
 	}
 }
 
-func TestHalfOfTheBudgetIsKeptForOwnersThatHoldNothing(t *testing.T) {
+func TestHalfOfTheBudgetIsKeptForAccountsThatHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
-		b.Register()
-		unregister := b.Register()
+		dead, healthy := b.NewAccount(), b.NewAccount()
+		dead.SetActive(true)
+		healthy.SetActive(true)
 		for range 4 {
-			startAcquire(t, b, "dead", 20, nil)
+			startAcquire(t, dead, 20, nil)
 		}
-		if startAcquire(t, b, "healthy", 55, nil); b.Used() != 2*20+55 {
+		startAcquire(t, healthy, 55, nil)
+		if b.Used() != 2*20+55 {
 			t.Errorf("%d bytes are used", b.Used())
 		}
-		b.Release("healthy", 55)
-		if unregister(); b.Used() != 4*20 {
-			t.Errorf("the only owner got %d bytes", b.Used())
+		healthy.Release(55)
+		healthy.SetActive(false)
+		if b.Used() != 4*20 {
+			t.Errorf("the only active account got %d bytes", b.Used())
 		}
 	})
 }
 
-type slowOwner struct{ name string }
-
-func (slowOwner) Slow() bool { return true }
-
-func TestSlowOwnersShareHalfOfTheBudgetInTurn(t *testing.T) {
+func TestSlowAccountsShareHalfOfTheBudgetInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
-		acquire := func(owner any, bytes int64) {
-			go func() { _, _ = b.Acquire(t.Context(), owner, bytes) }()
-			synctest.Wait()
+		small, large, fast := b.NewAccount(), b.NewAccount(), b.NewAccount()
+		small.SetSlow(true)
+		large.SetSlow(true)
+		startAcquire(t, small, 20, nil)
+		startAcquire(t, large, 60, nil)
+		startAcquire(t, small, 20, nil) // it would fit, but must not overtake
+		if b.Used() != 20 || fast.OthersWaiting() || !fast.TryAcquire(30) || small.TryAcquire(1) {
+			t.Errorf("%d bytes are used: slow accounts must wait, and must not delay a fast account", b.Used())
 		}
-		small, large := slowOwner{"small"}, slowOwner{"large"}
-		acquire(small, 20)
-		acquire(large, 60)
-		acquire(small, 20) // it would fit, but must not overtake
-		if b.Used() != 20 || b.OthersWaiting("fast") || !b.TryAcquire("fast", 30) || b.TryAcquire(small, 1) {
-			t.Errorf("%d bytes are used: slow owners must wait, and must not delay a fast one", b.Used())
+		small.Release(20)
+		if b.Used() != 90 {
+			t.Errorf("%d bytes are used, want 30 of the fast account and 60 of the large account", b.Used())
 		}
-		if b.Release(small, 20); b.Used() != 90 {
-			t.Errorf("%d bytes are used, want 30 of the fast owner and 60 of the large one", b.Used())
+	})
+}
+
+// What an account holds counts towards the share of slow accounts exactly while the account is slow.
+func TestSetSlowTakesEffectAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := stages.NewBudget(100, nil)
+		holder, waiter := b.NewAccount(), b.NewAccount()
+		startAcquire(t, holder, 40, nil)
+		holder.SetSlow(true)
+		waiter.SetSlow(true)
+		waiting := startAcquire(t, waiter, 40, nil)
+		if waiting.done {
+			t.Fatal("slow accounts hold 80 of 100 bytes")
+		}
+		holder.SetSlow(false)
+		synctest.Wait()
+		if !waiting.done {
+			t.Error("the request still waits, although no slow account holds anything")
 		}
 	})
 }

@@ -215,7 +215,7 @@ func (r *reservation) AcquireAhead(w stages.Window) bool {
 	exclusive := r.exclusive
 	r.mu.Unlock()
 	m := r.estimate(w, r.out.format, r.out.spec.Layout, 2)
-	if exclusive || !r.out.shared.budget.TryAcquire(r.out.output, m.needed) {
+	if exclusive || !r.out.account.TryAcquire(m.needed) {
 		return false
 	}
 	m.held = m.needed
@@ -285,7 +285,7 @@ func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted i
 		}
 		defer o.newWindows.Release(1)
 	}
-	return o.shared.budget.Acquire(ctx, o.output, bytes)
+	return o.account.Acquire(ctx, bytes)
 }
 
 // keep returns all but the given bytes of window k to the budget.
@@ -293,7 +293,7 @@ func (r *reservation) keep(k uint64, bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if m := r.windows[k]; m != nil && m.held > bytes {
-		r.out.shared.budget.Release(r.out.output, m.held-bytes)
+		r.out.account.Release(m.held - bytes)
 		m.held = bytes
 	}
 }

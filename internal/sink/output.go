@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -41,6 +42,9 @@ type output struct {
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
+	account *stages.Account // active from the first successful probe of the bucket until Run returns
+
+	slowMu      sync.Mutex          // orders the changes of slowQueues and the calls of account.SetSlow
 	slowQueues  atomic.Int32        // see stallWatch
 	tableMemory *semaphore.Weighted // see tableShare
 	newWindows  *semaphore.Weighted // see acquireMemory
@@ -73,6 +77,7 @@ func newOutput(
 		key:      opts.Key,
 		abort:    opts.Abort,
 
+		account:     env.shared.budget.NewAccount(),
 		tableMemory: semaphore.NewWeighted(tableShare(cfg.MemoryBytes)),
 		newWindows:  semaphore.NewWeighted(maxNewWaiters),
 	}

@@ -233,7 +233,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	var result status.DrainResult
 	if reachable {
 		s.reachedBucket.Store(true)
-		defer s.shared.budget.Register()()
+		s.output.account.SetActive(true)
+		defer s.output.account.SetActive(false)
 		s.reporter.SetPhase(status.PhaseRunning)
 		result = s.serve(ctx, serving, work)
 	}

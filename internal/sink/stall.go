@@ -40,7 +40,7 @@ func (s *stallWatch) watch() (done func()) {
 	timer := time.AfterFunc(stallTimeout, func() {
 		s.stalled.Store(true)
 		poll := time.Tick(stallTimeout / 8)
-		for !s.memory.revocable() || !s.out.shared.budget.OthersWaiting(s.out.output) {
+		for !s.memory.revocable() || !s.out.account.OthersWaiting() {
 			select {
 			case <-finished:
 				return
@@ -74,19 +74,23 @@ func (o *queueOutput) limitSlowWait() (done func() bool) {
 	}
 	return time.AfterFunc(minSlowWait<<min(max(o.stalls.Load()-1, 0), maxSlowDoublings), func() {
 		o.setSlow(false)
-		o.shared.budget.Release(o.output, 0) // makes the budget notice
 	}).Stop
 }
 
-// setSlow records whether the queue makes its sink a slow one.
+// setSlow records whether the queue is slow, and tells the budget whether its sink is slow.
 func (o *queueOutput) setSlow(slow bool) {
-	switch was := o.slow.Swap(slow); {
-	case slow && !was:
+	o.slowMu.Lock()
+	defer o.slowMu.Unlock()
+	if o.slow.Swap(slow) == slow {
+		return
+	}
+	if slow {
 		o.slowQueues.Add(1)
-	case was && !slow:
+	} else {
 		o.slowQueues.Add(-1)
 	}
+	o.account.SetSlow(o.Slow())
 }
 
-// Slow implements stages.SlowOwner.
+// Slow reports whether any queue of the sink is slow.
 func (o *output) Slow() bool { return o.slowQueues.Load() > 0 }

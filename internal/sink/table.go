@@ -284,12 +284,11 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 		return context.Cause(ctx)
 	}
 	defer o.tableMemory.Release(bytes)
-	budget := o.shared.budget
-	granted, err := budget.Acquire(ctx, o, bytes)
+	granted, err := o.account.Acquire(ctx, bytes)
 	if err != nil {
 		return err
 	}
-	defer budget.Release(o, granted)
+	defer o.account.Release(granted)
 
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
@@ -304,7 +303,7 @@ func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(conte
 				return
 			case <-stalled.C:
 			}
-			if budget.Waiting() {
+			if o.shared.budget.Waiting() {
 				cancel(errPublishStalled)
 			}
 			stalled.Reset(stallTimeout / 8)
