@@ -1,7 +1,9 @@
 package commit
 
 import (
+	"cmp"
 	"context"
+	"math/rand/v2"
 	"time"
 
 	"queen/internal/retry"
@@ -11,17 +13,25 @@ import (
 // would be a hot loop.
 const maxShutdownDelay = 250 * time.Millisecond
 
-// Backoff is the sink's policy for unlimited retries: a retry.Backoff with a jitter factor in
-// [0.75, 1.25), whose waits are capped at 250 ms once Stopping is closed (contract S13).
+// Backoff is the sink's policy for unlimited retries. The delay doubles from First up to Max, and is
+// multiplied by a random factor in [0.75, 1.25). Once Stopping is closed, a wait takes at most
+// 250 ms, so that an open window can finish within the grace period. The zero value is ready to use.
 type Backoff struct {
-	First, Max time.Duration
-	Random     func() float64  // returns values in [0, 1); must be safe for concurrent use
+	First, Max time.Duration   // 0 means one second and one minute
+	Random     func() float64  // returns values in [0, 1), concurrently; nil means rand.Float64
 	Stopping   <-chan struct{} // closed when the process is stopping; nil = never
 }
 
 // Delay returns the delay before attempt n+1, n counted from 0.
 func (b Backoff) Delay(n int) time.Duration {
-	return retry.Backoff{First: b.First, Max: b.Max, Jitter: retry.Scale(0.75, 1.25, b.Random)}.Delay(n)
+	if b.Random == nil {
+		b.Random = rand.Float64
+	}
+	return retry.Backoff{
+		First:  cmp.Or(b.First, time.Second),
+		Max:    cmp.Or(b.Max, time.Minute),
+		Jitter: retry.Scale(0.75, 1.25, b.Random),
+	}.Delay(n)
 }
 
 // Wait sleeps for d, or less during shutdown. If ctx ends first, it returns the cause.

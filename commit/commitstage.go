@@ -24,7 +24,9 @@ type CommitStage struct {
 }
 
 // NewCommitStage returns the stage.
-func NewCommitStage(opts Options) *CommitStage { return &CommitStage{opts: opts, ledger: opts.Ledger} }
+func NewCommitStage(opts Options) *CommitStage {
+	return &CommitStage{opts: opts.withDefaults(), ledger: opts.Ledger}
+}
 
 // Do commits a window. It notifies the listener directly, because a cancelled pipeline would drop
 // an emitted value. If the outcome is unknown and cannot be read back, the ledger's next Recover

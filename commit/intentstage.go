@@ -31,7 +31,9 @@ var _ stages.Stage[stages.Window, *stages.Job] = (*IntentStage)(nil)
 var ErrWindowChanged = errors.New("retention or a delete changed the window before its intent; encoding it again")
 
 // NewIntentStage returns the stage.
-func NewIntentStage(opts Options) *IntentStage { return &IntentStage{opts: opts, ledger: opts.Ledger} }
+func NewIntentStage(opts Options) *IntentStage {
+	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger}
+}
 
 // Do acquires the window lock and the window's memory and emits one job. CommitStage releases both.
 func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {

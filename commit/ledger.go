@@ -81,8 +81,19 @@ type Listener interface {
 	EntryIgnored(queue, key string)
 }
 
-// NewLedger returns the ledger of a queue. Call Recover before using it.
+type noListener struct{}
+
+func (noListener) PreconditionLost(string)        {}
+func (noListener) Committed(CommittedWindow)      {}
+func (noListener) Retrying(string, string, error) {}
+func (noListener) EntryIgnored(string, string)    {}
+
+// NewLedger returns the ledger of a queue. listener may be nil. Call Recover before the first
+// pipeline run.
 func NewLedger(lease *Lease, queue sinkapi.QueueInfo, listener Listener) *Ledger {
+	if listener == nil {
+		listener = noListener{}
+	}
 	return &Ledger{lease: lease, queue: queue, listener: listener}
 }
 

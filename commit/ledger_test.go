@@ -34,11 +34,7 @@ func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 		}
 		recoverLedger()
 		begin := func(ctx context.Context, end record.Micros) error {
-			o := commit.Options{
-				Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec, Uploads: fx,
-				ResolveIntent: p.resolveIntent,
-				Crash:         func(string) {}, Memory: fx,
-			}
+			o := commit.Options{Ledger: p.ledger, WindowLock: commit.NewWindowLock(), Output: p.spec}
 			win := stages.Window{K: 1, Start: p.pos.At, KeyStart: p.pos.At, End: end, Reason: stages.Size}
 			return commit.NewIntentStage(o).Do(ctx, win, func(*stages.Job) error { return nil })
 		}

@@ -51,19 +51,23 @@ func (l WindowLock) tryLock() bool { return l.sem.TryAcquire(1) }
 
 func (l WindowLock) unlock() { l.sem.Release(1) }
 
-// Options configures the IntentStage and CommitStage of one pipeline run.
+// Options configures the IntentStage and CommitStage of one pipeline run. Pass the same Options to
+// both stages. Ledger, WindowLock and Output are required.
 type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
 	Output     OutputSpec
+	// Uploads, if set, lets a redo skip a window that an earlier attempt uploaded completely.
+	// Without Uploads, a redo encodes the window again.
+	Uploads UploadFinder
 	// MaxRequestDuration is how long a request of the previous owner may stay in flight. A redo
-	// with a different encoder waits this long.
+	// waits this long if ResolveIntent has changed the intent.
 	MaxRequestDuration time.Duration
-	Uploads            UploadFinder
-	// ResolveIntent returns the intent as this binary would write it: unchanged, or with a
-	// different encoder. It fails if the intent is not supported.
+	// ResolveIntent, if set, is called before a redo. It returns the intent as this binary would
+	// write it: unchanged, or with a different encoder. It fails if the intent is not supported.
+	// Without ResolveIntent, the intent stays unchanged.
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
-	// Crash is called at each crash point.
+	// Crash, if set, is called at each crash point.
 	Crash func(point string)
 	// BeforeWindow, if set, is called after the previous window is committed: before a window
 	// acquires its memory, unless it is encoded ahead. An error ends the pipeline run without a
@@ -77,10 +81,40 @@ type Options struct {
 	// AfterCommit, if set, is called after a commit while the window lock and memory are still
 	// held.
 	AfterCommit func(ctx context.Context, c CommittedWindow)
-	// Memory is acquired in full before the intent (no hold-and-wait) and released after the
-	// commit.
+	// Memory, if set, limits the memory of windows. A window acquires all of its memory before its
+	// intent, so that no window waits while it holds memory, and releases the memory after its
+	// commit. Without Memory there is no limit, and no window is encoded ahead.
 	Memory Reservation
 }
+
+// withDefaults fills in the optional fields that the stages call unconditionally.
+func (o Options) withDefaults() Options {
+	if o.Uploads == nil {
+		o.Uploads = noUploads{}
+	}
+	if o.ResolveIntent == nil {
+		o.ResolveIntent = func(in sinkapi.Intent) (sinkapi.Intent, error) { return in, nil }
+	}
+	if o.Crash == nil {
+		o.Crash = func(string) {}
+	}
+	if o.Memory == nil {
+		o.Memory = unlimitedMemory{}
+	}
+	return o
+}
+
+type noUploads struct{}
+
+func (noUploads) FindUpload(context.Context, *stages.Job) (*stages.Uploaded, bool, error) {
+	return nil, false, nil
+}
+
+type unlimitedMemory struct{}
+
+func (unlimitedMemory) Acquire(context.Context, stages.Window) error { return nil }
+func (unlimitedMemory) AcquireAhead(stages.Window) bool              { return false }
+func (unlimitedMemory) Release(uint64)                               {}
 
 // Reservation is a pipeline's share of the node's memory.
 type Reservation interface {
