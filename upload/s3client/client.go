@@ -40,15 +40,18 @@ type Client struct {
 	partsNeedMD5 *atomic.Bool // see UploadPart
 }
 
+// Secret is a string that prints as stars. Convert a string with Secret(s).
+type Secret = secret.String
+
 // Options configures a Client. Endpoint, Region, Bucket and credentials are required.
 type Options struct {
 	Endpoint  string // http:// or https://, host, optional port
 	Region    string // the region that requests are signed for
 	Bucket    string
 	AccessKey string
-	SecretKey secret.String
+	SecretKey Secret
 	// SessionToken is required with temporary credentials.
-	SessionToken secret.String
+	SessionToken Secret
 	// UseDefaultCredentials selects the default AWS credential chain instead of the keys above.
 	// Those credentials belong to the operator: never use them for a bucket that somebody else
 	// configures.

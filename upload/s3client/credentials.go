@@ -11,8 +11,6 @@ import (
 	"time"
 	"unicode"
 
-	"queen/internal/secret"
-
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -105,7 +103,7 @@ func (o *Options) newCredentialSource() *credentialSource {
 
 // SetKeys replaces the keys of a client that does not use the default credentials. A request in
 // flight that is rejected for its old keys is retried with the new ones.
-func (c *Client) SetKeys(accessKey string, secretKey secret.String) {
+func (c *Client) SetKeys(accessKey string, secretKey Secret) {
 	c.creds.mu.Lock()
 	defer c.creds.mu.Unlock()
 	c.creds.provider = credentials.NewStaticCredentialsProvider(accessKey, secretKey.Reveal(), "")
