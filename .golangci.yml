@@ -17,7 +17,7 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|test|internal/sim)/|_test\.go$
+      - path: ^(cmd|bench|examples|test|internal/sim)/|_test\.go$
         linters: [forbidigo]
       # Tests compare errors by identity to check that they are passed on unchanged.
       - path: _test\.go$
@@ -174,6 +174,11 @@ linters:
           allow: [queen/broker/api$, queen/internal/controlplane$] # only for their route tables
           deny:
             - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
+        examples:
+          list-mode: lax
+          files: ["${base-path}/examples/**", "!$test"]
+          deny:
+            - {pkg: queen/internal, desc: "a copy of an example must build in another module"}
         node:
           list-mode: lax
           files:
@@ -220,7 +225,7 @@ linters:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
         go-streams:
           list-mode: lax
-          files: ["$all", "!${base-path}/stages/**", "!${base-path}/internal/sink/**"]
+          files: ["$all", "!${base-path}/stages/**", "!${base-path}/internal/sink/**", "!${base-path}/examples/**"]
           deny:
             - {pkg: github.com/reugn/go-streams, desc: "use the typed wrappers in stages"}
         compress:

@@ -1,0 +1,98 @@
+// Command csv shows how another program uses Queen's stages. It embeds a broker, pushes each line
+// of its standard input to the queue "orders", and mirrors the queue to a bucket as CSV. Each run
+// continues where the previous run stopped.
+//
+// Read pipeline.go first, then format.go. docs/stages.md shows how to run the program.
+package main
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/signal"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/rs/zerolog"
+
+	"queen/broker"
+	"queen/broker/command"
+	"queen/broker/segment"
+	"queen/stages/record"
+	"queen/upload/s3client"
+)
+
+const (
+	tenant    = record.DefaultTenant
+	queueName = "orders"
+	sinkName  = "csv"
+	keyPrefix = "csv"
+)
+
+func main() {
+	dir := flag.String("dir", "csv-data", "the broker's data directory")
+	flag.Parse()
+	bucket := s3client.Options{
+		Endpoint:  os.Getenv("QUEEN_S3_ENDPOINT"),
+		Region:    os.Getenv("QUEEN_S3_REGION"),
+		Bucket:    os.Getenv("QUEEN_S3_BUCKET"),
+		AccessKey: os.Getenv("QUEEN_S3_ACCESS_KEY"),
+		SecretKey: s3client.Secret(os.Getenv("QUEEN_S3_SECRET_KEY")),
+		PathStyle: true,
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	if err := run(ctx, *dir, bucket, os.Stdin, os.Stdout); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader, out io.Writer) (err error) {
+	b, err := broker.New(broker.Options{
+		Dir:    dir,
+		NodeID: 1,
+		Now:    time.Now,
+		Log:    zerolog.Nop(),
+		Fatal:  func(err error) { log.Fatal(err) },
+	})
+	if err != nil {
+		return err
+	}
+	if err := b.Open(ctx); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, b.Close()) }()
+
+	lines := bufio.NewScanner(in)
+	for lines.Scan() {
+		if err := push(ctx, b, lines.Bytes()); err != nil {
+			return err
+		}
+	}
+	if err := lines.Err(); err != nil {
+		return err
+	}
+	return mirror(ctx, b, bucket, out)
+}
+
+// push stores one record durably, and creates the queue if necessary. The broker trusts the
+// commands that it is given, so push checks the payload as the HTTP interface would.
+func push(ctx context.Context, b *broker.Broker, payload []byte) error {
+	if !json.Valid(payload) {
+		return fmt.Errorf("the payload %q is not JSON", payload)
+	}
+	block := segment.AppendMessage(nil, segment.Message{ID: uuid.New(), Payload: payload})
+	cmd := command.Push{
+		Tenant:  uuid.MustParse(tenant),
+		Queues:  []command.PushQueue{{Name: queueName}},
+		Appends: []command.PushAppend{{Partition: "default", Count: 1, Block: block}},
+	}
+	_, err := b.Propose(ctx, command.KindPush, cmd.Append(nil))
+	return err
+}

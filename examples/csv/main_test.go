@@ -1,0 +1,67 @@
+package main
+
+import (
+	"bytes"
+	"encoding/csv"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"queen/internal/testutil/fakes3"
+	"queen/upload/s3client"
+)
+
+// The second run fails between its object and its manifest. The third run redoes that window, and
+// then writes its own record.
+func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
+	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "secret"})
+	defer server.Close()
+	bucket := s3client.Options{
+		Endpoint:  server.Endpoint(),
+		Dial:      server.Dial,
+		Region:    "us-east-1",
+		Bucket:    "lake",
+		AccessKey: "key",
+		SecretKey: "secret",
+		PathStyle: true,
+		Attempts:  1,
+	}
+	dir := t.TempDir()
+	payloads := []string{`{"order":1,"note":"a, b"}`, `{"order":2}`, `{"order":3}`, `{"order":4}`}
+	runWith := func(lines []string, out io.Writer) error {
+		return run(t.Context(), dir, bucket, strings.NewReader(strings.Join(lines, "\n")), out)
+	}
+
+	var out strings.Builder
+	if err := runWith(payloads[:2], &out); err != nil || !strings.HasPrefix(out.String(), "uploaded window 1: ") {
+		t.Fatalf("the first run printed %q and returned %v", out.String(), err)
+	}
+	server.Script(fakes3.Rule{Op: "put", Key: "*.json", Status: http.StatusForbidden, Code: "AccessDenied"})
+	if err := runWith(payloads[2:3], io.Discard); err == nil {
+		t.Fatal("the second run succeeded without a manifest")
+	}
+	server.ClearRules()
+	if err := runWith(payloads[3:], io.Discard); err != nil {
+		t.Fatal(err)
+	}
+
+	var got []string
+	for _, key := range slices.Sorted(slices.Values(server.Keys())) {
+		if !strings.HasSuffix(key, ".csv") {
+			continue
+		}
+		object, _ := server.Object(key)
+		rows, err := csv.NewReader(bytes.NewReader(object)).ReadAll()
+		if err != nil {
+			t.Fatalf("%s: %v", key, err)
+		}
+		for _, row := range rows[1:] {
+			got = append(got, row[3])
+		}
+	}
+	if !slices.Equal(got, payloads) {
+		t.Errorf("the bucket has %q, want %q", got, payloads)
+	}
+}

@@ -1,0 +1,73 @@
+package e2e
+
+import (
+	"bytes"
+	"encoding/csv"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"queen/test/harness"
+)
+
+// Go rejects an import of queen/internal from another module, so this test fails if the stages
+// cannot be used without such an import.
+func TestExampleRunsInAnotherModule(t *testing.T) {
+	if testing.Short() {
+		t.Skip("builds a program")
+	}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	binaries, err := harness.Build()
+	must(err)
+	module := t.TempDir()
+	must(os.CopyFS(module, os.DirFS(filepath.Join(binaries.Root, "examples/csv"))))
+	must(os.Remove(filepath.Join(module, "main_test.go")))
+	goMod := fmt.Appendf(nil, "module example.com/csv\n\nreplace queen => %q\n", binaries.Root)
+	must(os.WriteFile(filepath.Join(module, "go.mod"), goMod, 0o644))
+	sums, err := os.ReadFile(filepath.Join(binaries.Root, "go.sum")) // avoids asking the checksum database
+	must(err)
+	must(os.WriteFile(filepath.Join(module, "go.sum"), sums, 0o644))
+	inModule := func(cmd *exec.Cmd) {
+		t.Helper()
+		cmd.Dir = module
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %v\n%s", cmd, err, out)
+		}
+	}
+	inModule(exec.Command("go", "get", "queen"))
+	inModule(exec.Command("go", "build", "-mod=mod", "-o", "csv", "."))
+
+	orders, err := os.ReadFile(filepath.Join(binaries.Root, "examples/orders.jsonl"))
+	must(err)
+	gateway := harness.StartGateway(t, t.TempDir(), "lake")
+	example := exec.Command(filepath.Join(module, "csv"))
+	example.Stdin = bytes.NewReader(orders)
+	for name, value := range harness.SinkEnv(gateway.URL, "lake") {
+		example.Env = append(example.Env, name+"="+value)
+	}
+	inModule(example)
+
+	objects, err := filepath.Glob(filepath.Join(gateway.Lake("lake"), "csv/tenant=*/queue=orders/dt=*/hour=*/*.csv"))
+	must(err)
+	var payloads strings.Builder
+	for _, path := range objects {
+		object, err := os.ReadFile(path)
+		must(err)
+		rows, err := csv.NewReader(bytes.NewReader(object)).ReadAll()
+		must(err)
+		for _, row := range rows[1:] {
+			fmt.Fprintln(&payloads, row[3])
+		}
+	}
+	if payloads.String() != string(orders) {
+		t.Errorf("the objects %q have the payloads\n%s\nwant\n%s", objects, &payloads, orders)
+	}
+}
