@@ -13,9 +13,10 @@ import (
 // would be a hot loop.
 const maxShutdownDelay = 250 * time.Millisecond
 
-// Backoff is the sink's policy for unlimited retries. The delay doubles from First up to Max, and is
-// multiplied by a random factor in [0.75, 1.25). Once Stopping is closed, a wait takes at most
-// 250 ms, so that an open window can finish within the grace period. The zero value is ready to use.
+// Backoff is the sink's policy for unlimited retries. The delay doubles from First up to Max, and
+// is multiplied by a random factor in [0.75, 1.25). Once Stopping is closed, a wait takes at most
+// 250 ms, so that an open window can finish within the grace period. The zero value is ready to
+// use.
 type Backoff struct {
 	First, Max time.Duration   // 0 means one second and one minute
 	Random     func() float64  // returns values in [0, 1), concurrently; nil means rand.Float64
@@ -56,8 +57,8 @@ func (b Backoff) Wait(ctx context.Context, d time.Duration) error {
 	return nil
 }
 
-// retryCleanup retries the deletion of entries with delays from 100 ms to 1 s. It gives up after 10
-// s, which is safe because the entries expire.
+// retryCleanup retries the deletion of entries with delays from 100 ms to 1 s. The retries end
+// after 10 s, which is safe because the entries expire.
 func retryCleanup(ctx context.Context, attempt func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()

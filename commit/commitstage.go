@@ -11,7 +11,7 @@ import (
 // CommittedWindow is a window whose commit pointer has been written.
 type CommittedWindow struct {
 	Intent  sinkapi.Intent
-	Redo    bool // the intent was found, not written, by the pipeline run that committed it
+	Redo    bool // an earlier pipeline run wrote the intent
 	Pointer sinkapi.Pointer
 	Lost    stages.LossSummary
 }
@@ -51,7 +51,7 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	if !applied {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, s.ledger.queue.Name, err)
 	}
-	// The window is committed even if the lease is gone by now; the next write finds that out.
+	// The window is committed even if the lease is gone by now; the next write notices the loss.
 	s.ledger.k = p.K
 	s.ledger.end = p.End
 	s.ledger.open = nil

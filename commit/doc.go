@@ -1,26 +1,37 @@
-// Package commit implements the sink's exactly-once protocol on the broker's KV store. A lease
-// gives one process ownership of a queue, a fence guards each of its writes, an intent fixes a
-// window before it is uploaded, and the commit pointer advances once the whole window is in the
-// bucket.
+// Package commit makes the sink write each record to the bucket exactly once.
 //
-//	Lease.Acquire
-//	Ledger.Recover   read the start entry, the commit pointer and any open intent
-//	IntentStage      write [fence, intent], wait until it is applied locally, list the window
-//	                 (other packages sort, encode and upload it)
-//	CommitStage      write [fence, commit pointer]
+// The sink uploads a queue one window at a time. The broker and the bucket share no transaction, so
+// a node can crash after an upload and before it has recorded the upload. Another node then takes
+// over, while the first node may only be paused and still has requests in flight. The solution is
+// to make a repeated upload harmless: every attempt writes the same bytes under the same keys.
+//
+// Four entries for each queue, in the broker's KV store, achieve that:
+//
+//   - The sink lease names the process that may mirror the queue.
+//   - The start entry says where the first window begins.
+//   - The intent fixes the bounds, format and keys of the next window before anything is uploaded.
+//     Whoever finds an open intent writes that same window again. That is called a redo.
+//   - The commit pointer names the last window that is completely in the bucket.
+//
+// A program uses the package in this order, as examples/csv does:
+//
+//	Lease.Acquire    become the owner of the queue
+//	Ledger.Recover   find out where to continue, and whether a redo is due
+//	IntentStage      write the intent, and list the window's records
+//	                 (other packages sort, encode and upload the records)
+//	CommitStage      write the commit pointer
 //
 // Invariants (contract S3 to S6, B1, B2):
 //
-//   - Every write of start entry, intent or pointer is one batch of two required operations: the
-//     lease entry rewritten at the version this node wrote last, and the target entry at the
-//     version it saw last.
-//   - After an unknown outcome or a failed precondition, all entries are read back through the log
-//     to determine what happened. See Ledger.
-//   - At most one intent is open: the intent of window k+1 waits for the commit of window k.
-//   - A window is listed after its intent, from a view in which that intent is the open one,
-//     whether it is written for the first time or redone.
+//   - A process that has lost the lease cannot write. Each write of the other three entries is an
+//     atomic batch that also rewrites the lease, on the condition that nobody else has changed
+//     either entry. The operation on the lease is called the fence.
+//   - The outcome of a write is never guessed. After a lost response or a failed condition, the
+//     Ledger reads all four entries back through the log.
+//   - At most one intent is open. The intent of window 8 waits for the commit of window 7.
+//   - A window is listed only while its intent is open. The open intent keeps retention from
+//     removing the window's records, so a redo lists the same records.
 //
-// Presence entries record which nodes are alive. Package sink uses them to distribute the queues.
-//
-// Start reading at Ledger, then IntentStage and CommitStage. DESIGN.md gives the rationale.
+// Presence entries are separate from this protocol. They record which nodes are alive, so that the
+// sink can distribute the queues. DESIGN.md in this directory lists the rejected alternatives.
 package commit

@@ -9,8 +9,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Keys are the keys of one queue of one sink (docs/reference/formats.md section 8). They are built
-// on demand, since a sink may have ten thousand idle queues.
+// Keys are the keys of one queue of one sink (docs/reference/formats.md section 8). The keys are
+// built on demand, since a sink may have ten thousand idle queues.
 type Keys struct {
 	base string // common prefix
 }
@@ -34,7 +34,7 @@ func (k Keys) Committed() string { return k.of(pointerEntry) }
 
 func (k Keys) of(t target) string { return k.base + t.name() }
 
-// MaxLen returns the length in bytes of the longest key; the KV store allows 512 (contract B9).
+// MaxLen returns the length in bytes of the longest key; the KV store allows 512.
 func (k Keys) MaxLen() int { return len(k.Committed()) }
 
 // target is an entry of a queue that only fenced writes change.
@@ -56,7 +56,7 @@ type leaseValue struct {
 	SinceMs     int64  `json:"sinceMs"`
 }
 
-// parseLease reads a lease entry; one that cannot be read is held by "unknown".
+// parseLease reads a lease entry. An entry that cannot be read is held by "unknown".
 func parseLease(value []byte) leaseValue {
 	var d leaseValue
 	if err := json.Unmarshal(value, &d); err != nil || d.Instance == "" {

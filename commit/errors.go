@@ -40,7 +40,7 @@ func (e *Error) Error() string { return e.Err.Error() }
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// KindOf returns the kind of err; an error without one is Retry.
+// KindOf returns the kind of err; the default is Retry.
 func KindOf(err error) Kind {
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Kind
@@ -48,7 +48,7 @@ func KindOf(err error) Kind {
 	return Retry
 }
 
-// staleError means that the cached entries are outdated. It ends the pipeline run, and the next one
+// staleError means that the cached entries are outdated. The pipeline run ends, and the next run
 // recovers without a delay.
 func staleError(format string, args ...any) error {
 	return &Error{Kind: Retry, Err: fmt.Errorf(format, args...)}

@@ -12,14 +12,15 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// IntentStage fixes a window: it writes the intent (or finds it, in a redo). When this node has
-// applied the intent, IntentStage lists the window from a view in which that intent is the open
-// one.
+// IntentStage turns a window into a job. The stage writes the window's intent, waits until this
+// node has applied the intent, and lists the window's appends. A redo uses the intent that is
+// already open.
 //
-// If the previous window is still being written and memory is free, the job is emitted first, with
-// a preview of that listing, so that it is encoded during the previous upload. It is confirmed only
-// if the listing after the intent equals the preview. Otherwise the pipeline fails, and the window
-// is redone like any other with an open intent.
+// An intent has to wait for the commit of the previous window, which would leave the encoder idle
+// during each upload. So if memory is free, the stage emits the job early, with a preview of the
+// listing, and the job is encoded ahead. After the intent, the stage lists the window again. If the
+// two listings are equal, the stage confirms the job and the upload may begin. Otherwise the
+// pipeline fails with ErrWindowChanged, and the next run redoes the window.
 type IntentStage struct {
 	opts   Options
 	ledger *Ledger
@@ -35,7 +36,8 @@ func NewIntentStage(opts Options) *IntentStage {
 	return &IntentStage{opts: opts.withDefaults(), ledger: opts.Ledger}
 }
 
-// Do acquires the window lock and the window's memory and emits one job. CommitStage releases both.
+// Do acquires the window lock and the window's memory and emits one job. CommitStage releases
+// the lock and the memory.
 func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages.Job) error) error {
 	job := &stages.Job{
 		Queue:   s.ledger.queue,
@@ -75,8 +77,8 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 // Drain has nothing left to emit.
 func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-// preview prepares a job that is encoded ahead, and reports whether it could. An error is not
-// reported, because the window meets it again when its turn comes.
+// preview prepares a job that is encoded ahead, or returns false. Errors are dropped, because the
+// window then takes the ordinary path and meets the same error there.
 func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
 	if !s.opts.Memory.AcquireAhead(w) {
 		return false
@@ -92,7 +94,7 @@ func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.
 	return err == nil
 }
 
-// emitAhead emits a previewed job, and confirms it when its turn has come.
+// emitAhead emits a previewed job, and confirms the job after the previous window's commit.
 func (s *IntentStage) emitAhead(
 	ctx context.Context, w stages.Window, job *stages.Job, emit func(*stages.Job) error,
 ) error {
@@ -136,7 +138,7 @@ func (s *IntentStage) afterIntent() {
 	}
 }
 
-// newIntent returns the intent of a new window. It writes nothing.
+// newIntent returns the intent of a new window, without writing the intent.
 func (s *IntentStage) newIntent(ctx context.Context, w stages.Window) (in sinkapi.Intent, err error) {
 	queue := s.ledger.queue
 	if s.opts.BeforeIntent != nil {
@@ -192,7 +194,7 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return fatalError("the intent of window %d is not supported by this version: %w", w.K, err)
 	}
 	if safe := s.ledger.store().Log.SafeTime(); job.Intent.End > safe {
-		// Such a window may still get new records, so two listings of it may differ (contract S5).
+		// Such a window may still get new records, so two listings could differ.
 		return fatalError("KV entry %s is invalid: window %d ends at %s, after the log's safe time %s; "+
 			"restore the entry or delete it",
 			s.ledger.key(intentEntry), w.K, job.Intent.End.ISO(), safe.ISO())
@@ -218,8 +220,8 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 	return s.waitNotBefore(ctx, w, job.Intent.NotBefore)
 }
 
-// resolveIntent rejects an intent with unknown fields (contract B1) and passes others to
-// Options.ResolveIntent.
+// resolveIntent calls Options.ResolveIntent. An intent with unknown fields is rejected first: a
+// newer version wrote that intent, and the fields may affect the bytes of the window.
 func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if in.Unknown != "" {
 		return in, errors.New(in.Unknown)
@@ -230,11 +232,12 @@ func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 // waitNotBefore waits until the safe time reaches t, after which the previous owner can have no
 // request in flight.
 //
-// t is on the log clock, so the wait survives a restart, and a drain does not shorten it. The safe
-// time from which t was computed is no older than our claim, because the entries were read through
-// the log after the claim, and the previous owner starts no request after that. The log clock may
-// jump forward, so the time that remained when this process first saw t must also pass on the local
-// clock.
+// t is MaxRequestDuration after a safe time that was read after our claim of the lease. The
+// previous owner starts no request after that claim, so all of its requests have ended by t.
+//
+// t is on the log clock, so neither a restart nor a drain shortens the wait. But the log clock may
+// jump forward, so the wait must pass on the local clock too. If 90 s remained when this process
+// first saw t, the process waits at least 90 s.
 //
 // The window's memory is released during the wait.
 func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t record.Micros) error {

@@ -14,20 +14,22 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Lease is this process's handle on the lease entry of one queue (contract S3, S4).
+// Lease is this process's handle on the sink lease of one queue. The sink lease is a KV entry with
+// a TTL that names the only process that may mirror the queue. Refresh and every fenced write renew
+// the lease. If the owner dies, the entry expires and another node takes over (contract S3, S4).
 //
 // Invariants:
 //
 //   - Writes are serialized: writeLock is held from building a batch until its response is
 //     recorded, so a refresh and a fenced batch never fence each other.
-//   - version is the version of the entry as this handle last wrote or found it; versions are
-//     opaque and never computed.
+//   - version is the last version of the entry that this handle wrote or read. Versions are opaque
+//     and never computed.
 //   - deadline is the moment just before the last successful write was sent, plus the TTL, on this
-//     process's monotonic clock. The entry cannot expire before it, because the store starts
-//     counting later than we do.
+//     process's monotonic clock. The entry cannot expire before the deadline, because the store
+//     starts counting later than we do.
 //   - Once lost is set the handle writes nothing until Acquire succeeds again.
 //
-// The KV entry is the source of truth for ownership; the handle only caches it.
+// The KV entry is the source of truth for ownership; the handle is only a cache.
 type Lease struct {
 	store       *Store
 	keys        Keys
@@ -44,7 +46,8 @@ type Lease struct {
 	claimed          bool      // a claim was sent since the last release, so the entry may be ours
 }
 
-// Store holds the dependencies and settings shared by all leases and ledgers of a sink.
+// Store holds the dependencies and settings shared by all leases and ledgers of a sink. Backoff and
+// RetentionWait are optional.
 type Store struct {
 	KV       sinkapi.KV
 	Log      sinkapi.Log // used only by ledgers
@@ -53,7 +56,8 @@ type Store struct {
 	Instance string        // name of this node; survives a restart
 	TTL      time.Duration // lease TTL; see RoundTTL
 	Backoff  Backoff       // for retrying fenced writes
-	// RetentionWait is how long retention waits for this sink past a record's deadline (contract
+	// RetentionWait is how long retention waits for this sink after a record has expired. If the
+	// sink takes longer, the record is removed and a manifest lists the record as lost (contract
 	// S10).
 	RetentionWait record.Micros
 }
@@ -68,7 +72,7 @@ func (l *Lease) key() string { return l.keys.Lease() }
 
 func (l *Lease) ttl() time.Duration { return RoundTTL(l.store.TTL) }
 
-// RoundTTL rounds d down to whole seconds, with a minimum of one.
+// RoundTTL rounds d down to whole seconds, with a minimum of one second.
 func RoundTTL(d time.Duration) time.Duration {
 	return max(time.Second, d.Truncate(time.Second))
 }
@@ -80,15 +84,18 @@ type Claim struct {
 	SameInstance bool   // the owner is another process with this node's name
 }
 
-// Acquire reads the entry and takes it if it is free or ours. With atStart, it also takes over the
-// entry of an earlier incarnation of this node. Otherwise such an entry belongs to another process:
-// two processes under one name must not take it from each other forever.
+// Acquire takes the lease if the lease is free or already ours.
+//
+// Set atStart for the first claim after the process has started. Acquire then also takes over a
+// lease with this node's name, so that a restarted node does not wait for the TTL. Later claims
+// must not do that, or two processes with the same name would take the lease from each other
+// forever.
 func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 	if err := l.lock(ctx); err != nil {
 		return Claim{}, err
 	}
 	defer l.unlock()
-	// If the outcome of a claim is unknown, the next attempt's read resolves it.
+	// If the outcome of a claim is unknown, the next attempt's read shows the outcome.
 	var err error
 	for range 3 {
 		var c Claim
@@ -110,7 +117,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 		entry := results[0].Entry
 		doc := parseLease(entry.Value)
 		sameInstance := doc.Instance == l.store.Instance && doc.Incarnation != l.incarnation
-		if doc.Instance != l.store.Instance || sameInstance && !atStart {
+		if doc.Instance != l.store.Instance || (sameInstance && !atStart) {
 			l.observe(entry) // marks the lease as lost
 			return Claim{Holder: doc.Instance, SameInstance: sameInstance}, nil
 		}
@@ -136,7 +143,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	case !results[0].Applied:
 		doc := parseLease(results[0].Entry.Value)
 		if results[0].Entry.Version == 0 || doc.Incarnation == l.incarnation {
-			// The entry expired, or our own delayed write won. Read it again.
+			// The entry expired, or our own delayed write won. Read the entry again.
 			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown)
 		}
 		l.observe(results[0].Entry) // the handle may have held the entry until now
@@ -153,9 +160,9 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 	return Claim{Held: true}, nil
 }
 
-// Check returns nil while this process may send requests for the queue: it holds the lease and its
-// own deadline has not passed. The S3 client calls it before each attempt; KV writes rely on the
-// fence instead.
+// Check returns nil while this process may send requests for the queue: the process holds the
+// lease, and the deadline has not passed. The S3 client calls Check before each attempt. KV writes
+// rely on the fence instead.
 func (l *Lease) Check() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -265,8 +272,8 @@ func (l *Lease) observe(entry sinkapi.Entry) bool {
 		l.lost = fencedError(l.key(), doc, doc.Instance == l.store.Instance)
 	default:
 		if l.version != entry.Version && !l.unconfirmedSince.IsZero() {
-			// One of our unconfirmed writes was applied. Conservatively assume that it was the
-			// earliest.
+			// One of our unconfirmed writes was applied. Assume the earliest write, which gives
+			// the shortest deadline.
 			if d := l.unconfirmedSince.Add(l.ttl()); d.After(l.deadline) {
 				l.deadline = d
 			}

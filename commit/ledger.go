@@ -9,9 +9,12 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Ledger caches a queue's start, intent and commit pointer entries and performs all writes to them.
+// Ledger reads and writes a queue's start entry, intent and commit pointer, and caches their
+// values.
 //
-// A write is retried until its outcome is known. Each attempt holds the lease's write lock:
+// A write whose response is lost may or may not have been applied, so the ledger continues until
+// the outcome is known. Below, the target is the entry being written, and the fence is the
+// conditional rewrite of the sink lease. Each attempt holds the lease's write lock:
 //
 //	if the previous outcome is still unknown, read back
 //	send [fence, target], both required
@@ -25,7 +28,7 @@ import (
 //	lease is ours, target is unchanged  -> retry with the current lease version
 //	lease is ours, target has changed   -> end the pipeline run and recover
 //	lease has another holder            -> fenced
-//	lease has no holder                 -> end the pipeline run and acquire it again
+//	lease has no holder                 -> end the pipeline run and acquire the lease again
 type Ledger struct {
 	lease    *Lease
 	listener Listener
@@ -33,9 +36,9 @@ type Ledger struct {
 
 	versions [numTargets]uint64 // last seen; guarded by lease.writeLock
 
-	// The remaining fields need no lock. Recover writes them between pipeline runs. During a run
-	// they belong to the holder of the WindowLock: IntentStage until its job may be uploaded,
-	// then CommitStage.
+	// The remaining fields need no lock. Recover writes the fields between pipeline runs. During a
+	// run, the fields belong to the holder of the WindowLock: IntentStage until its job may be
+	// uploaded, then CommitStage.
 	k         uint64        // last committed window, or 0
 	end       record.Micros // end of that window
 	start     record.Micros
@@ -48,13 +51,13 @@ type Ledger struct {
 type Position struct {
 	K    uint64          // last committed window, or 0
 	At   record.Micros   // end of that window, or the queue's start
-	Redo *sinkapi.Intent // the intent of window K+1 when it is open already
-	// Resumed means that a resume, not a window, moved the pointer to K, and no window has been
-	// opened since. Only Recover sets it.
+	Redo *sinkapi.Intent // the intent of window K+1, if that intent is open
+	// Resumed means that `queen sink resume` moved the pointer to K, and no window has been opened
+	// since. Only Recover sets Resumed.
 	Resumed bool
 }
 
-// pendingCommit is a commit with an unknown outcome. The next Recover resolves it.
+// pendingCommit is a commit with an unknown outcome. The next Recover finds out the outcome.
 type pendingCommit struct {
 	window CommittedWindow
 	value  []byte // the encoded commit pointer
@@ -67,7 +70,7 @@ type redoDelay struct {
 	until     time.Time
 }
 
-// Listener receives events for logs and metrics. The protocol does not depend on it.
+// Listener receives events for logs and metrics. The protocol does not depend on the listener.
 type Listener interface {
 	// PreconditionLost is called when a batch was rolled back because the lease was lost.
 	PreconditionLost(queue string)
@@ -101,12 +104,12 @@ func (l *Ledger) store() *Store { return l.lease.store }
 
 func (l *Ledger) key(t target) string { return l.lease.keys.of(t) }
 
-// Recover reads the queue's entries and returns where it resumes. Call it after acquiring the lease
-// and after a failed pipeline run.
+// Recover reads the queue's entries and returns where mirroring continues. Call Recover after
+// acquiring the lease, and after a failed pipeline run.
 //
-// The first recovery of a queue fixes its start (contract S11) at the result of start, which is at
-// most the safe time, or record.Beginning. start is called only then, and only after this node has
-// caught up with the log.
+// Only the first recovery of a queue calls start, after this node has caught up with the log. start
+// returns where the first window begins: record.Beginning, or a time no later than the safe time.
+// Recover stores the result, so that a restart cannot move the start and skip records.
 func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error)) (Position, error) {
 	r, err := l.loadEntries(ctx)
 	if err != nil {
@@ -117,7 +120,7 @@ func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error
 		if err != nil {
 			return Position{}, err
 		}
-		// The write is fenced and expects version 0, so two nodes cannot both decide it.
+		// The write is fenced and expects version 0, so two nodes cannot both set the start.
 		if r.targets[startEntry], err = l.writeStart(ctx, at); err != nil {
 			return Position{}, err
 		}
@@ -193,9 +196,8 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	}
 	l.k = pointer.K
 	l.end = pointer.End
-	// A valid pointer trails its writer's safe time by the guard, and these entries were read
-	// through the log after it was written. A pointer in the future would silently skip every
-	// record before it.
+	// The entries were read through the log, so this node's safe time has passed any valid pointer.
+	// A pointer in the future would silently skip every record up to that time.
 	safe := l.store().Log.SafeTime()
 	if l.k > 0 && l.end > safe {
 		return Position{}, fatalError(
@@ -240,12 +242,12 @@ func (l *Ledger) nextStart() record.Micros {
 	return l.start
 }
 
-// HasOpenIntent reports whether a window has an intent but is not committed. Call it only between
-// pipeline runs.
+// HasOpenIntent reports whether a window has an intent but is not committed. Call HasOpenIntent
+// only between pipeline runs.
 func (l *Ledger) HasOpenIntent() bool { return l.open != nil }
 
-// localNotBefore converts t from the log clock to the local clock, as of the first call with that
-// t.
+// localNotBefore converts t from the log clock to the local clock. Later calls with the same t
+// return the same result, even if the log clock has jumped.
 func (l *Ledger) localNotBefore(t record.Micros) time.Time {
 	if l.redoDelay.notBefore != t {
 		l.redoDelay = redoDelay{notBefore: t, until: l.store().Now().Add(t.Sub(l.store().Log.SafeTime()))}
@@ -332,8 +334,8 @@ func (l *Ledger) tryWrite(ctx context.Context, t target, value []byte, outcomeUn
 	return true, nil
 }
 
-// readBack reads the entries to determine the outcome of a write. (false, nil) means that it was
-// not applied and can be retried. The caller holds lease.writeLock.
+// readBack reads the entries to determine the outcome of a write. (false, nil) means that the
+// write was not applied and can be retried. The caller holds lease.writeLock.
 func (l *Ledger) readBack(ctx context.Context, t target, value []byte) (applied bool, err error) {
 	r, err := readEntries(ctx, l.store().KV, l.lease.keys)
 	if err != nil {

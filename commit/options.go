@@ -10,7 +10,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Crash points of this package (contract S15).
+// Crash points are the places at which tests stop the process to check recovery (contract S15).
 const (
 	PointAfterIntent  = "after_intent"
 	PointBeforeCommit = "before_commit"
@@ -18,7 +18,7 @@ const (
 )
 
 // OutputSpec holds the settings that determine the bytes and keys of new windows. Each intent
-// records them (contract B1).
+// records these settings, so that a redo writes the same objects after the settings have changed.
 type OutputSpec struct {
 	Format, Compression      string
 	Level                    int
@@ -34,7 +34,7 @@ type UploadFinder interface {
 	FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error)
 }
 
-// WindowLock allows one window at a time between its intent and its commit.
+// WindowLock keeps a window from writing its intent until the previous window is committed.
 type WindowLock struct{ sem *semaphore.Weighted }
 
 // NewWindowLock returns the lock for one pipeline run.
@@ -69,9 +69,9 @@ type Options struct {
 	ResolveIntent func(in sinkapi.Intent) (resolved sinkapi.Intent, err error)
 	// Crash, if set, is called at each crash point.
 	Crash func(point string)
-	// BeforeWindow, if set, is called after the previous window is committed: before a window
-	// acquires its memory, unless it is encoded ahead. An error ends the pipeline run without a
-	// write.
+	// BeforeWindow, if set, is called once for each window, after the previous window is committed.
+	// The window holds no memory yet, unless the window is encoded ahead. An error ends the
+	// pipeline run without a write.
 	BeforeWindow func(ctx context.Context, w stages.Window) error
 	// BeforeIntent, if set, is called when a new intent is made and returns the queue's current
 	// metadata. An error ends the pipeline run without a write.
@@ -120,8 +120,9 @@ func (unlimitedMemory) Release(uint64)                               {}
 type Reservation interface {
 	// Acquire blocks until all the memory of a window is available.
 	Acquire(ctx context.Context, w stages.Window) error
-	// AcquireAhead acquires it, and that of a second listing, if it is free now and the previous
-	// window will not call Acquire again.
+	// AcquireAhead acquires the memory of a window that is encoded ahead, including a second
+	// listing. AcquireAhead never waits. It returns false if the memory is not free, or if the
+	// previous window may call Acquire again, which could deadlock.
 	AcquireAhead(w stages.Window) bool
 	// Release returns the memory of window k, if any is held.
 	Release(k uint64)

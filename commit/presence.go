@@ -11,8 +11,8 @@ import (
 // presencePageSize is how many presence entries are read at once.
 const presencePageSize = 1000
 
-// Presence maintains the KV entry that announces that this node runs a sink (contract S7). It is
-// not safe for concurrent use.
+// Presence maintains the KV entry that announces that this node runs a sink. The nodes read each
+// other's entries to divide the queues evenly. Presence is not safe for concurrent use.
 type Presence struct {
 	store       *Store
 	incarnation string // 16 hex digits, new for each process
@@ -25,16 +25,16 @@ func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
 
-// PresencePrefix returns the key prefix of a sink's presence entries. No key of a queue begins with
-// it: the queue's name is escaped and has no '='.
+// PresencePrefix returns the key prefix of a sink's presence entries. No key of a queue has this
+// prefix, because an escaped queue name has no '='.
 func PresencePrefix(sink string) string { return "s3:" + sink + ":node=" }
 
 func (p *Presence) key() string {
 	return PresencePrefix(p.store.Sink) + record.EscapeName(p.store.Instance)
 }
 
-// Heartbeat rewrites the entry and returns the entries of all live nodes, this one included. They
-// come from the same batch; more than 1000 entries take further batches.
+// Heartbeat rewrites the entry and returns the entries of all live nodes, including this node. The
+// write and the first 1000 entries take one batch.
 func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()
@@ -73,7 +73,7 @@ func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	}
 }
 
-// Leave deletes the entry if this process wrote it. It retries for up to 10 s, then leaves the
+// Leave deletes the entry if this process wrote it. Leave retries for up to 10 s, then leaves the
 // entry to expire.
 func (p *Presence) Leave(ctx context.Context) error {
 	return retryCleanup(ctx, p.tryLeave)

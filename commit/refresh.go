@@ -14,14 +14,14 @@ import (
 // maxBatchOps is how many operations one batch may have.
 const maxBatchOps = 256
 
-// maxConcurrentBatches is how many refresh batches are in flight at once. Those that wait while the
-// log syncs one entry go into the next one together, so many leases cost fewer syncs than batches.
+// maxConcurrentBatches is how many refresh batches are in flight at once. Batches that arrive
+// during a sync of the log share the next log entry, so concurrent batches need fewer syncs.
 const maxConcurrentBatches = 4
 
-// Refresh rewrites the entries of all held leases, 256 to a batch, and returns those that turned
-// out to be lost. It skips leases that are being written at this moment: a fenced batch refreshes
-// its own. The error covers the batches that failed; the next refresh resolves the state of their
-// leases.
+// Refresh rewrites the entries of all held leases, 256 to a batch, and returns the leases that
+// turned out to be lost. Refresh skips a lease during a fenced write, because that write renews the
+// lease. The error covers the batches that failed. The next refresh finds out the state of the
+// leases in these batches.
 func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, maxBatchOps))
 	losses := make([][]*Lease, len(batches))
@@ -39,7 +39,7 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 	_ = group.Wait() // each batch has its own error
 	for _, p := range panics {
 		if p != nil {
-			panic(p) // on the caller's goroutine, where it can be recovered
+			panic(p) // on the caller's goroutine, where the panic can be recovered
 		}
 	}
 	return slices.Concat(losses...), errors.Join(errs...)
@@ -93,8 +93,8 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 	return lost, nil
 }
 
-// Release deletes the lease entries that belong to this incarnation and returns how many leases it
-// could not release. It retries for up to 10 s, then leaves the rest to expire. Leases that were
+// Release deletes the lease entries that belong to this incarnation and returns how many leases
+// remain. Release retries for up to 10 s, then leaves the rest to expire. Leases that were
 // never claimed, for example because this node lacks the queue's encryption key, are skipped.
 func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
@@ -144,9 +144,9 @@ func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	return nil
 }
 
-// deleteEntries deletes entries at the versions that were just read. It is an error if one has
-// another version by now: an earlier write of this process, whose response was lost, may have been
-// applied in between, so the caller has to read again.
+// deleteEntries deletes entries at the versions that were just read. An entry with another version
+// is an error, so that the caller reads again. The entry may still be ours: an earlier write of
+// this process, whose response was lost, may have been applied in between.
 func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {

@@ -12,8 +12,8 @@ import (
 // ErrPositionChanged means that a queue's intent or commit pointer has changed since Inspect.
 var ErrPositionChanged = errors.New("the queue's position changed in the meantime: try again")
 
-// Inspection is the position of a queue as read without its lease. It lets any node move the commit
-// pointer on behalf of an operator.
+// Inspection is the position of a queue as read without its lease. With an Inspection, any node can
+// move the commit pointer on behalf of an operator.
 type Inspection struct {
 	Position
 	kv      sinkapi.KV
@@ -46,8 +46,8 @@ func (s *Inspection) Current(ctx context.Context) (bool, error) {
 }
 
 // MovePointer replaces the commit pointer and discards the intent, or returns ErrPositionChanged.
-// The same batch deletes the lease, which fences the owner: it has to claim the queue and recover
-// its position again before it can write (design invariant 4).
+// The same batch deletes the lease, so the owner's next write fails. The owner then has to claim
+// the queue again, and recovers the new position.
 func (s *Inspection) MovePointer(ctx context.Context, p sinkapi.Pointer) error {
 	value, err := p.Encode()
 	if err != nil {

@@ -35,9 +35,9 @@ func (opts Options) Validate() error {
 	return nil
 }
 
-// OpenWindow is the window that a queue is filling. It is implemented by window.Cutter.
+// OpenWindow is the window that a queue is filling. window.Cutter implements the interface.
 type OpenWindow interface {
-	// From returns the timestamp at which reading continues. The window has everything before it.
+	// From returns the timestamp at which reading continues. The window has all earlier appends.
 	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
@@ -49,10 +49,13 @@ type OpenWindow interface {
 // open windows of idle queues, which have no running pipeline, and starts a pipeline when a window
 // is due. So a queue that is only filling a window costs a Feed and the reads of its headers.
 //
-// No append is missed: each poll asks for timestamps above the previous poll's safe time, and
-// whatever that poll could not see has such a timestamp. A reported queue stays in unread until it
-// has been read up to a watermark above the safe time of that poll. A queue that is new, or whose
-// pipeline has ended, is added to unread immediately.
+// Three rules make sure that no append is missed:
+//
+//   - Each poll asks for the queues with a timestamp after the previous poll's safe time. Every
+//     append that the previous poll could not see has such a timestamp.
+//   - A queue that a poll reports stays in unread until the watermark has passed that poll's safe
+//     time. With a guard of 5 s, the queue is read at every poll for about 5 s.
+//   - A queue whose pipeline has ended joins unread at once. So does a new queue.
 type Discovery struct {
 	opts Options
 
@@ -60,7 +63,7 @@ type Discovery struct {
 	feeds  map[record.QueueID]*Feed
 	unread map[*Feed]struct{} // idle feeds that may have unread appends
 	open   map[*Feed]struct{} // idle feeds with a non-empty window, which may become due by age
-	safe   record.Micros      // safe time of the last poll: all appends up to it have been reported
+	safe   record.Micros      // safe time of the last poll: no earlier append is unreported
 	polled bool               // safe is set
 }
 
@@ -73,7 +76,7 @@ type Feed struct {
 
 	// Guarded by d.mu.
 	changedAt record.Micros // safe time of the last poll that reported the queue
-	running   bool          // a pipeline owns the window, so Discovery must not fill it
+	running   bool          // a pipeline owns the window, so Discovery must not fill the window
 	closed    bool
 }
 
@@ -92,7 +95,7 @@ func NewDiscovery(opts Options) (*Discovery, error) {
 }
 
 // Run polls immediately and then once per interval, until ctx ends. A failed poll is reported to
-// OnPoll, and the next poll covers its time range.
+// OnPoll, and the next poll covers the failed poll's time range.
 func (d *Discovery) Run(ctx context.Context) {
 	tick := time.NewTicker(d.opts.Interval)
 	defer tick.Stop()
@@ -112,8 +115,8 @@ func (d *Discovery) Run(ctx context.Context) {
 	}
 }
 
-// Poll polls once. It is exported so that tests can use it instead of Run, and is not safe for
-// concurrent use.
+// Poll polls once, for callers that keep their own schedule instead of calling Run. Poll is not
+// safe for concurrent use.
 func (d *Discovery) Poll(ctx context.Context) error {
 	changed, safe, err := d.opts.Log.ChangedQueues(ctx, d.since())
 	if err != nil {
@@ -132,8 +135,8 @@ func (d *Discovery) Poll(ctx context.Context) error {
 	return nil
 }
 
-// pollFeed fills an idle feed up to the watermark and reports whether its pipeline must run. It
-// also returns true if the read fails, so that the pipeline hits the error and reports it.
+// pollFeed fills an idle feed up to the watermark and reports whether its pipeline must run. A
+// failed read also starts the pipeline, which then meets the same error and reports it.
 func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micros) bool {
 	d.mu.Lock()
 	_, unread := d.unread[f]
@@ -165,9 +168,9 @@ func (d *Discovery) SafeTime() (safe record.Micros, ok bool) {
 	return d.safe, d.polled
 }
 
-// Watch registers a queue, replacing any earlier feed for it. The feed counts as running until Done
-// is called. After that, start is called when a window is due; it runs on the polling goroutine and
-// must not block.
+// Watch registers a queue, replacing the queue's earlier feed. The feed counts as running until
+// Done is called. After that, start is called when a window is due. start runs on the polling
+// goroutine and must not block.
 func (d *Discovery) Watch(queue record.QueueID, window OpenWindow, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
@@ -255,15 +258,16 @@ func (d *Discovery) removeFeed(f *Feed) {
 // maxFillAppends is how many appends of a backlog a feed reads before its pipeline takes over.
 const maxFillAppends = 4096
 
-// Fill reads about maxFillAppends appends at most into the window, up to the current watermark. It
-// reports whether the pipeline must run, because a window is due or there is more to read. Only the
-// owner of a running feed may call it.
+// Fill reads appends into the window, up to the current watermark or about 4096 appends. Fill
+// reports whether the pipeline must run, because a window is due or there is more to read. Call
+// Fill only while the feed is running and no pipeline is.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 	return f.fill(ctx, f.d.watermark(), true) // read the safe time before the headers, so none is missed
 }
 
-// fill advances the window to the watermark, reading headers only if unread is set. It never stops
-// among appends that share a timestamp, so the next read starts at a new one.
+// fill advances the window to the watermark, reading headers only if unread is set. fill never
+// stops among appends that share a timestamp, because the next read could not continue in the
+// middle.
 func (f *Feed) fill(ctx context.Context, watermark record.Micros, unread bool) (due bool, err error) {
 	batch := stages.Batch{Watermark: watermark}
 	more := false
@@ -284,8 +288,8 @@ func (f *Feed) fill(ctx context.Context, watermark record.Micros, unread bool) (
 	return due || more, err
 }
 
-// Done notes that the pipeline has ended, for whatever reason. It may be started again from the
-// next poll on.
+// Done notes that the pipeline has ended, for whatever reason. The next poll may call start
+// again.
 func (f *Feed) Done() {
 	f.d.mu.Lock()
 	defer f.d.mu.Unlock()
@@ -296,12 +300,12 @@ func (f *Feed) Done() {
 	f.d.unread[f] = struct{}{}
 }
 
-// CompleteThrough returns the time up to which an idle queue has no records left to mirror, other
-// than those in its open window. ok is false while its pipeline runs.
+// CompleteThrough returns a time before which every record of an idle queue is either committed or
+// in the open window. ok is false while the queue's pipeline runs.
 //
-// If the feed has nothing unread, that holds up to the safe time of the last poll, which is one
-// guard above that poll's watermark. So the result can follow the current watermark between polls,
-// and the reported lag does not depend on when the log clock ticks.
+// A feed with nothing unread is complete up to the safe time of the last poll, which is one guard
+// after that poll's watermark. So the result can follow the current watermark between polls, and
+// the reported lake lag does not depend on when the log clock ticks.
 func (f *Feed) CompleteThrough() (through record.Micros, ok bool) {
 	from := f.window.From()
 	watermark := f.d.watermark()

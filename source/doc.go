@@ -1,33 +1,35 @@
-// Package source finds new appends below the watermark and passes them to the window stage. The
-// watermark is the log's safe time, read before the headers, minus the guard.
+// Package source is the first stage of the sink. It finds the new appends of a queue and passes
+// their timestamps and sizes to the window stage. (An append is the records that one push put into
+// one partition.) The source never reads payloads.
 //
-// The work is divided as follows:
+// The window stage may close a window only when no more records can arrive for that span of time.
+// So the source reads up to a watermark: the log's safe time, minus a margin called the guard.
+// Every append that this node has not applied yet will have a timestamp after the safe time. With a
+// safe time of 12:00:10 and a guard of 5 s, the source passes on everything before 12:00:05.
 //
-//   - Discovery, one per sink (tenant), polls the log for changed queues. It keeps a Feed, without
-//     a goroutine, for each queue that the sink runs on this node. It fills the feed's window from
-//     append headers, and starts the queue's pipeline when a window is due or the backlog is large.
-//   - Headers, one per running pipeline: the generator for stages.Source. It reads append headers
-//     from the queue's position up to the watermark, cuts them into batches, and ends. It never
-//     touches bodies.
-//   - The sink owns the pipelines: start, run, errors, back-off, and the position. It asks
-//     Feed.Fill whether another run is needed at once.
+// There are two readers:
 //
-// The states of a Feed:
+//   - Headers is the source of one pipeline run. It reads from the queue's position up to the
+//     watermark, and then ends. A program that mirrors one queue needs nothing else.
+//   - Discovery serves a sink with thousands of queues, most of them idle. It polls the log once
+//     for all queues, adds new appends to the open window of each idle queue, and asks for a
+//     pipeline only when a window is due or the backlog is large. An idle queue costs one Feed and
+//     no goroutine.
+//
+// A Feed is Discovery's state for one queue. The Feed makes sure that Discovery and a pipeline
+// never fill the same window at the same time:
 //
 //	Watch(queue, window, start)
-//	      |                                    Fill: is there anything to do?
+//	      |
 //	      v                Done()
-//	   running ---------------------------> idle       Discovery fills the window
+//	   running ---------------------------> idle: Discovery fills the window
 //	      ^                                   |
 //	      +-----------------------------------+
-//	        start(), once: a window is due, or the backlog is large
+//	        start(): a window is due, or the backlog is large
 //
-//	feed.Close() at any time: unregistered, start is not called again
+// While the feed is running, the caller owns the window. The caller runs pipelines for as long as
+// Feed.Fill reports work, retries after errors, and then calls Done. Feed.Close removes the queue
+// in either state. The example shows this loop.
 //
-// So a queue never has more than one pipeline and one reader, and while it is idle or filling it
-// costs only a Feed. A failed pipeline is started again at the poll after Done, which the sink
-// calls when its back-off is over. See the example.
-//
-// The package is independent of leases, intents and the rules for closing windows. Read
-// window.Cutter next.
+// Read window.Cutter next.
 package source

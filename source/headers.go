@@ -25,9 +25,9 @@ type Headers struct {
 	Drain <-chan struct{}
 }
 
-// Generate is the generator for stages.Source. The last batch carries the real watermark. Earlier
-// batches carry the timestamp of their last append, which later appends may share. If Drain is
-// already closed, nothing is emitted.
+// Generate is the generator for stages.Source. Only the last batch carries the real watermark. The
+// watermark of an earlier batch is the timestamp of its last append, because the next batch may
+// have more appends with that timestamp. If Drain is already closed, Generate emits nothing.
 func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) error {
 	if h.BatchSize <= 0 {
 		h.BatchSize = DefaultBatchSize
@@ -52,8 +52,8 @@ func (h Headers) draining() bool {
 	}
 }
 
-// emitBatches emits the appends with From <= TS < watermark. On a drain it stops early, without
-// emitting the final watermark.
+// emitBatches emits the appends with From <= TS < watermark. A drain stops the reading early,
+// without the final watermark.
 func (h Headers) emitBatches(ctx context.Context, watermark record.Micros, emit func(stages.Batch) error) error {
 	var appends []stages.AppendSize
 	if h.From < watermark {

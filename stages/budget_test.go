@@ -206,7 +206,8 @@ func TestSlowAccountsShareHalfOfTheBudgetInTurn(t *testing.T) {
 	})
 }
 
-// What an account holds counts towards the share of slow accounts exactly while the account is slow.
+// What an account holds counts towards the share of slow accounts exactly while the account is
+// slow.
 func TestSetSlowTakesEffectAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)

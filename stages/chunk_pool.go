@@ -13,22 +13,22 @@ func (c Chunk) Release() {
 	}
 }
 
-// ChunkPool recycles chunk buffers, so that objects do not inflate the heap with garbage. It has no
-// limit, because an encoder reserves its memory from the Budget first. Unused buffers are freed by
-// the garbage collector, so an idle sink holds none. The zero value is ready for concurrent use.
+// ChunkPool recycles chunk buffers, so that objects do not inflate the heap with garbage. The pool
+// has no limit, because a window reserves its memory from the Budget first. The garbage collector
+// frees unused buffers, so an idle sink holds none. The zero value is ready for concurrent use.
 type ChunkPool struct {
 	free  sync.Pool // of *Buffer
 	inUse atomic.Int64
 }
 
-// Buffer is the memory of one chunk, ChunkBytes of it.
+// Buffer is the memory of one chunk.
 type Buffer struct {
 	pool  *ChunkPool
 	bytes []byte
 	inUse atomic.Bool
 }
 
-// Get returns a buffer for the caller's exclusive use. It is not zeroed.
+// Get returns a buffer for the caller's exclusive use. The buffer is not zeroed.
 func (c *ChunkPool) Get() *Buffer {
 	b, ok := c.free.Get().(*Buffer)
 	if !ok {

@@ -11,15 +11,15 @@ import (
 	"github.com/reugn/go-streams"
 )
 
-// Stage is one step of a pipeline. The pipeline owns its goroutine and channels.
+// Stage is one step of a pipeline. The pipeline owns the stage's goroutine and channels.
 //
 // Do is called for each input, in order, and Drain once after the last, all from one goroutine.
 // After an error, a panic or cancellation, neither is called again. emit sends a value downstream
 // and blocks while the channel is full. If emit fails, the pipeline is stopping and the stage must
 // return that error.
 //
-// Do takes ownership of its input and emit of its argument, even if they fail. An owner that
-// discards an element must call its Release method, if it has one.
+// Do owns its input, and emit owns its argument, even if the call fails. Whoever owns an element
+// and drops it must call the element's Release method, if there is such a method (see Chunk).
 type Stage[I, O any] interface {
 	Do(ctx context.Context, in I, emit func(O) error) error
 	Drain(ctx context.Context, emit func(O) error) error
@@ -43,12 +43,13 @@ type Stage[I, O any] interface {
 //     buffer size.
 //  2. When gen returns nil, the pipeline drains: each stage processes its remaining input, runs
 //     Drain and closes its output. Nothing is lost.
-//  3. The first error or panic, or the end of the parent context, cancels all operators. Each then
-//     discards its input until the channel is closed, so that no sender blocks forever. Elements
-//     that are discarded or cannot be sent are released.
+//  3. The first error or panic, or the end of the parent context, cancels all operators. Each
+//     operator then discards its input until the channel is closed, so that no sender blocks
+//     forever. Elements that are discarded or cannot be sent are released.
 //  4. Wait returns nil only if every stage processed all of its input and completed Drain.
 //  5. Nothing runs before To. Element types are checked first, and a mismatch fails the pipeline
-//     with an error that names both stages.
+//     with an error that names both stages. The exception is a go-streams flow: connecting the flow
+//     starts the operators before it, and its element types are checked only as elements arrive.
 //
 // Passing an element between operators costs about a microsecond, so send batches and chunks, never
 // single records.
@@ -66,11 +67,11 @@ func NewPipeline(parent context.Context) *Pipeline {
 	return p
 }
 
-// Context returns the context that the stages receive. Its cause is the pipeline's first error.
+// Context returns the context that the stages receive. The cause is the pipeline's first error.
 func (p *Pipeline) Context() context.Context { return p.ctx }
 
-// Fail stops the pipeline with err unless something else has stopped it before: the first one wins.
-// A nil err does nothing.
+// Fail stops the pipeline with err. Fail does nothing if err is nil or the pipeline has already
+// stopped.
 func (p *Pipeline) Fail(err error) {
 	if err != nil {
 		p.failed.Store(true)
@@ -78,8 +79,8 @@ func (p *Pipeline) Fail(err error) {
 	}
 }
 
-// Wait waits for all goroutines of the pipeline and returns the first error, if any. Call it after
-// To has returned. Further calls return the same result.
+// Wait waits for all goroutines of the pipeline and returns the first error, if any. Call Wait
+// after To has returned. Further calls return the same result.
 func (p *Pipeline) Wait() error {
 	p.operators.Wait()
 	var err error
@@ -99,7 +100,7 @@ type PanicError struct {
 // Error returns the panic value, without the stack.
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
 
-// Unwrap returns the value of the panic when it was an error.
+// Unwrap returns the panic value if that value is an error.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
@@ -179,8 +180,8 @@ func forEachInput[I any](ctx context.Context, op *operator, fn func(I) error) er
 }
 
 // CatchPanic calls fn and turns a panic into a *PanicError with its stack. A panic can be caught
-// only on its own goroutine, so a stage that starts goroutines calls CatchPanic in each. If fn ends
-// its goroutine (runtime.Goexit), the caller has to report that.
+// only on its own goroutine, so a stage that starts goroutines calls CatchPanic in each goroutine.
+// CatchPanic does not return if fn calls runtime.Goexit.
 func CatchPanic(fn func() error) (err error) {
 	defer func() {
 		if p := recover(); p != nil {

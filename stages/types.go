@@ -29,12 +29,13 @@ const (
 	Redo     Reason = "redo"  // an existing intent fixes the end
 )
 
-// Window is the K-th time range of a queue: the records with Start <= ts < End.
+// Window is the K-th time range of a queue: the records with Start <= ts < End. K counts from 1.
 type Window struct {
 	K     uint64
-	Start record.Micros // position of the queue when the window was cut: tEnd of k-1, or where the queue starts
-	// KeyStart is the tStart in keys and the manifest: Start, the last boundary skipped while the
-	// window was empty, or the first timestamp rounded down to a boundary.
+	Start record.Micros // the End of window K-1, or where the queue starts
+	// KeyStart is the start that keys and the manifest show. KeyStart equals Start unless whole
+	// hours or days without records were skipped: with hourly windows, a Start of 09:40 and a first
+	// record at 12:10 give 12:00. A Start of record.Beginning is replaced in the same way.
 	KeyStart record.Micros
 	End      record.Micros
 	Weight   int64 // bytes, as seen while it filled; 0 in a redo
@@ -46,28 +47,28 @@ type Window struct {
 // An empty batch with a higher watermark advances time.
 type Batch struct {
 	Appends   []AppendSize
-	Watermark record.Micros // safe time minus guard: everything below it has been passed on
+	Watermark record.Micros // every append with an earlier timestamp has been passed on
 }
 
 // Job is a window to be written to the bucket.
 type Job struct {
 	Queue   sinkapi.QueueInfo
 	Intent  sinkapi.Intent
-	Redo    bool           // the intent was found, not written, by this run
+	Redo    bool           // an earlier pipeline run wrote the intent
 	Backlog bool           // more windows are likely to follow at once, so throughput matters most
 	Listing record.Listing // empty when Finished is set; its Partitions are sorted by name
 	// Sorted is Listing.Appends in object order: bytewise by partition name, then by timestamp.
-	// Encoding modifies it.
+	// The encode stage modifies the slice.
 	Sorted   []record.Append
 	Finished *Uploaded // set if an earlier attempt uploaded everything, so only the commit remains
-	// Confirmed is nil if Listing was made after this node had applied Intent. Otherwise the job is
-	// encoded ahead, while the previous window is uploaded. The channel is then closed once the
-	// intent is applied and its listing has turned out to be the same.
+	// Confirmed is nil unless the job is encoded ahead: during the upload of the previous window,
+	// and before its own intent is written. The channel is closed once this node has applied the
+	// intent and has found that Listing is still correct.
 	Confirmed chan struct{}
 }
 
-// WaitConfirmed returns nil once the job may be sent to the bucket. If it never may, its pipeline
-// fails, and the result is the cause of ctx.
+// WaitConfirmed returns nil once the job may be sent to the bucket. If the job cannot be
+// confirmed, the pipeline fails, and WaitConfirmed returns the cause of ctx.
 func (j *Job) WaitConfirmed(ctx context.Context) error {
 	if j.Confirmed == nil {
 		return nil
@@ -80,14 +81,14 @@ func (j *Job) WaitConfirmed(ctx context.Context) error {
 	}
 }
 
-// Object names one of the data objects of a window whose layout makes several.
+// Object identifies a data object of a window that has one object for each partition.
 type Object struct {
 	Partition   string
-	First, Last int64 // lowest and highest offset in it
+	First, Last int64 // lowest and highest offset in the object
 }
 
-// Chunk is a piece of the encoded objects of a job, in order: all chunks of one object, then those
-// of the next. It belongs to its receiver, which releases it once nothing reads Data any more.
+// Chunk is a piece of an encoded object. Chunks arrive in order, one object after the other. The
+// receiver owns a chunk, and calls Release when nothing reads Data any more.
 type Chunk struct {
 	Job *Job
 	// Object is nil if the window has a single object, or has none (EndOfJob without Data).
@@ -99,10 +100,10 @@ type Chunk struct {
 	Stats       Stats   // of the object
 }
 
-// ChunkBytes is the size in bytes of every chunk of an object but its last, which may be shorter.
+// ChunkBytes is the size of a chunk in bytes. Only the last chunk of an object may be shorter.
 const ChunkBytes = 1 << 20
 
-// Stats is what an encoder counted while it wrote.
+// Stats describes the records of one object.
 type Stats struct {
 	Records      int64
 	Partitions   int           // distinct names
@@ -145,6 +146,7 @@ func SummarizeLosses(ranges []record.Range) (s LossSummary) {
 	return s
 }
 
-// Now returns the wall clock. The sink uses it for informational times (committedAt, sinceMs,
-// checkedAt) and, through the monotonic reading, for its lease deadline; never for window bounds.
+// Now returns the wall clock. The sink uses this clock for informational times (committedAt,
+// sinceMs, checkedAt) and for the deadline of a sink lease. Window bounds come from the log's
+// clock.
 type Now func() time.Time

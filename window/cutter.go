@@ -13,17 +13,18 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Rules determine when a window closes (contract S5).
+// Rules determine when a window closes. The first rule that applies closes the window.
 type Rules struct {
-	// Target is the weight in bytes at which a window closes, at least 1.
+	// Target is the size at which a window closes, at least 1. The size is counted in uncompressed
+	// bytes (see record.Weight).
 	Target int64
-	// MaxAge is measured on the log clock from the first record. If it is not positive, a window
-	// closes at every watermark.
+	// MaxAge is the age of the first record at which a window closes, on the log clock. With a
+	// MaxAge of 0 or less, a window closes as soon as the source has read up to the watermark.
 	MaxAge time.Duration
 	// Align sets the boundaries that no window crosses.
 	Align Align
-	// MaxAppends limits the appends in a window, unless a single timestamp has more (contract B3).
-	// Zero means no limit.
+	// MaxAppends limits the appends in a window, because their listing must fit in memory. Appends
+	// that share a timestamp stay together even above the limit. Zero means no limit.
 	MaxAppends int64
 }
 
@@ -57,26 +58,25 @@ func (a Align) floor(t record.Micros) record.Micros {
 	return t
 }
 
-// Cutter is the window stage of one queue: Batches in, Windows out. It is pure: no clock, no I/O,
-// no goroutine.
+// Cutter is the window stage of one queue. It takes Batches and emits Windows, and uses no clock,
+// no I/O and no goroutine. Do adds appends and closes windows. Fill only adds appends, so that a
+// window can grow while no pipeline runs.
 //
-// Fill adds to a window without a pipeline; Do also closes windows. Memory use is constant: the
-// cutter keeps totals of the appends below the watermark, and one (timestamp, weight, count) per
-// timestamp at or above it. Package source leaves at most one of those, the timestamp it is still
-// reading. Totals suffice because every closing rule can be decided from them when the next
-// timestamp arrives.
+// A window may have millions of appends, but the cutter's memory is constant. For the appends below
+// the watermark the cutter keeps only totals, which suffice for every closing rule. A timestamp at
+// or above the watermark may still get more appends, so such a timestamp has separate totals.
+// Package source leaves at most one timestamp in that state.
 //
 // Invariants:
 //
-//  1. Windows are contiguous: each starts at the End of the previous one, k increases by one, and
-//     only those with reason Loss are empty.
-//  2. An end is never above the watermark of the batch that closed it (a redo's end was below one
-//     when it was first decided).
+//  1. Windows are contiguous: window k+1 starts at the End of window k. Only a window with the
+//     reason Loss is empty.
+//  2. A new window never ends above the watermark. A redo keeps the end that its intent has.
 //  3. A window never splits a timestamp: its records are exactly those with Start <= ts < End.
 //  4. Watermarks and timestamps never decrease. An append below an earlier watermark is an error,
 //     because its window may already be closed.
-//  5. Which records share a window depends on the sequence of appends alone, not on how it was cut
-//     into batches, as long as only size, boundary and MaxAppends close.
+//  5. Size, boundary and MaxAppends close the same windows however the appends are divided into
+//     batches. The other rules depend on when the watermark moves.
 //
 // For each timestamp s at or below the watermark, in order, and then for the watermark itself:
 //
@@ -86,8 +86,9 @@ func (a Align) floor(t record.Micros) record.Micros {
 //	s below the watermark:      add s to the open window
 //	at the watermark only:      close there for age, pressure, drain, flush or loss
 //
-// The age rule is suspended while a timestamp equals the watermark. That means the source is still
-// reading, and a backlog must not be cut by age before it has been read completely (contract B7).
+// The age rule is suspended while a timestamp equals the watermark. Such a timestamp means that the
+// source is still reading a backlog. All records of a backlog are old, so the age rule would cut
+// the backlog into one tiny window for each batch (contract B7).
 type Cutter struct {
 	rules Rules
 
@@ -123,9 +124,9 @@ type timestampGroup struct {
 
 var _ stages.Stage[stages.Batch, stages.Window] = (*Cutter)(nil)
 
-// New returns the cutter of a queue whose position is given and whose next window is nextK.
-// position is Beginning for a queue that is read from its start. redo, when not nil, is the intent
-// that is open: it becomes the first window, whatever the rules say.
+// New returns a cutter whose first window has the number nextK and starts at position. position is
+// Beginning for a queue that is read from its start. redo is the queue's open intent, or nil. An
+// open intent determines the first window, whatever the rules say.
 func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent) (*Cutter, error) {
 	switch {
 	case rules.Target < 1:
@@ -157,22 +158,23 @@ func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent
 	return c, nil
 }
 
-// From returns the timestamp from which the source has to read: the position, or the end of the
-// window that is redone, or the watermark up to which it has been filled.
+// From returns the timestamp from which the source has to read. That is the latest of the position
+// given to New, the end of a redo, and the watermark of the last batch.
 func (c *Cutter) From() record.Micros {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return max(c.skipBefore, c.watermark)
 }
 
-// Fill takes a batch like Do, but closes nothing: due reports whether Do would emit a window now,
-// whatever batch it gets. So a window can fill without a pipeline.
+// Fill takes a batch like Do, but closes nothing: due reports whether the next call of Do will
+// emit a window. So a window can fill without a pipeline.
 func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
 	if err := c.addBatch(in); err != nil {
 		return false, err
 	}
 	c.mu.Lock()
-	if due = c.redo != nil; !due {
+	due = c.redo != nil
+	if !due {
 		_, due = c.findCut()
 	}
 	c.mu.Unlock()
@@ -180,7 +182,7 @@ func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
 	return due, nil
 }
 
-// Do takes the appends of a batch and emits every window that they and the batch's watermark close.
+// Do takes the appends and the watermark of a batch, and emits every window that is then due.
 func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window) error) error {
 	if err := c.addBatch(in); err != nil {
 		return err
@@ -199,7 +201,7 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 }
 
 // SetPaused controls whether Do, like Fill, leaves windows open. After unpausing, the next batch
-// closes those that have become due. It does not affect Drain.
+// closes the windows that have become due. Pausing does not affect Drain.
 func (c *Cutter) SetPaused(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -212,9 +214,9 @@ func (c *Cutter) isPaused() bool {
 	return c.paused
 }
 
-// Drain emits at most one window: a redo, or one requested by Force. Anything else stays open for
-// Fill or the next pipeline. Timestamps at or above the watermark may be incomplete, so they are
-// dropped; the next source starts at From and reads them again.
+// Drain emits at most one window: a redo, or the window that Force requested. Any other window
+// stays open for Fill or the next pipeline. Timestamps at or above the watermark may be incomplete,
+// so Drain drops their appends. The next source starts at From and reads these appends again.
 func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error {
 	c.mu.Lock()
 	wanted := c.force != "" || c.redo != nil
@@ -241,15 +243,16 @@ func (c *Cutter) Force(reason stages.Reason) {
 }
 
 // FlushThrough requests that the records up to and including the timestamp t do not wait for their
-// window to fill: it closes as soon as the watermark has passed t.
+// window to fill. The window closes as soon as the watermark has passed t.
 func (c *Cutter) FlushThrough(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flush = max(c.flush, t)
 }
 
-// ReportLoss requests a window that ends after t, the timestamp of a lost record, even if there is
-// no record to put into it. The next window of any kind clears the request, and so does a t of 0.
+// ReportLoss requests a window that ends after t, the timestamp of a lost record, even if that
+// window is empty, so that a manifest lists the loss. Any window clears the request, and so does a
+// t of 0.
 func (c *Cutter) ReportLoss(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -293,7 +296,7 @@ func (c *Cutter) addBatch(in stages.Batch) error {
 	return nil
 }
 
-// nextWindow returns the next window that is due, if there is one.
+// nextWindow returns the next window that is due, if any.
 func (c *Cutter) nextWindow() (stages.Window, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -314,7 +317,7 @@ type cut struct {
 }
 
 // findCut moves pending timestamps into the open window until a cut is due, and returns that cut.
-// It is idempotent.
+// A second call returns the same cut.
 func (c *Cutter) findCut() (cut, bool) {
 	taken := 0
 	defer func() { c.pending = c.pending[taken:] }()
@@ -341,7 +344,7 @@ func (c *Cutter) shrinkPending() {
 	c.pending = slices.Clone(c.pending)
 }
 
-// takeRedo returns the window of the open intent and advances past it.
+// takeRedo returns the window of the open intent and moves the position to its end.
 func (c *Cutter) takeRedo() stages.Window {
 	w := stages.Window{K: c.k, Start: c.position, KeyStart: c.redo.Start, End: c.redo.End, Reason: stages.Redo}
 	c.position = w.End
@@ -353,7 +356,7 @@ func (c *Cutter) takeRedo() stages.Window {
 }
 
 // cutBefore reports whether the open window must close before g is added. If the window is empty,
-// it skips the boundaries up to g.
+// cutBefore skips the boundaries up to g.
 func (c *Cutter) cutBefore(g timestampGroup) (cut, bool) {
 	if c.open.appends == 0 {
 		c.skipBoundaries(g.ts)
@@ -401,8 +404,8 @@ func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 	}
 }
 
-// cutBySizeOrBoundary returns a cut at limit if the window has reached its target weight, or at the
-// boundary if limit is at or past it.
+// cutBySizeOrBoundary returns a cut at limit if the window has reached its target weight. If limit
+// has reached the boundary, the cut is at the boundary instead, whatever the weight.
 func (c *Cutter) cutBySizeOrBoundary(limit record.Micros) (cut, bool) {
 	switch {
 	case c.open.weight >= c.rules.Target:
@@ -414,7 +417,7 @@ func (c *Cutter) cutBySizeOrBoundary(limit record.Micros) (cut, bool) {
 	}
 }
 
-// startAt sets the start of the empty window, and with it the boundary that it must not cross.
+// startAt sets the start of the empty window, and the boundary that the window must not cross.
 func (c *Cutter) startAt(t record.Micros) {
 	c.start = t
 	c.boundary = math.MaxInt64
@@ -424,7 +427,7 @@ func (c *Cutter) startAt(t record.Micros) {
 }
 
 // skipBoundaries moves the start of an empty window to the last boundary at or below t. The skipped
-// range has no records, so it needs no object or commit. For a queue read from the beginning, the
+// range has no records, and so needs no object or commit. For a queue read from the beginning, the
 // first timestamp determines the start.
 func (c *Cutter) skipBoundaries(t record.Micros) {
 	if c.start == record.Beginning || t >= c.boundary {
@@ -441,7 +444,7 @@ func (c *Cutter) addToWindow(g timestampGroup) {
 	c.open.appends += g.appends
 }
 
-// closeWindow returns the open window, ended at a cut, and opens the next one there.
+// closeWindow returns the open window, ended at a cut, and opens the next window there.
 func (c *Cutter) closeWindow(x cut) stages.Window {
 	w := stages.Window{
 		K:        c.k,
@@ -468,7 +471,7 @@ type Status struct {
 	Start     record.Micros
 	First     record.Micros // timestamp of its first append; meaningless when Appends is 0
 	Weight    int64         // bytes of all appends received and not yet cut
-	Appends   int64         // the number of those appends
+	Appends   int64         // the number of appends received and not yet cut
 	Watermark record.Micros // of the last batch
 }
 
@@ -502,10 +505,10 @@ func (c *Cutter) HasPending() bool {
 	return c.open.appends > 0 || len(c.pending) > 0 || c.redo != nil || c.loss != 0
 }
 
-// EmitsOnDrain reports whether Drain would emit a window: one that is to be redone, or one that
-// Force asked for.
+// EmitsOnDrain reports whether Drain would emit a window: a redo, or the window that Force
+// requested.
 func (c *Cutter) EmitsOnDrain() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.redo != nil || c.force != "" && c.open.appends > 0
+	return c.redo != nil || (c.force != "" && c.open.appends > 0)
 }

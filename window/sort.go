@@ -24,13 +24,13 @@ func (SortStage) Do(_ context.Context, job *stages.Job, emit func(*stages.Job) e
 func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
 // Sort puts a listing in object order: bytewise by partition name, then by timestamp and offset.
-// Incarnations of one name count as one partition and interleave by timestamp. l.Partitions is
-// sorted too, by name and id, and the appends are updated to the new indexes. So Append.Partition
-// decreases only between incarnations of one name, and within a name (Seg, Off) increases.
+// A partition that was deleted and created again has several ids (incarnations). All incarnations
+// of a name count as one partition, and their appends are ordered by timestamp. l.Partitions is
+// sorted too, by name and id, and the appends are updated to the new indexes.
 //
-// Sort works in place and returns l.Appends. It needs 4 bytes of scratch space per append and 36
+// Sort works in place and returns l.Appends. The scratch space is 4 bytes per append and 36
 // per partition (see record.AppendBytes and record.PartitionBytes). A listing is already in
-// timestamp order, so it suffices to rank the names and do one stable counting sort by rank. A
+// timestamp order, so Sort only ranks the names and does one stable counting sort by rank. A
 // listing in any other order is sorted correctly too, but more slowly.
 func Sort(l record.Listing) []record.Append {
 	newIndex, ranks := rankPartitions(l)
@@ -77,7 +77,7 @@ func rankPartitions(l record.Listing) (newIndex, ranks []uint32) {
 	return newIndex, ranks
 }
 
-// reorderPartitions applies order to parts in place, cycle by cycle. It overwrites order.
+// reorderPartitions applies order to parts in place, cycle by cycle, and overwrites order.
 func reorderPartitions(parts []record.Partition, order []nameKey) {
 	for i := range order {
 		first := parts[i]
@@ -187,7 +187,7 @@ func countByRank(appends []record.Append, newIndex, ranks []uint32) (next []uint
 	return next, inOrder
 }
 
-// destinations returns the index of each append after a stable sort by rank. It overwrites next.
+// destinations returns the index of each append after a stable sort by rank, and overwrites next.
 func destinations(appends []record.Append, ranks, next []uint32) []uint32 {
 	place := make([]uint32, len(appends))
 	for i := range appends {
@@ -198,7 +198,7 @@ func destinations(appends []record.Append, ranks, next []uint32) []uint32 {
 	return place
 }
 
-// permute moves append i to index place[i], cycle by cycle. It overwrites place.
+// permute moves append i to index place[i], cycle by cycle, and overwrites place.
 func permute(appends []record.Append, place []uint32) {
 	for i := range appends {
 		for place[i] != uint32(i) {

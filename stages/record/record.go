@@ -70,7 +70,8 @@ const (
 	FlagEncrypted  uint32 = 1 << 1 // payloads are stored as encryption envelopes
 )
 
-// Record is one message. Its slices are valid only until the function they were handed to returns.
+// Record is one record of the log. Its slices are valid only during the call that receives the
+// record.
 type Record struct {
 	Offset  int64
 	TxID    []byte // transaction id as text; the message id where the producer sent none
@@ -105,8 +106,8 @@ type Range struct {
 	From, To  int64
 }
 
-// Append is one append of a Listing: where its frame is, and how to verify it. A window has
-// millions of them, so it holds no header: that is in the frame.
+// Append is one append of a Listing: where its frame is, and how to verify it. A window can
+// have millions of appends, so the header stays in the frame to save memory.
 type Append struct {
 	Partition uint32 // index into Listing.Partitions
 	Seg       uint32 // number of the segment file of the queue
