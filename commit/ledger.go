@@ -52,7 +52,7 @@ type Position struct {
 	K    uint64          // last committed window, or 0
 	At   record.Micros   // end of that window, or the queue's start
 	Redo *sinkapi.Intent // the intent of window K+1, if that intent is open
-	// Resumed means that `queen sink resume` moved the pointer to K, and no window has been opened
+	// Resumed means that `queen lake resume` moved the pointer to K, and no window has been opened
 	// since. Only Recover sets Resumed.
 	Resumed bool
 }

@@ -42,7 +42,6 @@ func TestExampleRunsInAnotherModule(t *testing.T) {
 			t.Fatalf("%v: %v\n%s", cmd, err, out)
 		}
 	}
-	inModule(exec.Command("go", "get", "queen"))
 	inModule(exec.Command("go", "build", "-mod=mod", "-o", "csv", "."))
 
 	orders, err := os.ReadFile(filepath.Join(binaries.Root, "examples/orders.jsonl"))
