@@ -196,7 +196,7 @@ func (c *kvClient) send(body []byte) (kvOut, error) {
 		}
 		c.stats.note(fmt.Sprintf("kv %d %s %s", status, e.Error, e.Reason))
 		err := fmt.Errorf("kv: %d %s", status, text)
-		if e.Reason == "kv_no_leader" {
+		if e.Reason == "kv_no_leader" || status == http.StatusInsufficientStorage { // both promise "not stored"
 			return kvOut{}, fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		return kvOut{}, err
