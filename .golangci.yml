@@ -136,6 +136,7 @@ linters:
         sink:
           list-mode: lax
           files: ["${base-path}/internal/sink/**", "!$test"]
+          allow: [queen/internal/lake/parquetfile] # a resume reads objects back
           deny:
             - {pkg: queen/broker, desc: "the sink is independent of the broker and of the audit"}
             - {pkg: queen/internal/lake, desc: "the sink is independent of the broker and of the audit"}
