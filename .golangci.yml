@@ -17,7 +17,7 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|examples|test|internal/sim)/|_test\.go$
+      - path: ^(cmd|bench|examples|test|internal/sim|internal/cli/bench)/|_test\.go$
         linters: [forbidigo]
       # Tests compare errors by identity to check that they are passed on unchanged.
       - path: _test\.go$
@@ -172,7 +172,8 @@ linters:
         bench:
           list-mode: lax
           files: ["${base-path}/bench/**"]
-          allow: [queen/broker/api$, queen/internal/controlplane$] # only for their route tables
+          # api and controlplane only for their route tables
+          allow: [queen/internal/cli/bench$, queen/broker/api$, queen/internal/controlplane$]
           deny:
             - {pkg: queen/, desc: "the benchmarks measure a binary from the outside"}
         examples:

@@ -71,11 +71,11 @@ generate: ## regenerate settings.md, cli.md and the derived schemas of openapi.y
 bench: build ## measure backfills against their targets, about five minutes (BENCH="-help" lists the flags)
 	$(GO) run ./bench $(BENCH)
 
-tune: build ## find the best QUEEN_S3_FETCH_CONCURRENCY for this machine (docs/tuning.md)
-	$(GO) run ./bench -only tune $(BENCH)
+tune: build ## run `queen bench`, which recommends a QUEEN_S3_FETCH_CONCURRENCY (docs/tuning.md)
+	bin/queen bench --dir bin $(BENCH)
 
 bench-docs: build ## run both, and regenerate the results and plots in bench/results
-	$(GO) run ./bench -only table,tune -time 20m -out bench/results $(BENCH)
+	$(GO) run ./bench -only table,tune -runs 5 -time 30m -out bench/results $(BENCH)
 
 deps: $(GOLANGCI) .venv/ready ## download the Go modules, the linter and the Python packages that CI needs
 	for module in $(MODULES); do $(GO) -C $$module mod download || exit; done

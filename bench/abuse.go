@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"queen/broker/api"
+	"queen/internal/cli/bench"
 	"queen/internal/controlplane"
 )
 
@@ -59,8 +60,8 @@ type abuser struct {
 
 // abuse measures how long a tenant's single records wait while another tenant sends the most
 // expensive requests that are legal, route by route.
-func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
-	if bin.name == baselineBuild {
+func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
+	if bin.Name == baselineBuild {
 		return nil, nil // an older build may hang for hours
 	}
 	a := &abuser{scale: float64(b.SizeMB) / 1000}
@@ -75,19 +76,19 @@ func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
 	cases = slices.DeleteFunc(cases, func(c abuseCase) bool { return !match.MatchString(c.name()) })
 	s3 := newMetadataStore()
 	defer s3.Close()
-	dir, err := os.MkdirTemp(b.work, "abuse-")
+	dir, err := os.MkdirTemp(b.Work, "abuse-")
 	if err != nil {
 		return nil, err
 	}
-	env := b.newSink(s3.settings(), mirroredQueue).with(proxySettings, withTables, abuseSettings)
-	if a.process, err = start(ctx, bin, dir, env); err != nil {
+	env := b.NewSink(s3.settings(), mirroredQueue).With(proxySettings, withTables, abuseSettings)
+	if a.Process, err = bench.Start(ctx, bin, dir, env); err != nil {
 		return nil, err
 	}
-	defer func() { a.kill() }()
+	defer func() { a.Kill() }()
 	if err := a.provision(ctx, 2); err != nil {
 		return nil, err
 	}
-	if err := a.fill(ctx, b.logf); err != nil {
+	if err := a.fill(ctx, b.Logf); err != nil {
 		return nil, err
 	}
 	onePartition, err := a.timePush(ctx, fullPush("single"))
@@ -107,7 +108,7 @@ func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
 		if ctx.Err() != nil {
 			return rows, ctx.Err()
 		}
-		b.logf("%s: waited %.0f ms, %.0f MiB, responses %v", r.Name, r.Value, r.MemoryMiB, statuses)
+		b.Logf("%s: waited %.0f ms, %.0f MiB, responses %v", r.Name, r.Value, r.MemoryMiB, statuses)
 		r.BoundMiB = b.memoryBoundMiB(a.scale)
 		rows = append(rows, r.atMost(2, largest, "the largest push"))
 		if err != nil {
@@ -115,13 +116,13 @@ func (b *bench) abuse(ctx context.Context, bin build) ([]row, error) {
 		}
 	}
 
-	a.kill()
+	a.Kill()
 	begin := time.Now()
-	restarted, err := start(ctx, bin, dir, env)
+	restarted, err := bench.Start(ctx, bin, dir, env)
 	if err != nil {
 		return rows, errors.Join(append(errs, err)...)
 	}
-	a.process = restarted
+	a.Process = restarted
 	restart := row{Name: "restart after kill -9", Value: time.Since(begin).Seconds(), Unit: "s"}
 	return append(rows, restart.atMost(1, replayLimit, "the limit")), errors.Join(errs...)
 }
@@ -160,7 +161,7 @@ func (a *abuser) address(request string, operator bool) (method, url string, hea
 	case strings.HasPrefix(path, controlplane.PathPrefix):
 		return method, a.proxyURL + path, http.Header{controlplane.TokenHeader: {controlPlaneToken}}
 	case operator:
-		return method, a.url + path, http.Header{}
+		return method, a.URL + path, http.Header{}
 	}
 	return method, a.proxyURL + path, a.headers[0]
 }
@@ -168,7 +169,7 @@ func (a *abuser) address(request string, operator bool) (method, url string, hea
 // send sends a request as the first tenant, and returns the body of a successful response.
 func (a *abuser) send(ctx context.Context, req, body string) ([]byte, error) {
 	method, url, header := a.address(req, false)
-	return request(ctx, method, url, header, []byte(body))
+	return bench.Request(ctx, method, url, header, []byte(body))
 }
 
 // timePush returns the median time of a push on an idle broker, in ms.
@@ -181,7 +182,7 @@ func (a *abuser) timePush(ctx context.Context, body string) (float64, error) {
 		}
 		times = append(times, time.Since(begin).Seconds()*1000)
 	}
-	return percentile(times, 50), nil
+	return bench.Percentile(times, 50), nil
 }
 
 // attack runs one case. The row has the longest wait of the victim, and statuses counts the
@@ -192,8 +193,8 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, err
 	if err != nil {
 		return r, nil, err
 	}
-	a.resetPeakMemory()
-	begin := a.now()
+	a.ResetPeakMemory()
+	begin := cpuNow(a.PID())
 	attackOver := make(chan struct{})
 	var victim, attackers errgroup.Group
 	victim.Go(func() (err error) {
@@ -218,8 +219,8 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, err
 	err = attackers.Wait()
 	close(attackOver)
 	err = errors.Join(err, victim.Wait(), c.checkStatuses(statuses))
-	r.Cores = a.now().coresSince(begin)
-	r.MemoryMiB = a.observed().peakMiB
+	r.Cores = cpuNow(a.PID()).coresSince(begin)
+	r.MemoryMiB = a.Observed().PeakMiB
 	return r, statuses, err
 }
 
@@ -269,7 +270,7 @@ func discardResponse(ctx context.Context, method, url string, header http.Header
 		return 0, err
 	}
 	req.Header = header.Clone()
-	resp, err := client.Do(req)
+	resp, err := bench.Client.Do(req)
 	if err == nil {
 		defer resp.Body.Close()
 		if _, err = io.Copy(io.Discard, resp.Body); err == nil {
@@ -287,7 +288,7 @@ func discardResponse(ctx context.Context, method, url string, header http.Header
 func (a *abuser) longestWait(ctx context.Context, stop <-chan struct{}) (longest float64, err error) {
 	for {
 		begin := time.Now()
-		err := a.push(ctx, 1, 1, events{}, 1)
+		err := a.push(ctx, 1, 1, bench.Events{}, 1)
 		longest = max(longest, time.Since(begin).Seconds()*1000)
 		select {
 		case <-stop:
@@ -298,10 +299,4 @@ func (a *abuser) longestWait(ctx context.Context, stop <-chan struct{}) (longest
 			return longest, fmt.Errorf("the other tenant's push: %w", err)
 		}
 	}
-}
-
-func (p *process) resetPeakMemory() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.seen.peakMiB = 0
 }

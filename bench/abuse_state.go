@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sync/errgroup"
+
+	"queen/internal/cli/bench"
 )
 
 // The limits of a request (docs/reference/limits.md).
@@ -36,7 +38,7 @@ const mirroredQueue = "mirrored"
 
 const abuseBodyMiB = 128
 
-var abuseSettings = settings{
+var abuseSettings = bench.Settings{
 	"QUEEN_BODY_MEMORY_MB":   fmt.Sprint(abuseBodyMiB),
 	"QUEEN_MAX_PARTITIONS":   "40000000",
 	"QUEEN_MAX_QUEUES":       "100000",
@@ -46,7 +48,7 @@ var abuseSettings = settings{
 }
 
 // memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
-func (b *bench) memoryBoundMiB(scale float64) float64 {
+func (b *suite) memoryBoundMiB(scale float64) float64 {
 	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has an
 	// append in its queue's newest segment, and those of the queue wide have two cursors.
 	partitions := 500_000 + scale*widePartitions
@@ -103,7 +105,7 @@ func (a *abuser) pushAll(ctx context.Context, n, size int, item string) error {
 // repeat sends a request n times, several at once. {n} in it counts from 0.
 func (a *abuser) repeat(ctx context.Context, n int, req string) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(pushConnections)
+	group.SetLimit(bench.PushConnections)
 	for i := range n {
 		group.Go(func() error {
 			_, err := a.send(ctx, list(i, 1, req), "")
@@ -147,11 +149,11 @@ func (a *abuser) fillSinks(ctx context.Context) error {
 		return err
 	}
 	items := array("items", 0, 10_000, `{"queue":"`+mirroredQueue+`","partition":"p{n}","payload":1}`)
-	if _, err := request(ctx, http.MethodPost, a.url+"/api/v1/push", nil, []byte(items)); err != nil {
+	if _, err := bench.Request(ctx, http.MethodPost, a.URL+"/api/v1/push", nil, []byte(items)); err != nil {
 		return err
 	}
-	return a.wait(ctx, "the table is published", func() (bool, error) {
-		return a.get(ctx, "/iceberg/v1/namespaces/queen/tables/"+mirroredQueue, nil) == nil, nil
+	return a.Wait(ctx, "the table is published", func() (bool, error) {
+		return a.Get(ctx, "/iceberg/v1/namespaces/queen/tables/"+mirroredQueue, nil) == nil, nil
 	})
 }
 

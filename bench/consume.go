@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"queen/internal/cli/bench"
 )
 
 // consumers is how many pops run at once: one for each partition of oneQueue.
@@ -22,14 +24,14 @@ const liveQueue = "live-0"
 
 // popURL returns the URL of a pop for a group that starts at the first record. path is a queue, and
 // may go on to name a partition.
-func popURL(p *process, path, group, query string) string {
-	return p.url + "/api/v1/pop/queue/" + path + "?subscriptionMode=all&consumerGroup=" + group + "&" + query
+func popURL(p *bench.Process, path, group, query string) string {
+	return p.URL + "/api/v1/pop/queue/" + path + "?subscriptionMode=all&consumerGroup=" + group + "&" + query
 }
 
 // pop returns a response with exactly n messages of liveQueue.
-func pop(ctx context.Context, p *process, group string, n int, query string) ([]byte, error) {
+func pop(ctx context.Context, p *bench.Process, group string, n int, query string) ([]byte, error) {
 	url := popURL(p, liveQueue, group, fmt.Sprintf("wait=true&batch=%d&%s", n, query))
-	resp, err := request(ctx, http.MethodGet, url, nil, nil)
+	resp, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
 	if got := bytes.Count(resp, []byte(`"transactionId"`)); err == nil && got != n {
 		err = fmt.Errorf("a pop returned %d of %d messages: %.300s", got, n, resp)
 	}
@@ -38,7 +40,7 @@ func pop(ctx context.Context, p *process, group string, n int, query string) ([]
 
 // ack completes the messages of a pop from one partition. It does not decode them, which would take
 // the cores from the broker.
-func ack(ctx context.Context, p *process, popped []byte) error {
+func ack(ctx context.Context, p *bench.Process, popped []byte) error {
 	member := func(text []byte, name string) (value, rest []byte) {
 		_, text, _ = bytes.Cut(text, []byte(`"`+name+`":"`))
 		value, rest, _ = bytes.Cut(text, []byte(`"`))
@@ -54,7 +56,8 @@ func ack(ctx context.Context, p *process, popped []byte) error {
 			id, partition, lease)
 		n++
 	}
-	resp, err := request(ctx, http.MethodPost, p.url+"/api/v1/ack/batch", nil, append(body[:len(body)-1], "]}"...))
+	body = append(body[:len(body)-1], "]}"...)
+	resp, err := bench.Request(ctx, http.MethodPost, p.URL+"/api/v1/ack/batch", nil, body)
 	if got := bytes.Count(resp, []byte(`"success":true`)); err == nil && got != n {
 		err = fmt.Errorf("an ack completed %d of %d messages: %.300s", got, n, resp)
 	}
@@ -62,29 +65,33 @@ func ack(ctx context.Context, p *process, popped []byte) error {
 }
 
 // cpuPerCall calls fn n times, some at once, and returns the broker's CPU time per call in µs.
-func cpuPerCall(ctx context.Context, p *process, n, atOnce int, fn func(context.Context, int) error) (float64, error) {
+func cpuPerCall(
+	ctx context.Context, p *bench.Process, n, atOnce int, fn func(context.Context, int) error,
+) (float64, error) {
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
-	before := p.now()
+	before := cpuNow(p.PID())
 	for i := 0; i < n && groupCtx.Err() == nil; i++ {
 		group.Go(func() error { return fn(groupCtx, i) })
 	}
 	err := errors.Join(group.Wait(), ctx.Err())
-	return float64((p.now().cpu - before.cpu).Microseconds()) / float64(n), err
+	return float64((cpuNow(p.PID()).cpu - before.cpu).Microseconds()) / float64(n), err
 }
 
 // withBroker runs fn on a new broker without a sink, and then deletes its data.
-func (b *bench) withBroker(ctx context.Context, bin build, s settings, fn func(*process) error) error {
-	dir, err := os.MkdirTemp(b.work, "consume-")
+func (b *suite) withBroker(
+	ctx context.Context, bin bench.Build, s bench.Settings, fn func(*bench.Process) error,
+) error {
+	dir, err := os.MkdirTemp(b.Work, "consume-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	p, err := start(ctx, bin, dir, s)
+	p, err := bench.Start(ctx, bin, dir, s)
 	if err != nil {
 		return err
 	}
-	defer p.kill()
+	defer p.Kill()
 	return fn(p)
 }
 
@@ -93,17 +100,17 @@ func (b *bench) withBroker(ctx context.Context, bin build, s settings, fn func(*
 type costs struct{ push, pop float64 }
 
 // pushAndPop pushes all records of a shape, then pops and acks the oldest of its appends.
-func pushAndPop(ctx context.Context, p *process, s shape, pops int) (c costs, err error) {
-	producer := newProducer(p.url, "live", s, events{})
-	c.push, err = cpuPerCall(ctx, p, s.records/pushBatch, consumers, func(ctx context.Context, i int) error {
-		return producer.push(ctx, i*pushBatch, pushBatch)
+func pushAndPop(ctx context.Context, p *bench.Process, s bench.Shape, pops int) (c costs, err error) {
+	producer := bench.NewProducer(p.URL, "live", s, bench.Events{})
+	c.push, err = cpuPerCall(ctx, p, s.Records/bench.PushBatch, consumers, func(ctx context.Context, i int) error {
+		return producer.Push(ctx, i*bench.PushBatch, bench.PushBatch)
 	})
 	if err != nil {
 		return c, err
 	}
 	syscall.Sync() // or else the kernel writes the files during the pops
 	c.pop, err = cpuPerCall(ctx, p, pops, consumers, func(ctx context.Context, _ int) error {
-		popped, err := pop(ctx, p, "workers", s.perAppend, "")
+		popped, err := pop(ctx, p, "workers", s.PerAppend, "")
 		if err != nil {
 			return err
 		}
@@ -113,8 +120,8 @@ func pushAndPop(ctx context.Context, p *process, s shape, pops int) (c costs, er
 }
 
 // costsOf is pushAndPop on a new broker.
-func (b *bench) costsOf(ctx context.Context, bin build, s shape, pops int) (c costs, err error) {
-	err = b.withBroker(ctx, bin, nil, func(p *process) error {
+func (b *suite) costsOf(ctx context.Context, bin bench.Build, s bench.Shape, pops int) (c costs, err error) {
+	err = b.withBroker(ctx, bin, nil, func(p *bench.Process) error {
 		c, err = pushAndPop(ctx, p, s, pops)
 		return err
 	})
@@ -122,24 +129,25 @@ func (b *bench) costsOf(ctx context.Context, bin build, s shape, pops int) (c co
 }
 
 // batchesOf returns oneQueue with about this many MB of events, in whole batches.
-func batchesOf(mb float64) (s shape, batches int) {
-	s = oneQueue
-	batches = max(1, int(mb*1e6)/eventBytes/pushBatch)
-	s.records = batches * pushBatch
+func batchesOf(mb float64) (s bench.Shape, batches int) {
+	s = bench.OneQueue
+	batches = max(1, int(mb*1e6)/bench.EventBytes/bench.PushBatch)
+	s.Records = batches * bench.PushBatch
 	return s, batches
 }
 
 func cpuRow(name string, micros float64) row { return row{Name: name, Value: micros, Unit: "µs CPU"} }
 
 // popCosts has the measurements of consumers that need little time and disk.
-func (b *bench) popCosts(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) popCosts(ctx context.Context, bin bench.Build) ([]row, error) {
 	s, batches := batchesOf(0.3 * float64(b.SizeMB))
 	c, err := b.costsOf(ctx, bin, s, batches)
 	if err != nil {
 		return nil, err
 	}
 	rows := []row{cpuRow("pop + ack of 100", c.pop).atMost(1.5, c.push, "their push")}
-	for _, measure := range []func(context.Context, build) ([]row, error){b.popPartitions, b.idlePolls, b.delivery} {
+	measures := []func(context.Context, bench.Build) ([]row, error){b.popPartitions, b.idlePolls, b.delivery}
+	for _, measure := range measures {
 		more, err := measure(ctx, bin)
 		if err != nil {
 			return nil, err
@@ -150,7 +158,7 @@ func (b *bench) popCosts(ctx context.Context, bin build) ([]row, error) {
 }
 
 // popBacklog compares pops of the oldest records in a small and in a large backlog.
-func (b *bench) popBacklog(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) popBacklog(ctx context.Context, bin bench.Build) ([]row, error) {
 	smallMB, largeMB := float64(b.SizeMB)/10, float64(b.SizeMB)*5
 	s, pops := batchesOf(smallMB)
 	small, err := b.costsOf(ctx, bin, s, pops)
@@ -165,11 +173,11 @@ func (b *bench) popBacklog(ctx context.Context, bin build) ([]row, error) {
 
 // popPartitions compares pops of the same records in few and in many partitions, and measures the
 // memory of a cursor.
-func (b *bench) popPartitions(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) popPartitions(ctx context.Context, bin bench.Build) ([]row, error) {
 	const perAppend = 10
 	partitions := 100 * min(b.SizeMB, 1000)
 	pops := partitions / 10
-	s := shape{queues: 1, partitions: 10, perAppend: perAppend, records: partitions * perAppend}
+	s := bench.Shape{Queues: 1, Partitions: 10, PerAppend: perAppend, Records: partitions * perAppend}
 	few, err := b.costsOf(ctx, bin, s, pops)
 	if err != nil {
 		return nil, err
@@ -178,10 +186,10 @@ func (b *bench) popPartitions(ctx context.Context, bin build) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.partitions = partitions
+	s.Partitions = partitions
 	var many costs
 	var perCursor float64
-	err = b.withBroker(ctx, bin, settings{"QUEEN_PPROF_ADDR": pprof[0]}, func(p *process) (err error) {
+	err = b.withBroker(ctx, bin, bench.Settings{"QUEEN_PPROF_ADDR": pprof[0]}, func(p *bench.Process) (err error) {
 		if many, err = pushAndPop(ctx, p, s, pops); err == nil {
 			perCursor, err = cursorBytes(ctx, p, pprof[0], s)
 		}
@@ -194,7 +202,7 @@ func (b *bench) popPartitions(ctx context.Context, bin build) ([]row, error) {
 }
 
 // cursorBytes returns how much the live heap grows per partition when a new group reads them all.
-func cursorBytes(ctx context.Context, p *process, pprof string, s shape) (float64, error) {
+func cursorBytes(ctx context.Context, p *bench.Process, pprof string, s bench.Shape) (float64, error) {
 	const perPop = 50 // partitions
 	liveHeap := func() (heap float64, err error) {
 		for range 2 { // the second collection empties the pools
@@ -208,19 +216,19 @@ func cursorBytes(ctx context.Context, p *process, pprof string, s shape) (float6
 	if err != nil {
 		return 0, err
 	}
-	for range s.partitions / perPop {
+	for range s.Partitions / perPop {
 		query := fmt.Sprint("autoAck=true&partitions=", perPop)
-		if _, err := pop(ctx, p, "cursors", perPop*s.perAppend, query); err != nil {
+		if _, err := pop(ctx, p, "cursors", perPop*s.PerAppend, query); err != nil {
 			return 0, err
 		}
 	}
 	after, err := liveHeap()
-	return (after - before) / float64(s.partitions), err
+	return (after - before) / float64(s.Partitions), err
 }
 
 // scrape returns the number in the line of a page that begins with prefix.
 func scrape(ctx context.Context, url, prefix string) (float64, error) {
-	page, err := request(ctx, http.MethodGet, url, nil, nil)
+	page, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
 	if err != nil {
 		return 0, err
 	}
@@ -238,9 +246,9 @@ const (
 )
 
 // idlePolls measures what waiting pops add to single pushes, and to the raft log.
-func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error) {
+func (b *suite) idlePolls(ctx context.Context, bin bench.Build) (rows []row, err error) {
 	const rounds, pushes = 3, 2000
-	err = b.withBroker(ctx, bin, nil, func(p *process) error {
+	err = b.withBroker(ctx, bin, nil, func(p *bench.Process) error {
 		if err := pollIdly(ctx, p, "wait=false"); err != nil { // creates the queues and groups
 			return err
 		}
@@ -249,11 +257,12 @@ func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error
 			return err
 		}
 		pushCost := func() (float64, error) {
-			if err := sleep(ctx, idlePollCount*idlePollGap*3/2); err != nil { // until the polls have begun or ended
+			// Wait until the polls have begun or ended.
+			if err := bench.Sleep(ctx, idlePollCount*idlePollGap*3/2); err != nil {
 				return 0, err
 			}
-			producer := b.liveProducer(p)
-			push := func(ctx context.Context, i int) error { return producer.push(ctx, i, 1) }
+			producer := b.LiveProducer(p)
+			push := func(ctx context.Context, i int) error { return producer.Push(ctx, i, 1) }
 			return cpuPerCall(ctx, p, pushes, 1, push)
 		}
 		var without, with float64
@@ -284,12 +293,12 @@ func (b *bench) idlePolls(ctx context.Context, bin build) (rows []row, err error
 
 // idleLogRow compares the raft entries while polls begin, wait and time out with those in the same
 // time without polls. An idle broker writes ticks, so the two counts may differ by one.
-func idleLogRow(ctx context.Context, p *process) (row, error) {
+func idleLogRow(ctx context.Context, p *bench.Process) (row, error) {
 	entriesDuring := func(fn func() error) (float64, error) {
 		const metric = `queen_raft_index{kind="log"}`
-		before, beforeErr := scrape(ctx, p.url+"/metrics/prometheus", metric)
+		before, beforeErr := scrape(ctx, p.URL+"/metrics/prometheus", metric)
 		err := fn()
-		after, afterErr := scrape(ctx, p.url+"/metrics/prometheus", metric)
+		after, afterErr := scrape(ctx, p.URL+"/metrics/prometheus", metric)
 		return after - before, errors.Join(beforeErr, err, afterErr)
 	}
 	begin := time.Now()
@@ -298,14 +307,14 @@ func idleLogRow(ctx context.Context, p *process) (row, error) {
 		return row{}, err
 	}
 	elapsed := time.Since(begin)
-	ticks, err := entriesDuring(func() error { return sleep(ctx, elapsed) })
+	ticks, err := entriesDuring(func() error { return bench.Sleep(ctx, elapsed) })
 	r := row{Name: idlePollsName + "raft log", Value: with, Unit: "entries"}
 	return r.atMost(1, ticks+1, "ticks without polls + 1"), err
 }
 
 // pollIdly runs idlePollCount pops at once that find nothing: half on queues of their own, and half
 // on other partitions of liveQueue.
-func pollIdly(ctx context.Context, p *process, query string) error {
+func pollIdly(ctx context.Context, p *bench.Process, query string) error {
 	var group errgroup.Group
 	for i := range idlePollCount {
 		path := fmt.Sprint("idle-", i)
@@ -314,7 +323,7 @@ func pollIdly(ctx context.Context, p *process, query string) error {
 		}
 		group.Go(func() error {
 			time.Sleep(time.Duration(i) * idlePollGap)
-			resp, err := request(ctx, http.MethodGet, popURL(p, path, "idle", query), nil, nil)
+			resp, err := bench.Request(ctx, http.MethodGet, popURL(p, path, "idle", query), nil, nil)
 			if len(resp) > 0 && err == nil {
 				err = fmt.Errorf("an idle poll returned %.300s", resp)
 			}
@@ -325,17 +334,17 @@ func pollIdly(ctx context.Context, p *process, query string) error {
 }
 
 // delivery measures the time from sending a push until a waiting pop has returned its message.
-func (b *bench) delivery(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) delivery(ctx context.Context, bin bench.Build) ([]row, error) {
 	var millis []float64
-	err := b.withBroker(ctx, bin, nil, func(p *process) error {
-		producer := b.liveProducer(p)
+	err := b.withBroker(ctx, bin, nil, func(p *bench.Process) error {
+		producer := b.LiveProducer(p)
 		for i := range 1000 {
 			var sent time.Time
 			group, groupCtx := errgroup.WithContext(ctx)
 			group.Go(func() error {
 				time.Sleep(time.Millisecond) // until the pop waits
 				sent = time.Now()
-				return producer.push(ctx, i, 1)
+				return producer.Push(ctx, i, 1)
 			})
 			popped, err := pop(groupCtx, p, "workers", 1, "")
 			received := time.Now()
@@ -350,7 +359,7 @@ func (b *bench) delivery(ctx context.Context, bin build) ([]row, error) {
 		return nil
 	})
 	return []row{
-		{Name: "push to delivery, p50", Value: percentile(millis, 50), Unit: "ms"},
-		{Name: "push to delivery, p99", Value: percentile(millis, 99), Unit: "ms"},
+		{Name: "push to delivery, p50", Value: bench.Percentile(millis, 50), Unit: "ms"},
+		{Name: "push to delivery, p99", Value: bench.Percentile(millis, 99), Unit: "ms"},
 	}, err
 }

@@ -11,26 +11,37 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
-var withTables = settings{"QUEEN_S3_ICEBERG": "true"}
+var withTables = bench.Settings{"QUEEN_S3_ICEBERG": "true"}
 
 // iceberg measures what publishing Iceberg tables costs a backfill, and whether the cost of a window
 // grows with its table.
-func (b *bench) iceberg(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
 	s := newMetadataStore()
 	defer s.Close()
-	parquet := parquetZstd.with(s.settings())
-	trials := []trial{
-		{name: parquetName + ", no table", shape: oneQueue, settings: parquet},
-		{name: parquetName + ", Iceberg table", shape: oneQueue, settings: parquet.with(withTables)},
+	parquet := parquetZstd.With(s.settings())
+	// Without this wait, the result could be that of a backfill whose table has failed.
+	published := func(ctx context.Context, p *bench.Process) error {
+		return waitPublished(ctx, p, p.Observed().Windows)
 	}
-	if err := b.repeat(ctx, trials, []build{bin}); err != nil {
+	trials := []bench.Trial{
+		{Name: parquetName + ", no table", Shape: bench.OneQueue, Settings: parquet},
+		{
+			Name:     parquetName + ", Iceberg table",
+			Shape:    bench.OneQueue,
+			Settings: parquet.With(withTables),
+			After:    published,
+		},
+	}
+	if err := b.repeat(ctx, trials, []bench.Build{bin}); err != nil {
 		return nil, err
 	}
-	off := b.report.Samples[bin.name].summary(trials[0].name)
-	on := b.report.Samples[bin.name].summary(trials[1].name)
-	backfill := row{Name: trials[1].name, Value: on.MBPerSecond, Unit: "MB/s", Cores: on.Cores}
+	off := b.Samples[bin.Name].Summary(trials[0].Name)
+	on := b.Samples[bin.Name].Summary(trials[1].Name)
+	backfill := row{Name: trials[1].Name, Value: on.MBPerSecond, Unit: "MB/s", Cores: on.Cores}
 
 	few, many := b.SizeMB, 100*b.SizeMB // windows
 	early, err := b.windowCost(ctx, bin, few)
@@ -62,37 +73,37 @@ type publishCost struct {
 
 // windowCost lets a new broker continue a lake that has this many windows, and measures the next
 // ones, each in a version of its own.
-func (b *bench) windowCost(ctx context.Context, bin build, history int) (cost publishCost, err error) {
-	b.logf("publishing after %d windows", history)
+func (b *suite) windowCost(ctx context.Context, bin bench.Build, history int) (cost publishCost, err error) {
+	b.Logf("publishing after %d windows", history)
 	const queue = "live-0"
 	s := newMetadataStore()
 	defer s.Close()
-	sink := b.newSink(s.settings(), queue)
+	sink := b.NewSink(s.settings(), queue)
 	s.addHistory(sink["QUEEN_S3_PREFIX"], queue, history)
-	dir, err := os.MkdirTemp(b.work, "iceberg-")
+	dir, err := os.MkdirTemp(b.Work, "iceberg-")
 	if err != nil {
 		return cost, err
 	}
-	p, err := start(ctx, bin, dir, noWaits.with(sink, parquetZstd, withTables))
+	p, err := bench.Start(ctx, bin, dir, bench.NoWaits.With(sink, parquetZstd, withTables))
 	if err != nil {
 		return cost, err
 	}
-	defer p.kill()
-	if _, err := request(ctx, http.MethodPost, p.url+"/api/v1/system/s3/resume", nil, []byte(`{}`)); err != nil {
+	defer p.Kill()
+	if _, err := bench.Request(ctx, http.MethodPost, p.URL+"/api/v1/system/s3/resume", nil, []byte(`{}`)); err != nil {
 		return cost, err
 	}
 
-	producer := b.liveProducer(p)
+	producer := b.LiveProducer(p)
 	measured := min(64, max(4, b.SizeMB/10))
 	for i := 0; i <= measured; i++ {
-		if err := producer.push(ctx, i, 1); err != nil {
+		if err := producer.Push(ctx, i, 1); err != nil {
 			return cost, err
 		}
 		if err := waitPublished(ctx, p, history+i+1); err != nil {
 			return cost, err
 		}
 		if i == 0 {
-			cost.catchUpSeconds = time.Since(p.observed().firstWork.wall).Seconds()
+			cost.catchUpSeconds = time.Since(p.Observed().FirstWork).Seconds()
 			s.takeUsage()
 		}
 	}
@@ -100,19 +111,19 @@ func (b *bench) windowCost(ctx context.Context, bin build, history int) (cost pu
 	cost.ms = usage.busy.Seconds() * 1000 / n
 	cost.requests = float64(usage.requests) / n
 	cost.kB = float64(usage.bytes) / 1000 / n
-	return cost, p.stop()
+	return cost, p.Stop()
 }
 
 // waitPublished waits until the table of the only queue has this many windows.
-func waitPublished(ctx context.Context, p *process, windows int) error {
-	return p.wait(ctx, "the table has caught up", func() (bool, error) {
-		sinks, err := p.sinks(ctx)
+func waitPublished(ctx context.Context, p *bench.Process, windows int) error {
+	return p.Wait(ctx, "the table has caught up", func() (bool, error) {
+		sinks, err := p.Sinks(ctx)
 		if err != nil || len(sinks) == 0 || len(sinks[0].Queues) == 0 {
 			return false, err
 		}
 		table := sinks[0].Queues[0].Iceberg
 		if table.LastError != "" || table.MissingWindows+table.ExcludedRecords > 0 {
-			return false, p.errorf("the table is %+v", table)
+			return false, p.Errorf("the table is %+v", table)
 		}
 		return table.K >= windows, nil
 	})
@@ -148,7 +159,7 @@ func (s *metadataStore) takeUsage() (usage tableUsage) {
 }
 
 func (s *metadataStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	key, query := strings.TrimPrefix(r.URL.Path, "/"+benchBucket+"/"), r.URL.Query()
+	key, query := strings.TrimPrefix(r.URL.Path, "/"+bench.StoreBucket+"/"), r.URL.Query()
 	if query.Has("list-type") {
 		s.list(w, query.Get("prefix"), query.Get("start-after"), int(parseFloat(query.Get("max-keys"))))
 		return

@@ -9,20 +9,24 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"os/signal"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 // options are the command line. The exported ones are part of the results.
 type options struct {
-	SizeMB   int      `json:"sizeMB"`
-	MemoryMB int      `json:"memoryMB"`
-	PushRate int      `json:"pushRate"`
-	Settings settings `json:"settings"`
+	SizeMB   int            `json:"sizeMB"`
+	MemoryMB int            `json:"memoryMB"`
+	PushRate int            `json:"pushRate"`
+	Settings bench.Settings `json:"settings"`
 
 	queen    string
 	baseline string
@@ -38,31 +42,19 @@ type options struct {
 	profile  string
 }
 
-// build is a binary under test.
-type build struct {
-	name     string
-	path     string
-	settings settings
-}
-
 const (
 	measuredBuild = "queen"
 	baselineBuild = "baseline"
 )
 
-// bench is one run of the program.
-type bench struct {
+// suite is one run of the program.
+type suite struct {
 	options
-	builds   []build // the measured one first
-	work     string  // scratch directory
-	started  time.Time
-	instant  *store
-	distant  *store
-	prefix   string // of every object key
-	sinks    int    // the number of sink names used so far
-	source   payloads
-	datasets map[shape]*dataset
-	report   report
+	*bench.Runner
+	setup   bench.Options
+	builds  []bench.Build // the measured build first
+	started time.Time
+	report  report
 }
 
 func main() {
@@ -76,7 +68,7 @@ func main() {
 }
 
 func parseOptions(args []string) (options, error) {
-	o := options{Settings: settings{}}
+	o := options{Settings: bench.Settings{}}
 	names := slices.Concat([]string{"table"}, tableGroups, []string{"tune", "consume"},
 		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
@@ -86,7 +78,7 @@ func parseOptions(args []string) (options, error) {
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
 	f.IntVar(&o.MemoryMB, "memory-mb", 512, "QUEEN_S3_MEMORY_MB")
-	f.IntVar(&o.PushRate, "rate", 20_000, "messages per second while push latency is measured")
+	f.IntVar(&o.PushRate, "rate", 20_000, "records per second while push latency is measured")
 	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill, if -time allows")
 	f.DurationVar(&o.time, "time", 5*time.Minute, "start no repetition that would end later than this")
 	var pairs []string // checked below, because package flag prints a rejected value, which may be a secret
@@ -111,7 +103,7 @@ func parseOptions(args []string) (options, error) {
 		return o, errors.New("-mb, -memory-mb, -rate and -runs must be at least 1")
 	}
 	for _, pair := range pairs {
-		if err := o.Settings.parse(pair); err != nil {
+		if err := addSetting(o.Settings, pair); err != nil {
 			return o, err
 		}
 	}
@@ -130,12 +122,27 @@ func parseOptions(args []string) (options, error) {
 	return o, nil
 }
 
+// addSetting adds an argument of -set to s.
+func addSetting(s bench.Settings, arg string) error {
+	name, value, ok := strings.Cut(arg, "=")
+	switch {
+	case !ok || (!strings.HasPrefix(name, "QUEEN_S3_") && !strings.HasPrefix(name, "GO")):
+		return fmt.Errorf("-set %s: expected QUEEN_S3_NAME=value, or a variable of the Go runtime", name)
+	case slices.Contains(bench.ConnectionSettings, name):
+		return fmt.Errorf("-set %s: use -bucket, with the endpoint and the keys in the environment", name)
+	case name == "QUEEN_S3_MEMORY_MB":
+		return fmt.Errorf("-set %s: use -memory-mb", name)
+	}
+	s[name] = value
+	return nil
+}
+
 func run(ctx context.Context, args []string) error {
 	o, err := parseOptions(args)
 	if err != nil {
 		return err
 	}
-	b, err := newBench(o)
+	b, err := newSuite(o)
 	if err != nil {
 		return err
 	}
@@ -152,70 +159,73 @@ func run(ctx context.Context, args []string) error {
 	return err
 }
 
-func newBench(o options) (*bench, error) {
+func newSuite(o options) (*suite, error) {
 	if runtime.GOOS != "linux" {
 		return nil, fmt.Errorf("the benchmarks read /proc, which %s does not have: run them on Linux", runtime.GOOS)
 	}
-	if o.bucket != "" && (os.Getenv("QUEEN_S3_ENDPOINT") == "" || os.Getenv("QUEEN_S3_REGION") == "") {
-		return nil, fmt.Errorf("-bucket %s needs QUEEN_S3_ENDPOINT and QUEEN_S3_REGION in the environment", o.bucket)
+	if _, err := exec.LookPath(o.queen); err != nil {
+		return nil, fmt.Errorf("%w (`make build` builds bin/queen)", err)
 	}
-	b := &bench{
-		options:  o,
-		builds:   []build{{name: measuredBuild, path: o.queen, settings: o.Settings}},
-		started:  time.Now(),
-		prefix:   "queen-bench-" + time.Now().UTC().Format("20060102-150405"),
-		source:   events{},
-		datasets: map[shape]*dataset{},
-		report:   newReport(o),
+	newBuild := func(name, path string, s bench.Settings) bench.Build {
+		s = s.With(bench.Settings{"QUEEN_S3_MEMORY_MB": strconv.Itoa(o.MemoryMB)})
+		return bench.Build{Name: name, Path: path, Environ: os.Environ(), Settings: s, MemoryMiB: memoryMiB}
+	}
+	b := &suite{
+		options: o,
+		builds:  []bench.Build{newBuild(measuredBuild, o.queen, o.Settings)},
+		started: time.Now(),
+		report:  newReport(o),
 	}
 	if o.baseline != "" {
-		b.builds = append(b.builds, build{name: baselineBuild, path: o.baseline})
+		b.builds = append(b.builds, newBuild(baselineBuild, o.baseline, nil))
 	}
-	if o.payloads != "" {
-		file, err := readPayloads(o.payloads, o.SizeMB*1e6)
+	b.setup = bench.Options{
+		Builds:   b.builds,
+		Dir:      o.dir,
+		Prefix:   bench.ScratchPrefix(""),
+		Payloads: o.payloads,
+		SizeMB:   o.SizeMB,
+		PushRate: o.PushRate,
+		Progress: os.Stderr,
+	}
+	if o.bucket != "" {
+		user, err := bench.ReadSetup(append([]string{"QUEEN_S3_BUCKET=" + o.bucket}, os.Environ()...), b.setup.Prefix)
 		if err != nil {
 			return nil, err
 		}
-		if len(file.data) < o.SizeMB*1e6 {
-			b.report.notef("The file has %.1f MB of payloads. They are repeated, and so may compress too well.",
-				float64(len(file.data))/1e6)
-		}
-		b.source = file
+		b.setup.Bucket = user.Bucket
 	}
 	if err := os.MkdirAll(o.dir, 0o755); err != nil {
 		return nil, err
 	}
 	var err error
-	if b.work, err = os.MkdirTemp(o.dir, "bench-"); err != nil {
+	if b.Runner, err = bench.NewRunner(b.setup); err != nil {
 		return nil, err
 	}
-	b.instant = newStore(0, 0)
-	b.distant = newStore(distantLatency, distantBandwidth)
-	if o.bucket != "" {
-		b.logf("writing to s3://%s/%s/", o.bucket, b.prefix)
-	}
+	b.report.Samples = b.Samples
+	b.report.Notes = append(b.report.Notes, b.Notes(float64(o.SizeMB))...)
 	return b, nil
 }
 
-func (b *bench) close() {
-	b.instant.Close()
-	b.distant.Close()
-	if err := os.RemoveAll(b.work); err != nil {
-		b.logf("cannot remove the scratch data: %v", err)
-	}
+func (b *suite) close() {
+	b.Close()
 	if b.bucket != "" {
 		// Queen's keys need no permission to delete, so this is left to the user.
 		fmt.Fprintf(os.Stderr, "\nTo delete the benchmark's objects:\n"+
-			"  aws s3 rm --recursive --endpoint-url \"$QUEEN_S3_ENDPOINT\" s3://%s/%s/\n", b.bucket, b.prefix)
+			"  aws s3 rm --recursive --endpoint-url \"$QUEEN_S3_ENDPOINT\" s3://%s/%s/\n", b.bucket, b.setup.Prefix)
 	}
 }
 
-func (b *bench) measureAll(ctx context.Context) error {
+func (b *suite) measureAll(ctx context.Context) error {
 	if err := b.table(ctx); err != nil {
 		return err
 	}
 	if slices.Contains(b.only, "tune") {
-		if err := b.tune(ctx); err != nil {
+		setup := b.setup
+		setup.Builds = b.builds[:1]
+		setup.Prefix += "/tune"
+		var err error
+		if b.report.Tuning, err = bench.Tune(ctx, setup, bench.DefaultTuneTime); err != nil {
 			return err
 		}
 	}
@@ -226,31 +236,15 @@ func (b *bench) measureAll(ctx context.Context) error {
 		}
 		var rows [][]row
 		for _, bin := range b.builds {
-			b.logf("%s (%s)", name, bin.name)
+			b.Logf("%s (%s)", name, bin.Name)
 			r, err := scenario(b, ctx, bin)
 			rows = append(rows, r)
 			if err != nil {
 				b.report.add(rows...)
-				return fmt.Errorf("%s (%s): %w", name, bin.name, err)
+				return fmt.Errorf("%s (%s): %w", name, bin.Name, err)
 			}
 		}
 		b.report.add(rows...)
 	}
 	return nil
-}
-
-// logf shows progress.
-func (b *bench) logf(format string, args ...any) {
-	elapsed := int(time.Since(b.started).Seconds())
-	fmt.Fprintf(os.Stderr, "%2d:%02d  %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
-}
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"html"
 	"strings"
+
+	"queen/internal/cli/bench"
 )
 
 // The layout of a plot, in pixels.
@@ -42,7 +44,7 @@ func (r *report) plots() map[string]string {
 		if row.Unit != "MB/s" {
 			continue
 		}
-		b := bar{label: row.Name, value: row.Value, text: number(row.Value), color: colorNormal}
+		b := bar{label: row.Name, value: row.Value, text: bench.Number(row.Value), color: colorNormal}
 		switch {
 		case row.Baseline:
 			b.label = baselineBuild
@@ -60,16 +62,16 @@ func (r *report) plots() map[string]string {
 		files["backfill.svg"] = svg(r.conditions(), backfill)
 	}
 	if r.Tuning != nil {
-		files["concurrency.svg"] = svg(r.conditions(), r.Tuning.charts()...)
+		files["concurrency.svg"] = svg(r.conditions(), tuningCharts(r.Tuning)...)
 	}
 	return files
 }
 
-func (t *tuning) charts() []chart {
+func tuningCharts(t *bench.Tuning) []chart {
 	throughput := chart{title: "Backfill throughput under pushes, MB/s of payload"}
 	latency := chart{
-		title: fmt.Sprintf("Push latency, p99 in ms (line: %v times that without a sink)", latencyTarget),
-		bars:  []bar{{label: "no sink", value: t.NoSinkP99Ms, text: number(t.NoSinkP99Ms), color: colorMuted}},
+		title: fmt.Sprintf("Push latency, p99 in ms (line: %v times that without a sink)", bench.LatencyTarget),
+		bars:  []bar{{label: "no sink", value: t.NoSinkP99Ms.Median, text: t.NoSinkP99Ms.String(), color: colorMuted}},
 	}
 	for _, s := range t.Steps {
 		label := fmt.Sprint("concurrency ", s.Setting)
@@ -78,20 +80,20 @@ func (t *tuning) charts() []chart {
 		}
 		throughput.bars = append(throughput.bars, bar{
 			label: label,
-			value: s.Distant.MBPerSecond,
-			text:  number(s.Distant.MBPerSecond) + ", limit: " + s.Limit,
+			value: s.MBPerSecond.Median,
+			text:  s.MBPerSecond.String() + ", limit: " + s.Limit,
 			color: colorNormal,
 		})
 		color := colorNormal
-		if t.slowsPushes(s) {
+		if s.SlowsPushes {
 			color = colorMissed
 		}
 		latency.bars = append(latency.bars, bar{
 			label: label,
-			value: s.Distant.PushP99Ms,
-			text:  number(s.Distant.PushP99Ms),
+			value: s.PushP99Ms.Median,
+			text:  s.PushP99Ms.String(),
 			color: color,
-			mark:  latencyTarget * t.NoSinkP99Ms,
+			mark:  bench.LatencyTarget * t.NoSinkP99Ms.Median,
 		})
 	}
 	return []chart{throughput, latency}
@@ -110,7 +112,7 @@ func svg(caption string, charts ...chart) string {
 		for _, b := range c.bars {
 			largest = max(largest, b.value, b.mark)
 		}
-		scale := ratio(barsWidth, largest)
+		scale := bench.Ratio(barsWidth, largest)
 		for _, b := range c.bars {
 			y += lineHeight
 			text(labelWidth-8, ` text-anchor="end"`, b.label)

@@ -6,12 +6,16 @@ import (
 	_ "embed" // for duckdbScript
 	"fmt"
 	"io"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 // The names of the reference trials.
@@ -25,29 +29,59 @@ var duckdbScript string
 
 // finishedLines returns the path of a file with the uncompressed JSONL that the sink writes for the
 // dataset. It is the input of both references.
-func (b *bench) finishedLines(ctx context.Context) (string, error) {
-	path := filepath.Join(b.work, "lines.jsonl")
+func (b *suite) finishedLines(ctx context.Context) (string, error) {
+	path := filepath.Join(b.Work, "lines.jsonl")
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	if _, err := b.dataset(ctx, oneQueue); err != nil {
+	if _, err := b.Dataset(ctx, bench.OneQueue); err != nil {
 		return "", err
 	}
-	b.logf("collecting the finished lines")
-	dir, err := os.MkdirTemp(b.work, "objects-")
+	b.Logf("collecting the finished lines")
+	dir, err := os.MkdirTemp(b.Work, "objects-")
 	if err != nil {
 		return "", err
 	}
-	keeper := &store{keepDir: dir}
+	keeper := &keepingStore{dir: dir}
 	keeper.Server = httptest.NewServer(keeper)
 	defer keeper.Close()
-	plain := keeper.settings().with(settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "none"})
-	bin := build{name: measuredBuild, path: b.queen}
-	if _, err := b.backfill(ctx, trial{shape: oneQueue, settings: plain}, bin, nil); err != nil {
+	plain := keeper.settings().With(bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "none"})
+	bin := b.builds[0]
+	bin.Settings = nil
+	if _, err := b.Backfill(ctx, bench.Trial{Shape: bench.OneQueue, Settings: plain}, bin); err != nil {
 		return "", err
 	}
 	defer syscall.Sync()
 	return path, concatenate(path, dir)
+}
+
+// store is an instant store with a server. The scenarios embed it to change some responses.
+type store struct {
+	bench.FakeStore
+	*httptest.Server
+}
+
+func (s *store) settings() bench.Settings { return bench.StoreSettings(s.URL) }
+
+// keepingStore writes each data object or part to a file in dir. The names sort in record order.
+type keepingStore struct {
+	store
+	dir string
+}
+
+func (s *keepingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodPut && !strings.Contains(r.URL.Path, "/_queen/") {
+		name := fmt.Sprintf("%s.%05s", filepath.Base(r.URL.Path), r.URL.Query().Get("partNumber"))
+		data, err := io.ReadAll(r.Body)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(s.dir, name), data, 0o644)
+		}
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+			return
+		}
+	}
+	s.store.ServeHTTP(w, r)
 }
 
 // concatenate moves the content of all files in dir into one file, in the order of their names.
@@ -77,29 +111,34 @@ func concatenate(path, dir string) error {
 }
 
 // referenceTrial times a function that processes the whole dataset.
-func (b *bench) referenceTrial(name string, work func(context.Context) error) trial {
-	return trial{name: name, shape: oneQueue, reference: true, run: func(ctx context.Context, _ build) (sample, error) {
+func (b *suite) referenceTrial(name string, work func(context.Context) error) bench.Trial {
+	run := func(ctx context.Context, _ bench.Build) (bench.Sample, error) {
+		d, err := b.Dataset(ctx, bench.OneQueue)
+		if err != nil {
+			return bench.Sample{}, err
+		}
 		begin := time.Now()
-		err := work(ctx)
+		err = work(ctx)
 		seconds := time.Since(begin).Seconds()
-		return sample{Seconds: seconds, MBPerSecond: b.datasets[oneQueue].mb / seconds}, err
-	}}
+		return bench.Sample{Seconds: seconds, MBPerSecond: d.MB / seconds}, err
+	}
+	return bench.Trial{Name: name, Shape: bench.OneQueue, Reference: true, Run: run}
 }
 
 // zstdTrials returns the trial of the zstd command, or none if that is not installed.
-func (b *bench) zstdTrials(ctx context.Context) ([]trial, error) {
+func (b *suite) zstdTrials(ctx context.Context) ([]bench.Trial, error) {
 	if exec.CommandContext(ctx, "zstd", "--version").Run() != nil {
 		return nil, nil
 	}
 	lines, err := b.finishedLines(ctx)
-	return []trial{b.referenceTrial(zstdName, func(ctx context.Context) error {
+	return []bench.Trial{b.referenceTrial(zstdName, func(ctx context.Context) error {
 		return exec.CommandContext(ctx, "zstd", "-3", "-T2", "--stdout", lines).Run()
 	})}, err
 }
 
 // duckdbTrials returns the trial of DuckDB, or none if that is not installed. DuckDB keeps the
 // records in memory until stop is called, which the caller must do even after an error.
-func (b *bench) duckdbTrials(ctx context.Context) (trials []trial, stop func(), err error) {
+func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop func(), err error) {
 	stop = func() {}
 	if exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() != nil {
 		return nil, stop, nil
@@ -109,11 +148,11 @@ func (b *bench) duckdbTrials(ctx context.Context) (trials []trial, stop func(), 
 		return nil, stop, err
 	}
 	// DuckDB may replace or remove its output, so it gets a link and not the device itself.
-	output := filepath.Join(b.work, "null.parquet")
+	output := filepath.Join(b.Work, "null.parquet")
 	if err := os.Symlink(os.DevNull, output); err != nil {
 		return nil, stop, err
 	}
-	b.logf("loading the lines into DuckDB")
+	b.Logf("loading the lines into DuckDB")
 	cmd := exec.CommandContext(ctx, b.python, "-c", duckdbScript, lines, output)
 	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
@@ -143,5 +182,5 @@ func (b *bench) duckdbTrials(ctx context.Context) (trials []trial, stop func(), 
 		return nil
 	}
 	// The first copy waits for the table, and is not timed.
-	return []trial{b.referenceTrial(duckdbName, copyTable)}, stop, copyTable(ctx)
+	return []bench.Trial{b.referenceTrial(duckdbName, copyTable)}, stop, copyTable(ctx)
 }

@@ -3,26 +3,26 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"math"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 // report is the result of a run, and the content of results.json.
 type report struct {
-	Date    string             `json:"date"`
-	CPU     string             `json:"cpu"`
-	Cores   int                `json:"cores"`
-	Options options            `json:"options"`
-	Notes   []string           `json:"notes,omitempty"`
-	Rows    []row              `json:"rows,omitempty"`
-	Tuning  *tuning            `json:"tuning,omitempty"`
-	Samples map[string]samples `json:"samples"` // by build
+	Date    string                   `json:"date"`
+	CPU     string                   `json:"cpu"`
+	Cores   int                      `json:"cores"`
+	Options options                  `json:"options"`
+	Notes   []string                 `json:"notes,omitempty"`
+	Rows    []row                    `json:"rows,omitempty"`
+	Tuning  *bench.Tuning            `json:"tuning,omitempty"`
+	Samples map[string]bench.Samples `json:"samples"` // by build
 }
 
 // row is a measured value and its target. Zero fields do not apply.
@@ -46,7 +46,7 @@ type row struct {
 func (r row) compare(reference float64, name string) row {
 	r.Against = name
 	r.Reference = reference
-	r.Ratio = ratio(r.Value, reference)
+	r.Ratio = bench.Ratio(r.Value, reference)
 	return r
 }
 
@@ -62,7 +62,9 @@ func (r row) atMost(factor, reference float64, name string) row {
 
 func (r row) hasTarget() bool { return r.Ratio > 0 && (r.Min > 0 || r.Max > 0) }
 
-func (r row) missed() bool { return r.hasTarget() && (r.Ratio < r.Min || r.Max > 0 && r.Ratio > r.Max) }
+func (r row) missed() bool {
+	return r.hasTarget() && (r.Ratio < r.Min || (r.Max > 0 && r.Ratio > r.Max))
+}
 
 func (r row) verdict() string {
 	var problems []string
@@ -95,9 +97,9 @@ func (r row) cells() []string {
 	}
 	against := r.Against
 	if r.Reference > 0 {
-		against += " (" + number(r.Reference) + ")"
+		against += " (" + bench.Number(r.Reference) + ")"
 	}
-	result := number(r.Value) + " " + r.Unit
+	result := bench.Number(r.Value) + " " + r.Unit
 	switch {
 	case r.Baseline:
 		return []string{"  " + baselineBuild, result, cores, memory, ratio, "", "", ""}
@@ -115,13 +117,6 @@ func newReport(o options) report {
 		CPU:     procValue("/proc/cpuinfo", "model name"),
 		Cores:   runtime.NumCPU(),
 		Options: o,
-		Samples: map[string]samples{measuredBuild: {}, baselineBuild: {}},
-	}
-	if o.bucket == "" {
-		r.notef("Distant: a store that takes %v per request and %.0f MB/s per connection.",
-			distantLatency, distantBandwidth/1e6)
-	} else {
-		r.notef("Distant: your bucket.")
 	}
 	if o.SizeMB < 1000 {
 		r.notef("The targets are stated for 1000 MB or more; a smaller backfill has too few windows.")
@@ -155,7 +150,7 @@ func (r *report) add(byBuild ...[]row) {
 func (r *report) conditions() string {
 	text := fmt.Sprintf("%s, %s, %d cores, %d MB of payload, %d MiB budget",
 		r.Date, r.CPU, r.Cores, r.Options.SizeMB, r.Options.MemoryMB)
-	return strings.Join(append([]string{text}, r.Options.Settings.list()...), ", ")
+	return strings.Join(append([]string{text}, r.Options.Settings.List()...), ", ")
 }
 
 func (r *report) text() string {
@@ -166,13 +161,13 @@ func (r *report) text() string {
 		for _, row := range r.Rows {
 			table = append(table, row.cells())
 		}
-		fmt.Fprint(&out, "\n", align(table))
+		fmt.Fprint(&out, "\n", bench.Align(table))
 		if runs := r.Rows[0].Runs; runs > 0 {
 			fmt.Fprintf(&out, "\nRuns per backfill: %d. Memory is their maximum, all else their median.\n", runs)
 		}
 	}
 	if r.Tuning != nil {
-		fmt.Fprint(&out, "\n", r.Tuning.text())
+		fmt.Fprint(&out, "\n", r.Tuning.Text())
 	}
 	fmt.Fprint(&out, "\n", strings.Join(r.Notes, "\n"), "\n")
 	return out.String()
@@ -196,46 +191,4 @@ func (r *report) save(dir string) error {
 		}
 	}
 	return nil
-}
-
-// align formats a table in columns.
-func align(table [][]string) string {
-	var padded, out strings.Builder
-	w := tabwriter.NewWriter(&padded, 0, 0, 2, ' ', 0)
-	for _, cells := range table {
-		fmt.Fprintln(w, strings.Join(cells, "\t"))
-	}
-	w.Flush()
-	for line := range strings.Lines(padded.String()) {
-		fmt.Fprintln(&out, strings.TrimRight(line, " \n"))
-	}
-	return out.String()
-}
-
-// number formats v with three significant digits, or more if it has no fraction then.
-func number(v float64) string {
-	if math.Abs(v) >= 100 {
-		return fmt.Sprintf("%.0f", v)
-	}
-	return fmt.Sprintf("%.3g", v)
-}
-
-// ratio returns a/b, or 0 if b is 0.
-func ratio(a, b float64) float64 {
-	if b == 0 {
-		return 0
-	}
-	return a / b
-}
-
-// percentile interpolates between the two closest ranks. It returns 0 for no values.
-func percentile(values []float64, p float64) float64 {
-	if len(values) == 0 {
-		return 0
-	}
-	sorted := slices.Sorted(slices.Values(values))
-	rank, fraction := math.Modf(p / 100 * float64(len(sorted)-1))
-	below := sorted[int(rank)]
-	above := sorted[min(int(rank)+1, len(sorted)-1)]
-	return below + fraction*(above-below)
 }

@@ -5,88 +5,90 @@ import (
 	"fmt"
 	"os"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 // scenarios are the measurements outside the default run, by the names that -only takes.
-var scenarios = map[string]func(*bench, context.Context, build) ([]row, error){
-	"abuse":    (*bench).abuse,
-	"backlog":  (*bench).popBacklog,
-	"iceberg":  (*bench).iceberg,
-	"idle":     (*bench).idle,
-	"pop":      (*bench).popCosts,
-	"push":     (*bench).push,
-	"restart":  (*bench).restart,
-	"scale":    (*bench).scale,
-	"takeover": (*bench).takeover,
-	"tenants":  (*bench).tenants,
+var scenarios = map[string]func(*suite, context.Context, bench.Build) ([]row, error){
+	"abuse":    (*suite).abuse,
+	"backlog":  (*suite).popBacklog,
+	"iceberg":  (*suite).iceberg,
+	"idle":     (*suite).idle,
+	"pop":      (*suite).popCosts,
+	"push":     (*suite).push,
+	"restart":  (*suite).restart,
+	"scale":    (*suite).scale,
+	"takeover": (*suite).takeover,
+	"tenants":  (*suite).tenants,
 }
 
 // defaultGuard is the default of QUEEN_S3_SAFE_GUARD_MS.
 const defaultGuard = 5 * time.Second
 
 // push measures the CPU cost of pushes to a new broker without a sink.
-func (b *bench) push(ctx context.Context, bin build) ([]row, error) {
-	dir, err := os.MkdirTemp(b.work, "push-")
+func (b *suite) push(ctx context.Context, bin bench.Build) ([]row, error) {
+	dir, err := os.MkdirTemp(b.Work, "push-")
 	if err != nil {
 		return nil, err
 	}
-	p, err := start(ctx, bin, dir, nil)
+	p, err := bench.Start(ctx, bin, dir, nil)
 	if err != nil {
 		return nil, err
 	}
-	defer p.kill()
-	records := b.SizeMB * 1e6 / eventBytes
-	before := p.now()
-	if err := b.liveProducer(p).pushAll(ctx, records); err != nil {
+	defer p.Kill()
+	records := b.SizeMB * 1e6 / bench.EventBytes
+	before := cpuNow(p.PID())
+	if err := b.LiveProducer(p).PushAll(ctx, records); err != nil {
 		return nil, err
 	}
-	after := p.now()
+	after := cpuNow(p.PID())
 	return []row{{
 		Name:  "push, batches of 100",
-		Value: ratio(float64(records), (after.cpu - before.cpu).Seconds()),
+		Value: bench.Ratio(float64(records), (after.cpu - before.cpu).Seconds()),
 		Unit:  "msg/CPU-s",
 		Cores: after.coresSince(before),
 	}}, nil
 }
 
 // scale compares backfills of the same records in few and in many partitions.
-func (b *bench) scale(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) scale(ctx context.Context, bin bench.Build) ([]row, error) {
 	const perAppend = 10
-	mean, _ := b.source.sizes()
-	var trials []trial
+	mean, _ := b.Source.Sizes()
+	var trials []bench.Trial
 	for _, n := range []int{10, min(100_000, max(11, b.SizeMB*1e6/mean/perAppend))} {
-		trials = append(trials, trial{
-			name:     fmt.Sprintf("%d partitions", n),
-			shape:    shape{queues: 1, partitions: n, perAppend: perAppend},
-			settings: jsonlZstd,
+		trials = append(trials, bench.Trial{
+			Name:     fmt.Sprintf("%d partitions", n),
+			Shape:    bench.Shape{Queues: 1, Partitions: n, PerAppend: perAppend},
+			Settings: jsonlZstd,
 		})
 	}
-	if err := b.repeat(ctx, trials, []build{bin}); err != nil {
+	if err := b.repeat(ctx, trials, []bench.Build{bin}); err != nil {
 		return nil, err
 	}
-	few := b.report.Samples[bin.name].summary(trials[0].name)
-	many := b.report.Samples[bin.name].summary(trials[1].name)
+	few := b.Samples[bin.Name].Summary(trials[0].Name)
+	many := b.Samples[bin.Name].Summary(trials[1].Name)
 	r := row{
-		Name:      "backfill, " + trials[1].name,
+		Name:      "backfill, " + trials[1].Name,
 		Value:     many.Seconds,
 		Unit:      "s",
 		Cores:     many.Cores,
 		MemoryMiB: many.MemoryMiB,
 		BoundMiB:  b.memoryBound(3),
 	}
-	return []row{r.atMost(1.5, few.Seconds, trials[0].name)}, nil
+	return []row{r.atMost(1.5, few.Seconds, trials[0].Name)}, nil
 }
 
 // restart measures the time from exec until /health responds with 200.
-func (b *bench) restart(ctx context.Context, bin build) ([]row, error) {
-	d, err := b.dataset(ctx, oneQueue)
+func (b *suite) restart(ctx context.Context, bin bench.Build) ([]row, error) {
+	d, err := b.Dataset(ctx, bench.OneQueue)
 	if err != nil {
 		return nil, err
 	}
 	var rows []row
-	restart := func(after string) (*process, error) {
+	restart := func(after string) (*bench.Process, error) {
 		begin := time.Now()
-		p, err := start(ctx, bin, d.dirs[bin.name], nil)
+		p, err := bench.Start(ctx, bin, d.Dirs[bin.Name], nil)
 		r := row{Name: fmt.Sprintf("restart after %s", after), Value: time.Since(begin).Seconds(), Unit: "s"}
 		rows = append(rows, r.atMost(1, 5, "the limit for 10 GB"))
 		return p, err
@@ -95,35 +97,35 @@ func (b *bench) restart(ctx context.Context, bin build) ([]row, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = b.liveProducer(p).pushAll(ctx, min(d.records, 500_000))
-	p.kill()
+	err = b.LiveProducer(p).PushAll(ctx, min(d.Records, 500_000))
+	p.Kill()
 	if err != nil {
 		return nil, err
 	}
 	if p, err = restart("kill -9"); err != nil {
 		return nil, err
 	}
-	return rows, p.stop()
+	return rows, p.Stop()
 }
 
 // idle measures what a sink costs whose many queues are all mirrored.
-func (b *bench) idle(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) idle(ctx context.Context, bin bench.Build) ([]row, error) {
 	const queues = 10_000
-	d, err := b.dataset(ctx, shape{queues: queues, partitions: 1, perAppend: 1, records: queues})
+	d, err := b.Dataset(ctx, bench.Shape{Queues: queues, Partitions: 1, PerAppend: 1, Records: queues})
 	if err != nil {
 		return nil, err
 	}
-	dir := d.dirs[bin.name]
-	sink := b.newSink(b.instant.settings(), "*")
-	p, err := start(ctx, bin, dir, sink.with(noWaits))
+	dir := d.Dirs[bin.Name]
+	sink := b.NewSink(b.Destination(false), "*")
+	p, err := bench.Start(ctx, bin, dir, sink.With(bench.NoWaits))
 	if err != nil {
 		return nil, err
 	}
-	defer p.kill()
-	if err := waitMirrored(ctx, p, queues); err != nil {
+	defer p.Kill()
+	if err := bench.WaitMirrored(ctx, p, queues); err != nil {
 		return nil, err
 	}
-	if err := p.stop(); err != nil {
+	if err := p.Stop(); err != nil {
 		return nil, err
 	}
 	off, err := idleUsage(ctx, bin, dir, nil, 0)
@@ -150,34 +152,34 @@ type usage struct {
 	lag       float64 // the largest, in seconds
 }
 
-func idleUsage(ctx context.Context, bin build, dir string, sink settings, queues int) (usage, error) {
+func idleUsage(ctx context.Context, bin bench.Build, dir string, sink bench.Settings, queues int) (usage, error) {
 	const interval = 20 * time.Second // two renewals of the leases
-	p, err := start(ctx, bin, dir, sink)
+	p, err := bench.Start(ctx, bin, dir, sink)
 	if err != nil {
 		return usage{}, err
 	}
-	defer p.kill()
-	if err := p.waitRestored(ctx, queues); err != nil {
+	defer p.Kill()
+	if err := p.WaitRestored(ctx, queues); err != nil {
 		return usage{}, err
 	}
-	if err := sleep(ctx, defaultGuard); err != nil {
+	if err := bench.Sleep(ctx, defaultGuard); err != nil {
 		return usage{}, err
 	}
-	before := p.now()
-	if err := sleep(ctx, interval); err != nil {
+	before := cpuNow(p.PID())
+	if err := bench.Sleep(ctx, interval); err != nil {
 		return usage{}, err
 	}
-	u := usage{cores: p.now().coresSince(before), memoryMiB: p.memoryMiB()}
+	u := usage{cores: cpuNow(p.PID()).coresSince(before), memoryMiB: memoryMiB(p.PID())}
 	if u.lag, err = largestLag(ctx, p, queues); err != nil {
 		return u, err
 	}
-	return u, p.stop()
+	return u, p.Stop()
 }
 
-// largestLag returns the largest lag of the queues that go to benchBucket. It fails unless as many
+// largestLag returns the largest lag of the queues that go to storeBucket. It fails unless as many
 // queues as expected have one.
-func largestLag(ctx context.Context, p *process, expected int) (float64, error) {
-	sinks, err := p.sinks(ctx)
+func largestLag(ctx context.Context, p *bench.Process, expected int) (float64, error) {
+	sinks, err := p.Sinks(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -185,14 +187,14 @@ func largestLag(ctx context.Context, p *process, expected int) (float64, error) 
 	var found int
 	for _, sink := range sinks {
 		for _, q := range sink.Queues {
-			if sink.Bucket.Name == benchBucket && q.LagSeconds != nil {
+			if sink.Bucket.Name == bench.StoreBucket && q.LagSeconds != nil {
 				largest = max(largest, *q.LagSeconds)
 				found++
 			}
 		}
 	}
 	if found != expected {
-		return 0, p.errorf("/status shows a lag for %d of %d queues", found, expected)
+		return 0, p.Errorf("/status shows a lag for %d of %d queues", found, expected)
 	}
 	return largest, nil
 }

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strconv"
+	"time"
+
+	"queen/internal/cli/bench"
 )
 
 // tableGroups are the parts of the default run, by the names that -only takes.
@@ -22,41 +24,40 @@ const (
 	throttledName = "push p99, concurrency 1"
 	fullSpeedName = "push p99, default concurrency"
 	distantSuffix = ", distant"
+	producersName = "JSONL+zstd, with producers"
 )
 
 const (
-	// distantTarget is the share of its throughput that a backfill must keep with a distant store.
-	distantTarget = 0.85
-	// latencyTarget is how much a throttled backfill may raise the p99 of pushes.
-	latencyTarget = 1.5
+	// noSinkMBPerSecond makes the latency trial without a sink about as long as a backfill on one
+	// core. A shorter trial would miss the broker's periodic flushes.
+	noSinkMBPerSecond = 80
 	// firstWindowRate is the windows per second of commit 5cb5f37, which the target refers to. The
 	// store's latency determines it, not the machine.
 	firstWindowRate = 52
 )
 
 var (
-	manyQueues       = shape{queues: 1000, partitions: 1, perAppend: 1, records: 1000}
+	manyQueues       = bench.Shape{Queues: 1000, Partitions: 1, PerAppend: 1, Records: 1000}
 	concurrencySteps = []int{1, 2, 4, 16}
 
-	jsonlZstd   = settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "zstd"}
-	jsonlGzip   = settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "gzip"}
-	parquetZstd = settings{"QUEEN_S3_FORMAT": "parquet", "QUEEN_S3_PARQUET_CODEC": "zstd"}
+	jsonlZstd   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "zstd"}
+	jsonlGzip   = bench.Settings{"QUEEN_S3_FORMAT": "jsonl", "QUEEN_S3_COMPRESSION": "gzip"}
+	parquetZstd = bench.Settings{"QUEEN_S3_FORMAT": "parquet", "QUEEN_S3_PARQUET_CODEC": "zstd"}
 )
-
-func concurrency(n int) settings { return settings{concurrencySetting: strconv.Itoa(n)} }
 
 func concurrencyName(n int) string { return fmt.Sprintf("%s, concurrency %d", jsonlName, n) }
 
 // table measures the selected groups of the default run.
-func (b *bench) table(ctx context.Context) error {
-	var trials []trial
+func (b *suite) table(ctx context.Context) error {
+	var trials []bench.Trial
 	selected := func(group string) bool { return slices.Contains(b.only, group) }
-	add := func(name string, s settings) {
-		trials = append(trials, trial{name: name, shape: oneQueue, settings: s})
+	add := func(name string, s bench.Settings) {
+		trials = append(trials, bench.Trial{Name: name, Shape: bench.OneQueue, Settings: s})
 	}
-	addBothStores := func(name string, s settings) {
+	addBothStores := func(name string, s bench.Settings) {
 		add(name, s)
-		trials = append(trials, trial{name: name + distantSuffix, shape: oneQueue, settings: s, distant: true})
+		trials = append(trials,
+			bench.Trial{Name: name + distantSuffix, Shape: bench.OneQueue, Settings: s, Distant: true})
 	}
 	if selected("jsonl") {
 		reference, err := b.zstdTrials(ctx)
@@ -78,28 +79,29 @@ func (b *bench) table(ctx context.Context) error {
 	if selected("gzip") {
 		add(gzipName, jsonlGzip)
 		if b.baseline == "" {
-			add(gzipOneName, jsonlGzip.with(concurrency(1)))
+			add(gzipOneName, jsonlGzip.With(bench.Concurrency(1)))
 		}
 	}
 	if selected("queues") {
-		trials = append(trials, trial{name: queuesName, shape: manyQueues, settings: jsonlZstd, distant: true})
+		trials = append(trials, bench.Trial{Name: queuesName, Shape: manyQueues, Settings: jsonlZstd, Distant: true})
 	}
 	if selected("concurrency") {
 		for _, n := range concurrencySteps {
-			add(concurrencyName(n), jsonlZstd.with(concurrency(n)))
+			add(concurrencyName(n), jsonlZstd.With(bench.Concurrency(n)))
 		}
 	}
 	if selected("latency") {
+		throttled := jsonlZstd.With(bench.Concurrency(1))
 		trials = append(trials,
-			b.noSinkTrial(noSinkName),
-			trial{name: throttledName, shape: oneQueue, settings: jsonlZstd.with(concurrency(1)), pushes: true},
-			trial{name: fullSpeedName, shape: oneQueue, settings: jsonlZstd, pushes: true})
+			b.NoSinkTrial(noSinkName, time.Duration(max(b.SizeMB/noSinkMBPerSecond, 5))*time.Second),
+			bench.Trial{Name: throttledName, Shape: bench.OneQueue, Settings: throttled, Pushes: true},
+			bench.Trial{Name: fullSpeedName, Shape: bench.OneQueue, Settings: jsonlZstd, Pushes: true})
 	}
 	// An interrupted run still has rows.
 	err := b.repeat(ctx, trials, b.builds)
 	var rows [][]row
 	for _, bin := range b.builds {
-		rows = append(rows, b.tableRows(bin.name, runtime.NumCPU()))
+		rows = append(rows, b.tableRows(bin.Name, runtime.NumCPU()))
 	}
 	b.report.add(rows...)
 	return err
@@ -107,16 +109,16 @@ func (b *bench) table(ctx context.Context) error {
 
 // memoryBound returns the MiB that a sink may add to the broker. copies is how many times it may
 // hold the largest record.
-func (b *bench) memoryBound(copies int) float64 {
-	_, largest := b.source.sizes()
+func (b *suite) memoryBound(copies int) float64 {
+	_, largest := b.Source.Sizes()
 	return float64(b.MemoryMB+64) + float64(copies*largest)/(1<<20)
 }
 
 // tableRows compares the samples of one build with their targets.
-func (b *bench) tableRows(buildName string, cores int) []row {
-	own := b.report.Samples[buildName]
-	measured := b.report.Samples[measuredBuild]
-	baseline := b.report.Samples[baselineBuild]
+func (b *suite) tableRows(buildName string, cores int) []row {
+	own := b.Samples[buildName]
+	measured := b.Samples[measuredBuild]
+	baseline := b.Samples[baselineBuild]
 	var rows []row
 	add := func(r row) {
 		if len(own[r.Name]) > 0 {
@@ -125,7 +127,7 @@ func (b *bench) tableRows(buildName string, cores int) []row {
 		}
 	}
 	throughput := func(name string, copies int) row {
-		s := own.summary(name)
+		s := own.Summary(name)
 		return row{
 			Name:      name,
 			Value:     s.MBPerSecond,
@@ -151,20 +153,22 @@ func (b *bench) tableRows(buildName string, cores int) []row {
 		if len(measured[format.reference]) == 0 {
 			r.Skipped = "install " + format.install
 		}
-		add(r.atLeast(format.target, measured.summary(format.reference).MBPerSecond, format.reference))
-		add(throughput(format.name+distantSuffix, format.copies).atLeast(distantTarget, instant, "instant store"))
+		add(r.atLeast(format.target, measured.Summary(format.reference).MBPerSecond, format.reference))
+		add(throughput(format.name+distantSuffix, format.copies).atLeast(bench.DistantTarget, instant, "instant store"))
 	}
 
 	gzip := throughput(gzipName, 3)
 	queues := throughput(queuesName, 3)
-	windowRate := func(s samples) float64 { return ratio(s.summary(queuesName).Windows, s.summary(queuesName).Seconds) }
+	windowRate := func(s bench.Samples) float64 {
+		return bench.Ratio(s.Summary(queuesName).Windows, s.Summary(queuesName).Seconds)
+	}
 	queues.Value = windowRate(own)
 	queues.Unit = "windows/s"
 	if b.baseline == "" {
-		add(gzip.atLeast(1.6, own.summary(gzipOneName).MBPerSecond, "concurrency 1"))
+		add(gzip.atLeast(1.6, own.Summary(gzipOneName).MBPerSecond, "concurrency 1"))
 		add(queues.atLeast(8, firstWindowRate, "5cb5f37"))
 	} else {
-		add(gzip.atLeast(1.6, baseline.summary(gzipName).MBPerSecond, baselineBuild))
+		add(gzip.atLeast(1.6, baseline.Summary(gzipName).MBPerSecond, baselineBuild))
 		add(queues.atLeast(8, windowRate(baseline), baselineBuild))
 	}
 
@@ -184,14 +188,20 @@ func (b *bench) tableRows(buildName string, cores int) []row {
 			target = 1.1
 		}
 		against := fmt.Sprintf("concurrency %d", previous)
-		add(r.atLeast(target, own.summary(concurrencyName(previous)).MBPerSecond, against))
+		add(r.atLeast(target, own.Summary(concurrencyName(previous)).MBPerSecond, against))
+	}
+
+	if len(own[fullSpeedName]) > 0 {
+		s := own.Summary(fullSpeedName)
+		r := row{Name: producersName, Runs: len(own[fullSpeedName]), Value: s.MBPerSecond, Unit: "MB/s", Cores: s.Cores}
+		rows = append(rows, r.compare(own.Summary(jsonlName).MBPerSecond, "no producers"))
 	}
 
 	latency := func(name string) row {
-		s := own.summary(name)
+		s := own.Summary(name)
 		return row{Name: name, Value: s.PushP99Ms, Unit: "ms", Cores: s.Cores}
 	}
-	add(latency(throttledName).atMost(latencyTarget, own.summary(noSinkName).PushP99Ms, "no sink"))
-	add(latency(fullSpeedName).compare(own.summary(noSinkName).PushP99Ms, "no sink"))
+	add(latency(throttledName).atMost(bench.LatencyTarget, own.Summary(noSinkName).PushP99Ms, "no sink"))
+	add(latency(fullSpeedName).compare(own.Summary(noSinkName).PushP99Ms, "no sink"))
 	return rows
 }

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 const (
@@ -19,7 +21,7 @@ const (
 )
 
 // takeover measures how long the queues of a killed node go without a commit.
-func (b *bench) takeover(ctx context.Context, bin build) ([]row, error) {
+func (b *suite) takeover(ctx context.Context, bin bench.Build) ([]row, error) {
 	follower, err := b.killNode(ctx, bin, false)
 	if err != nil {
 		return nil, err
@@ -37,23 +39,23 @@ func (b *bench) takeover(ctx context.Context, bin build) ([]row, error) {
 
 // killNode kills a node of a new cluster at the worst moment: right after it has renewed its
 // leases. It returns the time until the other nodes have committed the next window of every queue.
-func (b *bench) killNode(ctx context.Context, bin build, leader bool) (time.Duration, error) {
-	sink := b.newSink(b.instant.settings(), "*")
+func (b *suite) killNode(ctx context.Context, bin bench.Build, leader bool) (time.Duration, error) {
+	sink := b.NewSink(b.Destination(false), "*")
 	nodes, err := b.startCluster(ctx, bin, sink)
 	for _, p := range nodes {
-		defer p.kill()
+		defer p.Kill()
 	}
 	if err != nil {
 		return 0, err
 	}
-	pushToEach := func(p *process) error {
-		s := shape{queues: clusterQueues, partitions: 1, perAppend: 1}
-		return newProducer(p.url, "shared", s, events{}).push(ctx, 0, clusterQueues)
+	pushToEach := func(p *bench.Process) error {
+		s := bench.Shape{Queues: clusterQueues, Partitions: 1, PerAppend: 1}
+		return bench.NewProducer(p.URL, "shared", s, bench.Events{}).Push(ctx, 0, clusterQueues)
 	}
 	if err := pushToEach(nodes[0]); err != nil {
 		return 0, err
 	}
-	err = nodes[0].wait(ctx, "the queues are shared evenly", func() (bool, error) {
+	err = nodes[0].Wait(ctx, "the queues are shared evenly", func() (bool, error) {
 		for _, p := range nodes {
 			if owned, err := ownedQueues(ctx, 1, p); len(owned) != clusterQueues/clusterNodes {
 				return false, err
@@ -65,9 +67,9 @@ func (b *bench) killNode(ctx context.Context, bin build, leader bool) (time.Dura
 		return 0, err
 	}
 
-	i := slices.IndexFunc(nodes, func(p *process) bool {
+	i := slices.IndexFunc(nodes, func(p *bench.Process) bool {
 		var health struct{ Raft struct{ Leader bool } }
-		return p.get(ctx, "/health", &health) == nil && health.Raft.Leader == leader
+		return p.Get(ctx, "/health", &health) == nil && health.Raft.Leader == leader
 	})
 	if i < 0 {
 		return 0, errors.New("the cluster has no leader")
@@ -81,8 +83,8 @@ func (b *bench) killNode(ctx context.Context, bin build, leader bool) (time.Dura
 		return 0, err
 	}
 	killed := time.Now()
-	victim.kill()
-	err = others[0].wait(ctx, "the queues have moved", func() (bool, error) {
+	victim.Kill()
+	err = others[0].Wait(ctx, "the queues have moved", func() (bool, error) {
 		owned, err := ownedQueues(ctx, 2, others...)
 		return len(owned) == clusterQueues, err
 	})
@@ -90,7 +92,7 @@ func (b *bench) killNode(ctx context.Context, bin build, leader bool) (time.Dura
 }
 
 // startCluster returns the nodes that it started, even with an error.
-func (b *bench) startCluster(ctx context.Context, bin build, sink settings) ([]*process, error) {
+func (b *suite) startCluster(ctx context.Context, bin bench.Build, sink bench.Settings) ([]*bench.Process, error) {
 	addresses, err := freeAddresses(2 * clusterNodes)
 	if err != nil {
 		return nil, err
@@ -99,14 +101,14 @@ func (b *bench) startCluster(ctx context.Context, bin build, sink settings) ([]*
 	for i := range clusterNodes {
 		peers = append(peers, fmt.Sprintf("%d=%s/%s", i+1, addresses[2*i], addresses[2*i+1]))
 	}
-	var nodes []*process
+	var nodes []*bench.Process
 	for i := range clusterNodes {
-		dir, err := os.MkdirTemp(b.work, "node-")
+		dir, err := os.MkdirTemp(b.Work, "node-")
 		if err != nil {
 			return nodes, err
 		}
 		_, port, _ := net.SplitHostPort(addresses[2*i+1])
-		p, err := launch(ctx, bin, dir, sink.with(settings{
+		p, err := bench.Launch(bin, dir, sink.With(bench.Settings{
 			"PORT":                   port,
 			"QUEEN_RAFT_LISTEN":      addresses[2*i],
 			"QUEEN_RAFT_NODE_ID":     strconv.Itoa(i + 1),
@@ -121,7 +123,7 @@ func (b *bench) startCluster(ctx context.Context, bin build, sink settings) ([]*
 		nodes = append(nodes, p)
 	}
 	for _, p := range nodes {
-		if err := p.waitHealthy(ctx); err != nil {
+		if err := p.WaitHealthy(ctx); err != nil {
 			return nodes, err
 		}
 	}
@@ -129,10 +131,10 @@ func (b *bench) startCluster(ctx context.Context, bin build, sink settings) ([]*
 }
 
 // ownedQueues returns the queues that the nodes own and that have reached window k.
-func ownedQueues(ctx context.Context, k int, nodes ...*process) ([]string, error) {
+func ownedQueues(ctx context.Context, k int, nodes ...*bench.Process) ([]string, error) {
 	var names []string
 	for _, p := range nodes {
-		sinks, err := p.sinks(ctx)
+		sinks, err := p.Sinks(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -148,15 +150,15 @@ func ownedQueues(ctx context.Context, k int, nodes ...*process) ([]string, error
 }
 
 // waitRenewal waits until a node renews one of its leases. It renews all of them together.
-func waitRenewal(ctx context.Context, p *process, sink string) error {
+func waitRenewal(ctx context.Context, p *bench.Process, sink string) error {
 	owned, err := ownedQueues(ctx, 1, p)
 	if len(owned) == 0 {
 		return errors.Join(err, errors.New("the node owns no queue"))
 	}
 	var first uint64
-	return p.wait(ctx, "it renews its leases", func() (bool, error) {
+	return p.Wait(ctx, "it renews its leases", func() (bool, error) {
 		var lease struct{ Version uint64 }
-		err := p.get(ctx, "/api/v1/kv/queen-s3/s3:"+sink+":"+owned[0]+":lease", &lease)
+		err := p.Get(ctx, "/api/v1/kv/queen-s3/s3:"+sink+":"+owned[0]+":lease", &lease)
 		if first == 0 {
 			first = lease.Version
 		}

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"queen/internal/cli/bench"
 )
 
 const (
@@ -34,7 +36,7 @@ const (
 	largeRecords = 256
 )
 
-var proxySettings = settings{
+var proxySettings = bench.Settings{
 	"QUEEN_PROXY_EMBEDDED":     "true",
 	"QUEEN_PROXY_PORT":         "0",
 	"QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",
@@ -45,9 +47,9 @@ var proxySettings = settings{
 // noise are JSON strings of random bytes in base64.
 type noise struct{}
 
-func (noise) sizes() (mean, largest int) { return noiseBytes, noiseBytes }
+func (noise) Sizes() (mean, largest int) { return noiseBytes, noiseBytes }
 
-func (noise) appendPayload(dst []byte, i int) []byte {
+func (noise) AppendPayload(dst []byte, i int) []byte {
 	var seed [32]byte
 	binary.LittleEndian.PutUint64(seed[:], uint64(i))
 	random := make([]byte, noiseBytes/4*3)
@@ -79,7 +81,7 @@ func (s *hangingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *hangingStore) hangs(bucket string, uploadSize int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if bucket != benchBucket && uploadSize >= 1<<20 {
+	if bucket != bench.StoreBucket && uploadSize >= 1<<20 {
 		s.hanging[bucket] = true
 	}
 	return s.hanging[bucket]
@@ -93,36 +95,36 @@ func (s *hangingStore) hangingBuckets() int {
 
 // tenantLoad is a broker with many tenants.
 type tenantLoad struct {
-	*process
+	*bench.Process
 	proxyURL string
 	headers  []http.Header // with the API key of each tenant
 }
 
 // tenants measures one process in three phases: without sinks, with a sink per tenant, and while
 // the buckets of some tenants hang with large windows in flight.
-func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
-	if bin.name == baselineBuild {
+func (b *suite) tenants(ctx context.Context, bin bench.Build) ([]row, error) {
+	if bin.Name == baselineBuild {
 		return nil, nil // it may be older than tenants
 	}
 	s3 := &hangingStore{hanging: map[string]bool{}}
 	s3.Server = httptest.NewServer(s3)
 	defer s3.Close()
-	dir, err := os.MkdirTemp(b.work, "tenants-")
+	dir, err := os.MkdirTemp(b.Work, "tenants-")
 	if err != nil {
 		return nil, err
 	}
-	p, err := start(ctx, bin, dir, proxySettings.with(settings{
+	p, err := bench.Start(ctx, bin, dir, proxySettings.With(bench.Settings{
 		"QUEEN_S3_EMBEDDED":  "true",
 		"QUEEN_S3_MEMORY_MB": strconv.Itoa(b.MemoryMB),
 	}))
 	if err != nil {
 		return nil, err
 	}
-	defer p.kill()
-	load := &tenantLoad{process: p}
+	defer p.Kill()
+	load := &tenantLoad{Process: p}
 	const healthyQueues = (tenantCount - hangingTenants) * tenantQueues
 
-	b.logf("%v without sinks", healthyPhase)
+	b.Logf("%v without sinks", healthyPhase)
 	if err := load.provision(ctx, tenantCount); err != nil {
 		return nil, err
 	}
@@ -135,7 +137,7 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 		return nil, err
 	}
 
-	b.logf("%v with sinks", healthyPhase)
+	b.Logf("%v with sinks", healthyPhase)
 	if err := load.startSinks(ctx, s3.URL); err != nil {
 		return nil, err
 	}
@@ -144,7 +146,7 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 		return nil, err
 	}
 
-	b.logf("%v with hanging buckets", hangingPhase)
+	b.Logf("%v with hanging buckets", hangingPhase)
 	if err := load.pushLarge(ctx); err != nil {
 		return nil, err
 	}
@@ -178,12 +180,12 @@ func (b *bench) tenants(ctx context.Context, bin build) ([]row, error) {
 // controlPlane sends a request as the operator.
 func (l *tenantLoad) controlPlane(ctx context.Context, method, path, body string) ([]byte, error) {
 	header := http.Header{"X-Queen-Cp-Token": {controlPlaneToken}}
-	return request(ctx, method, l.proxyURL+"/api/cp"+path, header, []byte(body))
+	return bench.Request(ctx, method, l.proxyURL+"/api/cp"+path, header, []byte(body))
 }
 
 func (l *tenantLoad) provision(ctx context.Context, tenants int) error {
-	err := l.wait(ctx, "the proxy listens", func() (bool, error) {
-		l.proxyURL = l.observed().proxyURL
+	err := l.Wait(ctx, "the proxy listens", func() (bool, error) {
+		l.proxyURL = l.Observed().ProxyURL
 		return l.proxyURL != "", nil
 	})
 	if err != nil {
@@ -209,7 +211,7 @@ func (l *tenantLoad) provision(ctx context.Context, tenants int) error {
 
 func (l *tenantLoad) startSinks(ctx context.Context, endpoint string) error {
 	for i := range tenantCount {
-		bucket := benchBucket
+		bucket := bench.StoreBucket
 		if i < hangingTenants {
 			bucket = fmt.Sprint("hangs-", i)
 		}
@@ -219,14 +221,14 @@ func (l *tenantLoad) startSinks(ctx context.Context, endpoint string) error {
 			return err
 		}
 	}
-	return l.waitRestored(ctx, tenantCount*tenantQueues)
+	return l.WaitRestored(ctx, tenantCount*tenantQueues)
 }
 
 // push sends n records to the first queues of a tenant, in one request.
-func (l *tenantLoad) push(ctx context.Context, tenant, queues int, source payloads, n int) error {
-	p := newProducer(l.proxyURL, "q", shape{queues: queues, partitions: 1, perAppend: 1}, source)
-	p.header = l.headers[tenant]
-	return p.push(ctx, 0, n)
+func (l *tenantLoad) push(ctx context.Context, tenant, queues int, source bench.Payloads, n int) error {
+	p := bench.NewProducer(l.proxyURL, "q", bench.Shape{Queues: queues, Partitions: 1, PerAppend: 1}, source)
+	p.Header = l.headers[tenant]
+	return p.Push(ctx, 0, n)
 }
 
 // pushLarge gives each of the hanging tenants a large window. A push is never split over windows.
@@ -243,20 +245,20 @@ func (l *tenantLoad) pushLarge(ctx context.Context) error {
 // started, and the lag that of the healthy queues.
 func (l *tenantLoad) run(ctx context.Context, duration time.Duration, healthyQueues int) (usage, error) {
 	var u usage
-	begin := l.now()
+	begin := cpuNow(l.PID())
 	for round := time.Tick(tenantRound); time.Since(begin.wall) < duration; <-round {
 		for tenant := range tenantCount {
-			if err := l.push(ctx, tenant, tenantQueues, events{}, tenantQueues); err != nil {
+			if err := l.push(ctx, tenant, tenantQueues, bench.Events{}, tenantQueues); err != nil {
 				return u, err
 			}
 		}
-		lag, err := largestLag(ctx, l.process, healthyQueues)
+		lag, err := largestLag(ctx, l.Process, healthyQueues)
 		if err != nil {
 			return u, err
 		}
 		u.lag = max(u.lag, lag)
 	}
-	u.cores = l.now().coresSince(begin)
-	u.memoryMiB = l.observed().peakMiB
+	u.cores = cpuNow(l.PID()).coresSince(begin)
+	u.memoryMiB = l.Observed().PeakMiB
 	return u, nil
 }

@@ -3,7 +3,7 @@
 // Without arguments it runs the broker, with settings from the environment. This package only
 // handles arguments, output, signals and exit codes; command.go has what all commands share.
 // Package node runs the broker and the sink, config reads the settings, lake reads lakes, and
-// client, ingest, tail and replay talk to a broker.
+// client, ingest, tail and replay talk to a broker. Package bench measures a backfill.
 package main
 
 import (
@@ -89,6 +89,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newSinkCommand(environ),
 		newSettingsCommand(environ),
 		newCheckCommand(environ),
+		newBenchCommand(environ),
 		newPushCommand(environ),
 		newTailCommand(environ),
 		newQueueCommand(environ),

@@ -1,4 +1,4 @@
-package main
+package bench
 
 import (
 	"bufio"
@@ -10,16 +10,17 @@ import (
 	"strconv"
 )
 
-// payloads is an endless sequence of JSON values. Value i is the same in every run.
-type payloads interface {
-	appendPayload(dst []byte, i int) []byte
-	sizes() (mean, largest int)
+// Payloads is an endless sequence of JSON values. Value i is the same in every run.
+type Payloads interface {
+	AppendPayload(dst []byte, i int) []byte
+	Sizes() (mean, largest int)
 }
 
-const eventBytes = 300
+// EventBytes is the size of each of the Events.
+const EventBytes = 300
 
-// events are orders of a shop: fields that repeat, numbers that do not, and a few words of text.
-type events struct{}
+// Events are orders of a shop: fields that repeat, numbers that do not, and a few words of text.
+type Events struct{}
 
 var (
 	statuses   = []string{"created", "paid", "packed", "shipped", "delivered", "returned"}
@@ -32,11 +33,13 @@ var (
 	}
 )
 
-func (events) sizes() (mean, largest int) { return eventBytes, eventBytes }
+// Sizes implements Payloads.
+func (Events) Sizes() (mean, largest int) { return EventBytes, EventBytes }
 
-func (events) appendPayload(dst []byte, i int) []byte {
+// AppendPayload implements Payloads.
+func (Events) AppendPayload(dst []byte, i int) []byte {
 	r := rand.New(rand.NewPCG(uint64(i), 0))
-	end := len(dst) + eventBytes - len(`"}`)
+	end := len(dst) + EventBytes - len(`"}`)
 	dst = fmt.Appendf(dst,
 		`{"order":"o-%010d","customer":%d,"status":"%s","amount":%d.%02d,"currency":"%s","sku":"A-%04d","n":`,
 		i, r.IntN(50_000), statuses[r.IntN(len(statuses))], 1+r.IntN(900), r.IntN(100),
@@ -53,6 +56,10 @@ func (events) appendPayload(dst []byte, i int) []byte {
 	return append(dst, `"}`...)
 }
 
+// maxPayloadFileMB is how much of a file is held in memory. Payloads that repeat after so many MB
+// are too far apart for a compressor to notice.
+const maxPayloadFileMB = 256
+
 // payloadFile repeats the lines of a file.
 type payloadFile struct {
 	data    []byte
@@ -64,7 +71,7 @@ type payloadFile struct {
 func readPayloads(path string, limit int) (*payloadFile, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, fmt.Errorf("-payloads: %w", err)
+		return nil, fmt.Errorf("read payloads: %w", err)
 	}
 	defer file.Close()
 	f := &payloadFile{offsets: []int{0}}
@@ -91,11 +98,11 @@ func readPayloads(path string, limit int) (*payloadFile, error) {
 	return f, nil
 }
 
-func (f *payloadFile) sizes() (mean, largest int) {
+func (f *payloadFile) Sizes() (mean, largest int) {
 	return len(f.data) / (len(f.offsets) - 1), f.largest
 }
 
-func (f *payloadFile) appendPayload(dst []byte, i int) []byte {
+func (f *payloadFile) AppendPayload(dst []byte, i int) []byte {
 	i %= len(f.offsets) - 1
 	return append(dst, f.data[f.offsets[i]:f.offsets[i+1]]...)
 }

@@ -1,0 +1,157 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"queen/internal/cli/bench"
+	"queen/internal/testutil/fakes3"
+)
+
+const (
+	benchSecret  = "not-to-be-printed"
+	benchLakeKey = "queen/an-object-of-the-lake"
+)
+
+// benchUser is the environment of a user who has a broker and a lake.
+type benchUser struct {
+	bucket  *fakes3.Server
+	dir     string // the parent of the user's data directory, and of temporary directories
+	environ []string
+}
+
+func newBenchUser(t *testing.T) benchUser {
+	t.Helper()
+	u := benchUser{bucket: fakes3.New(fakes3.Options{Bucket: "lake", Secret: benchSecret}), dir: t.TempDir()}
+	t.Cleanup(u.bucket.Close)
+	endpoint, err := u.bucket.ListenTCP()
+	if err != nil {
+		t.Fatal(err)
+	}
+	u.bucket.Put(benchLakeKey, []byte("data"))
+	u.environ = []string{
+		roleEnv + "=queen",
+		"PORT=" + endpoint[strings.LastIndexByte(endpoint, ':')+1:], // in use
+		"QUEEN_RAFT_DIR=" + filepath.Join(u.dir, "data"),
+		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT=" + endpoint, "QUEEN_S3_REGION=us-east-1",
+		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=user",
+		"QUEEN_S3_SECRET_KEY=" + benchSecret,
+	}
+	return u
+}
+
+// args returns a command line for the shortest possible benchmark.
+func (u benchUser) args(more ...string) []string {
+	return append([]string{"bench", "--time=1ms", "--max-mb=1", "--dir", u.dir}, more...)
+}
+
+// checkUntouched fails if the benchmark has left files, used the lake's keys or printed the secret.
+func (u benchUser) checkUntouched(t *testing.T, output string) {
+	t.Helper()
+	left, err := os.ReadDir(u.dir)
+	if err != nil || len(left) > 0 {
+		t.Errorf("left on disk: %v (%v)", left, err)
+	}
+	for _, r := range u.bucket.Requests() {
+		if !strings.HasPrefix(r.Key+r.Query.Get("prefix"), "queen-bench-") {
+			t.Errorf("%s %s?%s is outside the benchmark's prefix", r.Op, r.Path, r.Query.Encode())
+		}
+	}
+	if strings.Contains(output, benchSecret) {
+		t.Errorf("the output has the secret:\n%s", output)
+	}
+}
+
+func TestBenchRecommendsAValueAndLeavesNothing(t *testing.T) {
+	u := newBenchUser(t)
+	u.bucket.Script(fakes3.Rule{Op: "delete", Status: http.StatusNoContent}) // but keeps the object
+	var stdout, stderr bytes.Buffer
+	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000")
+	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...) // one value, on any machine
+	c.Args = append(c.Args, args...)
+	c.Stdout = &stdout
+	c.Stderr = &stderr
+	if err := c.Run(); err != nil {
+		t.Fatalf("%v:\n%s", err, &stderr)
+	}
+	var result bench.Tuning
+	if err := json.Unmarshal(stdout.Bytes(), &result); err != nil {
+		t.Fatal(err)
+	}
+	if len(result.Steps) != 1 || result.Steps[0].MBPerSecond.Median <= 0 || result.Recommended != 1 {
+		t.Errorf("want a throughput and a recommendation for concurrency 1:\n%s", &stdout)
+	}
+	if !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
+		t.Error("nothing was written to the bucket")
+	}
+	for _, r := range u.bucket.Requests() {
+		if r.Op == "delete" {
+			u.bucket.Delete(r.Key)
+		}
+	}
+	if !slices.Equal(u.bucket.Keys(), []string{benchLakeKey}) {
+		t.Errorf("the bucket has %v, want only the lake", u.bucket.Keys())
+	}
+	u.checkUntouched(t, stdout.String()+stderr.String())
+}
+
+func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts four brokers")
+	}
+	u := newBenchUser(t)
+	upload := make(chan struct{})
+	u.bucket.Script(
+		fakes3.Rule{Op: "put", Hold: upload},
+		fakes3.Rule{Op: "delete", Status: http.StatusForbidden, Code: "AccessDenied"})
+	var output bytes.Buffer
+	c := selfCommand(t, "queen", u.environ...)
+	c.Args = append(c.Args, u.args("--rate=0", "--time=1h")...)
+	c.Stdout = &output
+	c.Stderr = &output
+	if err := c.Start(); err != nil {
+		t.Fatal(err)
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- c.Wait() }()
+	for !slices.ContainsFunc(u.bucket.Requests(), func(r fakes3.Request) bool { return r.Op == "put" }) {
+		select {
+		case err := <-exited:
+			t.Fatalf("exited before the first upload: %v\n%s", err, &output)
+		case <-time.After(10 * time.Millisecond):
+		}
+	}
+	if err := c.Process.Signal(syscall.SIGINT); err != nil {
+		t.Fatal(err)
+	}
+	close(upload)
+	<-exited
+	for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
+		if !strings.Contains(output.String(), want) {
+			t.Errorf("missing %q in:\n%s", want, &output)
+		}
+	}
+	u.checkUntouched(t, output.String())
+}
+
+func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {
+	u := newBenchUser(t)
+	for _, wrong := range []string{"QUEEN_S3_FORMAT=csv", "QUEEN_S3_BUCKET=", "QUEEN_S3_PREFIX=a/../b"} {
+		environ := append([]string{wrong}, u.environ...)
+		var stdout, stderr, check bytes.Buffer
+		code := run(u.args(), environ, &stdout, &stderr)
+		run([]string{"check"}, environ, &check, &check) // reports the error of startup
+		message := strings.TrimPrefix(stderr.String(), "queen: ")
+		if code != exitConfig || message == "" || !strings.HasSuffix(check.String(), "  "+message) {
+			t.Errorf("%s: exit code %d and %q, want %d and %q", wrong, code, message, exitConfig, &check)
+		}
+	}
+}

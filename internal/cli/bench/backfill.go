@@ -1,0 +1,253 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const statusInterval = 500 * time.Millisecond
+
+// Trial is a measurement that is repeated: a backfill, unless Run is set.
+type Trial struct {
+	Name     string
+	Shape    Shape
+	Settings Settings
+	Distant  bool
+	Pushes   bool // measure the latency of pushes to another queue meanwhile
+
+	Alongside func(context.Context) error           // if set, runs from the sink's first work on
+	After     func(context.Context, *Process) error // if set, runs after the last commit
+
+	Run       func(ctx context.Context, bin Build) (Sample, error)
+	Reference bool // Run measures another program, so one sample serves all builds
+}
+
+// Sample is the result of one run of a trial.
+type Sample struct {
+	Seconds     float64 `json:"seconds"`
+	MBPerSecond float64 `json:"mbPerSecond,omitzero"` // of payload
+	Windows     float64 `json:"windows,omitzero"`
+	StoredMB    float64 `json:"storedMB,omitzero"`
+	Cores       float64 `json:"cores,omitzero"`
+	MemoryMiB   float64 `json:"memoryMiB,omitzero"` // peak, over the same broker with the sink off
+	Reserved    float64 `json:"reserved,omitzero"`  // peak, as a share of the memory budget
+	PushP99Ms   float64 `json:"pushP99Ms,omitzero"`
+	Concurrency int     `json:"concurrency,omitzero"` // effective
+}
+
+// Samples are the runs of each trial, by its name.
+type Samples map[string][]Sample
+
+// values returns one field of each run of a trial.
+func (s Samples) values(name string, field func(Sample) float64) []float64 {
+	var values []float64
+	for _, run := range s[name] {
+		values = append(values, field(run))
+	}
+	return values
+}
+
+// Summary returns the medians of a trial's runs, but the maximum of the memory.
+func (s Samples) Summary(name string) Sample {
+	of := func(p float64, field func(Sample) float64) float64 { return Percentile(s.values(name, field), p) }
+	return Sample{
+		Seconds:     of(50, func(s Sample) float64 { return s.Seconds }),
+		MBPerSecond: of(50, func(s Sample) float64 { return s.MBPerSecond }),
+		Windows:     of(50, func(s Sample) float64 { return s.Windows }),
+		StoredMB:    of(50, func(s Sample) float64 { return s.StoredMB }),
+		Cores:       of(50, func(s Sample) float64 { return s.Cores }),
+		MemoryMiB:   of(100, func(s Sample) float64 { return s.MemoryMiB }),
+		Reserved:    of(100, func(s Sample) float64 { return s.Reserved }),
+		PushP99Ms:   of(50, func(s Sample) float64 { return s.PushP99Ms }),
+		Concurrency: int(of(100, func(s Sample) float64 { return float64(s.Concurrency) })),
+	}
+}
+
+func (s Sample) String() string {
+	text := fmt.Sprintf("%.1f s", s.Seconds)
+	if s.MBPerSecond >= 1 {
+		text += fmt.Sprintf(", %.0f MB/s", s.MBPerSecond)
+	}
+	if s.Windows > 0 {
+		text += fmt.Sprintf(", %.1f cores, %.0f windows, %.1f MB stored", s.Cores, s.Windows, s.StoredMB)
+	}
+	if s.PushP99Ms > 0 {
+		text += fmt.Sprintf(", push p99 %.1f ms", s.PushP99Ms)
+	}
+	return text
+}
+
+// RunRounds runs the trials in rounds and adds the results to Samples. Trials and builds take turns,
+// so a machine whose speed drifts affects all of them alike. After the first round, no round is
+// started that would end after the deadline.
+func (r *Runner) RunRounds(ctx context.Context, trials []Trial, builds []Build, rounds int, deadline time.Time) error {
+	for _, t := range trials {
+		if _, err := r.Dataset(ctx, t.Shape); err != nil {
+			return err
+		}
+	}
+	for round := 1; round <= rounds; round++ {
+		begin := time.Now()
+		for i, t := range trials {
+			for _, bin := range builds {
+				label := t.Name
+				if bin.Name != r.opts.Builds[0].Name {
+					if t.Reference {
+						continue
+					}
+					label += " (" + bin.Name + ")"
+				}
+				s, err := r.runTrial(ctx, t, bin)
+				if err != nil {
+					return fmt.Errorf("%s: %w", label, err)
+				}
+				r.Samples[bin.Name][t.Name] = append(r.Samples[bin.Name][t.Name], s)
+				r.Logf("run %d, %2d/%d  %s: %v", round, i+1, len(trials), label, s)
+			}
+		}
+		if time.Since(begin) > time.Until(deadline) {
+			break
+		}
+	}
+	return nil
+}
+
+func (r *Runner) runTrial(ctx context.Context, t Trial, bin Build) (Sample, error) {
+	if t.Run != nil {
+		return t.Run(ctx, bin)
+	}
+	return r.Backfill(ctx, t, bin)
+}
+
+// Backfill mirrors a dataset with a new process, and measures from the sink's first work to its
+// last commit.
+func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, error) {
+	d, err := r.Dataset(ctx, t.Shape)
+	if err != nil {
+		return Sample{}, err
+	}
+	queues := backlogName + "-0"
+	if t.Shape.Queues > 1 {
+		queues = "*"
+	}
+	sink := r.NewSink(r.Destination(t.Distant), queues)
+	p, err := Start(ctx, bin, d.Dirs[bin.Name], NoWaits.With(bin.Settings, sink, t.Settings, shortDrain))
+	if err != nil {
+		return Sample{}, err
+	}
+	// Unlike Kill, Stop lets the sink abort its multipart uploads, which the user would pay for.
+	defer func() { _ = p.Stop() }() // matters only after another error
+
+	var s Sample
+	group, groupCtx := errgroup.WithContext(ctx)
+	running, finish := context.WithCancel(groupCtx)
+	defer finish()
+	group.Go(func() error {
+		defer finish()
+		return WaitMirrored(groupCtx, p, d.Records)
+	})
+	group.Go(func() error { return watchStatus(groupCtx, running.Done(), p, &s) })
+	if t.Pushes {
+		group.Go(func() error {
+			err := p.WaitRestored(groupCtx, 1)
+			if err == nil {
+				s.PushP99Ms, err = r.LiveProducer(p).pushAtRate(running, r.opts.PushRate)
+			}
+			return err
+		})
+	}
+	if t.Alongside != nil {
+		group.Go(func() error {
+			if err := p.WaitRestored(groupCtx, 1); err != nil {
+				return err
+			}
+			return t.Alongside(groupCtx)
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return s, err
+	}
+	seen := p.Observed()
+	s.Seconds = seen.lastCommit.Sub(seen.FirstWork).Seconds()
+	s.MBPerSecond = Ratio(d.MB, s.Seconds)
+	s.Windows = float64(seen.Windows)
+	s.StoredMB = float64(seen.stored) / 1e6
+	if !t.Pushes { // pushes take memory of their own
+		s.MemoryMiB = seen.PeakMiB - d.idle[bin.Name].peakMiB
+	}
+	if t.After != nil {
+		if err := t.After(ctx, p); err != nil {
+			return s, err
+		}
+	}
+	err = p.Stop()
+	s.Cores = Ratio(max(0, p.usedCPU()-d.idle[bin.Name].cpu).Seconds(), s.Seconds)
+	return s, err
+}
+
+// WaitMirrored waits until the sink has committed this many records. Each window has five minutes.
+func WaitMirrored(ctx context.Context, p *Process, records int) error {
+	for done := 0; done < records; done = p.Observed().records {
+		err := p.Wait(ctx, "the next window is committed", func() (bool, error) {
+			return p.Observed().records > done, nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	got := p.Observed().records
+	if got != records {
+		return p.Errorf("committed %d records, but only %d were pushed", got, records)
+	}
+	return nil
+}
+
+// watchStatus records what /status shows until done is closed. It fails if the bucket does.
+func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sample) error {
+	for last := false; !last; {
+		select {
+		case <-done:
+			last = true
+		case <-time.After(statusInterval):
+		}
+		sinks, err := p.Sinks(ctx)
+		if err != nil {
+			return err
+		}
+		for _, sink := range sinks {
+			if sink.Bucket.Error != "" {
+				return errors.New(sink.Bucket.Error)
+			}
+			s.Concurrency = sink.FetchConcurrency
+			s.Reserved = max(s.Reserved, Ratio(sink.Memory.BufferedBytes, sink.Memory.LimitBytes))
+		}
+	}
+	return nil
+}
+
+// LiveProducer returns a producer that pushes to a queue that no sink mirrors.
+func (r *Runner) LiveProducer(p *Process) *Producer {
+	return NewProducer(p.URL, "live", OneQueue, Events{})
+}
+
+// NoSinkTrial returns a trial that measures the latency of pushes with the sink off.
+func (r *Runner) NoSinkTrial(name string, duration time.Duration) Trial {
+	return Trial{Name: name, Shape: OneQueue, Run: func(ctx context.Context, bin Build) (Sample, error) {
+		p, err := Start(ctx, bin, r.datasets[OneQueue].Dirs[bin.Name], nil)
+		if err != nil {
+			return Sample{}, err
+		}
+		defer p.Kill()
+		ctx, cancel := context.WithTimeout(ctx, duration)
+		defer cancel()
+		p99, err := r.LiveProducer(p).pushAtRate(ctx, r.opts.PushRate)
+		if err != nil {
+			return Sample{}, err
+		}
+		return Sample{Seconds: duration.Seconds(), PushP99Ms: p99}, p.Stop()
+	}}
+}

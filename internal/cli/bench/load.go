@@ -1,0 +1,235 @@
+package bench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+)
+
+// How a Producer pushes.
+const (
+	PushBatch       = 100 // records
+	PushConnections = 16
+	maxPushBytes    = 2 << 20 // larger payloads get smaller batches
+)
+
+// Shape says how records are spread over queues and partitions.
+type Shape struct {
+	Queues     int
+	Partitions int // per queue
+	PerAppend  int // consecutive records that go to the same partition
+	Records    int // 0 means as many as Options.SizeMB takes
+}
+
+// OneQueue is the shape of most backfills.
+var OneQueue = Shape{Queues: 1, Partitions: 10, PerAppend: PushBatch}
+
+// Producer pushes numbered records.
+type Producer struct {
+	url    string
+	Header http.Header
+	name   string // the queues are name-0, name-1 and so on
+	shape  Shape
+	source Payloads
+	seed   uint64       // of the transaction ids
+	bytes  atomic.Int64 // of the payloads so far
+}
+
+// producerSeeds keeps the transaction ids of all producers apart.
+var producerSeeds atomic.Uint64
+
+// NewProducer returns a producer for the broker at url.
+func NewProducer(url, name string, s Shape, source Payloads) *Producer {
+	return &Producer{url: url, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
+}
+
+// Push sends the n records from number first on in one request.
+func (p *Producer) Push(ctx context.Context, first, n int) error {
+	mean, _ := p.source.Sizes()
+	body := append(make([]byte, 0, n*(mean+160)), `{"items":[`...)
+	ids := rand.NewPCG(p.seed, uint64(first))
+	for i := first; i < first+n; i++ {
+		var id uuid.UUID
+		binary.LittleEndian.PutUint64(id[:8], ids.Uint64())
+		binary.LittleEndian.PutUint64(id[8:], ids.Uint64())
+		group := i / p.shape.PerAppend
+		body = append(body, `{"queue":"`+p.name+"-"+strconv.Itoa(group%p.shape.Queues)+
+			`","partition":"customer-`+strconv.Itoa(group/p.shape.Queues%p.shape.Partitions)+
+			`","transactionId":"`+id.String()+`","payload":`...)
+		before := len(body)
+		body = p.source.AppendPayload(body, i)
+		p.bytes.Add(int64(len(body) - before))
+		body = append(body, "},"...)
+	}
+	body = append(body[:len(body)-1], "]}"...)
+	resp, err := Request(ctx, http.MethodPost, p.url+"/api/v1/push", p.Header, body)
+	if err != nil {
+		return err
+	}
+	if stored := bytes.Count(resp, []byte(`"queued"`)); stored != n {
+		return fmt.Errorf("a push stored %d of %d records: %.300s", stored, n, resp)
+	}
+	return nil
+}
+
+// PushAll pushes n records as fast as they are acknowledged.
+func (p *Producer) PushAll(ctx context.Context, n int) error { return p.pushRange(ctx, 0, n) }
+
+// pushRange is PushAll for the records from number from up to n.
+func (p *Producer) pushRange(ctx context.Context, from, n int) error {
+	_, largest := p.source.Sizes()
+	batch := min(PushBatch, max(1, maxPushBytes/largest))
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(PushConnections)
+	for first := from; first < n && groupCtx.Err() == nil; first += batch {
+		group.Go(func() error { return p.Push(groupCtx, first, min(batch, n-first)) })
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+// pushAtRate pushes rate records per second until ctx ends, and returns the 99th percentile of the
+// latency in milliseconds. A push counts from when it was due, so a stall counts for every push
+// that it delays.
+func (p *Producer) pushAtRate(ctx context.Context, rate int) (float64, error) {
+	var (
+		mu        sync.Mutex
+		latencies []float64
+		group     errgroup.Group
+	)
+	group.SetLimit(PushConnections)
+	inFlight := context.WithoutCancel(ctx)
+	interval := PushBatch * time.Second / time.Duration(rate)
+	begin := time.Now()
+	for i := 0; ; i++ {
+		due := begin.Add(time.Duration(i) * interval)
+		if ctx.Err() != nil || Sleep(ctx, time.Until(due)) != nil {
+			break
+		}
+		group.Go(func() error {
+			err := p.Push(inFlight, i*PushBatch, PushBatch)
+			mu.Lock()
+			defer mu.Unlock()
+			latencies = append(latencies, time.Since(due).Seconds()*1000)
+			return err
+		})
+	}
+	err := group.Wait()
+	return Percentile(latencies, 99), err
+}
+
+// Dataset is a filled data directory for each build.
+type Dataset struct {
+	Records int
+	MB      float64             // of payload
+	Dirs    map[string]string   // by build
+	idle    map[string]idleCost // by build
+
+	shape  Shape
+	source Payloads
+}
+
+// idleCost is what a broker needs to start and stop on a dataset with the sink off.
+type idleCost struct {
+	cpu     time.Duration
+	peakMiB float64
+}
+
+// backlogName is the producer name of a dataset's queues.
+const backlogName = "backlog"
+
+// Dataset returns the dataset of a shape, and fills it at the first call.
+func (r *Runner) Dataset(ctx context.Context, s Shape) (*Dataset, error) {
+	if r.datasets[s] != nil {
+		return r.datasets[s], nil
+	}
+	d := r.newDataset(s)
+	return d, r.fill(ctx, d, cmp.Or(s.Records, r.recordsIn(r.opts.SizeMB)))
+}
+
+func (r *Runner) newDataset(s Shape) *Dataset {
+	d := &Dataset{Dirs: map[string]string{}, idle: map[string]idleCost{}, shape: s, source: r.Source}
+	if s.Records > 0 {
+		d.source = Events{}
+	}
+	for _, bin := range r.opts.Builds {
+		d.Dirs[bin.Name] = filepath.Join(r.Work, fmt.Sprintf("data-%d-%s", len(r.datasets), bin.Name))
+	}
+	r.datasets[s] = d
+	return d
+}
+
+// recordsIn returns how many records have mb MB of payload.
+func (r *Runner) recordsIn(mb int) int {
+	mean, _ := r.Source.Sizes()
+	return max(1, mb*1e6/mean)
+}
+
+// fill pushes until d has this many records. The last build does the pushing, and the others get a
+// copy, because a newer build opens the directory of an older build, but not the reverse.
+func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
+	r.Logf("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
+	builds := r.opts.Builds
+	oldest := builds[len(builds)-1]
+	p, err := Start(ctx, oldest, d.Dirs[oldest.Name], nil)
+	if err != nil {
+		return err
+	}
+	defer p.Kill()
+	producer := NewProducer(p.URL, backlogName, d.shape, d.source)
+	if err := producer.pushRange(ctx, d.Records, records); err != nil {
+		return err
+	}
+	d.Records = records
+	d.MB += float64(producer.bytes.Load()) / 1e6
+	if err := p.Stop(); err != nil {
+		return err
+	}
+	for _, bin := range builds[:len(builds)-1] {
+		if err := os.CopyFS(d.Dirs[bin.Name], os.DirFS(d.Dirs[oldest.Name])); err != nil {
+			return err
+		}
+		syscall.Sync() // or else the kernel writes the files during a measurement
+	}
+	for _, bin := range builds {
+		// The first start may have work left from the pushes, or upgrade the directory.
+		for range 2 {
+			if d.idle[bin.Name], err = measureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func measureIdle(ctx context.Context, bin Build, dir string) (idleCost, error) {
+	p, err := Start(ctx, bin, dir, nil)
+	if err != nil {
+		return idleCost{}, err
+	}
+	defer p.Kill()
+	if bin.MemoryMiB != nil { // the memory takes a moment to settle
+		if err := Sleep(ctx, time.Second); err != nil {
+			return idleCost{}, err
+		}
+	}
+	peakMiB := p.Observed().PeakMiB
+	err = p.Stop()
+	return idleCost{cpu: p.usedCPU(), peakMiB: peakMiB}, err
+}

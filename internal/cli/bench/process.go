@@ -1,0 +1,290 @@
+package bench
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	pollInterval = 10 * time.Millisecond
+	waitTimeout  = 5 * time.Minute
+	logTailLines = 8
+)
+
+var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: PushConnections}, Timeout: waitTimeout}
+
+// Build is a queen binary, and the environment that it runs in.
+type Build struct {
+	Name     string
+	Path     string
+	Environ  []string // inherited, except for the variables that configure Queen or the Go runtime
+	Settings Settings
+
+	// MemoryMiB, if set, returns the memory that a process uses now.
+	MemoryMiB func(pid int) float64
+}
+
+// Process is a running queen.
+type Process struct {
+	cmd    *exec.Cmd
+	URL    string
+	exited chan struct{}
+	wg     sync.WaitGroup
+
+	mu   sync.Mutex
+	seen Observed
+	tail []string // of the log
+}
+
+// Observed is what a process has shown so far, mostly in its log.
+type Observed struct {
+	url        string
+	ProxyURL   string
+	restored   int       // queues that the sink has started to work on
+	FirstWork  time.Time // when the first of them was restored
+	lastCommit time.Time
+	Windows    int
+	records    int
+	stored     int     // bytes
+	PeakMiB    float64 // 0 unless the build has a MemoryMiB
+}
+
+// Launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
+// Kill.
+func Launch(bin Build, dir string, s Settings) (*Process, error) {
+	p := &Process{cmd: exec.Command(bin.Path), exited: make(chan struct{})}
+	// In a process group of its own, the broker does not get the terminal's SIGINT. After that
+	// signal, the SIGTERM of Stop would force an exit and leave unfinished uploads in the bucket.
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	base := Settings{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir, "QUEEN_LOG_FORMAT": "json"}
+	p.cmd.Env = base.With(bin.Settings, s).environ(bin.Environ)
+	log, err := p.cmd.StderrPipe()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.cmd.Start(); err != nil {
+		return nil, fmt.Errorf("cannot start a broker: %w", err)
+	}
+	p.wg.Go(func() {
+		p.readLog(log)
+		_ = p.cmd.Wait() // the exit code is in ProcessState
+		close(p.exited)
+	})
+	if bin.MemoryMiB != nil {
+		p.wg.Go(func() { p.sampleMemory(bin.MemoryMiB) })
+	}
+	return p, nil
+}
+
+// Start launches a binary, and waits until the process serves.
+func Start(ctx context.Context, bin Build, dir string, s Settings) (*Process, error) {
+	p, err := Launch(bin, dir, s)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.WaitHealthy(ctx); err != nil {
+		p.Kill()
+		return nil, err
+	}
+	return p, nil
+}
+
+// WaitHealthy waits until the process serves.
+func (p *Process) WaitHealthy(ctx context.Context) error {
+	return p.Wait(ctx, "it is healthy", func() (bool, error) {
+		p.URL = p.Observed().url
+		return p.URL != "" && p.Get(ctx, "/health", nil) == nil, nil
+	})
+}
+
+// WaitRestored waits until the sink has started to work on this many queues.
+func (p *Process) WaitRestored(ctx context.Context, queues int) error {
+	return p.Wait(ctx, "the sink has its queues", func() (bool, error) { return p.Observed().restored >= queues, nil })
+}
+
+// Wait polls until done returns true or an error, the process exits, or waitTimeout has passed.
+func (p *Process) Wait(ctx context.Context, what string, done func() (bool, error)) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
+	defer cancel()
+	for {
+		ok, err := done()
+		if ok || err != nil {
+			return err
+		}
+		select {
+		case <-time.After(pollInterval):
+		case <-p.exited:
+			return p.Errorf("exited before %s", what)
+		case <-ctx.Done():
+			return p.Errorf("stopped waiting until %s: %v", what, context.Cause(ctx))
+		}
+	}
+}
+
+// Stop shuts the process down cleanly, so that the next start has no log to replay.
+func (p *Process) Stop() error {
+	_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails only if it has exited
+	defer time.AfterFunc(waitTimeout, p.Kill).Stop()
+	p.wg.Wait()
+	if !p.cmd.ProcessState.Success() {
+		return p.Errorf("%v", p.cmd.ProcessState)
+	}
+	return nil
+}
+
+// Kill ends the process at once, unless it has exited.
+func (p *Process) Kill() {
+	_ = p.cmd.Process.Kill() // fails only if it has exited
+	p.wg.Wait()
+}
+
+// PID returns the process ID.
+func (p *Process) PID() int { return p.cmd.Process.Pid }
+
+// usedCPU returns the CPU time of a process that has exited.
+func (p *Process) usedCPU() time.Duration {
+	return p.cmd.ProcessState.UserTime() + p.cmd.ProcessState.SystemTime()
+}
+
+// Errorf returns an error that ends with the last lines of the log.
+func (p *Process) Errorf(format string, args ...any) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return fmt.Errorf("%s: %s; its log ends with:\n%s",
+		p.cmd.Path, fmt.Sprintf(format, args...), strings.Join(p.tail, "\n"))
+}
+
+// ResetPeakMemory forgets the memory samples so far.
+func (p *Process) ResetPeakMemory() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.seen.PeakMiB = 0
+}
+
+// Observed returns what the process has shown so far.
+func (p *Process) Observed() Observed {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.seen
+}
+
+func (p *Process) readLog(log io.Reader) {
+	r := bufio.NewReader(log)
+	for {
+		line, err := r.ReadBytes('\n')
+		if err != nil {
+			return
+		}
+		p.mu.Lock()
+		p.tail = append(p.tail[max(0, len(p.tail)+1-logTailLines):], string(bytes.TrimSpace(line)))
+		p.seen.addLogLine(line, time.Now)
+		p.mu.Unlock()
+	}
+}
+
+func (o *Observed) addLogLine(line []byte, now func() time.Time) {
+	var event struct {
+		Message string
+		URL     string
+		Records int
+		Bytes   int
+	}
+	if json.Unmarshal(line, &event) != nil {
+		return
+	}
+	switch event.Message {
+	case "listening":
+		o.url = event.URL
+	case "the proxy is on":
+		o.ProxyURL = event.URL
+	case "queue restored":
+		if o.restored == 0 {
+			o.FirstWork = now()
+		}
+		o.restored++
+	case "window committed":
+		o.lastCommit = now()
+		o.Windows++
+		o.records += event.Records
+		o.stored += event.Bytes
+	}
+}
+
+func (p *Process) sampleMemory(memoryMiB func(pid int) float64) {
+	for {
+		select {
+		case <-time.After(pollInterval):
+		case <-p.exited:
+			return
+		}
+		mib := memoryMiB(p.PID())
+		p.mu.Lock()
+		p.seen.PeakMiB = max(p.seen.PeakMiB, mib)
+		p.mu.Unlock()
+	}
+}
+
+// SinkStatus is the part of a sink's entry in /status that the benchmarks read.
+type SinkStatus struct {
+	FetchConcurrency int // the effective value; 0 in builds that do not show it
+	Bucket           struct{ Name, Error string }
+	Memory           struct{ BufferedBytes, LimitBytes float64 }
+	Queues           []struct {
+		Name       string
+		OwnedHere  bool
+		K          int
+		LagSeconds *float64
+		Iceberg    struct {
+			K, MissingWindows, ExcludedRecords int
+			LastError                          string
+		}
+	}
+}
+
+// Sinks returns the sinks that /status shows.
+func (p *Process) Sinks(ctx context.Context) ([]SinkStatus, error) {
+	var status struct{ S3 struct{ Sinks []SinkStatus } }
+	err := p.Get(ctx, "/status", &status)
+	return status.S3.Sinks, err
+}
+
+// Get decodes a JSON response into v, unless v is nil.
+func (p *Process) Get(ctx context.Context, path string, v any) error {
+	body, err := Request(ctx, http.MethodGet, p.URL+path, nil, nil)
+	if err != nil || v == nil {
+		return err
+	}
+	return json.Unmarshal(body, v)
+}
+
+// Request returns the body of a successful response.
+func Request(ctx context.Context, method, url string, header http.Header, body []byte) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	if header != nil {
+		req.Header = header.Clone()
+	}
+	req.Header.Set("Content-Type", "application/json")
+	resp, err := Client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if err == nil && resp.StatusCode/100 != 2 {
+		err = fmt.Errorf("%s %s: %s: %.300s", method, url, resp.Status, text)
+	}
+	return text, err
+}

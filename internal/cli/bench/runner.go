@@ -1,0 +1,154 @@
+// Package bench measures backfills of a queen binary. It is the code of `queen bench`, and the base
+// of the developers' scenarios in the directory bench.
+//
+// A backfill mirrors records that are already in the log. To measure one, a Runner starts the binary
+// as a broker on a temporary data directory and a loopback port, and pushes a backlog once. Each
+// trial then starts the broker again with a sink of a new name, to which the whole backlog is new.
+// The Runner sees only the broker's log, its HTTP interface and the CPU time that it used.
+//
+// Tune repeats such trials with several values of the fetch concurrency, and recommends a value.
+package bench
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"sync"
+	"time"
+)
+
+// Options say what a Runner measures, and where.
+type Options struct {
+	Builds   []Build   // the newest first
+	Dir      string    // the parent of the temporary directory; "" is the system's default
+	Bucket   Settings  // how to reach a real bucket; nil selects the simulated bucket
+	Prefix   string    // of every object key
+	Payloads string    // a file of JSON lines; "" selects Events
+	SizeMB   int       // the payload of a backlog; for Tune, the maximum
+	PushRate int       // records per second, in trials with pushes
+	Progress io.Writer // receives a line for each step
+}
+
+// Runner runs trials, one at a time.
+type Runner struct {
+	Work    string             // the temporary directory
+	Source  Payloads           // of the backlogs
+	Samples map[string]Samples // by build
+
+	opts     Options
+	started  time.Time
+	datasets map[Shape]*Dataset
+	sinks    int // the number of sink names used so far
+
+	instant, distant Settings // select the two stores
+	servers          []*http.Server
+	serving          sync.WaitGroup
+}
+
+// NewRunner creates the temporary directory and the simulated stores. The caller must call Close.
+func NewRunner(o Options) (*Runner, error) {
+	r := &Runner{
+		Source:   Events{},
+		Samples:  map[string]Samples{},
+		opts:     o,
+		started:  time.Now(),
+		datasets: map[Shape]*Dataset{},
+		distant:  o.Bucket,
+	}
+	for _, bin := range o.Builds {
+		r.Samples[bin.Name] = Samples{}
+	}
+	var err error
+	if o.Payloads != "" {
+		if r.Source, err = readPayloads(o.Payloads, min(o.SizeMB, maxPayloadFileMB)*1e6); err != nil {
+			return nil, err
+		}
+	}
+	if r.Work, err = os.MkdirTemp(o.Dir, "queen-bench-"); err != nil {
+		return nil, err
+	}
+	r.instant, err = r.serve(&FakeStore{})
+	if err == nil && o.Bucket == nil {
+		r.distant, err = r.serve(&FakeStore{latency: distantLatency, bandwidth: distantBandwidth})
+	}
+	if err != nil {
+		r.Close()
+		return nil, err
+	}
+	r.Logf("the temporary data is in %s", r.Work)
+	if o.Bucket != nil {
+		r.Logf("writing to s3://%s/%s/", o.Bucket["QUEEN_S3_BUCKET"], o.Prefix)
+	}
+	return r, nil
+}
+
+// serve starts a server for a store, and returns the settings that select the store.
+func (r *Runner) serve(store *FakeStore) (Settings, error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	server := &http.Server{Handler: store}
+	r.servers = append(r.servers, server)
+	r.serving.Go(func() { _ = server.Serve(listener) }) // a failure shows as an error of the sink
+	return StoreSettings("http://" + listener.Addr().String()), nil
+}
+
+// Close stops the simulated stores and removes the temporary directory.
+func (r *Runner) Close() {
+	for _, server := range r.servers {
+		server.Close()
+	}
+	r.serving.Wait()
+	if err := os.RemoveAll(r.Work); err != nil {
+		r.Logf("cannot remove the temporary data: %v", err)
+	}
+}
+
+// Destination returns the settings of the distant store, which may be a real bucket, or else those
+// of the instant store.
+func (r *Runner) Destination(distant bool) Settings {
+	if distant {
+		return r.distant
+	}
+	return r.instant
+}
+
+// NewSink returns the settings of a sink with a new name and prefix. To that sink all records are
+// a backlog, so one data directory serves any number of backfills.
+func (r *Runner) NewSink(destination Settings, queues string) Settings {
+	r.sinks++
+	name := "run-" + strconv.Itoa(r.sinks)
+	return destination.With(Settings{
+		"QUEEN_S3_EMBEDDED": "true",
+		"QUEEN_S3_QUEUES":   queues,
+		"QUEEN_S3_START":    "earliest",
+		"QUEEN_S3_SINK":     name,
+		"QUEEN_S3_PREFIX":   r.opts.Prefix + "/" + name,
+	})
+}
+
+// Notes returns what a reader should know about results for a backlog of mb MB.
+func (r *Runner) Notes(mb float64) []string {
+	var notes []string
+	if r.opts.Bucket == nil {
+		notes = append(notes, fmt.Sprintf("The bucket is simulated: %v per request and %.0f MB/s per connection.",
+			distantLatency, distantBandwidth/1e6))
+	}
+	file, isFile := r.Source.(*payloadFile)
+	if isFile && float64(len(file.data)) < 0.9*min(mb, maxPayloadFileMB)*1e6 {
+		notes = append(notes, fmt.Sprintf(
+			"The file has %s MB of payloads. They were repeated, and so may compress too well.",
+			Number(float64(len(file.data))/1e6)))
+	}
+	return notes
+}
+
+// Logf shows progress.
+func (r *Runner) Logf(format string, args ...any) {
+	elapsed := int(time.Since(r.started).Seconds())
+	fmt.Fprintf(r.opts.Progress, "%2d:%02d  %s\n", elapsed/60, elapsed%60, fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,210 @@
+package bench
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The thresholds by which results are judged.
+const (
+	// DistantTarget is the share of its throughput that a backfill must keep with a distant store.
+	DistantTarget = 0.85
+	// LatencyTarget is the factor by which a throttled backfill may raise the p99 of pushes.
+	LatencyTarget = 1.5
+	// nearBest is the share of the best throughput from which a lower concurrency is preferred.
+	nearBest = 0.9
+	// busyShare is the share of the cores, or of the memory budget, that counts as all of them.
+	busyShare = 0.8
+)
+
+// What limits a backfill. docs/tuning.md says what to do about each.
+const (
+	limitUpload  = "upload"
+	limitMemory  = "memory budget"
+	limitCPU     = "read and encode (CPU)"
+	limitPushes  = "CPU (one core is kept for pushes)"
+	limitSetting = "the concurrency setting"
+	limitWaiting = "waiting (disk, other processes)"
+)
+
+// Spread is one measurement over several runs.
+type Spread struct {
+	Median float64 `json:"median"`
+	Min    float64 `json:"min"`
+	Max    float64 `json:"max"`
+}
+
+func newSpread(values []float64) Spread {
+	return Spread{Median: Percentile(values, 50), Min: Percentile(values, 0), Max: Percentile(values, 100)}
+}
+
+func (s Spread) String() string {
+	return fmt.Sprintf("%s (%s-%s)", Number(s.Median), Number(s.Min), Number(s.Max))
+}
+
+// overlaps reports whether the difference between s and other may be noise.
+func (s Spread) overlaps(other Spread) bool { return s.Min <= other.Max && other.Min <= s.Max }
+
+// below reports whether s is less than this share of other, and noise does not explain that.
+func (s Spread) below(share float64, other Spread) bool {
+	return s.Median < share*other.Median && !s.overlaps(other)
+}
+
+// Tuning is the result of a sweep of the fetch concurrency.
+type Tuning struct {
+	Cores       int     `json:"cores"`
+	BacklogMB   float64 `json:"backlogMB"`
+	PushRate    int     `json:"pushRate"`
+	Runs        int     `json:"runs"` // of each value
+	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
+	Steps       []Step  `json:"steps"` // in ascending order
+
+	Fastest     int      `json:"fastest"`     // the lowest value that is not clearly slower than the best
+	Recommended int      `json:"recommended"` // the same among the values that do not slow pushes, or else 1
+	Limit       string   `json:"limit"`       // at the recommended value
+	Noise       []string `json:"noise"`       // sentences about what the runs could not tell apart
+	Notes       []string `json:"notes,omitempty"`
+}
+
+// Step is the result for one value of the fetch concurrency.
+type Step struct {
+	Setting            int     `json:"setting"`
+	Effective          int     `json:"effective"` // what the cores and the memory budget allowed
+	MBPerSecond        Spread  `json:"mbPerSecond"`
+	InstantMBPerSecond Spread  `json:"instantMBPerSecond"`
+	PushP99Ms          Spread  `json:"pushP99Ms,omitzero"`
+	Cores              float64 `json:"cores"`
+	Reserved           float64 `json:"reserved"` // at the peak, as a share of the memory budget
+
+	SlowsPushes bool   `json:"slowsPushes"`
+	Limit       string `json:"limit"`
+}
+
+// Evaluate derives the limits, the recommendation and the remarks on noise from the measurements.
+func (t *Tuning) Evaluate() {
+	for i := range t.Steps {
+		s := &t.Steps[i]
+		s.Limit = t.limit(*s)
+		s.SlowsPushes = t.NoSinkP99Ms.below(1/LatencyTarget, s.PushP99Ms)
+	}
+	t.Fastest = lowestNearBest(t.Steps).Setting
+	recommended := t.Steps[0]
+	harmless := slices.DeleteFunc(slices.Clone(t.Steps), func(s Step) bool { return s.SlowsPushes })
+	if len(harmless) > 0 {
+		recommended = lowestNearBest(harmless)
+	}
+	t.Recommended = recommended.Setting
+	t.Limit = recommended.Limit
+	t.Noise = t.noise()
+}
+
+// best returns the step with the highest median throughput.
+func best(steps []Step) Step {
+	return slices.MaxFunc(steps, func(a, b Step) int { return cmp.Compare(a.MBPerSecond.Median, b.MBPerSecond.Median) })
+}
+
+// lowestNearBest returns the first step that is not clearly slower than the best step.
+func lowestNearBest(steps []Step) Step {
+	top := best(steps).MBPerSecond
+	return steps[slices.IndexFunc(steps, func(s Step) bool { return !s.MBPerSecond.below(nearBest, top) })]
+}
+
+// limit names what keeps the backfill to the bucket from being faster.
+func (t *Tuning) limit(s Step) string {
+	usable := t.Cores
+	if t.PushRate > 0 {
+		usable = max(1, t.Cores-1)
+	}
+	storeMatters := s.MBPerSecond.below(DistantTarget, s.InstantMBPerSecond)
+	switch {
+	case storeMatters && s.Reserved >= busyShare:
+		return limitMemory // no room to encode ahead of the upload
+	case storeMatters:
+		return limitUpload
+	case s.Effective < min(s.Setting, usable):
+		return limitMemory
+	case s.Cores < busyShare*float64(min(s.Effective, usable)):
+		return limitWaiting
+	case s.Effective < usable:
+		return limitSetting
+	case usable < t.Cores:
+		return limitPushes
+	}
+	return limitCPU
+}
+
+func (t *Tuning) noise() []string {
+	remarks := []string{}
+	if t.Runs < minRuns {
+		remarks = append(remarks, fmt.Sprintf("It takes %d runs of each value to tell a difference from noise, "+
+			"and there was time for %d. Raise --time.", minRuns, t.Runs))
+	}
+	top := best(t.Steps).MBPerSecond
+	var sameSpeed, sameLatency []string
+	for _, s := range t.Steps {
+		if s.MBPerSecond.overlaps(top) {
+			sameSpeed = append(sameSpeed, strconv.Itoa(s.Setting))
+		}
+		if t.PushRate > 0 && s.PushP99Ms.overlaps(t.NoSinkP99Ms) {
+			sameLatency = append(sameLatency, strconv.Itoa(s.Setting))
+		}
+	}
+	if len(sameSpeed) > 1 {
+		remarks = append(remarks, fmt.Sprintf(
+			"The differences in MB/s between concurrency %s cannot be told apart from noise.", enumerate(sameSpeed)))
+	}
+	if len(sameLatency) > 0 {
+		remarks = append(remarks, fmt.Sprintf(
+			"The effect of concurrency %s on push p99 cannot be told apart from noise.", enumerate(sameLatency)))
+	}
+	return remarks
+}
+
+// enumerate returns "1, 2 and 4".
+func enumerate(items []string) string {
+	last := len(items) - 1
+	if last == 0 {
+		return items[0]
+	}
+	return strings.Join(items[:last], ", ") + " and " + items[last]
+}
+
+// Text returns the result as a table and a recommendation.
+func (t *Tuning) Text() string {
+	var out strings.Builder
+	fmt.Fprintf(&out, "Cores: %d. Backlog: %.0f MB. Pushed meanwhile: %d records/s.\n",
+		t.Cores, t.BacklogMB, t.PushRate)
+	fmt.Fprintf(&out, "Runs of each value: %d, shown as median (lowest-highest).\n\n", t.Runs)
+	table := [][]string{{"CONCURRENCY", "MB/S", "PUSH P99 MS", "INSTANT MB/S", "CORES", "LIMITED BY"}}
+	if t.PushRate > 0 {
+		table = append(table, []string{"no sink", "", t.NoSinkP99Ms.String(), "", "", ""})
+	}
+	for _, s := range t.Steps {
+		setting := strconv.Itoa(s.Setting)
+		if s.Effective < s.Setting {
+			setting += fmt.Sprintf(" (used %d)", s.Effective)
+		}
+		latency := "-"
+		if t.PushRate > 0 {
+			latency = s.PushP99Ms.String()
+		}
+		instant := Number(s.InstantMBPerSecond.Median)
+		cores := fmt.Sprintf("%.1f", s.Cores)
+		table = append(table, []string{setting, s.MBPerSecond.String(), latency, instant, cores, s.Limit})
+	}
+	fmt.Fprintf(&out, "%s\nRecommended: %s=%d, limited by %s.\n",
+		Align(table), concurrencySetting, t.Recommended, t.Limit)
+	if !slices.ContainsFunc(t.Steps, func(s Step) bool { return !s.SlowsPushes }) {
+		fmt.Fprintf(&out, "No value keeps push p99 within %v times that without a sink.\n", LatencyTarget)
+	}
+	if t.Fastest > t.Recommended {
+		fmt.Fprintf(&out, "If push latency does not matter, %d is faster.\n", t.Fastest)
+	}
+	for _, line := range slices.Concat(t.Noise, t.Notes) {
+		fmt.Fprintln(&out, line)
+	}
+	return out.String()
+}

@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestDistantStoreTakesLatencyPlusTransferTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &FakeStore{latency: distantLatency, bandwidth: distantBandwidth}
+		body := strings.NewReader(strings.Repeat("x", 5e6))
+		begin := time.Now()
+		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, "/bench/key", body))
+		if got := time.Since(begin).Round(time.Millisecond); got != 150*time.Millisecond {
+			t.Errorf("5 MB took %v, want 150ms", got)
+		}
+	})
+}
+
+func TestEventsAreJSONOfTheStatedSize(t *testing.T) {
+	for i := range 1000 {
+		if event := (Events{}).AppendPayload(nil, i); len(event) != EventBytes || !json.Valid(event) {
+			t.Fatalf("event %d has %d bytes: %s", i, len(event), event)
+		}
+	}
+}
+
+func TestBackfillCountsFromFirstWorkToLastCommit(t *testing.T) {
+	var seen Observed
+	for second, line := range []string{
+		`{"message":"listening"}`,
+		`{"message":"queue restored"}`,
+		`{"message":"queue restored"}`,
+		`{"message":"window committed","records":3}`,
+		`not JSON`,
+		`{"message":"window committed","records":4}`,
+		`{"message":"stopped"}`,
+	} {
+		seen.addLogLine([]byte(line), func() time.Time { return time.Unix(int64(second), 0) })
+	}
+	got := seen.lastCommit.Sub(seen.FirstWork)
+	if got != 4*time.Second || seen.records != 7 {
+		t.Errorf("got %d records in %v, want 7 in 4s", seen.records, got)
+	}
+}
+
+// around returns runs that vary by this share around a median.
+func around(median, share float64) Spread {
+	return newSpread([]float64{median * (1 - share), median, median * (1 + share)})
+}
+
+func TestTuningNamesTheLimit(t *testing.T) {
+	fast := around(95, 0.01)
+	slow := around(50, 0.01)
+	for _, c := range []struct {
+		step     Step
+		pushRate int
+		want     string
+	}{
+		{step: Step{Setting: 2, Effective: 2, MBPerSecond: fast, Cores: 1.9}, want: limitSetting},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: fast, Cores: 3.6}, want: limitCPU},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: fast, Cores: 3}, pushRate: 1, want: limitPushes},
+		{step: Step{Setting: 4, Effective: 2, MBPerSecond: fast, Cores: 1.9}, want: limitMemory},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: slow, Cores: 2, Reserved: 0.9}, want: limitMemory},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: slow, Cores: 2}, want: limitUpload},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: around(80, 0.3), Cores: 3.6}, want: limitCPU},
+		{step: Step{Setting: 4, Effective: 4, MBPerSecond: fast, Cores: 2}, want: limitWaiting},
+	} {
+		c.step.InstantMBPerSecond = around(100, 0.01)
+		got := Tuning{Cores: 4, PushRate: c.pushRate, Steps: []Step{c.step}}
+		got.Evaluate()
+		if got.Limit != c.want {
+			t.Errorf("%+v: limited by %s, want %s", c.step, got.Limit, c.want)
+		}
+	}
+}
+
+// exampleTuning returns an evaluated sweep whose runs vary by this share.
+func exampleTuning(noSinkP99Ms, share float64, runs int) *Tuning {
+	t := &Tuning{Cores: 8, PushRate: 1, Runs: runs, NoSinkP99Ms: around(noSinkP99Ms, share), Steps: []Step{
+		{Setting: 1, MBPerSecond: around(100, share), PushP99Ms: around(11, share)},
+		{Setting: 2, MBPerSecond: around(190, share), PushP99Ms: around(14, share)},
+		{Setting: 4, MBPerSecond: around(300, share), PushP99Ms: around(25, share)},
+		{Setting: 8, MBPerSecond: around(310, share), PushP99Ms: around(30, share)},
+	}}
+	t.Evaluate()
+	return t
+}
+
+func TestTuningRecommendsWhatPushesTolerate(t *testing.T) {
+	for noSinkP99Ms, want := range map[float64]int{1: 1, 10: 2, 100: 4} {
+		got := exampleTuning(noSinkP99Ms, 0.01, 3)
+		if got.Recommended != want || got.Fastest != 4 || len(got.Noise) > 0 {
+			t.Errorf("want %d recommended, 4 as the fastest and no noise:\n%s", want, got.Text())
+		}
+	}
+}
+
+func TestTuningDoesNotMistakeNoiseForADifference(t *testing.T) {
+	noisy := exampleTuning(10, 0.6, 3).Text()
+	for _, want := range []string{
+		"CONCURRENCY=1,",
+		"MB/s between concurrency 1, 2, 4 and 8 cannot be told apart from noise",
+		"concurrency 1, 2, 4 and 8 on push p99 cannot be told apart from noise",
+	} {
+		if !strings.Contains(noisy, want) {
+			t.Errorf("missing %q in:\n%s", want, noisy)
+		}
+	}
+	once := exampleTuning(10, 0, 1).Text()
+	if !strings.Contains(once, "there was time for 1") {
+		t.Errorf("a single run is not called out:\n%s", once)
+	}
+}
