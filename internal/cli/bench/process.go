@@ -21,6 +21,7 @@ const (
 	logTailLines = 8
 )
 
+// Client sends the requests to brokers. It uses no proxy.
 var Client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: PushConnections}, Timeout: waitTimeout}
 
 // Build is a queen binary, and the environment that it runs in.
