@@ -134,7 +134,7 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			f.rename("new")
 			f.run(f.limitedDeleteCmd())
 		}},
-		"delete with an open window while the rename waits": {lostRecords: partitions + 10, run: func(f *renameFixture) {
+		"delete with an open window during the rename": {lostRecords: partitions + 10, run: func(f *renameFixture) {
 			f.push(partitions)
 			f.expire()
 			f.push(10)
