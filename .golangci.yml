@@ -126,7 +126,6 @@ linters:
             - queen/stages/sinkapi
             - queen/internal/authfail
             - queen/internal/durable
-            - queen/internal/exposition
             - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry

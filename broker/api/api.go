@@ -126,6 +126,7 @@ type server struct {
 	buffers  bufferPool
 	pushes   sync.Pool // of *pushRequest, cleared
 	scraper  *scraper
+	latency  *prometheus.HistogramVec
 	statuses reportBuilder // by tenant
 
 	bodies       *memoryBudget // request bodies
@@ -169,6 +170,7 @@ func New(opts Options) (http.Handler, error) {
 		decoders:     newDecoderPool(),
 		creations:    newCreationLimiter(opts),
 		leased:       newLeaseCache(),
+		latency:      newLatencyHistogram(),
 		statuses:     reportBuilder{now: opts.Now},
 		started:      opts.Now(),
 	}
@@ -214,6 +216,7 @@ func (s *server) releaseMemory(r *http.Request) {
 // ServeHTTP finds the route, authorizes the request and runs its handler. Errors are written in the
 // route's format.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	start := s.opts.Now()
 	s.requests.Add(1)
 	route, params, allow := findRoute(s.routes, r.Method, rawPath(r.URL))
 	policy := &Route{Access: AccessReadWrite, Scope: ScopeTenant} // for requests without a route
@@ -246,6 +249,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		formatStandard.write(w, r, newError(codeMethod, ""))
 		return
 	}
+	defer s.observeLatency(route, caller, start)
 	params, err := decodeParams(params)
 	if err == nil && route.needsState() && !s.ready() {
 		err = raftnode.ErrNoLeader

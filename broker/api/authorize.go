@@ -43,6 +43,8 @@ type caller struct {
 	// firstWait numbers the requests in the order in which they first waited for a memoryBudget.
 	// The number is 0 if the request has not waited.
 	firstWait uint64
+	// idle is how long the request has waited for new records in a long poll.
+	idle time.Duration
 
 	checked   time.Time    // when the credentials were last found valid; zero if they cannot lapse
 	rejection http.Handler // the response, if the credentials have lapsed

@@ -32,10 +32,13 @@ type meteredQueue struct {
 // groupMetrics reports consumer groups and dead letters, from this node's applied state. complete
 // is false if it has left groups out. A state that has failed has no series.
 func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
-	messages := newGauge("queen_consumer_lag_messages", "Messages that a group has not completed.")
-	seconds := newGauge("queen_consumer_lag_seconds", "Age of the oldest message that a group has not completed.")
-	leased := newGauge("queen_consumer_leased_messages", "Messages that are leased to a group.")
-	deadLetters := newGauge("queen_dlq_depth_by_queue", "Dead letters of a queue.")
+	messages := newGauge("queen_consumer_lag_messages",
+		"Consumer lag: messages of a queue that a consumer group has not completed yet.")
+	seconds := newGauge("queen_consumer_lag_seconds",
+		"Consumer lag: the age in seconds of the oldest message that a consumer group has not completed yet.")
+	leased := newGauge("queen_consumer_leased_messages",
+		"Messages that the consumers of a group have popped and still hold under a consumer lease.")
+	deadLetters := newGauge("queen_dlq_depth_by_queue", "Messages in the dead-letter queue of a queue.")
 
 	ctx, cancel := context.WithTimeout(context.Background(), groupMetricsTimeout) // scrapes share the result
 	defer cancel()

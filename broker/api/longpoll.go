@@ -73,6 +73,8 @@ func (l *longPoll) wait(size int) (woken bool, err error) {
 	if err := cmp.Or(l.count(), l.reserve(size)); err != nil {
 		return false, err
 	}
+	start := l.server.opts.Now()
+	defer func() { callerOf(l.ctx).idle += l.server.opts.Now().Sub(start) }()
 	for waiting := true; waiting; {
 		var due <-chan time.Time
 		if !callerOf(l.ctx).checked.IsZero() {

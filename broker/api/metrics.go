@@ -6,11 +6,12 @@ import (
 	"net/http"
 	"os"
 	"syscall"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
 
 	"queen/broker/raftnode"
-	"queen/internal/exposition"
 	"queen/stages/record"
 )
 
@@ -26,13 +27,15 @@ func newMetric(kind prometheus.ValueType, name, help string, value func(raftnode
 	return metric{desc: prometheus.NewDesc(name, help, nil, nil), kind: kind, value: value}
 }
 
-// firstMetrics returns the metrics that a scrape begins with.
-func (s *server) firstMetrics() collector {
+// brokerMetrics returns the metrics of raft and the counters of the server.
+func (s *server) brokerMetrics() collector {
+	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 	index := func(kind string, value func(raftnode.Status) uint64) metric {
-		const help = "Index of the newest raft entry in the log, committed, and applied."
+		const help = "Index of the newest raft entry that this node has stored (kind log), " +
+			"knows to be committed (committed), or has applied (applied)."
 		return metric{
 			desc:  prometheus.NewDesc("queen_raft_index", help, nil, prometheus.Labels{"kind": kind}),
-			kind:  prometheus.GaugeValue,
+			kind:  gauge,
 			value: func(st raftnode.Status) float64 { return float64(value(st)) },
 		}
 	}
@@ -40,42 +43,57 @@ func (s *server) firstMetrics() collector {
 		index("log", func(st raftnode.Status) uint64 { return st.LastLog }),
 		index("committed", func(st raftnode.Status) uint64 { return st.Commit }),
 		index("applied", func(st raftnode.Status) uint64 { return st.Applied }),
-		newMetric(prometheus.GaugeValue, "queen_raft_inflight", "Commands that wait for raft or are in flight.",
+		newMetric(gauge, "queen_raft_inflight",
+			"Writes, such as pushes and acks, that are waiting for raft to commit them.",
 			func(st raftnode.Status) float64 { return float64(st.Pending) }),
-		newMetric(prometheus.GaugeValue, "queen_raft_storage_full",
-			"1 while pushes are rejected because the disk is nearly full.",
+		newMetric(gauge, "queen_raft_storage_full",
+			"1 while pushes are rejected because the disk is nearly full, otherwise 0.",
 			func(st raftnode.Status) float64 { return boolToFloat(st.DiskFull) }),
+		newMetric(gauge, "queen_raft_leader", "1 while this node is the leader of the cluster, otherwise 0.",
+			func(st raftnode.Status) float64 { return boolToFloat(st.Role == "leader") }),
+		newMetric(gauge, "queen_raft_safe_lag_seconds",
+			"Replication lag: the age in seconds of the newest raft entry that this node has applied.",
+			func(raftnode.Status) float64 { return s.safeLag() }),
+		newMetric(gauge, "queen_raft_clock_ahead_seconds",
+			"Seconds by which the timestamps in the log are ahead of this node's clock. Normally 0.",
+			func(raftnode.Status) float64 { return s.clockAhead() }),
+		newMetric(counter, "queen_http_requests_total",
+			"HTTP requests that this node has received, including rejected requests.",
+			func(raftnode.Status) float64 { return float64(s.requests.Load()) }),
+		newMetric(counter, "queen_http_overloaded_total",
+			"HTTP requests that this node rejected with 429 because it was overloaded.",
+			func(raftnode.Status) float64 { return float64(s.overloaded.Load()) }),
+		newMetric(counter, "queen_http_denied_total",
+			"HTTP requests that were denied because of their token, access level, tenant, origin or host.",
+			func(raftnode.Status) float64 { return float64(s.denied.Load()) }),
+		newMetric(gauge, "queen_http_body_bytes",
+			"Bytes of memory that are reserved for the bodies of requests in progress.",
+			func(raftnode.Status) float64 { return float64(s.bodies.usedBytes()) }),
+		newMetric(counter, "queen_messages_pushed_total",
+			"Records that were pushed to this node and stored. Duplicates are not counted.",
+			func(raftnode.Status) float64 { return float64(s.messages.Load()) }),
+		newMetric(counter, "queen_messages_popped_total",
+			"Messages that this node has delivered to consumers, including redeliveries.",
+			func(raftnode.Status) float64 { return float64(s.delivered.Load()) }),
 	}}
 }
 
-// lastMetrics returns the metrics that a scrape ends with, after those of the sink.
-func (s *server) lastMetrics() collector {
-	return collector{status: s.opts.Broker.Status, metrics: []metric{
-		newMetric(prometheus.CounterValue, "queen_http_requests_total",
-			"HTTP requests that this node has received, of every kind.",
-			func(raftnode.Status) float64 { return float64(s.requests.Load()) }),
-		newMetric(prometheus.CounterValue, "queen_http_overloaded_total", "HTTP requests that were rejected with 429.",
-			func(raftnode.Status) float64 { return float64(s.overloaded.Load()) }),
-		newMetric(prometheus.CounterValue, "queen_http_denied_total",
-			"HTTP requests that were denied for their token, access level, tenant, origin or host.",
-			func(raftnode.Status) float64 { return float64(s.denied.Load()) }),
-		newMetric(prometheus.GaugeValue, "queen_http_body_bytes", "Bytes of the budget for request bodies in use.",
-			func(raftnode.Status) float64 { return float64(s.bodies.usedBytes()) }),
-		newMetric(prometheus.CounterValue, "queen_messages_pushed_total",
-			"Messages stored by pushes to this node, without duplicates.",
-			func(raftnode.Status) float64 { return float64(s.messages.Load()) }),
-		newMetric(prometheus.CounterValue, "queen_messages_popped_total",
-			"Messages that this node has delivered to consumers, including redeliveries.",
-			func(raftnode.Status) float64 { return float64(s.delivered.Load()) }),
-		newMetric(prometheus.GaugeValue, "queen_raft_leader", "1 while this node leads the cluster.",
-			func(st raftnode.Status) float64 { return boolToFloat(st.Role == "leader") }),
-		newMetric(prometheus.GaugeValue, "queen_raft_safe_lag_seconds",
-			"Wall clock minus the safe time of this node, up to which it has applied the log.",
-			func(raftnode.Status) float64 { return s.safeLag() }),
-		newMetric(prometheus.GaugeValue, "queen_raft_clock_ahead_seconds",
-			"Seconds by which the log clock is ahead of this node's wall clock, or 0.",
-			func(raftnode.Status) float64 { return s.clockAhead() }),
-	}}
+// newLatencyHistogram returns the histogram of request latency. Its labels are the method and the
+// pattern of a route, so clients can neither add series nor put a name into a label.
+func newLatencyHistogram() *prometheus.HistogramVec {
+	return prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "queen_http_request_duration_seconds",
+		Help: "Seconds that this node took to answer an authorized request. " +
+			"The time that a pop or a fetch waits for new records is not counted.",
+		Buckets: []float64{0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10},
+	}, []string{"method", "route"})
+}
+
+// observeLatency records a request that has been answered. A long poll on an idle queue lasts as
+// long as its client asks, which says nothing about the node, so the idle time is subtracted.
+func (s *server) observeLatency(route *compiledRoute, c *caller, start time.Time) {
+	route.latencyOnce.Do(func() { route.latency = s.latency.WithLabelValues(route.Method, route.Pattern) })
+	route.latency.Observe((s.opts.Now().Sub(start) - c.idle).Seconds())
 }
 
 // safeLag returns how old the safe time of this node is, in seconds. Before the first entry is
@@ -135,7 +153,7 @@ func (s *server) handlePrometheus(w http.ResponseWriter, r *http.Request, _ []st
 	if err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
-	w.Header().Set("Content-Type", exposition.ContentType)
+	w.Header().Set("Content-Type", string(expfmt.NewFormat(expfmt.TypeTextPlain)))
 	w.Write(text)
 	return nil
 }

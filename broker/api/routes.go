@@ -5,7 +5,10 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"unicode/utf8"
+
+	"github.com/prometheus/client_golang/prometheus"
 
 	"queen/stages/sinkapi"
 )
@@ -138,6 +141,11 @@ func routesFor(opts Options) []Route {
 type compiledRoute struct {
 	Route
 	segments []string
+
+	// latency is the route's series of server.latency. The first request creates the series, so a
+	// scrape has no buckets of unused routes, and later requests need not hash the labels.
+	latency     prometheus.Observer
+	latencyOnce sync.Once
 }
 
 func compileRoutes(routes []Route) []compiledRoute {

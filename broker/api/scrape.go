@@ -7,63 +7,72 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
-
-	"queen/internal/exposition"
+	"github.com/prometheus/common/expfmt"
 )
 
 // scraper produces the text of /metrics/prometheus.
 type scraper struct {
-	server      *server
-	first, last prometheus.Gatherer // before and after Options.Gatherers and the groups
-	reports     reportBuilder
+	server   *server
+	registry *prometheus.Registry // the server's own metrics, except for those of consumer groups
+	reports  reportBuilder
+	failing  atomic.Bool // a collector failed in the last scrape, and that has been logged
 }
 
 func newScraper(s *server) (*scraper, error) {
-	first := prometheus.NewRegistry()
-	last := prometheus.NewRegistry()
-	if err := errors.Join(first.Register(s.firstMetrics()), last.Register(s.lastMetrics())); err != nil {
+	registry := prometheus.NewRegistry()
+	if err := errors.Join(registry.Register(s.brokerMetrics()), registry.Register(s.latency)); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	return &scraper{server: s, first: first, last: last, reports: reportBuilder{now: s.opts.Now}}, nil
+	return &scraper{server: s, registry: registry, reports: reportBuilder{now: s.opts.Now}}, nil
 }
 
-// scrape returns the current metrics, or those that are being gathered. The caller must not modify
-// the text. An anonymous scrape has no series that names a tenant, a queue or a group.
+// scrape returns the current metrics. Concurrent scrapes share one text, so the caller must not
+// modify it. An anonymous scrape has no series that names a tenant, a queue or a group.
 func (sc *scraper) scrape(anonymous bool) ([]byte, error) {
 	return sc.reports.get(strconv.FormatBool(anonymous), func() ([]byte, error) {
 		var text bytes.Buffer
-		err := exposition.Write(&text, sc.gatherers(anonymous))
-		return text.Bytes(), err
+		for _, family := range sc.gather(anonymous) {
+			if anonymous {
+				family.Metric = slices.DeleteFunc(family.Metric, hasName)
+			}
+			if len(family.Metric) == 0 {
+				continue
+			}
+			if _, err := expfmt.MetricFamilyToText(&text, family); err != nil {
+				return nil, err
+			}
+		}
+		return text.Bytes(), nil
 	})
 }
 
-// gatherers returns the sources of one scrape, in output order.
-func (sc *scraper) gatherers(anonymous bool) []prometheus.Gatherer {
+// gather returns the families of one scrape. If a collector fails, only its own series are missing,
+// because operators need the other metrics most when something is broken.
+func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 	var groups []*dto.MetricFamily
 	complete := false
 	if !anonymous {
 		groups, complete = sc.server.groupMetrics()
 	}
-	incomplete := newGauge("queen_metrics_incomplete",
-		"1 if this scrape lacks series, because it has no token or there are too many consumer groups.")
-	addSeries(incomplete, nil, boolToFloat(!complete))
-	all := slices.Concat([]prometheus.Gatherer{sc.first}, sc.server.opts.Gatherers,
-		[]prometheus.Gatherer{gathered(groups...), sc.last, gathered(incomplete)})
-	if anonymous {
-		for i := range all {
-			all[i] = withoutNames(all[i])
-		}
+	gatherers := prometheus.Gatherers{
+		sc.registry,
+		prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return groups, nil }),
 	}
-	return all
-}
-
-// gathered returns a Gatherer of those families that have a series.
-func gathered(families ...*dto.MetricFamily) prometheus.Gatherer {
-	families = slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return len(f.Metric) == 0 })
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return families, nil })
+	families, err := append(gatherers, sc.server.opts.Gatherers...).Gather()
+	wasFailing := sc.failing.Swap(err != nil)
+	if err != nil && !wasFailing {
+		// The error has a line for each rejected series, and there may be thousands.
+		sc.server.opts.Log.Warn().Str("error", fmt.Sprintf("%.1000s", err)).Msg("some metrics could not be collected")
+	}
+	incomplete := newGauge("queen_metrics_incomplete",
+		"1 if this scrape lacks series, otherwise 0. The scrape had no token, "+
+			"there are too many consumer groups, or a collector failed.")
+	addSeries(incomplete, nil, boolToFloat(!complete || err != nil))
+	return append(families, incomplete)
 }
 
 func newGauge(name, help string) *dto.MetricFamily {
@@ -74,19 +83,10 @@ func addSeries(gauge *dto.MetricFamily, labels []*dto.LabelPair, value float64) 
 	gauge.Metric = append(gauge.Metric, &dto.Metric{Label: labels, Gauge: &dto.Gauge{Value: &value}})
 }
 
-// withoutNames removes the series of g that name a tenant, a queue or a group.
-func withoutNames(g prometheus.Gatherer) prometheus.Gatherer {
-	isName := func(l *dto.LabelPair) bool {
+// hasName reports whether a series names a tenant, a queue or a group.
+func hasName(series *dto.Metric) bool {
+	return slices.ContainsFunc(series.Label, func(l *dto.LabelPair) bool {
 		return l.GetName() == "tenant" || l.GetName() == "queue" || l.GetName() == "group"
-	}
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		families, err := g.Gather()
-		for _, f := range families {
-			f.Metric = slices.DeleteFunc(f.Metric, func(m *dto.Metric) bool {
-				return slices.ContainsFunc(m.Label, isName)
-			})
-		}
-		return families, err
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+	"github.com/rs/zerolog"
 
 	"queen/broker/consume"
 	"queen/internal/authfail"
@@ -115,4 +116,50 @@ func TestTenantsShareTheLimitOnSeries(t *testing.T) {
 		!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
 		t.Errorf("%d groups, of which %d are those of the other tenant", groups, others)
 	}
+}
+
+func TestFailingCollectorLeavesTheOtherMetrics(t *testing.T) {
+	var log strings.Builder
+	f := newFixture(t, func(o *Options) {
+		o.Log = zerolog.New(&log)
+		o.Gatherers = []prometheus.Gatherer{prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+			return nil, errors.New("broken collector")
+		})}
+	})
+	for range 2 {
+		text := f.expect(t, 200, "GET", "/metrics/prometheus", "")
+		if !strings.Contains(text, "\nqueen_raft_leader 1\n") ||
+			!strings.Contains(text, "\nqueen_metrics_incomplete 1\n") {
+			t.Error(text)
+		}
+	}
+	if strings.Count(log.String(), "broken collector") != 1 {
+		t.Errorf("want the failure logged once:\n%s", &log)
+	}
+}
+
+func TestLatencyIsByRouteAndWithoutTheWaitForRecords(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, func(o *Options) {
+			o.Now = time.Now
+			o.Status = func(string) any { time.Sleep(2 * time.Second); return nil }
+		})
+		f.expect(t, 200, "GET", "/status", "")
+		f.expect(t, 404, "GET", "/secret", "")
+		start := time.Now()
+		f.do("GET", "/api/v1/pop/queue/secret?wait=true&timeout=20000", nil)
+		if time.Since(start) != 20*time.Second {
+			t.Fatalf("the pop waited for %v", time.Since(start))
+		}
+		var got []string
+		for line := range strings.Lines(f.expect(t, 200, "GET", "/metrics/prometheus", "")) {
+			if strings.HasPrefix(line, "queen_http_request_duration_seconds_sum") {
+				got = append(got, line[strings.Index(line, "{"):])
+			}
+		}
+		want := `{method="GET",route="/api/v1/pop/queue/:queue"} 0` + "\n" + `{method="GET",route="/status"} 2` + "\n"
+		if strings.Join(got, "") != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }

@@ -76,8 +76,7 @@ func TestRealServer(t *testing.T) {
 	}
 }
 
-// TestMetrics compares a whole scrape. The first families of the broker and those of the sink keep
-// their order, and newer ones follow them.
+// TestMetrics compares a whole scrape.
 func TestMetrics(t *testing.T) {
 	other := prometheus.NewRegistry()
 	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "queen_s3_lag_seconds", Help: "lag"}, []string{"queue"})

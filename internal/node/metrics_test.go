@@ -4,28 +4,29 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
-	"queen/internal/testutil/fakes3"
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
+
+	"queen/internal/sink/status"
 )
 
 var update = flag.Bool("update", false, "write the table of metrics in docs/reference/metrics.md")
 
-// TestDocMetrics checks that the table in docs/reference/metrics.md matches a scrape of a node with
-// a sink, in order.
+// TestDocMetrics checks that the table in docs/reference/metrics.md lists the metrics of a node.
 func TestDocMetrics(t *testing.T) {
-	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "queen-secret-key"})
-	defer store.Close()
-	endpoint, err := store.ListenTCP()
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, _ := openNode(t, t.TempDir(), "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT="+endpoint,
-		"QUEEN_S3_REGION=us-east-1",
-		"QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
-		"QUEEN_S3_SECRET_KEY=queen-secret-key")
+	n, _ := openNode(t, t.TempDir())
+	doRequest(t, "POST", n.URL()+"/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
+	doRequest(t, "GET", n.URL()+"/api/v1/pop/queue/q?consumerGroup=g", "")
 	_, scrape := doRequest(t, "GET", n.URL()+"/metrics/prometheus", "")
+	for _, name := range []string{"go_goroutines", "process_cpu_seconds_total"} {
+		if !strings.Contains(scrape, "\n"+name+" ") {
+			t.Errorf("the scrape has no %s", name)
+		}
+	}
 
 	const name, begin, end = "../../docs/reference/metrics.md", "<!-- metrics -->\n", "<!-- end of metrics -->\n"
 	text, err := os.ReadFile(name)
@@ -50,24 +51,32 @@ func TestDocMetrics(t *testing.T) {
 	}
 }
 
-// metricsTable returns a row for each family of a scrape.
+// metricsTable returns a row for each of Queen's own families in a scrape, and for each family of
+// the sink. Many of the sink's families are in a scrape only after some event.
 func metricsTable(t *testing.T, scrape string) string {
 	t.Helper()
-	var b strings.Builder
-	b.WriteString("| metric | type | what it is |\n|---|---|---|\n")
-	name, help, rows := "", "", 0
-	for line := range strings.Lines(scrape) {
-		line = strings.TrimSuffix(line, "\n")
-		if about, ok := strings.CutPrefix(line, "# HELP "); ok {
-			name, help, _ = strings.Cut(about, " ")
-		}
-		if kind, ok := strings.CutPrefix(line, "# TYPE "+name+" "); ok {
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", name, kind, strings.ReplaceAll(help, "|", `\|`))
-			rows++
-		}
+	parser := expfmt.NewTextParser(model.LegacyValidation)
+	scraped, err := parser.TextToMetricFamilies(strings.NewReader(scrape))
+	if err != nil {
+		t.Fatal(err)
 	}
-	if rows < 20 {
-		t.Fatalf("only %d metrics in\n%s", rows, scrape)
+	families := status.Families()
+	for name, f := range scraped {
+		if !strings.HasPrefix(name, "queen_") {
+			continue
+		}
+		family := status.Family{Name: name, Type: f.GetType(), Help: f.GetHelp()}
+		for _, label := range f.Metric[0].Label {
+			family.Labels = append(family.Labels, label.GetName())
+		}
+		families = append(families, family)
+	}
+	slices.SortFunc(families, func(a, b status.Family) int { return strings.Compare(a.Name, b.Name) })
+	var b strings.Builder
+	b.WriteString("| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	for _, f := range families {
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n",
+			f.Name, strings.ToLower(f.Type.String()), strings.Join(f.Labels, ", "), f.Help)
 	}
 	return b.String()
 }

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/rs/zerolog"
 	"golang.org/x/sync/errgroup"
 
@@ -267,7 +268,7 @@ func (n *Node) newHandler() (http.Handler, error) {
 		o.Tables = n.sink
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
-	o.Gatherers = append(o.Gatherers, n.logMetrics(), n.authMetrics)
+	o.Gatherers = append(o.Gatherers, n.processMetrics(), n.authMetrics)
 	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
 	o.Security = n.apiSecurity()
 	return api.New(o)
@@ -281,11 +282,14 @@ func (n *Node) newConsole() *console.Console {
 	return console.New(o)
 }
 
-func (n *Node) logMetrics() prometheus.Gatherer {
+// processMetrics returns the metrics of the Go runtime, the process and its log output.
+func (n *Node) processMetrics() prometheus.Gatherer {
 	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewGoCollector())
+	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "queen_log_lines_dropped_total",
-		Help: "Log lines dropped because stderr was blocked or failing.",
+		Help: "Log lines that were dropped because writing to stderr blocked or failed.",
 	}, func() float64 { return float64(n.opts.DroppedLogLines()) }))
 	return registry
 }

@@ -64,9 +64,10 @@ func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
 		n.authMetrics.MustRegister(prometheus.NewCounterFunc(opts, func() float64 { return float64(value()) }))
 	}
 	register("queen_auth_failures_total",
-		"Missing or invalid tokens, keys and certificates, by port: client, proxy or raft.", guard.Failures)
+		"Authentications that failed because a token, key or certificate was missing or invalid. "+
+			"The port is client, proxy or raft.", guard.Failures)
 	register("queen_auth_throttled_total",
-		"Failed authentications from addresses that had failed too often, by port.", guard.Throttled)
+		"Failed authentications that were throttled because their address had failed too often.", guard.Throttled)
 	return guard
 }
 

@@ -10,8 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
-
-	"queen/internal/exposition"
+	"github.com/prometheus/common/expfmt"
 )
 
 var update = flag.Bool("update", false, "write the golden files again")
@@ -51,9 +50,15 @@ func metricsText(t *testing.T, s *Sink) string {
 // gathered returns the metrics as a scrape does.
 func gathered(t *testing.T, g prometheus.Gatherer) string {
 	t.Helper()
-	var b strings.Builder
-	if err := exposition.Write(&b, []prometheus.Gatherer{g}); err != nil {
+	families, err := g.Gather()
+	if err != nil {
 		t.Fatal(err)
+	}
+	var b strings.Builder
+	for _, f := range families {
+		if _, err := expfmt.MetricFamilyToText(&b, f); err != nil {
+			t.Fatal(err)
+		}
 	}
 	return b.String()
 }

@@ -13,11 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
-	"queen/internal/exposition"
 	"queen/internal/secret"
 	"queen/internal/sink/status"
 	"queen/internal/testutil/fakes3"
@@ -113,13 +111,7 @@ func (n *managedNode) after(d time.Duration, tenant string) status.SinkReport {
 	return append(n.Status(tenant).Sinks, status.SinkReport{})[0]
 }
 
-func (n *managedNode) metrics() string {
-	var text strings.Builder
-	if err := exposition.Write(&text, []prometheus.Gatherer{n.Manager}); err != nil {
-		n.t.Fatal(err)
-	}
-	return text.String()
-}
+func (n *managedNode) metrics() string { return gathered(n.t, n.Manager) }
 
 func TestSinksFollowTheControlPlane(t *testing.T) {
 	withManager(t, 2, func(n *managedNode) {
@@ -130,7 +122,7 @@ func TestSinksFollowTheControlPlane(t *testing.T) {
 			n.t.Errorf("%+v", got)
 		}
 		if text := n.metrics(); !strings.Contains(text,
-			`queen_s3_records_written_total{tenant="t1",queue="orders"} 5`) ||
+			`queen_s3_records_written_total{queue="orders",tenant="t1"} 5`) ||
 			strings.Count(text, "\nqueen_s3_buffer_bytes ") != 1 ||
 			strings.Count(text, "\nqueen_s3_safe_lag_seconds ") != 1 {
 			n.t.Error(text)

@@ -41,8 +41,8 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 	st.Fetched(nil)
 	st.Fetched(nil)
 	want := []string{
-		`queen_s3_bytes_written_total{queue="orders",format="jsonl"} 110`,
-		`queen_s3_bytes_written_total{queue="orders",format="other"} 1000`,
+		`queen_s3_bytes_written_total{format="jsonl",queue="orders"} 110`,
+		`queen_s3_bytes_written_total{format="other",queue="orders"} 1000`,
 		`queen_s3_fetch_calls_total{queue="orders",result="error"} 1`,
 		`queen_s3_fetch_calls_total{queue="orders",result="ok"} 2`,
 		`queen_s3_records_lost_total{queue="orders"} 2`, `queen_s3_records_written_total{queue="orders"} 8`,
@@ -57,7 +57,7 @@ func TestQueueCountersByFormatAndResult(t *testing.T) {
 func queueSamples(t *testing.T, s *Sink) (lines []string) {
 	t.Helper()
 	for line := range strings.Lines(metricsText(t, s)) {
-		if strings.Contains(line, "{queue=") {
+		if strings.Contains(line, `queue="`) {
 			lines = append(lines, strings.TrimSpace(line))
 		}
 	}
@@ -65,43 +65,18 @@ func queueSamples(t *testing.T, s *Sink) (lines []string) {
 	return lines
 }
 
-// A scrape has all 15 metric families from the start. With a tenant, each series has the tenant as
-// its first label, except for the series of the node.
+// Each series of a tenant's sink has the label tenant, except for the two gauges of the node.
 func TestMetricsOfATenant(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 7)
 		l := w.start(func(c *config.Sink) { c.Tenant = "t-1" })
-		var names []string
-		for line := range strings.Lines(metricsText(t, l.s)) {
-			if name, ok := strings.CutPrefix(line, "# TYPE "); ok {
-				names = append(names, strings.TrimSpace(name))
-			}
-		}
-		want := []string{
-			"queen_s3_lag_seconds gauge", "queen_s3_safe_lag_seconds gauge", "queen_s3_windows_committed_total counter",
-			"queen_s3_records_written_total counter", "queen_s3_bytes_written_total counter",
-			"queen_s3_records_lost_total counter",
-			"queen_s3_window_records histogram", "queen_s3_window_bytes histogram", "queen_s3_buffer_bytes gauge",
-			"queen_s3_fetch_calls_total counter",
-			"queen_s3_discovery_partitions gauge", "queen_s3_s3_requests_total counter",
-			"queen_s3_commit_precondition_lost_total counter",
-			"queen_s3_checkpoint_age_windows gauge", "queen_s3_queues_given_back_total counter",
-			"queen_s3_healthy gauge", "queen_s3_queue_healthy gauge", "queen_s3_queue_missing gauge",
-			"queen_s3_settings_applied gauge",
-			"queen_s3_iceberg_lag_seconds gauge", "queen_s3_iceberg_lag_windows gauge",
-			"queen_s3_iceberg_failing gauge",
-			"queen_s3_iceberg_excluded_records gauge", "queen_s3_iceberg_missing_windows gauge",
-		}
-		if d := cmp.Diff(want, names); d != "" {
-			t.Errorf("-want +got:\n%s", d)
-		}
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
 		text := metricsText(t, l.s)
 		for _, line := range []string{
-			`queen_s3_bytes_written_total{tenant="t-1",queue="orders",format="jsonl"} `,
+			`queen_s3_bytes_written_total{format="jsonl",queue="orders",tenant="t-1"} `,
 			`queen_s3_queues_given_back_total{tenant="t-1"} 0`,
-			`queen_s3_s3_requests_total{tenant="t-1",op="put",code="200"} 2`,
-			`queen_s3_window_bytes_bucket{tenant="t-1",le="1048576"} 1`,
+			`queen_s3_s3_requests_total{code="200",op="put",tenant="t-1"} 2`,
+			`queen_s3_window_bytes_bucket{tenant="t-1",le="1.048576e+06"} 1`,
 		} {
 			if !strings.Contains(text, "\n"+line) {
 				t.Errorf("no %s in\n%s", line, text)
@@ -110,7 +85,7 @@ func TestMetricsOfATenant(t *testing.T) {
 		for line := range strings.Lines(text) {
 			node := strings.HasPrefix(line, "queen_s3_safe_lag_seconds ") ||
 				strings.HasPrefix(line, "queen_s3_buffer_bytes ")
-			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `{tenant="t-1"`) {
+			if !node && !strings.HasPrefix(line, "#") && !strings.Contains(line, `tenant="t-1"`) {
 				t.Errorf("no tenant label in %s", line)
 			}
 		}

@@ -394,6 +394,5 @@ func (s *Sink) addNewQueues() (added []*queueRunner) {
 // Status returns the `s3` object of GET /status (contract S12).
 func (s *Sink) Status() status.Report { return s.reporter.Report(s.placer.report()) }
 
-// Registry returns the metrics of this sink: all families of contract S12 in its order, including
-// those without samples.
+// Registry returns the metrics of this sink.
 func (s *Sink) Registry() prometheus.Gatherer { return s.reporter.Gatherer() }

@@ -139,7 +139,7 @@ func TestSinkRestartsAfterPanic(t *testing.T) {
 func requestsCounted(t *testing.T, l supervised) (n int) {
 	t.Helper()
 	for line := range strings.Lines(gathered(t, l.v.Registry())) {
-		if rest, ok := strings.CutPrefix(line, `queen_s3_s3_requests_total{op="put",code="200"} `); ok {
+		if rest, ok := strings.CutPrefix(line, `queen_s3_s3_requests_total{code="200",op="put"} `); ok {
 			if _, err := fmt.Sscan(rest, &n); err != nil {
 				t.Fatal(err)
 			}

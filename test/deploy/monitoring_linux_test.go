@@ -30,9 +30,11 @@ func testMonitoring(t *testing.T, brokerURL, token string) {
 	if status != http.StatusOK {
 		t.Fatalf("metrics: %d %s", status, metrics)
 	}
+	// A healthy cluster has no series of some metrics. TestDocMetrics keeps the reference complete.
+	reference := readFile(t, "docs/reference/metrics.md")
 	for _, name := range metricName.FindAllString(rules+dashboard, -1) {
-		if !strings.Contains(metrics, "# TYPE "+name+" ") &&
-			!strings.Contains(metrics, "# TYPE "+histogramSuffix.ReplaceAllString(name, "")+" histogram") {
+		if !strings.Contains(reference, "| `"+name+"` |") &&
+			!strings.Contains(reference, "| `"+histogramSuffix.ReplaceAllString(name, "")+"` | histogram") {
 			t.Errorf("the broker has no metric %s", name)
 		}
 	}

@@ -7,64 +7,141 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// family is the definition of one metric.
-type family struct {
-	name    string
-	kind    dto.MetricType
-	labels  []string // after the tenant's, in output order
-	buckets []float64
-	help    string
+// Family is the definition of one metric.
+type Family struct {
+	Name    string
+	Type    dto.MetricType
+	Labels  []string // without tenantLabel
+	Buckets []float64
+	Help    string
 }
 
-// tenantLabel is the first label of every series, except for the two of the node. The default
-// tenant has no such label.
+// tenantLabel is on every series of a tenant's sink, except for the two gauges of the node (see
+// Merge). The default tenant has no such label.
 const tenantLabel = "tenant"
 
-// families are the 15 metrics of contract S12 and those about health and Iceberg tables, in the
-// order in which a scrape has them.
-func families() []family {
+// Families returns the definitions of all metrics of a sink. A scrape has only the families that
+// have a series.
+func Families() []Family {
 	const (
 		counter, gauge, histogram = dto.MetricType_COUNTER, dto.MetricType_GAUGE, dto.MetricType_HISTOGRAM
 		mib                       = 1 << 20
 	)
 	queue := []string{"queue"}
-	return []family{
-		{"queen_s3_lag_seconds", gauge, queue, nil, "safeTime minus the stamp the lake is complete through, the SLO"},
-		{"queen_s3_safe_lag_seconds", gauge, nil, nil, "wall clock minus safeTime"},
-		{"queen_s3_windows_committed_total", counter, queue, nil, "windows committed"},
-		{"queen_s3_records_written_total", counter, queue, nil, "records written in objects"},
-		{"queen_s3_bytes_written_total", counter, []string{"queue", "format"}, nil, "object bytes after compression"},
-		{"queen_s3_records_lost_total", counter, queue, nil, "records gone before being read"},
-		{"queen_s3_window_records", histogram, nil, []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7},
-			"records of a window"},
-		{"queen_s3_window_bytes", histogram, nil, []float64{
-			mib, 4 * mib, 16 * mib, 64 * mib, 128 * mib, 256 * mib, 512 * mib, 1024 * mib,
+	return []Family{
+		{
+			Name: "queen_s3_lag_seconds", Type: gauge, Labels: queue,
+			Help: "Seconds by which the lake trails the log. Alert on this.",
 		},
-			"object bytes of a window"},
-		{"queen_s3_buffer_bytes", gauge, nil, nil, "buffered weight over all queues"},
-		{"queen_s3_fetch_calls_total", counter, []string{"queue", "result"}, nil, "fetch calls"},
-		{"queen_s3_discovery_partitions", gauge, queue, nil, "partitions of the last full sweep, all pages"},
-		{"queen_s3_s3_requests_total", counter, []string{"op", "code"}, nil, "S3 requests"},
-		{"queen_s3_commit_precondition_lost_total", counter, nil, nil, "KV batches rolled back"},
-		{"queen_s3_checkpoint_age_windows", gauge, queue, nil, "windows since the last checkpoint"},
-		{"queen_s3_queues_given_back_total", counter, nil, nil, "queues handed to others"},
-		{"queen_s3_healthy", gauge, nil, nil, "1 if the health verdict of the sink is ok"},
-		{"queen_s3_queue_healthy", gauge, queue, nil, "0 if the queue is not being mirrored or lags too far"},
-		{"queen_s3_queue_missing", gauge, queue, nil, "1 if the settings name the queue and it does not exist"},
-		{"queen_s3_settings_applied", gauge, nil, nil, "0 if the latest settings of a tenant's sink are unusable"},
-		{"queen_s3_iceberg_lag_seconds", gauge, queue, nil, "how long the Iceberg table has been behind the lake"},
-		{"queen_s3_iceberg_lag_windows", gauge, queue, nil, "committed windows that are not in the Iceberg table yet"},
-		{"queen_s3_iceberg_failing", gauge, queue, nil, "1 if the last attempt to publish the Iceberg table failed"},
-		{"queen_s3_iceberg_excluded_records", gauge, queue, nil, "records that cannot be in the Iceberg table"},
-		{"queen_s3_iceberg_missing_windows", gauge, queue, nil, "windows without a manifest, which the table lacks"},
+		{
+			Name: "queen_s3_safe_lag_seconds", Type: gauge,
+			Help: "Seconds by which the log that the sink can read on this node trails the clock. Add it to " +
+				"queen_s3_lag_seconds to get the age of the lake.",
+		},
+		{
+			Name: "queen_s3_windows_committed_total", Type: counter, Labels: queue,
+			Help: "Windows that this node has written to the lake and committed.",
+		},
+		{
+			Name: "queen_s3_records_written_total", Type: counter, Labels: queue,
+			Help: "Records in the windows that this node has committed.",
+		},
+		{
+			Name: "queen_s3_bytes_written_total", Type: counter, Labels: []string{"queue", "format"},
+			Help: "Bytes of the data objects that this node has committed, after compression.",
+		},
+		{
+			Name: "queen_s3_records_lost_total", Type: counter, Labels: queue,
+			Help: "Records that were removed from the log before the sink read them, and so are missing from the " +
+				"lake. Alert on any increase.",
+		},
+		{
+			Name: "queen_s3_window_records", Type: histogram,
+			Buckets: []float64{1, 10, 100, 1e3, 1e4, 1e5, 1e6, 1e7},
+			Help:    "Records per committed window.",
+		},
+		{
+			Name: "queen_s3_window_bytes", Type: histogram,
+			Buckets: []float64{mib, 4 * mib, 16 * mib, 64 * mib, 128 * mib, 256 * mib, 512 * mib, 1024 * mib},
+			Help:    "Bytes of data objects per committed window, after compression.",
+		},
+		{
+			Name: "queen_s3_buffer_bytes", Type: gauge,
+			Help: "Approximate bytes of the records in the open windows of this node, over all queues and " +
+				"tenants. The records stay in the log, so this is not memory in use.",
+		},
+		{
+			Name: "queen_s3_fetch_calls_total", Type: counter, Labels: []string{"queue", "result"},
+			Help: "Reads of the log by the sink. The result is ok or error.",
+		},
+		{
+			Name: "queen_s3_discovery_partitions", Type: gauge, Labels: queue,
+			Help: "Partitions that the sink found when it last listed the whole queue. Only the node that mirrors " +
+				"the queue reports this.",
+		},
+		{
+			Name: "queen_s3_s3_requests_total", Type: counter, Labels: []string{"op", "code"},
+			Help: "Requests that the sink has sent to S3, by operation and HTTP status code.",
+		},
+		{
+			Name: "queen_s3_commit_precondition_lost_total", Type: counter,
+			Help: "Writes of an intent or a commit pointer that the broker rejected because this node had " +
+				"lost the sink lease of the queue.",
+		},
+		{
+			Name: "queen_s3_checkpoint_age_windows", Type: gauge, Labels: queue,
+			Help: "Windows that were committed since the sink last wrote a checkpoint object.",
+		},
+		{
+			Name: "queen_s3_queues_given_back_total", Type: counter,
+			Help: "Times that this node gave up the sink lease of a queue, to spread the queues evenly over the " +
+				"nodes.",
+		},
+		{
+			Name: "queen_s3_healthy", Type: gauge,
+			Help: "1 if the sink is healthy, otherwise 0. GET /status gives the reason.",
+		},
+		{
+			Name: "queen_s3_queue_healthy", Type: gauge, Labels: queue,
+			Help: "0 if the queue is not being mirrored or its lake lag is too high, otherwise 1.",
+		},
+		{
+			Name: "queen_s3_queue_missing", Type: gauge, Labels: queue,
+			Help: "1 if the sink's settings name a queue that does not exist.",
+		},
+		{
+			Name: "queen_s3_settings_applied", Type: gauge,
+			Help: "0 if the latest sink settings of a tenant could not be applied, otherwise 1.",
+		},
+		{
+			Name: "queen_s3_iceberg_lag_seconds", Type: gauge, Labels: queue,
+			Help: "Table lag: seconds for which the Iceberg table has been behind the lake.",
+		},
+		{
+			Name: "queen_s3_iceberg_lag_windows", Type: gauge, Labels: queue,
+			Help: "Table lag: committed windows that are not in the Iceberg table yet.",
+		},
+		{
+			Name: "queen_s3_iceberg_failing", Type: gauge, Labels: queue,
+			Help: "1 if the last attempt to update the Iceberg table failed, otherwise 0.",
+		},
+		{
+			Name: "queen_s3_iceberg_excluded_records", Type: gauge, Labels: queue,
+			Help: "Records that are in the lake but cannot be added to the Iceberg table, for example because " +
+				"they were written as JSONL.",
+		},
+		{
+			Name: "queen_s3_iceberg_missing_windows", Type: gauge, Labels: queue,
+			Help: "Windows that the Iceberg table lacks because their manifests are missing from the bucket.",
+		},
 	}
 }
 
 // lookupFamily returns a family by name. It panics on an unknown name, since all callers are in
 // this package.
-func lookupFamily(name string) family {
-	for _, f := range families() {
-		if f.name == name {
+func lookupFamily(name string) Family {
+	for _, f := range Families() {
+		if f.Name == name {
 			return f
 		}
 	}
@@ -73,50 +150,49 @@ func lookupFamily(name string) family {
 
 func desc(name string) *prometheus.Desc {
 	f := lookupFamily(name)
-	return prometheus.NewDesc(f.name, f.help, f.labels, nil)
+	return prometheus.NewDesc(f.Name, f.Help, f.Labels, nil)
 }
 
 func counter(name string) prometheus.Counter {
 	f := lookupFamily(name)
-	return prometheus.NewCounter(prometheus.CounterOpts{Name: f.name, Help: f.help})
+	return prometheus.NewCounter(prometheus.CounterOpts{Name: f.Name, Help: f.Help})
 }
 
 func histogram(name string) prometheus.Histogram {
 	f := lookupFamily(name)
-	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.name, Help: f.help, Buckets: f.buckets})
+	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: f.Name, Help: f.Help, Buckets: f.Buckets})
 }
 
-// Merge gathers the metrics of sinks in the order of the table: every family, and the labels of
-// each series. The library alone would sort both by name and leave out families without series.
+// Merge gathers the metrics of all sinks of a node. If a sink fails, Merge returns the metrics of
+// the other sinks together with the error.
+//
+// Every sink reports two gauges that describe the node and have no tenant label. Each must become
+// a single series: the buffered bytes are added up, and the safe lag is the same in every sink.
 func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
-	series := map[string][]*dto.Metric{}
+	const buffer, safeLag = "queen_s3_buffer_bytes", "queen_s3_safe_lag_seconds"
+	first := map[string]*dto.Gauge{}
+	mergeIntoFirst := func(f *dto.MetricFamily) (merged bool) {
+		name := f.GetName()
+		if name != buffer && name != safeLag {
+			return false
+		}
+		if first[name] == nil {
+			first[name] = f.Metric[0].Gauge
+			return false
+		}
+		if name == buffer {
+			*first[name].Value += f.Metric[0].Gauge.GetValue()
+		}
+		return true
+	}
+	var all prometheus.Gatherers
 	for _, sink := range sinks {
-		gathered, err := sink.Gather()
-		if err != nil {
-			return nil, err
-		}
-		for _, g := range gathered {
-			// The two gauges of the node have one series, however many sinks report them.
-			switch name := g.GetName(); {
-			case name == "queen_s3_safe_lag_seconds" && len(series[name]) > 0:
-			case name == "queen_s3_buffer_bytes" && len(series[name]) > 0:
-				*series[name][0].Gauge.Value += g.Metric[0].Gauge.GetValue()
-			default:
-				series[name] = append(series[name], g.Metric...)
-			}
-		}
+		all = append(all, prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+			families, err := sink.Gather()
+			return slices.DeleteFunc(families, mergeIntoFirst), err
+		}))
 	}
-	var all []*dto.MetricFamily
-	for _, f := range families() {
-		position := func(p *dto.LabelPair) int { return slices.Index(f.labels, p.GetName()) } // -1 is the tenant's
-		for _, m := range series[f.name] {
-			m.Label = slices.SortedFunc(slices.Values(m.Label), func(a, b *dto.LabelPair) int {
-				return position(a) - position(b)
-			})
-		}
-		all = append(all, &dto.MetricFamily{Name: &f.name, Help: &f.help, Type: &f.kind, Metric: series[f.name]})
-	}
-	return all, nil
+	return all.Gather()
 }
 
 // TenantMetrics returns the metrics of a sink from the control plane. sink is nil if none could be
@@ -124,7 +200,8 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 // queue that sink does not mirror, which overrides its health verdict.
 func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
 	gauge := func(name string, value bool) *dto.MetricFamily {
-		return &dto.MetricFamily{Name: &name, Metric: []*dto.Metric{{
+		f := lookupFamily(name)
+		return &dto.MetricFamily{Name: &f.Name, Help: &f.Help, Type: &f.Type, Metric: []*dto.Metric{{
 			Label: []*dto.LabelPair{{Name: new(tenantLabel), Value: &tenant}},
 			Gauge: &dto.Gauge{Value: new(oneIf(value))},
 		}}}

@@ -17,7 +17,7 @@ type counters struct {
 func newCounters() *counters {
 	f := lookupFamily("queen_s3_s3_requests_total")
 	return &counters{
-		requests:      prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.name, Help: f.help}, f.labels),
+		requests:      prometheus.NewCounterVec(prometheus.CounterOpts{Name: f.Name, Help: f.Help}, f.Labels),
 		precondition:  counter("queen_s3_commit_precondition_lost_total"),
 		givenBack:     counter("queen_s3_queues_given_back_total"),
 		windowRecords: histogram("queen_s3_window_records"),

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"github.com/rs/zerolog"
 
 	"queen/internal/config"
@@ -265,6 +264,4 @@ func (r *Reporter) CountRequest(op string, code int) {
 }
 
 // Gatherer returns the metrics.
-func (r *Reporter) Gatherer() prometheus.Gatherer {
-	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return Merge(r.registry) })
-}
+func (r *Reporter) Gatherer() prometheus.Gatherer { return r.registry }
