@@ -23,6 +23,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/logline"
@@ -167,7 +168,15 @@ func startQueen(ctx context.Context, env []string, verbose bool) (*node.Node, er
 
 // verifyLake reads the lake back and compares every record with the broker's log.
 func verifyLake(ctx context.Context, dirs directories, broker string, out io.Writer) error {
-	o := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: broker, Client: newHTTPClient()}}
+	address, err := client.ParseAddress(broker)
+	if err != nil {
+		return err
+	}
+	c, err := client.New(client.Options{URL: address})
+	if err != nil {
+		return err
+	}
+	o := lake.Options{Prefix: "queen", Log: c.Log()}
 	summary, err := lake.Verify(ctx, lake.Dir(filepath.Join(dirs.buckets, bucket)), o, func(problem lake.Problem) {
 		fmt.Fprintln(out, problem)
 	})

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
 	"queen/internal/lake"
@@ -294,13 +292,9 @@ func (l *openLake) compareWith(ctx context.Context, environ []string, broker cli
 	if err != nil {
 		return err
 	}
-	l.options.Log = brokerLog(c)
+	l.options.Log = c.Log()
 	l.options.Tenant, err = c.ResolveTenant(ctx)
 	return err
-}
-
-func brokerLog(c *client.Client) lake.Log {
-	return lake.HTTPLog{URL: c.URL().String(), Client: &http.Client{Transport: c, Timeout: time.Minute}}
 }
 
 // showProgress starts a bar that counts the bytes that are read from the lake.

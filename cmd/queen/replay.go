@@ -117,7 +117,7 @@ func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues
 		if q.Tenant != tenant || cmp.Or(into, q.Name) != q.Name || len(q.Windows) == 0 {
 			continue
 		}
-		sink, err := q.MirroredBy(ctx, brokerLog(c), l.location)
+		sink, err := q.MirroredBy(ctx, c.Log(), l.location)
 		if err != nil {
 			return err
 		}

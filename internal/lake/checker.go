@@ -2,6 +2,7 @@ package lake
 
 import (
 	"context"
+	"fmt"
 
 	"queen/stages/record"
 )
@@ -100,8 +101,11 @@ func (r *objectChecker) checkRow(ctx context.Context, n int64, row Row) error {
 	r.hasRecords = true
 	r.last = row
 	r.last.Payload = nil
-	if c := r.history.compare; c != nil {
-		return c.compareRow(ctx, r, n, row)
+	if r.history.compare != nil {
+		if err := r.history.compare.compareRow(ctx, r, n, row); err != nil {
+			return fmt.Errorf("%w: %w", errLog, err)
+		}
+		return nil
 	}
 	if r.audit.options.Log != nil {
 		r.audit.summary.BeforeResume++

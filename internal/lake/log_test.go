@@ -1,71 +1,88 @@
 package lake
 
 import (
+	"context"
 	"encoding/json"
-	"fmt"
-	"net/http"
-	"net/http/httptest"
+	"errors"
 	"strconv"
 	"strings"
 	"testing"
 
+	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// broker serves reads by offset from the lines of a lake, with two records per page.
-type broker map[string][]string // partition -> lines, offset i at i
+// broker has the records of the queue orders as lines of a lake: partition -> offset -> line. An
+// empty line stands for a record that retention has removed.
+type broker map[string][]string
 
-func (b broker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	switch {
-	case strings.HasPrefix(r.URL.Path, sinkEntriesPath):
-		fmt.Fprint(w, `{"index":0,"op":"get","found":false}`)
-		return
-	case r.URL.Path == sinkapi.SinksPath:
-		http.NotFound(w, r)
-		return
-	case r.URL.Path == queuesPath:
-		fmt.Fprint(w, `{"queues":[{"name":"orders"}],"stats":"lanes"}`)
-		return
-	case r.Method == http.MethodGet: // of the queue itself, which is older than its records
-		fmt.Fprint(w,
-			`{"id":"x","name":"orders","options":{"a":[1]},"createdAt":"2026-10-03T06:37:37.501942Z","partitions":[`)
-		return // the response need not be read to its end
+// lineLog is the Log of a broker without sinks. It returns two records per page.
+type lineLog struct {
+	lines               broker
+	createdAt, safeTime string
+	fetchErr            error
+}
+
+func (b broker) log() *lineLog {
+	return &lineLog{lines: b, createdAt: "2026-10-03T06:37:37.501942Z", safeTime: "2026-10-03T08:00:00.000000Z"}
+}
+
+func (*lineLog) Queues(context.Context) ([]string, error) { return []string{"orders"}, nil }
+
+func (*lineLog) Pointer(context.Context, string, string) (*Pointer, error) { return nil, nil }
+
+func (*lineLog) Sinks(context.Context) (sinkapi.SinksResponse, error) {
+	return sinkapi.SinksResponse{}, nil
+}
+
+func (*lineLog) Start(context.Context, string, string) (record.Micros, bool, error) {
+	return 0, false, nil
+}
+
+func (*lineLog) FirstWrites(context.Context, string) (map[string]record.Micros, error) {
+	return nil, nil
+}
+
+func (l *lineLog) SafeTime(context.Context) (record.Micros, error) { return parseISO(l.safeTime) }
+
+func (l *lineLog) CreatedAt(context.Context, string) (record.Micros, error) {
+	return parseISO(l.createdAt)
+}
+
+func (l *lineLog) Partitions(context.Context, string) (partitions []Partition, _ error) {
+	for name, lines := range l.lines {
+		last := rowOf(name, lines[len(lines)-1])
+		partitions = append(partitions, Partition{Name: name, High: int64(len(lines)), LastWrite: last.TS})
 	}
-	var ask struct {
-		Entries []struct {
-			Queue, Partition, After string
-			Offset                  int
-		}
-	}
-	if err := json.NewDecoder(r.Body).Decode(&ask); err != nil || len(ask.Entries) != 1 {
-		http.Error(w, "bad body", http.StatusBadRequest)
-		return
-	}
-	e := ask.Entries[0]
-	if r.URL.Path == "/api/v1/partitions/changed" {
-		var names []string
-		for name, lines := range b {
-			last, _ := parseLine([]byte(strings.ReplaceAll(lines[len(lines)-1], "\n", " ")))
-			names = append(names,
-				fmt.Sprintf(`{"name":%q,"lastOffset":%d,"lastWriteAt":%q}`, name, len(lines)-1, iso(last.TS)))
-		}
-		fmt.Fprintf(w, `{"safeTime":"2026-10-03T08:00:00.000000Z","entries":[{"partitions":[%s],"next":null}]}`,
-			strings.Join(names, ","))
-		return
-	}
-	all := b[e.Partition]
-	low := 0
-	for low < len(all) && all[low] == "" {
+	return partitions, nil
+}
+
+func (l *lineLog) Fetch(
+	_ context.Context, _, partition string, offset, _ int64,
+) (rows []Row, low, high int64, _ error) {
+	lines := l.lines[partition]
+	high = int64(len(lines))
+	for low < high && lines[low] == "" {
 		low++
 	}
-	var page []string
-	for i := e.Offset; i < len(all) && i < e.Offset+2 && e.Offset >= low; i++ {
-		page = append(page, strings.Replace(all[i], `"partition":`, `"p":`, 1))
+	for i := offset; offset >= low && i < min(high, offset+2); i++ {
+		rows = append(rows, rowOf(partition, lines[i]))
 	}
-	fmt.Fprintf(w, `{"entries":[{"queue":%q,"partition":%q,"records":[%s],"highWatermark":%d,"logStartOffset":%d}]}`,
-		e.Queue, e.Partition, strings.Join(page, ","), len(all), low)
+	return rows, low, high, l.fetchErr
+}
+
+// rowOf parses a line whose payload may have line breaks.
+func rowOf(partition, line string) Row {
+	envelope, payload, _ := strings.Cut(strings.TrimSuffix(line, "}"), `,"payload":`)
+	var r PreviewRecord
+	err := json.Unmarshal([]byte(envelope+"}"), &r)
+	ts, tsErr := parseISO(r.TS)
+	if err := errors.Join(err, tsErr); err != nil {
+		panic(err)
+	}
+	return Row{Partition: partition, Offset: r.Offset, TxID: r.TransactionID, TS: ts, Payload: []byte(payload)}
 }
 
 // logOf returns the log that a complete lake without its window 2 mirrors.
@@ -112,9 +129,7 @@ func TestDifferencesFromLogAreReported(t *testing.T) {
 			m, b := logOf()
 			m.put(t, 1, lines1)
 			c.change(b)
-			server := httptest.NewServer(b)
-			defer server.Close()
-			s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL + "/", Client: server.Client()}})
+			s, problems := verify(t, m, Options{Log: b.log()})
 			if s.Compared != c.compared || strings.Contains(strings.Join(problems, "\n"), c.want) != true ||
 				(c.want == "") != (len(problems) == 0) {
 				t.Errorf("compared %d, problems %q", s.Compared, problems)
@@ -128,29 +143,22 @@ func TestLaggingBrokerIsNotCompared(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)
 	safe := "2026-10-03T06:37:38.000000Z"
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == changedPath {
-			fmt.Fprintf(w,
-				`{"safeTime":%q,"entries":[{"queue":"orders","partitions":[{"name":"cust-1"},{"name":"cust-2"}],"next":null}]}`, safe)
-			return
-		}
-		b.ServeHTTP(w, r)
-	}))
-	defer server.Close()
-	o := Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}}
+	log := b.log()
+	log.safeTime = safe
+	o := Options{Prefix: "queen", Log: log}
 	if _, problems := verify(t, m, o); len(problems) != 1 ||
 		!strings.Contains(problems[0],
 			"the node has applied the log only up to "+safe+", and window 1 of queue \"orders\" ends at") {
 		t.Errorf("behind: %q", problems)
 	}
-	safe = "2026-10-03T06:40:00.000000Z"
+	log.safeTime = "2026-10-03T06:40:00.000000Z"
 	if s, err := Verify(t.Context(), m, o, func(f Problem) { t.Errorf("problem %v", f) }); err != nil ||
 		s.Compared != 3 {
 		t.Errorf("caught up: %d compared, %v", s.Compared, err)
 	}
 }
 
-// A payload may have the full depth that a push allows, 10,000 levels. The levels of the response
+// A payload may have the full depth that a push allows, 10,000 levels. The levels of the line
 // around it do not count.
 func TestDeepPayload(t *testing.T) {
 	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
@@ -158,21 +166,20 @@ func TestDeepPayload(t *testing.T) {
 	lines := strings.Replace(lines1, "42.00", deep[1:len(deep)-1], 1)
 	b["cust-1"][0] = strings.Split(lines, "\n")[0]
 	m.put(t, 1, lines)
-	server := httptest.NewServer(b)
-	defer server.Close()
-	s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+	s, problems := verify(t, m, Options{Log: b.log()})
 	if s.Compared != 3 || len(problems) > 0 {
 		t.Errorf("%d compared, %.300q", s.Compared, problems)
 	}
 }
 
-func TestLogUnreachable(t *testing.T) {
-	m := validLake(t)
-	server := httptest.NewServer(http.NotFoundHandler())
-	defer server.Close()
-	_, err := Verify(t.Context(), m, Options{Prefix: "queen", Log: HTTPLog{URL: server.URL, Client: server.Client()}},
-		func(Problem) {})
-	if err == nil || !strings.Contains(err.Error(), "returned 404") {
-		t.Errorf("%v", err)
+func TestFailedFetchIsNotDamageToAnObject(t *testing.T) {
+	m, b := logOf()
+	m.put(t, 1, lines1)
+	log := b.log()
+	log.fetchErr = errors.New("unreachable")
+	_, problems := verify(t, m, Options{Log: log})
+	if len(problems) != 1 ||
+		!strings.HasSuffix(problems[0], "could not be verified: read the broker's log: unreachable") {
+		t.Errorf("%q", problems)
 	}
 }

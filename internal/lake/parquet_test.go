@@ -3,8 +3,6 @@ package lake
 import (
 	"bytes"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -190,11 +188,7 @@ func TestParquetAgainstTheLog(t *testing.T) {
 		rows := parquetRows()
 		change.do(rows)
 		object := packParquet(t, "zstd", "orders", rows)
-		server := httptest.NewServer(log)
-		s, problems := verify(t, parquetLake(t, "zstd", object), Options{
-			Log: HTTPLog{URL: server.URL, Client: http.DefaultClient},
-		})
-		server.Close()
+		s, problems := verify(t, parquetLake(t, "zstd", object), Options{Log: log.log()})
 		if text := strings.Join(problems, "\n"); s.Compared != 4 || (change.want == "") != (text == "") ||
 			!strings.Contains(text, change.want) {
 			t.Errorf("%s: %d compared, %s", name, s.Compared, text)

@@ -2,12 +2,12 @@ package lake
 
 import (
 	"cmp"
-	"fmt"
+	"context"
 	"maps"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
+
+	"queen/stages/record"
 )
 
 func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
@@ -54,12 +54,10 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 				delete(m, key)
 			}
 			log := &pointerLog{
-				HTTPLog:  HTTPLog{URL: "http://broker"},
+				lineLog:  lineLog{createdAt: "2026-10-03T06:00:00.000000Z", safeTime: cmp.Or(c.now, soon)},
 				pointers: map[string]string{"orders": manifest2},
-				now:      cmp.Or(c.now, soon),
 			}
 			maps.Copy(log.pointers, c.pointers)
-			log.Client = &http.Client{Transport: log}
 			if c.duringAudit {
 				log.onPointer = func() { maps.Copy(m, complete) }
 			}
@@ -78,29 +76,27 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 
 // pointerLog is a broker with the queues orders and a/b, whose records retention has removed.
 type pointerLog struct {
-	HTTPLog
+	lineLog
 	pointers  map[string]string // escaped name of a queue -> key of the manifest of window 2
-	now       string
 	onPointer func()
 }
 
-func (l *pointerLog) RoundTrip(r *http.Request) (*http.Response, error) {
-	w := httptest.NewRecorder()
-	key, isEntry := strings.CutPrefix(r.URL.Path, sinkEntriesPath+"s3:default:")
-	switch {
-	case isEntry:
-		if l.onPointer != nil {
-			l.onPointer()
-		}
-		manifest := l.pointers[strings.TrimSuffix(key, ":committed")]
-		fmt.Fprintf(w, `{"found":%t,"value":{"k":2,"tEnd":"2026-10-03T07:00:00.000000Z","manifest":%q}}`,
-			manifest != "", manifest)
-	case r.URL.Path == queuesPath:
-		fmt.Fprint(w, `{"queues":[{"name":"orders"},{"name":"a/b"}]}`)
-	default:
-		fmt.Fprintf(w, `{"safeTime":%q,"entries":[{"logStartOffset":9,"highWatermark":9}]}`, l.now)
+func (*pointerLog) Queues(context.Context) ([]string, error) { return []string{"orders", "a/b"}, nil }
+
+func (l *pointerLog) Pointer(_ context.Context, _, queue string) (*Pointer, error) {
+	if l.onPointer != nil {
+		l.onPointer()
 	}
-	return w.Result(), nil
+	manifest := l.pointers[record.EscapeName(queue)]
+	if manifest == "" {
+		return nil, nil
+	}
+	end, err := parseISO("2026-10-03T07:00:00.000000Z")
+	return &Pointer{K: 2, End: end, Manifest: manifest}, err
+}
+
+func (*pointerLog) Fetch(context.Context, string, string, int64, int64) ([]Row, int64, int64, error) {
+	return nil, 9, 9, nil
 }
 
 func TestFullyExpiredQueueIsNamedWithoutABroker(t *testing.T) {

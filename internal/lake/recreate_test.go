@@ -1,9 +1,6 @@
 package lake
 
 import (
-	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 )
@@ -63,18 +60,9 @@ func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 			if c.lake != nil {
 				m = recreatedLake(t, c.lake...)
 			}
-			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				switch {
-				case !strings.HasPrefix(r.URL.Path, queuesPath+"/"):
-					c.log.ServeHTTP(w, r)
-				case r.URL.EscapedPath() != "/api/v1/resources/queues/orders":
-					http.NotFound(w, r)
-				default:
-					fmt.Fprintf(w, `{"name":"orders","createdAt":%q}`, c.born)
-				}
-			}))
-			defer server.Close()
-			s, problems := verify(t, m, Options{Log: HTTPLog{URL: server.URL, Client: server.Client()}})
+			log := c.log.log()
+			log.createdAt = c.born
+			s, problems := verify(t, m, Options{Log: log})
 			if s.Compared != c.compared || s.FromDeleted != c.earlier ||
 				!strings.Contains(strings.Join(problems, "\n"), c.want) || (c.want == "") != (len(problems) == 0) {
 				t.Errorf("compared %d, %d of earlier incarnations, problems %q", s.Compared, s.FromDeleted, problems)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	cli "queen/internal/cli/client"
 	"queen/internal/lake"
 	"queen/internal/testutil/fakes3"
 )
@@ -92,7 +93,15 @@ func TestEncryptedQueueIsMirroredOnlyWithKey(t *testing.T) {
 func verifyLake(t *testing.T, n *Node, store *fakes3.Server, records int64) {
 	t.Helper()
 	var problems []string
-	opts := lake.Options{Prefix: "queen", Log: lake.HTTPLog{URL: n.URL(), Client: newClient()}}
+	address, err := cli.ParseAddress(n.URL())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := cli.New(cli.Options{URL: address, Transport: newClient().Transport})
+	if err != nil {
+		t.Fatal(err)
+	}
+	opts := lake.Options{Prefix: "queen", Log: c.Log()}
 	summary, err := lake.Verify(t.Context(), fakeLakeStore{store}, opts,
 		func(f lake.Problem) { problems = append(problems, f.String()) })
 	if err != nil || len(problems) > 0 || summary.Records != records || summary.Compared != records {

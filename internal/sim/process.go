@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,6 +23,7 @@ import (
 	"queen/broker"
 	"queen/broker/peer"
 	"queen/broker/raftlog"
+	cli "queen/internal/cli/client"
 	"queen/internal/config"
 	"queen/internal/lake"
 	"queen/internal/sink"
@@ -349,8 +351,12 @@ func (proc *process) sinkStatus() string {
 }
 
 // log reads the node's records through its API.
-func (proc *process) log() lake.HTTPLog {
-	return lake.HTTPLog{URL: "http://node", Client: &http.Client{Transport: proc}}
+func (proc *process) log() lake.Log {
+	c, err := cli.New(cli.Options{URL: &url.URL{Scheme: "http", Host: "node"}, Transport: proc})
+	if err != nil {
+		panic(err) // only a CA file can fail
+	}
+	return c.Log()
 }
 
 func (proc *process) readPartition(sim *simulation, queue, partition string) []lake.Row {

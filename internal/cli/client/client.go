@@ -47,7 +47,7 @@ func ParseAddress(address string) (*url.URL, error) {
 		address = "http://" + address
 	}
 	u, err := url.Parse(strings.TrimRight(address, "/"))
-	if err != nil || u.Hostname() == "" || u.RawQuery != "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Hostname() == "" || u.RawQuery != "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, errors.New("use HOST:PORT or a URL, such as " + DefaultAddress + " or https://queen.example.com")
 	}
 	if bare && u.Port() == "" {
@@ -64,29 +64,34 @@ type Options struct {
 	CAFile string        // PEM certificates that replace those of the system
 	// Retrying is called with the error after which Retry begins to repeat a request.
 	Retrying func(error)
+	// Transport, if not nil, sends the requests instead of the network. CAFile then has no effect.
+	Transport http.RoundTripper
 }
 
 // Client sends requests to one broker or proxy. It is safe for concurrent use.
 type Client struct {
 	opts      Options
-	transport *http.Transport
+	transport http.RoundTripper
 	reached   atomic.Bool // a request has been sent
 }
 
 // New returns a client. It does not connect.
 func New(opts Options) (*Client, error) {
-	c := &Client{opts: opts, transport: http.DefaultTransport.(*http.Transport).Clone()}
+	if opts.Transport != nil {
+		return &Client{opts: opts, transport: opts.Transport}, nil
+	}
+	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if opts.CAFile != "" {
 		text, err := os.ReadFile(opts.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("read the CA file: %w", err)
 		}
-		c.transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
-		if !c.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
+		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
 			return nil, fmt.Errorf("the CA file %s has no PEM certificate", opts.CAFile)
 		}
 	}
-	return c, nil
+	return &Client{opts: opts, transport: transport}, nil
 }
 
 // URL returns the address of the broker. The caller must not modify it.

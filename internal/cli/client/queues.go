@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"iter"
 	"net/http"
@@ -15,16 +16,20 @@ import (
 // QueuesPath is the route that lists queues.
 const QueuesPath = "/api/v1/resources/queues"
 
+const changedPath = "/api/v1/partitions/changed"
+
+var errNoQueue = errors.New("does not exist")
+
 // QueuePath returns the route of one queue.
 func QueuePath(queue string) string { return QueuesPath + "/" + url.PathEscape(queue) }
 
 // QueueNotFound returns the error for a queue that does not exist.
 func QueueNotFound(queue string) error {
-	return fmt.Errorf(`queue %q does not exist: "queen queue list" shows those that do`, queue)
+	return fmt.Errorf(`queue %q %w: "queen queue list" shows those that do`, queue, errNoQueue)
 }
 
-// Queue returns the ID and the options of a queue, or nil if there is no such queue. It does not
-// wait for the partitions, of which there may be millions.
+// Queue returns the ID, the options and the creation time of a queue, or nil if there is no such
+// queue. It does not wait for the partitions, of which there may be millions.
 func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -38,7 +43,7 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 	q := &api.QueueDetailResponse{Name: api.Text(name)}
 	d := json.NewDecoder(resp.Body)
 	_, err = d.Token()
-	for err == nil && (q.ID == "" || q.Options == nil) {
+	for err == nil && (q.ID == "" || q.Options == nil || q.CreatedAt == "") {
 		var member json.Token
 		switch member, err = d.Token(); {
 		case err != nil:
@@ -46,6 +51,8 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 			err = d.Decode(&q.ID)
 		case member == "options":
 			err = d.Decode(&q.Options)
+		case member == "createdAt":
+			err = d.Decode(&q.CreatedAt)
 		default:
 			err = d.Decode(new(json.RawMessage))
 		}
@@ -89,19 +96,29 @@ func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[
 		for after := ""; ; {
 			var resp struct {
 				SafeTime string
-				Entries  [1]struct {
+				Entries  []struct {
 					Error, Next string
 					Partitions  []Partition
 				}
 			}
 			request := map[string][]entry{"entries": {{Queue: queue, Since: since, After: after}}}
-			err := c.CallWithRetry(ctx, http.MethodPost, "/api/v1/partitions/changed", request, &resp)
-			e := resp.Entries[0]
-			if err == nil && e.Error != "" {
+			err := c.CallWithRetry(ctx, http.MethodPost, changedPath, request, &resp)
+			switch {
+			case err != nil:
+			case len(resp.Entries) != 1:
+				err = fmt.Errorf("the list of partitions has %d entries, expected 1", len(resp.Entries))
+			case resp.Entries[0].Error == UnknownPartition:
 				err = QueueNotFound(queue)
+			case resp.Entries[0].Error != "":
+				err = fmt.Errorf("list the partitions of queue %q: %s", queue, resp.Entries[0].Error)
 			}
+			if err != nil {
+				yield(PartitionPage{}, err)
+				return
+			}
+			e := resp.Entries[0]
 			after = e.Next
-			if !yield(PartitionPage{SafeTime: resp.SafeTime, Partitions: e.Partitions}, err) || after == "" {
+			if !yield(PartitionPage{SafeTime: resp.SafeTime, Partitions: e.Partitions}, nil) || after == "" {
 				return
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"queen/internal/cli/client"
 	"queen/internal/jsontext"
+	"queen/internal/lake"
 	"queen/internal/retry"
 	"queen/stages/record"
 )
@@ -79,9 +79,7 @@ type reader struct {
 
 // cursor is a range of records to read, and an entry of a request.
 type cursor struct {
-	Queue     string `json:"queue"`
-	Partition string `json:"partition"`
-	Offset    int64  `json:"offset"`
+	client.FetchEntry
 	Timestamp string `json:"timestamp,omitempty"`
 	end       int64
 	lastWrite string
@@ -97,9 +95,9 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 		safeTime = cmp.Or(safeTime, page.SafeTime)
 		for _, p := range page.Partitions {
 			c := cursor{
-				Queue:     r.opts.Queue,
-				Partition: p.Name,
-				Offset:    max(p.LogStart, r.next[p.ID]),
+				FetchEntry: client.FetchEntry{
+					Queue: r.opts.Queue, Partition: p.Name, Offset: max(p.LogStart, r.next[p.ID]),
+				},
 				end:       p.LastOffset + 1,
 				lastWrite: p.LastWriteAt,
 			}
@@ -180,67 +178,42 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 	return nil
 }
 
-// fetch returns some records of cursors, and moves the cursors past them. The response is not for
-// encoding/json, because a payload may be nested as deeply as that allows for the whole.
-func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record, err error) {
-	var body []byte
-	request := map[string]any{"entries": cursors, "maxBytes": fetchBytes}
-	if err := r.broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/fetch", request, &body); err != nil {
+// fetch returns some records of cursors, and moves the cursors past those records.
+func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record, _ error) {
+	request := client.FetchRequest{MaxBytes: fetchBytes}
+	for _, c := range cursors {
+		request.Entries = append(request.Entries, c.FetchEntry)
+	}
+	var results []client.FetchResult
+	err := r.broker.Retry(ctx, func() (err error) {
+		results, err = r.broker.Fetch(ctx, request)
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
-	c := jsontext.NewCursor(body)
-	entry := func(i int) error {
-		if i >= len(cursors) {
-			return fmt.Errorf("the response has more than %d entries", len(cursors))
-		}
-		cur := &cursors[i]
-		var failure string
-		var logStart int64
-		oneRecord := func(int) error {
-			rec := Record{Partition: cur.Partition}
-			err := decodeObject(c, map[string]any{
-				"offset": &rec.Offset, "transactionId": &rec.TxID, "ts": &rec.TS, "payload": &rec.Payload,
-			})
-			if rec.Offset < cur.end { // later ones are for the next poll
-				records = append(records, rec)
+	for i, result := range results {
+		c := &cursors[i]
+		for _, row := range result.Records {
+			if row.Offset < c.end { // later records are for the next poll
+				records = append(records, newRecord(row))
 			}
-			cur.Offset = rec.Offset + 1
-			return err
+			c.Offset = row.Offset + 1
 		}
-		err := decodeObject(c, map[string]any{
-			"records": oneRecord, "error": &failure, "logStartOffset": &logStart,
-		})
 		switch {
-		case failure == "UNKNOWN_TOPIC_OR_PARTITION":
-			return client.QueueNotFound(r.opts.Queue)
-		case cur.Offset < logStart: // removed by retention meanwhile
-			cur.Offset = logStart
-		case failure != "":
-			return fmt.Errorf("fetch partition %q at offset %d: %s", cur.Partition, cur.Offset, failure)
+		case result.Error == client.UnknownPartition:
+			return nil, client.QueueNotFound(r.opts.Queue)
+		case c.Offset < result.Low: // retention has removed the records meanwhile
+			c.Offset = result.Low
+		case result.Error != "":
+			return nil, fmt.Errorf("fetch partition %q at offset %d: %s", c.Partition, c.Offset, result.Error)
 		}
-		return err
 	}
-	err = decodeObject(c, map[string]any{"entries": entry})
-	return records, err
+	return records, nil
 }
 
-// decodeObject decodes the members of the next object into their targets. A target is a function
-// for each element of an array, a *[]byte for the value's own text on one line, or anything that
-// encoding/json takes.
-func decodeObject(c *jsontext.Cursor, targets map[string]any) error {
-	return c.Object(func(name jsontext.Name) error {
-		target := targets[string(name.Raw)]
-		if element, ok := target.(func(int) error); ok {
-			return c.Array(element)
-		}
-		v, err := c.Value()
-		if err != nil || target == nil {
-			return err
-		}
-		if text, ok := target.(*[]byte); ok {
-			*text = bytes.ReplaceAll(bytes.ReplaceAll(v.Text, []byte("\n"), []byte(" ")), []byte("\r"), []byte(" "))
-			return nil
-		}
-		return json.Unmarshal(v.Text, target)
-	})
+func newRecord(row lake.Row) Record {
+	payload := bytes.ReplaceAll(row.Payload, []byte("\n"), []byte(" "))
+	payload = bytes.ReplaceAll(payload, []byte("\r"), []byte(" "))
+	return Record{Partition: row.Partition, Offset: row.Offset, TxID: row.TxID, TS: row.TS.ISO(), Payload: payload}
 }

@@ -1,0 +1,146 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"net/url"
+
+	"queen/internal/lake"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// Log returns the log of the client's tenant, for comparing a lake with it.
+func (c *Client) Log() lake.Log { return brokerLog{client: c} }
+
+// brokerLog implements lake.Log, which documents the methods.
+type brokerLog struct{ client *Client }
+
+func (l brokerLog) Queues(ctx context.Context) (names []string, err error) {
+	var resp struct{ Queues []struct{ Name string } }
+	err = l.client.Get(ctx, QueuesPath+"?stats=lanes", &resp)
+	for _, q := range resp.Queues {
+		names = append(names, q.Name)
+	}
+	return names, err
+}
+
+// sinkEntry reads an entry that a sink keeps for a queue in the KV store, or nil if there is none.
+func (l brokerLog) sinkEntry(ctx context.Context, sink, queue, entry string) (json.RawMessage, error) {
+	var resp struct {
+		Found bool
+		Value json.RawMessage
+	}
+	key := "s3:" + sink + ":" + record.EscapeName(queue) + ":" + entry
+	if err := l.client.Get(ctx, "/api/v1/kv/queen-s3/"+url.PathEscape(key), &resp); err != nil || !resp.Found {
+		return nil, err
+	}
+	return resp.Value, nil
+}
+
+func (l brokerLog) Pointer(ctx context.Context, sink, queue string) (*lake.Pointer, error) {
+	value, err := l.sinkEntry(ctx, sink, queue, "committed")
+	if value == nil {
+		return nil, err
+	}
+	var p struct {
+		K              uint64
+		TEnd, Manifest string
+	}
+	err = json.Unmarshal(value, &p)
+	end, endErr := record.ParseISO(p.TEnd)
+	if err := errors.Join(err, endErr); err != nil {
+		return nil, fmt.Errorf("read the commit pointer of queue %q: %w", queue, err)
+	}
+	return &lake.Pointer{K: p.K, End: end, Manifest: p.Manifest}, nil
+}
+
+func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error) {
+	value, err := l.sinkEntry(ctx, sink, queue, "start")
+	if value == nil {
+		return 0, false, err
+	}
+	at, err = sinkapi.ParseStart(value)
+	return at, true, err
+}
+
+func (l brokerLog) Sinks(ctx context.Context) (resp sinkapi.SinksResponse, err error) {
+	err = l.client.Get(ctx, sinkapi.SinksPath, &resp)
+	if HasStatus(err, http.StatusNotFound) { // an older broker
+		return resp, nil
+	}
+	return resp, err
+}
+
+func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []lake.Partition, _ error) {
+	for page, err := range l.client.Partitions(ctx, queue, "") {
+		if errors.Is(err, errNoQueue) {
+			return nil, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range page.Partitions {
+			lastWrite, err := record.ParseISO(p.LastWriteAt)
+			if err != nil {
+				return nil, fmt.Errorf("read partition %q of queue %q: %w", p.Name, queue, err)
+			}
+			partitions = append(partitions, lake.Partition{
+				Name: p.Name, Low: p.LogStart, High: p.LastOffset + 1, LastWrite: lastWrite,
+			})
+		}
+	}
+	return partitions, nil
+}
+
+// FirstWrites relies on a partition being created by its first record.
+func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error) {
+	var resp struct {
+		Partitions []struct {
+			Name      string
+			CreatedAt isoTime
+		}
+	}
+	if err := l.client.Get(ctx, QueuePath(queue), &resp); err != nil && !HasStatus(err, http.StatusNotFound) {
+		return nil, err
+	}
+	times := map[string]record.Micros{}
+	for _, p := range resp.Partitions {
+		times[p.Name] = record.Micros(p.CreatedAt)
+	}
+	return times, nil
+}
+
+// SafeTime has to name a queue in its request, but the queue need not exist.
+func (l brokerLog) SafeTime(ctx context.Context) (record.Micros, error) {
+	var resp struct{ SafeTime isoTime }
+	err := l.client.Call(ctx, http.MethodPost, changedPath, []byte(`{"entries":[{"queue":"any","limit":1}]}`), &resp)
+	return record.Micros(resp.SafeTime), err
+}
+
+func (l brokerLog) CreatedAt(ctx context.Context, queue string) (record.Micros, error) {
+	q, err := l.client.Queue(ctx, queue)
+	if q == nil {
+		return math.MaxInt64, err
+	}
+	return record.ParseISO(q.CreatedAt)
+}
+
+func (l brokerLog) Fetch(
+	ctx context.Context, queue, partition string, offset, maxBytes int64,
+) (rows []lake.Row, low, high int64, err error) {
+	entry := FetchEntry{Queue: queue, Partition: partition, Offset: offset, MaxBytes: maxBytes}
+	results, err := l.client.Fetch(ctx, FetchRequest{Entries: []FetchEntry{entry}})
+	if err != nil {
+		return nil, 0, 0, err
+	}
+	r := results[0]
+	if r.Error != "" && r.Error != OffsetOutOfRange && r.Error != UnknownPartition {
+		return nil, 0, 0, fmt.Errorf("fetch partition %q of queue %q: %s", partition, queue, r.Error)
+	}
+	return r.Records, r.Low, r.High, nil
+}

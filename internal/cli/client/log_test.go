@@ -1,0 +1,70 @@
+package client
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"queen/internal/lake"
+)
+
+// logAnswering returns the log of a broker that gives the same response to every request.
+func logAnswering(t *testing.T, status int, body string) lake.Log {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, body)
+	}))
+	t.Cleanup(server.Close)
+	address, err := ParseAddress(server.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := New(Options{URL: address})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c.Log()
+}
+
+func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
+	const ts = "2026-10-03T06:37:37.501942Z"
+	deepest := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) // that a push allows
+	for _, payload := range []string{"{\r\n \"a\": 42.00,\"a\":\"\\u0041\"}", "null", deepest} {
+		log := logAnswering(t, 200, fmt.Sprintf(`{"entries":[{"new":[1],"records":[{"offset":7,"transactionId":"t",`+
+			`"payload":%s,"ts":%q}],"highWatermark":8,"logStartOffset":5}]}`, payload, ts))
+		rows, low, high, err := log.Fetch(t.Context(), "q", "p", 7, 1)
+		if err != nil || len(rows) != 1 || low != 5 || high != 8 {
+			t.Fatalf("%d rows, offsets %d to %d, %v", len(rows), low, high, err)
+		}
+		r := rows[0]
+		if r.Partition != "p" || r.Offset != 7 || r.TxID != "t" || r.TS.ISO() != ts || string(r.Payload) != payload {
+			t.Errorf("%.200v", r)
+		}
+	}
+}
+
+// An audit would take an empty log for proof that the lake lacks nothing.
+func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
+	for body, status := range map[string]int{
+		`not here`:                         404,
+		`{}`:                               200,
+		`{"entries":[{"records":[`:         200,
+		`{"entries":[{"error":"BROKEN"}]}`: 200,
+	} {
+		log := logAnswering(t, status, body)
+		if _, _, _, err := log.Fetch(t.Context(), "q", "p", 0, 1); err == nil {
+			t.Errorf("Fetch accepts %s", body)
+		}
+		if _, err := log.Partitions(t.Context(), "q"); err == nil {
+			t.Errorf("Partitions accepts %s", body)
+		}
+	}
+	log := logAnswering(t, 200, `{"entries":[{"error":"`+UnknownPartition+`"}]}`)
+	if partitions, err := log.Partitions(t.Context(), "q"); len(partitions) > 0 || err != nil {
+		t.Errorf("a queue that does not exist: %v, %v", partitions, err)
+	}
+}
