@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"queen/internal/testutil/decodetest"
+	"queen/internal/lake"
 	"queen/internal/testutil/rounds"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -26,7 +26,7 @@ func encodeCheckpoint(
 	if err := NewRegistry().Checkpoint(&out, k, end, positions); err != nil {
 		t.Fatal(err)
 	}
-	z, err := decodetest.NewReader("zstd", bytes.NewReader(out.Bytes()))
+	z, err := lake.Decompress(bytes.NewReader(out.Bytes()), "zstd")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,7 @@ func TestDecodeIsStrict(t *testing.T) {
 	} {
 		if got, err := decode(f, goodLine+"\n"+bad); err == nil {
 			t.Errorf("%s: accepted %+v", name, got)
-		} else if len(got) != 1 || !strings.HasPrefix(err.Error(), "line 2: ") {
+		} else if len(got) != 1 || !strings.HasPrefix(err.Error(), "line 2 ") {
 			t.Errorf("%s: %d rows, %v", name, len(got), err)
 		}
 	}
@@ -95,7 +95,7 @@ func TestLongLines(t *testing.T) {
 	if err != nil || len(got) != 3 || len(got[1].Payload) != 3<<20+2 {
 		t.Fatalf("%d rows, %v", len(got), err)
 	}
-	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", decodetest.MaxLine+1<<20)); err == nil ||
+	if _, err := decode(f, `{"partition":"`+strings.Repeat("x", 65<<20)); err == nil ||
 		!strings.Contains(err.Error(), "longer than") {
 		t.Errorf("an endless line: %v", err)
 	}
@@ -148,6 +148,8 @@ func FuzzLine(f *testing.F) {
 		record.FlagEncrypted)
 	f.Fuzz(func(t *testing.T, name, tx string, payload []byte, base, ts int64, flags uint32) {
 		const lowest, highest = -62167219200000000, 253402300799999999 // the years 0 to 9999
+
+		base = max(base, ^base) // the log has no negative offsets, and the reader rejects them
 		if ts < lowest || ts > highest || base == 1<<63-1 ||
 			name != strings.ToValidUTF8(name, "") || tx != strings.ToValidUTF8(tx, "") {
 			return

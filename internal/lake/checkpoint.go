@@ -52,23 +52,17 @@ type checkpointHeader struct {
 }
 
 func readCheckpoint(stored *hashingReader) (c checkpointHeader, err error) {
-	plain, done, err := decompress(stored, "zstd")
+	plain, err := Decompress(stored, "zstd")
 	if err != nil {
 		return c, err
 	}
-	defer func() { _ = done() }()
+	defer plain.Close()
 	d := json.NewDecoder(io.LimitReader(plain, maxCheckpoint))
 	if err := c.parse(d); err != nil {
 		return c, err
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return c, fmt.Errorf("trailing data after the JSON object: %w", err)
-	}
-	if _, err := io.Copy(io.Discard, stored); err != nil {
-		return c, err
-	}
-	if stored.zstd.trailing > 0 {
-		return c, fmt.Errorf("zstd object has %s after its only frame", count64(stored.zstd.trailing, "byte"))
 	}
 	return c, nil
 }

@@ -3,6 +3,7 @@ package lake
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
@@ -51,24 +52,37 @@ func readObject(
 }
 
 func readBody(stored *hashingReader, compression string, row func(n int64, line []byte) error) (objectStats, error) {
-	plain, done, err := decompress(stored, compression)
+	plain, err := Decompress(stored, compression)
 	if err != nil {
 		return objectStats{}, err
 	}
-	defer func() { _ = done() }()
+	defer plain.Close()
 	s := objectStats{}
 	s.records, err = readLines(plain, row)
 	if err != nil {
 		return s, err
 	}
-	if _, err := io.Copy(io.Discard, stored); err != nil {
-		return s, err
-	}
-	if stored.zstd != nil && stored.zstd.trailing > 0 {
-		return s, fmt.Errorf("zstd object has %s after its only frame", count64(stored.zstd.trailing, "byte"))
-	}
-	s.bytes, s.sum = stored.n, hex.EncodeToString(stored.sum.Sum(nil))
+	s.bytes = stored.n
+	s.sum = hex.EncodeToString(stored.sum.Sum(nil))
 	return s, nil
+}
+
+// ReadJSONL passes each record of a JSONL object to row, with its line number counted from 1. It
+// stops at the first line that the sink would not have written, or at the first error of row.
+func ReadJSONL(object io.Reader, compression string, row func(n int64, row Row) error) error {
+	plain, err := Decompress(object, compression)
+	if err != nil {
+		return err
+	}
+	defer plain.Close()
+	_, err = readLines(plain, func(n int64, line []byte) error {
+		r, err := parseLine(line)
+		if err != nil {
+			return fmt.Errorf("line %d %w", n, err)
+		}
+		return row(n, r)
+	})
+	return err
 }
 
 func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, error) {
@@ -77,7 +91,8 @@ func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, err
 	for n := int64(0); ; {
 		part, err := in.ReadSlice('\n')
 		if errors.Is(err, bufio.ErrBufferFull) {
-			if long = append(long, part...); len(long) > maxLine {
+			long = append(long, part...)
+			if len(long) > maxLine {
 				return n, fmt.Errorf("line %d is longer than %d bytes", n+1, maxLine)
 			}
 			continue
@@ -102,57 +117,80 @@ func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, err
 	}
 }
 
-// decompress unwraps a stored object. It is stricter than the codec, and accepts only what the sink
-// writes: a zstd frame has a checksum, a gzip member has neither name nor time and is the only one.
-func decompress(stored *hashingReader, compression string) (io.Reader, func() error, error) {
-	nothing := func() error { return nil }
+// Decompress returns the content of a stored object. It accepts only what the sink writes: a single
+// zstd frame with a checksum, or a single gzip member without a name or a time. Some query engines
+// stop after the first frame or member, and would silently miss the records in a second one.
+//
+// When the result returns io.EOF, stored has been read to its end.
+func Decompress(stored io.Reader, compression string) (io.ReadCloser, error) {
 	switch compression {
 	case "none":
-		return stored, nothing, nil
+		return io.NopCloser(stored), nil
 	case "gzip":
-		in := bufio.NewReader(stored)
-		z, err := gzip.NewReader(in)
-		if err != nil {
-			return nil, nil, err
-		}
-		if z.Name != "" || z.Comment != "" || !z.ModTime.IsZero() || len(z.Extra) > 0 {
-			return nil, nil, errors.New("gzip member carries a name, a time or other header fields")
-		}
-		z.Multistream(false)
-		return &singleGzipMember{member: z, after: in}, z.Close, nil
+		return openGzip(stored)
+	case "zstd":
+		return openZstd(stored)
 	}
-	stored.zstd = &frameScanner{}
+	return nil, fmt.Errorf("unknown compression %q", compression)
+}
+
+func openGzip(stored io.Reader) (io.ReadCloser, error) {
 	in := bufio.NewReader(stored)
+	z, err := gzip.NewReader(in)
+	if err != nil {
+		return nil, err
+	}
+	if z.Name != "" || z.Comment != "" || !z.ModTime.IsZero() || len(z.Extra) > 0 {
+		return nil, errors.New("gzip member carries a name, a time or other header fields")
+	}
+	z.Multistream(false)
+	return endChecker{ReadCloser: z, check: func() error {
+		if _, err := in.ReadByte(); !errors.Is(err, io.EOF) {
+			return cmp.Or(err, errors.New("gzip object has more than one member"))
+		}
+		return nil
+	}}, nil
+}
+
+func openZstd(stored io.Reader) (io.ReadCloser, error) {
+	frame := &frameScanner{}
+	in := bufio.NewReader(io.TeeReader(stored, frame))
 	head, err := in.Peek(zstd.HeaderMaxSize)
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, nil, err
+		return nil, err
 	}
 	var header zstd.Header
 	if err := header.Decode(head); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if !header.HasCheckSum {
-		return nil, nil, errors.New("zstd frame has no checksum")
+		return nil, errors.New("zstd frame has no checksum")
 	}
 	z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(1<<27))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	return z, func() error { z.Close(); return nil }, nil
-}
-
-// singleGzipMember is one gzip member with nothing after it.
-type singleGzipMember struct {
-	member io.Reader
-	after  *bufio.Reader
-}
-
-func (s *singleGzipMember) Read(p []byte) (int, error) {
-	n, err := s.member.Read(p)
-	if errors.Is(err, io.EOF) {
-		if _, more := s.after.ReadByte(); !errors.Is(more, io.EOF) {
-			return n, errors.New("gzip object has more than one member")
+	return endChecker{ReadCloser: z.IOReadCloser(), check: func() error {
+		if _, err := io.Copy(io.Discard, in); err != nil {
+			return err
 		}
+		if frame.trailing > 0 {
+			return fmt.Errorf("zstd object has %s after its only frame", count64(frame.trailing, "byte"))
+		}
+		return nil
+	}}, nil
+}
+
+// endChecker is a reader that calls check at its end, and fails if check fails.
+type endChecker struct {
+	io.ReadCloser
+	check func() error
+}
+
+func (e endChecker) Read(p []byte) (int, error) {
+	n, err := e.ReadCloser.Read(p)
+	if errors.Is(err, io.EOF) {
+		return n, cmp.Or(e.check(), err)
 	}
 	return n, err
 }
@@ -162,17 +200,13 @@ type hashingReader struct {
 	from io.Reader
 	sum  hash.Hash
 	n    int64
-	err  error         // of the store, other than the end
-	zstd *frameScanner // nil: not a zstd object
+	err  error // of the store, other than the end
 }
 
 func (m *hashingReader) Read(p []byte) (int, error) {
 	n, err := m.from.Read(p)
 	m.n += int64(n)
 	m.sum.Write(p[:n])
-	if m.zstd != nil {
-		_, _ = m.zstd.Write(p[:n]) // never fails
-	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		m.err = err
 	}

@@ -156,15 +156,9 @@ func readVerified(ctx context.Context, store Store, m *Manifest, o DataObject, r
 		_, err := readParquetRows(ctx, file, m, row)
 		return err
 	}
-	stored := &hashingReader{from: io.NewSectionReader(file, 0, file.Size), sum: sha256.New()}
-	_, err = readBody(stored, m.Compression, func(n int64, line []byte) error {
-		r, err := parseLine(line)
-		if err != nil {
-			return fmt.Errorf("line %d %w", n, err)
-		}
+	return ReadJSONL(io.NewSectionReader(file, 0, file.Size), m.Compression, func(n int64, r Row) error {
 		return cmp.Or(ctx.Err(), row(n, r))
 	})
-	return err
 }
 
 // spool copies an object to a temporary file, and returns its SHA-256 too.

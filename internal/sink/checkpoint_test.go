@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"queen/internal/config"
-	"queen/internal/testutil/decodetest"
+	"queen/internal/lake"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -27,7 +27,7 @@ func (w *fixture) checkpoint(queue string, k uint64) string {
 	if !ok {
 		return ""
 	}
-	z, err := decodetest.NewReader("zstd", bytes.NewReader(data))
+	z, err := lake.Decompress(bytes.NewReader(data), "zstd")
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -1,16 +1,15 @@
-// Package decodetest reads data objects back, for the tests of the encoders. Its decoders are
-// strict: they accept only what docs/reference/formats.md section 7 allows a writer to produce.
-//
-// The tests and fuzz targets that cover it are next to the encoders, in encode/codec and
-// encode/jsonl.
+// Package decodetest reads data objects back for the tests of the encoders, with the strict readers
+// of package lake. They accept only what docs/reference/formats.md section 7 allows.
 package decodetest
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"iter"
 
-	"queen/stages/record"
+	"queen/internal/lake"
+	"queen/internal/lake/parquetfile"
 )
 
 // Format identifies the encoding of an object. Every encode.Format implements it.
@@ -19,24 +18,48 @@ type Format interface {
 	Compression() string
 }
 
-// Row is one decoded record.
-type Row struct {
-	Partition string
-	Offset    int64
-	TxID      string
-	TS        record.Micros
-	// Payload is the raw text in the object, valid until the next row is read. A missing payload is
-	// "null" in JSONL and nil in Parquet.
-	Payload []byte
-}
+// Row is one decoded record. A missing payload is "null" in JSONL and nil in Parquet.
+type Row = lake.Row
 
 // Decode yields the rows of one object. The first error ends the sequence.
-func Decode(f Format, r io.Reader) iter.Seq2[Row, error] {
-	switch f.Name() {
-	case "jsonl":
-		return decodeJSONL(f.Compression(), r)
-	case "parquet":
-		return decodeParquet(f.Compression(), r)
+func Decode(f Format, object io.Reader) iter.Seq2[Row, error] {
+	return func(yield func(Row, error) bool) {
+		stopped := errors.New("the caller has left the loop")
+		err := read(f, object, func(_ int64, row Row) error {
+			if !yield(row, nil) {
+				return stopped
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, stopped) {
+			yield(Row{}, err)
+		}
 	}
-	return func(yield func(Row, error) bool) { yield(Row{}, fmt.Errorf("unknown format %q", f.Name())) }
+}
+
+func read(f Format, object io.Reader, each func(int64, Row) error) error {
+	if f.Name() == "jsonl" {
+		return lake.ReadJSONL(object, f.Compression(), each)
+	}
+	if f.Name() != "parquet" {
+		return fmt.Errorf("unknown format %q", f.Name())
+	}
+	spooled, err := parquetfile.Spool(object)
+	if err != nil {
+		return err
+	}
+	defer spooled.Close()
+	file, err := parquetfile.Open(spooled, spooled.Size, f.Compression())
+	if err != nil {
+		return err
+	}
+	for row, err := range file.Rows() {
+		if err == nil {
+			err = each(0, Row(row))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
