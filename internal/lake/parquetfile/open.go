@@ -7,8 +7,6 @@
 package parquetfile
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +17,7 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/compress"
 	"github.com/apache/arrow-go/v18/parquet/file"
 	"github.com/apache/arrow-go/v18/parquet/metadata"
+	"github.com/apache/arrow-go/v18/parquet/schema"
 
 	_ "queen/internal/pagecodec" // bounds zstd output by the declared page size
 )
@@ -69,9 +68,6 @@ func OpenLimited(r io.ReaderAt, size int64, compression string, limit int64) (f 
 	if err := f.checkFooter(); err != nil {
 		return nil, err
 	}
-	if err := checkCanonicalFooter(r, f.ids.MetaData(), footer, size); err != nil {
-		return nil, err
-	}
 	codec, known := map[string]compress.Compression{
 		"zstd":   compress.Codecs.Zstd,
 		"snappy": compress.Codecs.Snappy,
@@ -115,23 +111,6 @@ func locateFooter(r io.ReaderAt, size, limit int64) (int64, error) {
 	return at, nil
 }
 
-// checkCanonicalFooter checks that the footer re-serializes to the same bytes, which rules out
-// unknown and duplicate fields.
-func checkCanonicalFooter(r io.ReaderAt, m *metadata.FileMetaData, footer, size int64) error {
-	want, err := m.Serialize(context.Background())
-	if err != nil {
-		return err
-	}
-	got := make([]byte, size-8-footer)
-	if _, err := r.ReadAt(got, footer); err != nil {
-		return err
-	}
-	if !bytes.Equal(got, want) {
-		return errors.New("the footer is not in canonical form")
-	}
-	return nil
-}
-
 func (f *File) checkFooter() error {
 	m := f.ids.MetaData()
 	if m.GetVersion() != 1 || m.GetCreatedBy() != "queen-s3" {
@@ -151,35 +130,52 @@ func (f *File) checkFooter() error {
 
 // columnSpec describes a column as the format requires it.
 type columnSpec struct {
-	name, physical, repetition, logical string
-	converted                           string
-	encoding                            parquet.Encoding
-	stats                               bool
+	name      string
+	physical  parquet.Type
+	optional  bool
+	logical   schema.LogicalType
+	converted schema.ConvertedType
+	encoding  parquet.Encoding
+	stats     bool
 }
 
 var columns = [...]columnSpec{
 	{
-		name: "partition", physical: "BYTE_ARRAY", repetition: "required", logical: "String", converted: "UTF8",
+		name: "partition", physical: parquet.Types.ByteArray,
+		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
 		encoding: parquet.Encodings.Plain, stats: true,
 	},
 	{
-		name: "offset", physical: "INT64", repetition: "required", logical: "None", converted: "NONE",
+		name: "offset", physical: parquet.Types.Int64,
+		logical: schema.NoLogicalType{}, converted: schema.ConvertedTypes.None,
 		encoding: parquet.Encodings.DeltaBinaryPacked, stats: true,
 	},
 	{
-		name: "transaction_id", physical: "BYTE_ARRAY", repetition: "required", logical: "String", converted: "UTF8",
+		name: "transaction_id", physical: parquet.Types.ByteArray,
+		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
 		encoding: parquet.Encodings.Plain,
 	},
 	{
-		name: "ts", physical: "INT64", repetition: "required", converted: "TIMESTAMP_MICROS",
-		logical: "Timestamp(isAdjustedToUTC=true, timeUnit=microseconds, is_from_converted_type=false, " +
-			"force_set_converted_type=false)",
-		encoding: parquet.Encodings.DeltaBinaryPacked, stats: true,
+		name: "ts", physical: parquet.Types.Int64,
+		logical:   schema.NewTimestampLogicalType(true, schema.TimeUnitMicros),
+		converted: schema.ConvertedTypes.TimestampMicros,
+		encoding:  parquet.Encodings.DeltaBinaryPacked, stats: true,
 	},
 	{
-		name: "payload", physical: "BYTE_ARRAY", repetition: "optional", logical: "String", converted: "UTF8",
+		name: "payload", physical: parquet.Types.ByteArray, optional: true,
+		logical: schema.StringLogicalType{}, converted: schema.ConvertedTypes.UTF8,
 		encoding: parquet.Encodings.Plain,
 	},
+}
+
+func (want columnSpec) matches(c *schema.Column) bool {
+	repetition := parquet.Repetitions.Required
+	if want.optional {
+		repetition = parquet.Repetitions.Optional
+	}
+	return c.Path() == want.name && c.PhysicalType() == want.physical &&
+		c.SchemaNode().RepetitionType() == repetition &&
+		want.logical.Equals(c.LogicalType()) && c.ConvertedType() == want.converted
 }
 
 func checkSchema(m *metadata.FileMetaData) error {
@@ -188,18 +184,8 @@ func checkSchema(m *metadata.FileMetaData) error {
 		return fmt.Errorf("unexpected schema %s", m.Schema)
 	}
 	for i, want := range columns {
-		c := m.Schema.Column(i)
-		got := columnSpec{
-			name:       c.Path(),
-			physical:   c.PhysicalType().String(),
-			repetition: c.SchemaNode().RepetitionType().String(),
-			logical:    c.LogicalType().String(),
-			converted:  c.ConvertedType().String(),
-			encoding:   want.encoding,
-			stats:      want.stats,
-		}
-		if got != want {
-			return fmt.Errorf("column %d is %+v, not %+v", i, got, want)
+		if !want.matches(m.Schema.Column(i)) {
+			return fmt.Errorf("column %s has another name or type in the schema %s", want.name, m.Schema)
 		}
 	}
 	return nil
@@ -255,7 +241,7 @@ func checkChunk(chunk *metadata.ColumnChunkMetaData, index int, codec compress.C
 	switch {
 	case begin != at || chunk.TotalCompressedSize() < 1:
 		return fmt.Errorf("has %d bytes at byte %d, expected at %d", chunk.TotalCompressedSize(), begin, at)
-	case chunk.PathInSchema().String() != want.name || chunk.Type().String() != want.physical ||
+	case !slices.Equal(chunk.PathInSchema(), parquet.ColumnPath{want.name}) || chunk.Type() != want.physical ||
 		chunk.FileOffset() != at:
 		return fmt.Errorf("is %s of %s, at byte %d", chunk.PathInSchema(), chunk.Type(), chunk.FileOffset())
 	case chunk.NumValues() != rows:
@@ -283,9 +269,10 @@ func pagesMatch(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) 
 		if s.Encoding != encoding {
 			return false
 		}
-		if s.PageType.String() == "DICTIONARY_PAGE" {
+		switch s.PageType {
+		case file.PageTypeDictionaryPage:
 			dictionaries++
-		} else if s.PageType.String() == "DATA_PAGE" {
+		case file.PageTypeDataPage:
 			data++
 		}
 	}

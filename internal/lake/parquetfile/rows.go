@@ -172,7 +172,7 @@ func (r *reader) openGroup() error {
 			r.strings[c] = &stringColumn{
 				reader:   column,
 				name:     columns[c].name,
-				optional: columns[c].repetition == "optional",
+				optional: columns[c].optional,
 			}
 		case *file.Int64ColumnChunkReader:
 			r.ints[c] = &intColumn{reader: column, name: columns[c].name}
@@ -191,7 +191,7 @@ func (r *reader) finishGroup() (err error) {
 		return nil
 	}
 	for c, column := range columns {
-		if r.strings[c] != nil && r.strings[c].more() || r.ints[c] != nil && r.ints[c].more() {
+		if (r.strings[c] != nil && r.strings[c].more()) || (r.ints[c] != nil && r.ints[c].more()) {
 			return fmt.Errorf("row group %d, column %s: has more values than rows", r.group-1, column.name)
 		}
 		low, high, nulls, err := chunkStats(r.chunks[c])
@@ -204,7 +204,7 @@ func (r *reader) finishGroup() (err error) {
 		}
 		present := low != nil
 		matches := column.stats && string(low) == wantLow && string(high) == wantHigh && nulls == 0
-		if present && !matches || !present && required {
+		if (present && !matches) || (!present && required) {
 			return fmt.Errorf("row group %d, column %s: has statistics from %q to %q, its values are from %q to %q",
 				r.group-1, column.name, low, high, wantLow, wantHigh)
 		}
@@ -215,8 +215,8 @@ func (r *reader) finishGroup() (err error) {
 // checkNameStats checks that every row group has partition name statistics, or none if they must be
 // omitted.
 func (r *reader) checkNameStats() error {
-	if want := r.file.ids.NumRowGroups(); r.groupsWithStats != want && !r.omitNameStats ||
-		r.groupsWithStats > 0 && r.omitNameStats {
+	want := r.file.ids.NumRowGroups()
+	if (r.groupsWithStats != want && !r.omitNameStats) || (r.groupsWithStats > 0 && r.omitNameStats) {
 		return fmt.Errorf("%d of %d row groups have statistics of their partition names", r.groupsWithStats, want)
 	}
 	return nil
