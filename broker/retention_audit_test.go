@@ -16,6 +16,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -65,7 +66,7 @@ func (a *retentionAudit) open(fs *crashdisk.FS) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segs, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segs, Fatal: func(err error) {
 		a.t.Errorf("fatal: %v", err)
 	}})
 	if err != nil {

@@ -137,3 +137,15 @@ func collect(t *testing.T, seq iter.Seq2[decodetest.Row, error]) []decodetest.Ro
 
 // oneReader is the readers argument of New for sequential reads.
 func oneReader(*stages.Job) int { return 1 }
+
+// Formats returns every format that this binary can write at its default level, the default first.
+func Formats() []Format {
+	return slices.CompactFunc(NewRegistry(), func(a, b Format) bool {
+		return a.Name() == b.Name() && a.Compression() == b.Compression()
+	})
+}
+
+// Lookup finds a format at its default level in a new registry.
+func Lookup(format, compression string) (Format, error) {
+	return NewRegistry().Lookup(format, compression, 0)
+}

@@ -10,7 +10,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 
 	"queen/encode/codec"
 	"queen/encode/jsonl"
@@ -42,13 +41,6 @@ var (
 	_ Format = jsonl.Format{}
 	_ Format = parquet.Format{}
 )
-
-// Formats returns every format that this binary can write at its default level, the default first.
-func Formats() []Format {
-	return slices.CompactFunc(NewRegistry(), func(a, b Format) bool {
-		return a.Name() == b.Name() && a.Compression() == b.Compression()
-	})
-}
 
 // NewRegistry returns a registry of all formats at all levels, the defaults first.
 func NewRegistry() Registry {
@@ -90,7 +82,7 @@ func (r Registry) Lookup(format, compression string, level int) (Format, error) 
 		if f.Name() != format || f.Compression() != compression {
 			continue
 		}
-		if found == nil || f.Level() <= level && (found.Level() > level || f.Level() > found.Level()) {
+		if found == nil || (f.Level() <= level && (found.Level() > level || f.Level() > found.Level())) {
 			found = f
 		}
 	}
@@ -98,10 +90,4 @@ func (r Registry) Lookup(format, compression string, level int) (Format, error) 
 		return nil, &UnknownError{Format: format, Compression: compression}
 	}
 	return found, nil
-}
-
-// Lookup finds a format at its default level in a new registry. Use it to inspect a format or to
-// write a single object.
-func Lookup(format, compression string) (Format, error) {
-	return NewRegistry().Lookup(format, compression, 0)
 }

@@ -19,6 +19,7 @@ import (
 	"queen/broker/raftnode"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
 )
@@ -131,7 +132,7 @@ func newFixture(t testing.TB, change func(*Options)) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+	st, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
 		t.Error(err)
 	}})
 	if err != nil {

@@ -306,17 +306,3 @@ func TestCorruptEntryIsRejected(t *testing.T) {
 		}
 	}
 }
-
-func TestFormatTime(t *testing.T) {
-	for micros, want := range map[record.Micros]string{
-		0:                     "1970-01-01T00:00:00+00:00",
-		1_760_000_000_000_000: "2025-10-09T08:53:20+00:00",
-		1_760_000_000_120_000: "2025-10-09T08:53:20.12+00:00",
-		1_760_000_000_123_456: "2025-10-09T08:53:20.123456+00:00",
-		1_760_000_000_000_001: "2025-10-09T08:53:20.000001+00:00",
-	} {
-		if got := kv.FormatTime(micros); got != want {
-			t.Errorf("%d: %s, want %s", micros, got, want)
-		}
-	}
-}

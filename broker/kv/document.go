@@ -3,7 +3,6 @@ package kv
 import (
 	"encoding/binary"
 	"fmt"
-	"time"
 
 	"queen/stages/record"
 )
@@ -86,10 +85,4 @@ func saturatingAdd(at, span record.Micros) record.Micros {
 		return Never - 1
 	}
 	return at + span
-}
-
-// FormatTime formats a time as documents show it: ISO with the offset +00:00. The fraction has no
-// trailing zeros, and is left out if it is zero.
-func FormatTime(at record.Micros) string {
-	return time.UnixMicro(int64(at)).UTC().Format("2006-01-02T15:04:05.999999+00:00")
 }

@@ -6,8 +6,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"queen/broker/kv"
+	"queen/stages/record"
 )
 
 // memTx is a Tx in a map.
@@ -115,10 +117,10 @@ func formatOutcome(out kv.Outcome) string {
 func formatEntry(r kv.Entry) string {
 	expires := "never"
 	if r.Expires != kv.Never {
-		expires = kv.FormatTime(r.Expires)
+		expires = formatTime(r.Expires)
 	}
 	return fmt.Sprintf("%s = %s, version %d, expires %s, updated %s",
-		r.Key, formatValue(r.Value), r.Version, expires, kv.FormatTime(r.Updated))
+		r.Key, formatValue(r.Value), r.Version, expires, formatTime(r.Updated))
 }
 
 func formatValue(v []byte) string {
@@ -129,4 +131,8 @@ func formatValue(v []byte) string {
 		return fmt.Sprintf("%d bytes", len(v))
 	}
 	return string(v)
+}
+
+func formatTime(at record.Micros) string {
+	return time.UnixMicro(int64(at)).UTC().Format("2006-01-02T15:04:05.999999+00:00")
 }

@@ -15,6 +15,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -279,7 +280,7 @@ func TestFailedSyncStopsState(t *testing.T) {
 		t.Fatal(err)
 	}
 	var fatal []error
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
 		fatal = append(fatal, err)
 	}})
 	if err != nil {

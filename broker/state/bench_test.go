@@ -12,6 +12,7 @@ import (
 	"queen/broker/command"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -66,7 +67,8 @@ func openOnDisk(b *testing.B) *state.State {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s, err := state.Open(state.Options{Dir: b.TempDir(), Segments: segments, Fatal: func(err error) { b.Error(err) }})
+	s, err := statetest.Open(state.Options{Dir: b.TempDir(), Segments: segments,
+		Fatal: func(err error) { b.Error(err) }})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 )
 
 // TestCheckpointDuringApplyIsConsistent checks a checkpoint that is taken while raft entries are
@@ -48,7 +49,7 @@ func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: n.fs, Dir: "copy", Segments: segments, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{FS: n.fs, Dir: "copy", Segments: segments, Fatal: func(err error) {
 		t.Error(err)
 	}})
 	if err != nil {

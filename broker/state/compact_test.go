@@ -83,8 +83,9 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 				f.must(err)
 				defer segments.Close()
 				fatal := func(err error) { t.Error(err) }
-				f.state, err = Open(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
+				f.state, err = Load(Options{FS: f, Dir: "state", Segments: segments, Fatal: fatal})
 				f.must(err)
+				f.must(f.state.Recover())
 				defer f.state.Close()
 
 				key := func(i int) []byte { return fmt.Appendf(nil, "%c%016d", c.table, i) }

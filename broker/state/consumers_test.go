@@ -14,6 +14,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/rounds"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -248,7 +249,8 @@ func TestReadsOfPopAndAckDoNotGrowWithTheBacklog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments, Fatal: func(error) {}})
+		s, err := statetest.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments,
+			Fatal: func(error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/rounds"
+	"queen/internal/testutil/statetest"
 )
 
 // crashImage is a disk after a crash.
@@ -127,7 +128,7 @@ func runWithFlushes(t *testing.T, c *crashRecorder, entries [][]byte, rng *rand.
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(err error) {
 		t.Error(err)
 	}})
 	if err != nil {

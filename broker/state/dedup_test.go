@@ -11,6 +11,7 @@ import (
 
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -30,9 +31,10 @@ func openLegacy(t *testing.T) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{Dir: filepath.Join(dir, "state"), Segments: segments, Fatal: func(err error) {
-		t.Error(err)
-	}})
+	s, err := statetest.Open(state.Options{Dir: filepath.Join(dir, "state"), Segments: segments,
+		Fatal: func(err error) {
+			t.Error(err)
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}

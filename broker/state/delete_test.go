@@ -13,6 +13,7 @@ import (
 	"queen/broker/kv"
 	"queen/broker/segment"
 	"queen/broker/state"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -59,7 +60,7 @@ func newIndexCountingNode(t *testing.T) (*node, *atomic.Int64) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{FS: vfs.NewMem(), Dir: "state", Segments: segments, Fatal: func(err error) {
 		t.Errorf("fatal: %v", err)
 	}})
 	if err != nil {

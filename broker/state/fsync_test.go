@@ -13,6 +13,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -48,7 +49,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 				t.Fatal(err)
 			}
 			var fatalCalls atomic.Int64
-			s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {
+			s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {
 				fatalCalls.Add(1)
 			}})
 			if err != nil {
@@ -123,7 +124,7 @@ func TestFlushOnAFullDiskFailsAndTheStateCloses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer segments.Close()
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {}})
+	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments, Fatal: func(error) {}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -54,7 +55,7 @@ func tryOpen(t testing.TB, fs *crashdisk.FS, gen uint32) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: "state", Segments: segments,
+	s, err := statetest.Open(state.Options{FS: fs, Dir: "state", Segments: segments,
 		Fatal: func(err error) { t.Errorf("fatal: %v", err) }})
 	if err != nil {
 		return nil, err

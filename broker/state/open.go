@@ -45,18 +45,6 @@ const (
 	maxStartupIDs = 4 << 20
 )
 
-// Open calls Load and Recover.
-func Open(opts Options) (*State, error) {
-	s, err := Load(opts)
-	if err != nil {
-		return nil, err
-	}
-	if err := s.Recover(); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
-	return s, nil
-}
-
 // Load reads the state in a directory and verifies that the segments contain the frames it
 // references. It does not modify the disk. Recover permanently discards any later frames, so the
 // caller should first check that the raft log can replay them (Applied, ClusterID). A directory

@@ -10,6 +10,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/hostile"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -21,7 +22,7 @@ func TestHugePushHasBoundedMemory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{Dir: t.TempDir(), Segments: segments, Fatal: func(err error) {
+	s, err := statetest.Open(state.Options{Dir: t.TempDir(), Segments: segments, Fatal: func(err error) {
 		t.Error("fatal:", err)
 	}})
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -123,7 +124,7 @@ func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := state.Open(state.Options{
+		s, err := statetest.Open(state.Options{
 			FS: disk, Dir: "state", Segments: segments, FilterBytes: 500, Fatal: func(err error) {
 				t.Errorf("fatal: %v", err)
 			},

@@ -14,6 +14,7 @@ import (
 	"queen/broker/segment"
 	"queen/broker/state"
 	"queen/internal/testutil/crashdisk"
+	"queen/internal/testutil/statetest"
 	"queen/stages/record"
 )
 
@@ -28,7 +29,7 @@ func openLargeNodeAt(t testing.TB, fs *crashdisk.FS, stateDir string) *node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := state.Open(state.Options{FS: fs, Dir: stateDir, Segments: segments,
+	s, err := statetest.Open(state.Options{FS: fs, Dir: stateDir, Segments: segments,
 		Fatal: func(err error) { t.Error(err) }})
 	if err != nil {
 		t.Fatal(err)

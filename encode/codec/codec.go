@@ -6,7 +6,6 @@
 package codec
 
 import (
-	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -52,16 +51,6 @@ func List() []Codec {
 		all = append(all, gzipCodec{level: level, encoders: &sync.Pool{}, blocks: &sync.Pool{}})
 	}
 	return append(all, plainCodec{})
-}
-
-// Find returns the codec of this name, at its default level.
-func Find(name string) (Codec, error) {
-	for _, c := range List() {
-		if c.Name() == name {
-			return c, nil
-		}
-	}
-	return nil, fmt.Errorf("unknown compression %q", name)
 }
 
 // abortableWriter wraps the output of a compressor, so that Abort can stop pending writes. It also

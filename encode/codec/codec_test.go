@@ -161,23 +161,10 @@ func TestAbort(t *testing.T) {
 
 // The gzip header has no time, file name or operating system.
 func TestGzipHeader(t *testing.T) {
-	c, err := Find("gzip")
-	if err != nil {
-		t.Fatal(err)
-	}
+	all := defaults()
+	c := all[slices.IndexFunc(all, func(c Codec) bool { return c.Name() == "gzip" })]
 	if got := compress(t, c, []byte("x"), nil)[:10]; !bytes.Equal(got, []byte{0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 255}) {
 		t.Errorf("header % x", got)
-	}
-}
-
-func TestFind(t *testing.T) {
-	for _, c := range defaults() {
-		if f, err := Find(c.Name()); err != nil || f.Encoder() != c.Encoder() {
-			t.Errorf("%s: %v", c.Name(), err)
-		}
-	}
-	if _, err := Find("snappy"); err == nil {
-		t.Error("snappy found")
 	}
 }
 

@@ -18,11 +18,13 @@ import (
 
 func plainFormat(t testing.TB) Format {
 	t.Helper()
-	c, err := codec.Find("none")
-	if err != nil {
-		t.Fatal(err)
+	for _, c := range codec.List() {
+		if c.Name() == "none" {
+			return New(c)
+		}
 	}
-	return New(c)
+	t.Fatal("no codec none")
+	return Format{}
 }
 
 const goodLine = `{"partition":"p","offset":0,"transactionId":"t","ts":"2026-10-03T06:37:37.501942Z","payload":{"a":1}}`

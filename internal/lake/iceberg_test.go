@@ -61,7 +61,7 @@ func (l *tableLake) commit() {
 	start := firstDay + record.Micros(k-1)*12*hour
 	row := Row{Partition: "p", Offset: int64(k - 1), TxID: "tx", TS: start + 1, Payload: []byte("1")}
 	data := packParquet(l.t, "snappy", "orders", []Row{row})
-	format, _ := encode.Lookup("parquet", "snappy")
+	format, _ := encode.NewRegistry().Lookup("parquet", "snappy", 0)
 	m := Manifest{
 		Sink: "default", Tenant: tenant, Queue: "orders", K: uint64(k), Start: start, End: start + hour,
 		Format: "parquet", Compression: "snappy", Layout: "merged", Records: 1, Bytes: int64(len(data)),

@@ -15,7 +15,7 @@ import (
 // packParquet writes sorted rows as the sink does.
 func packParquet(t testing.TB, codec, queue string, all []Row) []byte {
 	t.Helper()
-	f, err := encode.Lookup("parquet", codec)
+	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -126,7 +126,7 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 		data, _ := w.s3.Object(key)
 		kind := map[string][2]string{"zst": {"jsonl", "zstd"}, "gz": {"jsonl", "gzip"}, "jsonl": {"jsonl", "none"},
 			"parquet": {"parquet", "zstd"}}[key[strings.LastIndexByte(key, '.')+1:]]
-		format, err := encode.Lookup(kind[0], kind[1])
+		format, err := encode.NewRegistry().Lookup(kind[0], kind[1], 0)
 		if err != nil {
 			return []string{err.Error()}
 		}

@@ -326,7 +326,7 @@ func (w *fixture) audit(queue string) int {
 		data, _ := w.s3.Object(key)
 		codec := map[string]string{"zst": "zstd", "gz": "gzip", "jsonl": "none"}[key[strings.LastIndexByte(key,
 			'.')+1:]]
-		format, err := encode.Lookup("jsonl", codec)
+		format, err := encode.NewRegistry().Lookup("jsonl", codec, 0)
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -149,11 +149,6 @@ func listingBytes(appends, partitions int64) int64 {
 	return appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
-// windowBytes returns what a window needs in total.
-func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
-	return p.fixedBytes(layout) + listingBytes(appends, partitions)
-}
-
 // unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. Each of
 // its objects may end with a chunk that is not full, and so does its manifest.
 func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {

@@ -26,7 +26,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 		{512, 5, 16, 5}, {65536, 5120, 16, 48},
 	} {
 		for _, readers := range []int{1, 4, 64, 256} {
-			n := newMemoryPlan(c.memory<<20, c.threshold<<20, encode.Formats()[0], readers)
+			n := newMemoryPlan(c.memory<<20, c.threshold<<20, encode.NewRegistry()[0], readers)
 			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.workers > readers ||
 				n.workers < min(readers, 2) && c.memory >= 64 || n.workers < min(readers, 8) && c.memory >= 512 {
 				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers",
@@ -302,4 +302,9 @@ func TestMemoryOfADeletedQueue(t *testing.T) {
 		w.checkExactlyOnce("orders")
 		l.stop()
 	})
+}
+
+// windowBytes returns what a window needs in total.
+func (p memoryPlan) windowBytes(appends, partitions int64, layout string) int64 {
+	return p.fixedBytes(layout) + listingBytes(appends, partitions)
 }

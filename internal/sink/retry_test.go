@@ -3,6 +3,7 @@ package sink
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,7 +20,8 @@ import (
 
 // Manifests of every format name the version that status shows.
 func TestManifestsAndStatusShowOneVersion(t *testing.T) {
-	for _, f := range encode.Formats() {
+	sameCodec := func(a, b encode.Format) bool { return a.Name() == b.Name() && a.Compression() == b.Compression() }
+	for _, f := range slices.CompactFunc(encode.NewRegistry(), sameCodec) {
 		if want := "queen-s3/" + Version + " "; !strings.HasPrefix(f.Writer(), want) {
 			t.Errorf("manifests of %s say %q, status says %q", f.Ext(), f.Writer(), Version)
 		}

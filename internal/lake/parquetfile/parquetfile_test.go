@@ -20,7 +20,7 @@ import (
 // encodeObject returns a file with appends of one record each, from the sorted partitions.
 func encodeObject(t testing.TB, codec string, names []string, payloads ...string) []byte {
 	t.Helper()
-	f, err := encode.Lookup("parquet", codec)
+	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
