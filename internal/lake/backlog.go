@@ -68,7 +68,7 @@ func (l *logAudit) setBounds(c coverage) {
 	h := l.history
 	l.begin = h.begin
 	l.end = h.end
-	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0
+	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0
 	if h.end == record.Beginning && c.pointer != nil { // its windows have expired, or are elsewhere
 		l.begin = c.pointer.End
 		l.end = c.pointer.End

@@ -60,6 +60,9 @@ func (a *audit) cat(ctx context.Context, key string, out *bufio.Writer) error {
 		return err
 	}
 	m, err := parseManifest(text)
+	if err == nil {
+		err = m.checkReadable()
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", key, err)
 	}

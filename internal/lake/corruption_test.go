@@ -147,7 +147,9 @@ func TestEachCorruptionIsReported(t *testing.T) {
 		"manifest: newline": {func(m memStore) { m[metaKey("2")] = append(m[metaKey("2")], '\n') },
 			"is not in canonical manifest form"},
 		"manifest: unknown field": {func(m memStore) { swap(m, metaKey("2"), `,"k"`, `,"z":1,"k"`) },
-			"is not a manifest"},
+			"is not in canonical manifest form"},
+		"manifest: format": {func(m memStore) { swap(m, metaKey("2"), `"jsonl"`, `"jsonk"`) },
+			`format is "jsonk"`},
 		"manifest: lost missing": {func(m memStore) { swap(m, metaKey("3"), `"lost":[],`, "") }, "is not a manifest"},
 		"manifest: garbage":      {func(m memStore) { m[metaKey("3")] = []byte("<xml/>") }, "is not a manifest"},
 		"gzip with a name": {func(m memStore) { m[key2] = packGzip(t, lines2, "orders.jsonl"); m.describe(2) },
@@ -283,7 +285,7 @@ func FuzzManifest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var m Manifest
 		var err error
-		hostile.Bounded(t, len(text), 64, func() { m, err = parseManifest(text) })
+		hostile.Bounded(t, len(text), 64, func() { m, err = parseCanonicalManifest(text) })
 		if err != nil {
 			return
 		}

@@ -74,7 +74,7 @@ func (l *tableLake) commit() {
 		o.First = &row.Offset
 		o.Last = &row.Offset
 	}
-	o.Key = m.key("queen", o, true)
+	o.Key = m.key("queen", o, parsedKey{hour: true})
 	m.Objects = []DataObject{o}
 	l.windows = append(l.windows, m)
 	l.memStore[o.Key] = data

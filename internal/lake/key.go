@@ -43,7 +43,7 @@ var (
 	dataPattern = regexp.MustCompile(`^tenant=` + namePattern + `/queue=` + namePattern +
 		`/dt=(\d{4}-\d\d-\d\d)(?:/hour=(\d\d))?/w-(\d{10,20})-(\d{16})-(\d{16})` +
 		`(?:-p-([A-Za-z0-9._%-]*(?:~[0-9a-f]{16})?-\d{12,19}-\d{12,19}))?` +
-		`\.(jsonl|jsonl\.gz|jsonl\.zst|parquet)$`)
+		`\.([a-z0-9]+(?:\.[a-z0-9]+)*)$`)
 	metadataPattern = regexp.MustCompile(`^_queen/tenant=` + namePattern + `/queue=` + namePattern +
 		`/([a-z]+)/(\d{10,20})(\..*)$`)
 	// metadataKinds is keyed by directory and extension.

@@ -192,7 +192,7 @@ func twoPartitionLake(t *testing.T) (m memStore, keys map[string]string) {
 				Bytes: int64(len(data)), Records: 1, SHA256: fmt.Sprintf("%x", sha256.Sum256(data)),
 				Partition: &partition, First: &offset, Last: &offset,
 			}
-			o.Key = window.key("queen", o, true)
+			o.Key = window.key("queen", o, parsedKey{hour: true})
 			m[o.Key] = data
 			keys[fmt.Sprint(window.K, partition)] = o.Key
 			window.Objects = append(window.Objects, o)

@@ -62,7 +62,7 @@ func (m memStore) addObject(t *testing.T, manifest *Manifest, offsets []int64) {
 		o.First = &offsets[0]
 		o.Last = &offsets[len(offsets)-1]
 	}
-	o.Key = manifest.key("queen", o, true)
+	o.Key = manifest.key("queen", o, parsedKey{hour: true})
 	m[o.Key] = data
 	manifest.Objects = []DataObject{o}
 	manifest.Records = o.Records

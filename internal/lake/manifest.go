@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	"queen/stages/record"
@@ -59,13 +60,11 @@ func (m *Manifest) lostRecords() (n int64) {
 	return n
 }
 
-// parseManifest reads a manifest strictly: it must be, byte for byte, what the sink writes for its
-// values.
+// parseManifest reads a manifest. It ignores unknown fields, so that a newer sink can add fields
+// without breaking the commands that read a lake.
 func parseManifest(text []byte) (Manifest, error) {
 	var m Manifest
-	dec := json.NewDecoder(bytes.NewReader(text))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(&m); err != nil {
+	if err := json.Unmarshal(text, &m); err != nil {
 		return m, fmt.Errorf("is not a manifest: %w", err)
 	}
 	if m.Objects == nil || m.Lost == nil {
@@ -76,6 +75,16 @@ func parseManifest(text []byte) (Manifest, error) {
 			return m, fmt.Errorf(
 				"is not a manifest: object %d needs all or none of partition, firstOffset and lastOffset", i)
 		}
+	}
+	return m, nil
+}
+
+// parseCanonicalManifest is the parser of Verify. The text must be, byte for byte, what this
+// version of the sink writes for the manifest's values, so an unknown field is an error.
+func parseCanonicalManifest(text []byte) (Manifest, error) {
+	m, err := parseManifest(text)
+	if err != nil {
+		return m, err
 	}
 	want := m.bytes()
 	if !bytes.Equal(want, text) {
@@ -155,10 +164,14 @@ func (m *Manifest) check(at parsedKey) []string {
 	want(m.K == at.k, "names window %d", m.K)
 	want(m.Start < m.End, "tStart %d is not before tEnd %d", m.Start, m.End)
 	want(m.Sink != "", "names no sink")
-	want(m.Format == "jsonl" || m.Format == "parquet", "format is %q", m.Format)
+	want(m.Format != "", "names no format")
 	want(m.Layout == "merged" || m.Layout == "per-partition", "layout is %q", m.Layout)
-	want(m.ext() != "", "compression is %q", m.Compression)
-	want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
+	if m.hasKnownFormat() {
+		want(m.ext() != "", "compression is %q", m.Compression)
+		want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
+	} else { // a damaged name of a format must not turn off the checks of the records
+		want(!knownWriter.MatchString(m.Writer), "format is %q, but writer is %q", m.Format, m.Writer)
+	}
 	_, err := parseISO(m.CommittedAt)
 	want(err == nil, "committedAt %v", err)
 	onlyLosses := len(m.Objects) == 0 && len(m.Lost) > 0
@@ -192,25 +205,48 @@ func (m *Manifest) check(at parsedKey) []string {
 	return bad
 }
 
+// hasKnownFormat reports whether this package can read the records of the window. A newer sink, or
+// a program that composes the stages itself, may write other formats.
+func (m *Manifest) hasKnownFormat() bool { return m.Format == "jsonl" || m.Format == "parquet" }
+
+// checkReadable fails if this package cannot read the records of the window.
+func (m *Manifest) checkReadable() error {
+	if !m.hasKnownFormat() {
+		return fmt.Errorf("window %d has the format %q, which this version of queen cannot read", m.K, m.Format)
+	}
+	return nil
+}
+
+const writerPrefix = "queen-s3/2.0.0 "
+
+// knownWriter matches the writers of the known formats.
+var knownWriter = regexp.MustCompile(`^` + regexp.QuoteMeta(writerPrefix) + `(jsonl|parquet)($|[+/])`)
+
 // writer returns what the manifest must name as the writer of its format.
 func (m *Manifest) writer() string {
 	switch {
 	case m.Format == "parquet":
-		return "queen-s3/2.0.0 parquet/18 " + m.Compression
+		return writerPrefix + "parquet/18 " + m.Compression
 	case m.Compression == "none":
-		return "queen-s3/2.0.0 " + m.Format
+		return writerPrefix + m.Format
 	}
-	return "queen-s3/2.0.0 " + m.Format + "+" + m.Compression
+	return writerPrefix + m.Format + "+" + m.Compression
 }
 
-// key is the one key that an object of the window can have under a prefix; hour says that the path
-// has hour=, which depends on the alignment.
-func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
+// key returns the key that an object of the window must have under a prefix. Two parts are taken
+// from found, the object's actual key, because the manifest does not determine them: whether the
+// path has hour=, and the extension of an unknown format.
+func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 	at := m.Start
 	if at == record.Beginning {
-		if at = m.End; m.MinTS != nil {
+		at = m.End
+		if m.MinTS != nil {
 			at = *m.MinTS
 		}
+	}
+	ext := found.ext
+	if m.hasKnownFormat() {
+		ext = m.ext()
 	}
 	part := ""
 	if o.Partition != nil {
@@ -218,7 +254,7 @@ func (m *Manifest) key(prefix string, o DataObject, hour bool) string {
 	}
 	return fmt.Sprintf("%s/tenant=%s/queue=%s/dt=%s/w-%010d-%016d-%016d%s.%s",
 		prefix, record.EscapeName(m.Tenant), record.EscapeName(m.Queue),
-		strings.Replace(dayOf(at, hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, m.ext())
+		strings.Replace(dayOf(at, found.hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, ext)
 }
 
 // ext returns the extension; it is empty for a compression that the format does not have.

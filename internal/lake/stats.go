@@ -105,7 +105,7 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 		}
 		m, err := parseManifest(text)
 		// its content becomes SQL
-		if err != nil || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
+		if err != nil || !m.hasKnownFormat() || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
 			s.gaps++
 			continue
 		}

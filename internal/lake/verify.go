@@ -3,6 +3,8 @@ package lake
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -57,6 +59,9 @@ const maxManifest = 512 << 20
 // offset of the log is accounted for (logAudit), also in queues that have no window yet. Records of
 // a queue that was deleted since, or from before a resume, may be only in the lake, and are
 // counted. Then each Iceberg table is compared with the manifests (tableAudit).
+//
+// If a window has a format that this package cannot read, Verify checks the keys, sizes and hashes
+// of its objects, and warns that the records were not verified.
 func Verify(ctx context.Context, store Store, o Options, report func(Problem)) (Summary, error) {
 	if o.Log != nil && o.Tenant == "" {
 		o.Tenant = record.DefaultTenant
@@ -101,11 +106,12 @@ type queueKeys struct {
 	manifests     map[uint64]string
 	data          map[string]Object
 	checkpoints   map[uint64]Object
-	resumes       []uint64      // windows after which the lake was resumed
-	expired       uint64        // the last window that has expired, or 0; the maps have only later ones
-	expiredEnd    record.Micros // its end, if it has a manifest
-	last          uint64        // the last window that has a manifest, expired or not
-	sink          string        // named by the last valid manifest that was read
+	resumes       []uint64       // windows after which the lake was resumed
+	expired       uint64         // the last window that has expired, or 0; the maps have only later ones
+	expiredEnd    record.Micros  // its end, if it has a manifest
+	last          uint64         // the last window that has a manifest, expired or not
+	sink          string         // named by the last valid manifest that was read
+	unread        map[string]int // by unknown format, the windows whose records Verify could not read
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -182,6 +188,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 				manifests:   map[uint64]string{},
 				data:        map[string]Object{},
 				checkpoints: map[uint64]Object{},
+				unread:      map[string]int{},
 			}
 			found[p.tenant+"/"+p.queue] = q
 		}
@@ -291,6 +298,10 @@ func (a *audit) checkQueue(ctx context.Context, q *queueKeys) error {
 			h = newHistory(h.end)
 		}
 	}
+	for _, format := range slices.Sorted(maps.Keys(q.unread)) {
+		a.warnf(q.String(), "has %s in the unknown format %q: sizes and hashes were verified, but not the records",
+			count(q.unread[format], "window"), format)
+	}
 	c, err := a.findCoverage(ctx, q)
 	if err != nil {
 		return err
@@ -324,7 +335,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	if err != nil {
 		return err
 	}
-	m, err := parseManifest(text)
+	m, err := parseCanonicalManifest(text)
 	if err != nil {
 		a.reportf(key, "%v", err)
 	}
@@ -354,6 +365,10 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 		return err
 	}
 	h.dropPassedLosses(&m)
+	if !m.hasKnownFormat() && len(m.Objects) > 0 {
+		q.unread[m.Format]++
+		*h = *newHistory(h.end) // the offsets in this window are unknown, so the next may begin anywhere
+	}
 	if point, ok := q.checkpoints[k]; ok {
 		return a.checkCheckpoint(ctx, point.Key, k, m.End)
 	}
@@ -402,7 +417,7 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 }
 
 // checkObject checks the key and the size of a data object, and then its content. The checker is
-// nil if the object could not be read.
+// nil if the records of the object were not read.
 func (a *audit) checkObject(
 	ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history,
 ) (*objectChecker, error) {
@@ -413,7 +428,7 @@ func (a *audit) checkObject(
 	}
 	a.summary.Objects++
 	at := parseKey(a.options.Prefix+"/", o.Key)
-	if want := m.key(a.options.Prefix, o, at.hour); o.Key != want {
+	if want := m.key(a.options.Prefix, o, at); o.Key != want {
 		a.reportf(o.Key, "is not the key of window %d, which is %s", m.K, want)
 	}
 	if limit := dayEnd(m.Start, at.hour); m.End > limit && a.options.Align == AlignByPath {
@@ -422,6 +437,9 @@ func (a *audit) checkObject(
 	}
 	if found.Size != o.Bytes {
 		a.reportf(o.Key, "has %d bytes, its manifest says %d", found.Size, o.Bytes)
+	}
+	if !m.hasKnownFormat() {
+		return nil, a.checkHash(ctx, o)
 	}
 	r := &objectChecker{audit: a, manifest: m, object: o, key: o.Key, history: h, limit: maxLineProblems}
 	s, err := r.read(ctx)
@@ -434,4 +452,24 @@ func (a *audit) checkObject(
 	}
 	r.finish(s)
 	return r, nil
+}
+
+// checkHash compares an object with the hash in its manifest, without decoding the object.
+func (a *audit) checkHash(ctx context.Context, o DataObject) error {
+	body, err := a.store.Open(ctx, o.Key)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", o.Key, err)
+	}
+	defer body.Close()
+	hash := sha256.New()
+	n, err := io.Copy(hash, body)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", o.Key, err)
+	}
+	a.summary.Bytes += n
+	sum := hex.EncodeToString(hash.Sum(nil))
+	if sum != o.SHA256 {
+		a.reportf(o.Key, "has sha256 %s, its manifest says %s", sum, o.SHA256)
+	}
+	return nil
 }

@@ -87,6 +87,9 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		}
 		out.Lost += m.lostRecords()
 		if m.Records > 0 && *m.MaxTS >= from && *m.MinTS < to {
+			if err := m.checkReadable(); err != nil {
+				return out, fmt.Errorf("%s: %w", q, err)
+			}
 			w := Window{K: m.K, MinTS: *m.MinTS, MaxTS: *m.MaxTS, Records: m.Records, manifest: key}
 			out.Windows = append(out.Windows, w)
 		}

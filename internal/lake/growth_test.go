@@ -1,0 +1,94 @@
+package lake
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"testing"
+
+	"queen/stages/record"
+)
+
+func TestOnlyVerifyRejectsUnknownManifestFields(t *testing.T) {
+	m := validLake(t)
+	o := Options{Prefix: "queen"}
+	var want, got bytes.Buffer
+	if _, err := Cat(t.Context(), m, o, &want); err != nil {
+		t.Fatal(err)
+	}
+	const key = manifestDir + "0000000002.json"
+	m[key] = []byte(strings.NewReplacer(`,"k"`, `,"new":{"k":[9]},"k"`, `,"sha256"`, `,"crc":1,"sha256"`).
+		Replace(string(m[key])))
+
+	if _, err := Cat(t.Context(), m, o, &got); err != nil || got.String() != want.String() {
+		t.Errorf("cat: %v\n%s", err, &got)
+	}
+	if s, err := List(t.Context(), m, o, func(Entry) {}); err != nil || s.Problems > 0 || s.Windows != 3 {
+		t.Errorf("ls: %s, %v", s, err)
+	}
+	queues, _, err := Windows(t.Context(), m, o, record.Beginning, never)
+	if err != nil || len(queues[0].Windows) != 3 {
+		t.Errorf("replay: %v, %v", queues, err)
+	}
+	if _, problems := verify(t, m, o); len(problems) == 0 || !strings.Contains(problems[0], `"new`) {
+		t.Errorf("verify: %q", problems)
+	}
+}
+
+// convertToCSV makes window k of a lake look as if another program had written it, and returns the
+// new key of its object.
+func convertToCSV(m memStore, k int64, key string) string {
+	manifestKey := manifestDir + "000000000" + itoa(k) + ".json"
+	csvKey := strings.Replace(key, ".jsonl", ".csv", 1)
+	m[csvKey] = m[key]
+	delete(m, key)
+	m[manifestKey] = bytes.ReplaceAll(m[manifestKey], []byte("jsonl"), []byte("csv"))
+	return csvKey
+}
+
+func TestVerifyChecksSizeAndHashOfAnUnknownFormat(t *testing.T) {
+	for want, damage := range map[string]func([]byte) []byte{
+		"":                         func(b []byte) []byte { return b },
+		"has sha256":               func(b []byte) []byte { b[0] ^= 1; return b },
+		"bytes, its manifest says": func(b []byte) []byte { return append(b, 0) },
+	} {
+		m := validLake(t)
+		key := convertToCSV(m, 2, key2)
+		m[key] = damage(m[key])
+		var warnings []Problem
+		s, problems := verify(t, m, Options{Warn: func(p Problem) { warnings = append(warnings, p) }})
+		if (want == "") != (len(problems) == 0) || !strings.Contains(strings.Join(problems, "\n"), want) {
+			t.Errorf("want %q, got %q", want, problems)
+		}
+		if s.Objects != 3 || len(warnings) != 1 || !strings.Contains(warnings[0].What, `unknown format "csv"`) {
+			t.Errorf("%s, warnings %q", s, warnings)
+		}
+	}
+}
+
+func TestRecordsInAnUnknownFormatAreNotReportedMissing(t *testing.T) {
+	next := strings.Replace(second1, `"offset":1`, `"offset":2`, 1)
+	for k, key := range map[int64]string{1: key1, 2: key2} {
+		m := recreatedLake(t, strings.Replace(next, "06:51", "06:50", 1), strings.Replace(next, `:2,`, `:3,`, 1))
+		_, b := logOf()
+		b["cust-1"] = append(b["cust-1"],
+			strings.Replace(next, "06:51", "06:50", 1), strings.Replace(next, `:2,`, `:3,`, 1))
+		convertToCSV(m, k, key)
+		if s, problems := verify(t, m, Options{Log: b.log()}); len(problems) > 0 || s.Compared != 1+k {
+			t.Errorf("window %d: %s, %q", k, s, problems)
+		}
+	}
+}
+
+func TestReadersRejectAnUnknownFormat(t *testing.T) {
+	m := validLake(t)
+	convertToCSV(m, 2, key2)
+	o := Options{Prefix: "queen"}
+	_, catErr := Cat(t.Context(), m, o, io.Discard)
+	_, _, replayErr := Windows(t.Context(), m, o, record.Beginning, never)
+	for _, err := range []error{catErr, replayErr} {
+		if err == nil || !strings.Contains(err.Error(), `window 2 has the format "csv"`) {
+			t.Errorf("got %v", err)
+		}
+	}
+}
