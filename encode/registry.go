@@ -1,9 +1,15 @@
-// Package encode turns the sorted appends of a window into the bytes of its object.
+// Package encode turns the records of a window into the bytes of its data objects. Stage is the
+// pipeline stage. A Format, such as JSONL with zstd, determines the bytes of an object. A layout
+// determines whether a window becomes one object or one object per partition.
 //
-// Stage is the pipeline stage, NewRegistry lists the formats and Layouts the layouts. Each format
-// is a subpackage (jsonl, parquet); codec has the compressors and rows the code that formats share.
-// To add a format, read docs/reference/formats.md section 7, write a subpackage and add it to
-// NewRegistry.
+// A node may crash in the middle of an upload, and another node then writes the same window again,
+// under the same keys. Both attempts must produce the same bytes, or an object could differ from
+// the hash in its manifest. So the output of a Format depends only on the records, and never on
+// the clock, the node or the number of cores.
+//
+// Each format is a subpackage: jsonl and parquet. Package codec has the compressors, and package
+// rows has the input that all formats read. To add a format to Queen, read section 7 of
+// docs/reference/formats.md, write a subpackage, and add the format to NewRegistry.
 package encode
 
 import (

@@ -1,10 +1,16 @@
-// Package iceberg publishes the committed windows of a queue as an Apache Iceberg table, format
-// version 2. It writes only metadata: no data object is read, copied or deleted.
+// Package iceberg publishes the committed windows of a queue as an Apache Iceberg table (format
+// version 2), so that query engines can read the lake as a table. The table refers to the Parquet
+// objects that the sink has already written. This package writes only metadata, and never reads,
+// copies or deletes a data object.
 //
-// A table is a series of versions, each with one new snapshot. The bytes of a version are a pure
-// function of the previous version, its intent, and the manifests of the windows that it adds
-// (version.go). A Publisher decides which version comes next, and records that in the table's KV
-// entry before it writes anything (publisher.go).
+// A table is a series of versions, and each version adds one snapshot. Publishing a version takes
+// several writes to the bucket. A node may crash between two writes, and another node must then
+// finish the same version, without adding a window twice. Two rules make that safe:
+//
+//   - Before a Publisher writes to the bucket, it records an intent in the table's KV entry. The
+//     intent says which version comes next (publisher.go).
+//   - The bytes of a version depend only on the previous version, the intent, and the manifests of
+//     the added windows. So every node that writes the version writes the same bytes (version.go).
 package iceberg
 
 import (

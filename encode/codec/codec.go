@@ -1,8 +1,9 @@
-// Package codec compresses data objects. Each codec streams an object of any size into exactly one
-// zstd frame or gzip member. The output is independent of write sizes, the number of workers and
-// the node. Codec.Encoder identifies the options and the library version.
+// Package codec compresses data objects with zstd or gzip.
 //
-// encode/registry.go pairs formats with codecs.
+// An object of any size becomes exactly one zstd frame or gzip member, because some query engines
+// stop reading after the first. A window that is written twice must get the same bytes, so the
+// output does not depend on the sizes of the writes, the number of workers or the node. The output
+// does depend on the library's version and options, and Codec.Encoder names both.
 package codec
 
 import (

@@ -1,8 +1,9 @@
 // Package jsonl writes data objects as JSON Lines: one record per line, optionally compressed
 // (docs/reference/formats.md 7.2).
 //
-// Lines are built by appending bytes, without a JSON library, so that each payload remains exactly
-// the producer's text.
+// A JSON library would rewrite payloads, and turn 42.00 into 42, for example. This package builds
+// each line by appending bytes, so a payload keeps the producer's text. Only the line breaks in a
+// payload change: each becomes a space.
 package jsonl
 
 import (

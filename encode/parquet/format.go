@@ -1,8 +1,11 @@
 // Package parquet writes data objects as Parquet files (docs/reference/formats.md 7.4).
 //
-// It uses arrow-go's low-level column writers instead of record batches. In a row group the id
-// columns precede the payloads, so each body is read twice and the payloads of a group are never
-// all in memory. The matching reader is internal/lake/parquetfile.
+// Parquet stores a row group column by column, so a usual writer holds the whole group in memory.
+// The payloads of a group can be too large for that. This package reads the records of a group
+// from the log twice instead: first for the columns that identify a record, then for the payloads,
+// which it streams through arrow-go's low-level column writer.
+//
+// The matching reader is internal/lake/parquetfile.
 package parquet
 
 import (

@@ -1,7 +1,7 @@
-// Package rows defines the input of all file formats, and reads appends ahead of an encoder.
+// Package rows defines the input of every file format: the records of a window, in order. It also
+// reads records ahead of an encoder, so that the encoder does not wait for the log.
 //
-// It is independent of any format, and separate from package encode because both the formats and
-// their registry import it.
+// These types cannot be in package encode, because encode imports the formats that need them.
 package rows
 
 import (
