@@ -23,6 +23,10 @@ linters:
       - path: _test\.go$
         linters: [errorlint]
         text: comparing with
+      # The SDK's upload manager is deprecated; docs/internals/dependencies.md says why we use it.
+      - path: ^upload/s3client/upload\.go$
+        linters: [staticcheck]
+        text: 'SA1019: .*manager'
       # Fixtures in raw strings, and long keys, cannot be wrapped.
       - path: _test\.go$
         linters: [lll]

@@ -224,7 +224,7 @@ listing:
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
 	key := fmt.Sprintf("%sresume/%010d.json", metadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
 	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")
-	defer marker.Abort(ctx)
+	defer marker.Abort()
 	if err := marker.Write(ctx, fmt.Appendf(nil, `{"k":%d,"tEnd":%d}`, m.K, m.End)); err != nil {
 		return err
 	}

@@ -46,4 +46,4 @@ func (w *manifestWriter) flush(ctx context.Context) error {
 }
 
 // abort discards an unfinished manifest.
-func (w *manifestWriter) abort(ctx context.Context) { w.sidecar.Abort(ctx) }
+func (w *manifestWriter) abort() { w.sidecar.Abort() }

@@ -5,7 +5,12 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,61 +19,169 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/upload/s3client"
 )
 
 const mib = 1 << 20
 
-// With a slow store, the encoder runs ahead as far as it may. Then the stage holds exactly as much
-// as Memory says, and never more.
-func TestPeakMemoryMatchesBound(t *testing.T) {
-	for _, c := range []struct{ part, threshold, size, want int64 }{ // MiB
-		{16, 64, 66, 49}, {16, 5, 66, 48}, {5, 64, 26, 16}, {5, 5, 26, 15}, {5, 12, 26, 15}, {8, 20, 33, 24},
-		{5, 64, 15, 16},
-	} {
-		t.Run(fmt.Sprint(c), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				b := newTestBucket(t, fakes3.Options{}, nil)
-				b.s3.Script(fakes3.Rule{Op: "multipart_part", Delay: 50 * time.Second},
-					fakes3.Rule{Op: "put", Delay: 50 * time.Second})
-				s := NewStage(StageOptions{
-					Client: b.Client, Tenant: testTenant, PartSize: c.part * mib, Threshold: c.threshold * mib,
-					Describe: describe,
-				})
-				var pool stages.ChunkPool
-				job := testJob()
-				data := fakes3.Pattern(int(c.size * mib))
-				peak := int64(0)
-				for i, d := range chunked(data, stages.ChunkBytes) {
-					in := newChunk(&pool, job, d)
-					in.EndOfJob = int64(i) == c.size-1
-					peak = max(peak, pool.InUse())
+// With a slow store, the encoder runs ahead as far as it may. The chunks and the part buffers of
+// the upload manager then fill most of the stage's memory, and never more than all of it.
+func TestLiveHeapStaysWithinBound(t *testing.T) {
+	for _, c := range []struct {
+		part, size int64 // MiB
+		backlog    bool
+	}{{part: 5, size: 31}, {part: 16, size: 66}, {part: 16, size: 66, backlog: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			s := NewStage(StageOptions{
+				Client: newDiscardingClient(t), Tenant: testTenant, PartSize: c.part * mib, Threshold: 64 * mib,
+				Describe: describe,
+			})
+			job := testJob()
+			job.Backlog = c.backlog
+			peak := peakLiveHeap(t, func() error {
+				for i := range c.size {
+					in := stages.Chunk{Job: job, Data: make([]byte, mib), EndOfJob: i == c.size-1}
 					if err := s.Do(t.Context(), in, func(*stages.Uploaded) error { return nil }); err != nil {
-						t.Fatal(err)
+						return err
 					}
 				}
-				mustBeReleased(&pool)
-				bound := Memory(c.part*mib, c.threshold*mib)
-				if bound != c.want*mib || peak > bound || c.size*mib >= bound && peak != bound {
-					t.Errorf("%d MiB were held, the bound is %d, want %d", peak/mib, bound/mib, c.want)
-				}
-				if got, _ := b.s3.Object(testDataKey); !bytes.Equal(got, data) {
-					t.Errorf("the object has %d bytes of %d", len(got), len(data))
-				}
+				return nil
 			})
+			if bound := Memory(c.part * mib); peak > bound+connectionBytes || peak < bound-MinPart {
+				t.Errorf("%+v: %d KiB were live, the bound is %d", c, peak>>10, bound>>10)
+			}
 		})
 	}
 }
 
-// Parts have the configured size, except for the last. A single PUT carries at most three times
-// that size.
+func TestLiveHeapOfSidecarStaysWithinBound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := NewSidecar(StageOptions{Client: newDiscardingClient(t)}, "k", "text/plain")
+		line := make([]byte, 1024)
+		peak := peakLiveHeap(t, func() error {
+			for range 4 * MinPart / len(line) {
+				if err := s.Write(t.Context(), line); err != nil {
+					return err
+				}
+			}
+			return s.Finish(t.Context())
+		})
+		if peak > SidecarMemory+connectionBytes {
+			t.Errorf("%d KiB were live, the bound is %d", peak>>10, SidecarMemory>>10)
+		}
+	})
+}
+
+// The upload manager reads its first part into a growing buffer. That is over before the live heap
+// can be sampled, so this test counts the allocated bytes, which are at least the peak.
+func TestFirstPartStaysWithinOverhead(t *testing.T) {
+	data := make([]byte, MaxPart)
+	for part := int64(MinPart); part <= MaxPart; part += mib {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			denied := b.WithPermit(func() error { return errors.New("send nothing") })
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			u := denied.StartUpload(t.Context(), s3client.UploadOptions{Key: "k", PartSize: part, Buffers: 2})
+			if err := u.Write(data[:part]); err != nil {
+				t.Fatal(err)
+			}
+			synctest.Wait()
+			u.Abort()
+			runtime.ReadMemStats(&after)
+			overhead := int64(after.TotalAlloc-before.TotalAlloc) - part
+			if overhead > MultipartOverhead(part) {
+				t.Errorf("a first part of %d MiB took %d KiB more", part/mib, overhead>>10)
+			}
+			// A sidecar starts with a part and a chunk, and has released the part at the peak.
+			if part == MinPart && stages.ChunkBytes+part+overhead > SidecarMemory {
+				t.Errorf("the first part of a sidecar took %d KiB more", overhead>>10)
+			}
+		})
+	}
+}
+
+// connectionBytes covers the buffers of both ends of the connections, which no bound includes.
+const connectionBytes = 2 * mib
+
+// peakLiveHeap runs upload and returns by how much the live heap grew at most. It samples once per
+// second of simulated time, when all goroutines are blocked.
+func peakLiveHeap(t *testing.T, upload func() error) int64 {
+	liveHeap := func() int64 {
+		synctest.Wait()
+		runtime.GC()
+		runtime.GC() // the second collection empties every sync.Pool
+		var stats runtime.MemStats
+		runtime.ReadMemStats(&stats)
+		return int64(stats.HeapAlloc)
+	}
+	before := liveHeap()
+	done := make(chan error, 1)
+	go func() { done <- upload() }()
+	var peak int64
+	for len(done) == 0 {
+		peak = max(peak, liveHeap()-before)
+		time.Sleep(time.Second)
+	}
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	return peak
+}
+
+// discardingStore accepts every write after a second, and keeps no bytes that would count towards
+// the live heap.
+type discardingStore chan net.Conn
+
+func (s discardingStore) Accept() (net.Conn, error) {
+	conn, ok := <-s
+	if !ok {
+		return nil, net.ErrClosed
+	}
+	return conn, nil
+}
+
+func (s discardingStore) Close() error {
+	close(s)
+	return nil
+}
+
+func (discardingStore) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (discardingStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	time.Sleep(time.Second)
+	w.Header().Set("ETag", "tag")
+	if r.Method == http.MethodPost { // answers both the creation and the completion of an upload
+		fmt.Fprint(w, "<Result><UploadId>1</UploadId><ETag>tag</ETag></Result>")
+	}
+}
+
+func newDiscardingClient(t *testing.T) *s3client.Client {
+	store := make(discardingStore)
+	server := &http.Server{Handler: store}
+	go func() { _ = server.Serve(store) }()
+	t.Cleanup(func() { server.Close() })
+	return newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
+		o.Dial = func(context.Context, string, string) (net.Conn, error) {
+			clientEnd, serverEnd := net.Pipe()
+			store <- serverEnd
+			return clientEnd, nil
+		}
+	}).Client
+}
+
+// Parts have the configured size, except for the last. A single PUT carries at most one and a half
+// times that size.
 func TestPartsHaveConfiguredSize(t *testing.T) {
 	for _, c := range []struct {
 		part, threshold int64 // MiB
 		size            int
 		want            string
 	}{
-		{5, 64, 15 * mib, "put 15728640"},
-		{5, 64, 15*mib + 1, "5242880 5242880 5242880 1"},
+		{5, 64, 7 * mib, "put 7340032"},
+		{5, 64, 7*mib + 1, "5242880 2097153"},
+		{5, 64, 10 * mib, "5242880 5242880"},
 		{8, 9, 9*mib + 1, "8388608 1048577"},
 		{8, 5, 6 * mib, "6291456"},
 	} {
@@ -121,31 +234,6 @@ func TestInvalidPartSizeIsRejected(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Parts are hashed while they fill, so that nothing is left to hash after the last byte, and no
-// byte of the first part is hashed twice.
-func TestPartsAreHashedIncrementally(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newTestBucket(t, fakes3.Options{}, nil)
-		o := newObjectWriter(StageOptions{Client: b.Client, Hook: func(string) {}},
-			objectLimits{partSize: 5 * mib, putLimit: 5 * mib, memory: 15 * mib},
-			"k", "text/plain", true, func(context.Context) error { return nil })
-		var pool stages.ChunkPool
-		for i, d := range chunked(fakes3.Pattern(13*mib), stages.ChunkBytes) {
-			if err := o.write(t.Context(), newChunk(&pool, nil, d)); err != nil {
-				t.Fatal(err)
-			}
-			for _, s := range o.pending {
-				if s.first && s.sha != nil || !s.first && o.upload != nil && s.hashed != len(s.chunks) {
-					t.Errorf("chunk %d: part has %d chunks, first=%v, hashed=%d",
-						i, len(s.chunks), s.first, s.hashed)
-				}
-			}
-		}
-		o.abort(t.Context())
-		mustBeReleased(&pool)
-	})
 }
 
 // The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts

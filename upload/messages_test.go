@@ -67,9 +67,10 @@ func uploadErrors(t *testing.T) []string {
 		nothing := testJob()
 		nothing.Listing.Records = 3
 		collect(newTestStage(b, 64<<20, nil).Do(t.Context(), stages.Chunk{Job: nothing, EndOfJob: true}, nil))
-		p := &multipartUpload{client: b.Client, key: "queen/k", etags: make([]string, maxParts)}
-		_, err = p.reservePart()
-		collect(err)
+		huge := &objectWriter{
+			client: b.Client, key: "queen/k", limits: objectLimits{partSize: MinPart}, size: maxParts*MinPart + 1,
+		}
+		collect(huge.uploadPending(t.Context()))
 		collect((&StageOptions{PartSize: 1}).Validate())
 		s := newTestStage(b, 64<<20, nil)
 		var pool stages.ChunkPool

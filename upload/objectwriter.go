@@ -6,37 +6,45 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 
 	"queen/stages"
 	"queen/upload/s3client"
 )
 
-// objectWriter streams one object to a bucket. Up to putLimit it uses a single PUT; above that it
-// uploads parts while later ones are still being encoded.
+// Limits of multipart uploads.
+const (
+	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the
+	// protocol allows no smaller parts, and larger parts make no upload faster. The size does not
+	// change the object's bytes, only how they are sent.
+	MinPart = 5 << 20
+	MaxPart = 16 << 20
+	// partsInMemory is how many parts of the configured size a stage has memory for.
+	partsInMemory = 3
+	// maxParts is the protocol's limit on the parts of one upload.
+	maxParts = 10_000
+)
+
+// objectWriter streams one object, whose size is not known in advance, to a bucket. It keeps the
+// chunks of the first putLimit bytes, and sends them in a single PUT if the object ends there. A
+// larger object becomes a multipart upload: each chunk is then copied into an s3client.Upload and
+// released, and parts are sent while later chunks are still being encoded.
 //
 // Invariants:
-//   - Bytes are hashed in order as they arrive, so digests are ready when a body is complete and
-//     the object's hash does not depend on how it is sent. Only a single PUT needs the MD5, so it
-//     is computed speculatively, if the previous object fit in one.
+//   - Bytes are hashed in order as they arrive, so the object's hash does not depend on how the
+//     object is sent. Only a single PUT needs the MD5, so the MD5 is computed ahead only if the
+//     previous object fit in a single PUT.
 //   - No request is sent before beforeSend has returned nil.
-//   - At most limits.memory bytes are held, including the chunk that write is called with. Chunks
-//     are kept, not copied, and are released when the request that carries them is over and nothing
-//     can read them any more, or when the object is aborted.
+//   - Chunks and part buffers together take at most limits.memory bytes, including the chunk that
+//     write is called with.
 //   - The first failing part fails the object. Every goroutine ends before finish or abort returns,
 //     and no chunk is held then.
 //   - If the store rejects the write (a bucket may forbid overwrites), an existing object counts
 //     as written only after it was read back with the same size and SHA-256.
 //   - A failed object aborts the upload it created, and no other.
-//
-// Outline:
-//
-//	write   -> buffer the chunk; above putLimit, send each full part and wait for memory
-//	finish  -> PUT everything, or send the last part, wait, complete
-//	abort   -> cancel, wait, abort the upload
 type objectWriter struct {
 	client      *s3client.Client
 	key         string
@@ -48,8 +56,8 @@ type objectWriter struct {
 	sha     hash.Hash
 	md5     hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
 	size    int64
-	pending []*partBuffer    // parts not sent yet; all but the last are full
-	upload  *multipartUpload // nil until size exceeds putLimit
+	pending []stages.Chunk   // kept for a single PUT
+	upload  *s3client.Upload // nil until size exceeds putLimit
 	// rejection is set if the store rejected a multipart upload to a key that exists. The remaining
 	// chunks are only hashed.
 	rejection error
@@ -59,21 +67,26 @@ type objectWriter struct {
 type objectLimits struct {
 	partSize int64
 	putLimit int64 // largest single PUT
-	memory   int64 // as many parts are sent at once as fit in it
+	memory   int64 // for the part buffers and the chunk that is being copied into them
 }
 
-// maxSinglePut returns the size limit of a single PUT, which must not need more memory than a
-// multipart upload.
-func maxSinglePut(partSize, threshold int64) int64 { return min(threshold, partsInMemory*partSize) }
+// MultipartOverhead returns how many bytes a multipart upload may need in addition to the object's
+// own bytes: one and a half parts. The peak is at the start, when s3client.Upload reads its first
+// part from chunks that are all still held.
+func MultipartOverhead(partSize int64) int64 { return partSize * 3 / 2 }
 
-// Memory returns how many bytes of chunks a stage with these options holds at most: a full PUT and
-// the chunk that exceeds it, or three parts. It does not include what the encoder and the input
-// channel hold, nor the buffers of connections (about 50 KB per request).
-func Memory(partSize, threshold int64) int64 {
-	single := maxSinglePut(partSize, threshold)/stages.ChunkBytes + 1
-	multipart := partsInMemory * partSize / stages.ChunkBytes
-	return max(single, multipart) * stages.ChunkBytes
+// MaxSinglePut returns the size in bytes of the largest object that is sent in one PUT. That is the
+// threshold, capped so that Memory has room for MultipartOverhead if the object grows further. With
+// parts of 16 MiB the cap is 24 MiB.
+func MaxSinglePut(partSize, threshold int64) int64 {
+	room := partsInMemory*partSize - MultipartOverhead(partSize)
+	return min(threshold, room/stages.ChunkBytes*stages.ChunkBytes)
 }
+
+// Memory returns how many bytes a stage with this part size holds at most: three parts, and the
+// chunk that it was called with. Not included are the memory of the encoder and of the input
+// channel, and the buffers of connections (about 50 KB per request).
+func Memory(partSize int64) int64 { return partsInMemory*partSize + stages.ChunkBytes }
 
 // newObjectWriter starts an object. If small is set, it is expected to fit in one PUT.
 func newObjectWriter(
@@ -95,8 +108,7 @@ func newObjectWriter(
 	return obj
 }
 
-// write takes ownership of a chunk, even on error. It blocks until there is memory for the next
-// chunk.
+// write takes ownership of a chunk, even on error. It blocks while all part buffers are full.
 func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if len(chunk.Data) == 0 {
 		chunk.Release()
@@ -111,15 +123,18 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 		chunk.Release()
 		return nil
 	}
-	w.buffer(chunk)
-	err := w.sendFullParts(ctx)
+	w.pending = append(w.pending, chunk)
+	if !w.multipart() {
+		return nil
+	}
+	err := w.uploadPending(ctx)
 	if !s3client.IsRejected(err) {
 		return err
 	}
 	if _, exists, _ := w.client.Head(ctx, w.key); !exists {
 		return err
 	}
-	w.abort(ctx)
+	w.abort()
 	w.rejection = err
 	return nil
 }
@@ -127,65 +142,36 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 // multipart reports whether the object is too large for a single PUT.
 func (w *objectWriter) multipart() bool { return w.size > w.limits.putLimit }
 
-func (w *objectWriter) sendFullParts(ctx context.Context) error {
+// uploadPending moves the pending chunks into the multipart upload, which it starts if necessary.
+func (w *objectWriter) uploadPending(ctx context.Context) error {
+	if w.size > maxParts*w.limits.partSize {
+		return w.client.WrapError(s3client.OpMultipartPart, w.key,
+			fmt.Errorf("object exceeds the S3 limit of %d parts: lower QUEEN_S3_TARGET_MB", maxParts))
+	}
 	if w.upload == nil {
-		if !w.multipart() {
-			return nil
-		}
-		if err := w.startMultipart(ctx); err != nil {
+		if err := w.beforeSend(ctx); err != nil {
 			return err
 		}
+		w.upload = w.client.StartUpload(ctx, s3client.UploadOptions{
+			Key:          w.key,
+			ContentType:  w.contentType,
+			PartSize:     w.limits.partSize,
+			Buffers:      int((w.limits.memory - stages.ChunkBytes) / w.limits.partSize),
+			BetweenParts: func() { w.hook(PointMidUpload) },
+		})
 	}
-	for len(w.pending) > 0 && w.pending[0].size >= w.limits.partSize {
-		if err := w.upload.send(w.popPart()); err != nil {
+	for len(w.pending) > 0 {
+		if err := w.upload.Write(w.pending[0].Data); err != nil {
 			return err
 		}
+		w.pending[0].Release()
+		w.pending = slices.Delete(w.pending, 0, 1)
 	}
-	if len(w.pending) > 0 && !w.pending[0].first {
-		w.pending[0].updateHash()
-	}
-	return w.upload.requests.waitForCapacity(w.pendingChunks() + 1)
-}
-
-// buffer puts a chunk into the part that it belongs to.
-func (w *objectWriter) buffer(chunk stages.Chunk) {
-	if n := len(w.pending); n == 0 || w.pending[n-1].size >= w.limits.partSize {
-		w.pending = append(w.pending, &partBuffer{first: w.size == int64(len(chunk.Data))})
-	}
-	last := w.pending[len(w.pending)-1]
-	last.add(chunk)
-	if last.first && last.size >= w.limits.partSize {
-		last.sum = w.sum()
-	}
+	return nil
 }
 
 // sum is the hash of all bytes so far.
 func (w *objectWriter) sum() string { return hex.EncodeToString(w.sha.Sum(nil)) }
-
-// popPart removes and returns the first pending part.
-func (w *objectWriter) popPart() *partBuffer {
-	out := w.pending[0]
-	w.pending = w.pending[1:]
-	return out
-}
-
-func (w *objectWriter) startMultipart(ctx context.Context) error {
-	if err := w.beforeSend(ctx); err != nil {
-		return err
-	}
-	id, err := w.client.CreateMultipart(ctx, w.key, w.contentType)
-	if err != nil {
-		return err
-	}
-	w.upload = &multipartUpload{
-		client:   w.client,
-		key:      w.key,
-		id:       id,
-		hook:     w.hook,
-		requests: newRequestGroup(ctx, w.limits.memory),
-	}
-	return nil
-}
 
 // objectSummary is an object's size and hash, for the manifest.
 type objectSummary struct {
@@ -196,22 +182,23 @@ type objectSummary struct {
 // summary must be called after the last write.
 func (w *objectWriter) summary() objectSummary { return objectSummary{bytes: w.size, sha256: w.sum()} }
 
-// pendingChunks returns how many chunks are held and not being sent.
-func (w *objectWriter) pendingChunks() (n int64) {
-	for _, part := range w.pending {
-		n += int64(len(part.chunks))
-	}
-	return n
-}
+// pendingChunks returns how many chunks are kept for a single PUT.
+func (w *objectWriter) pendingChunks() int64 { return int64(len(w.pending)) }
 
 // finish sends what is left. When it returns nil, the store has the object. parts is how many
 // requests carried it.
 func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
-	if err = w.rejection; err == nil {
-		parts, err = w.sendRest(ctx)
+	switch {
+	case w.rejection != nil:
+		err = w.rejection
+	case w.upload != nil:
+		parts, err = w.upload.Finish()
+	default:
+		parts = 1
+		err = w.putSingle(ctx)
 	}
 	if s3client.IsRejected(err) {
-		w.abort(ctx)
+		w.abort()
 		err = w.acceptExisting(ctx, err)
 	}
 	return parts, err
@@ -237,39 +224,14 @@ func (w *objectWriter) acceptExisting(ctx context.Context, rejection error) erro
 	return nil
 }
 
-func (w *objectWriter) sendRest(ctx context.Context) (parts int, err error) {
-	sum := w.sum()
-	if w.upload == nil {
-		return 1, w.putSingle(ctx, sum)
-	}
-	for len(w.pending) > 0 {
-		last := w.popPart()
-		if last.first {
-			last.sum = sum
-		}
-		if err := w.upload.send(last); err != nil {
-			return 0, err
-		}
-	}
-	etags, err := w.upload.wait()
-	if err != nil {
-		return 0, err
-	}
-	if err := w.client.CompleteMultipart(ctx, w.key, w.upload.id, etags, w.size); err != nil {
-		return 0, err
-	}
-	w.upload = nil // there is nothing to abort any more
-	return len(etags), nil
-}
-
 // putSingle sends everything in one PUT.
-func (w *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
+func (w *objectWriter) putSingle(ctx context.Context) error {
 	if err := w.beforeSend(ctx); err != nil {
 		return err
 	}
 	var all [][]byte
-	for _, part := range w.pending {
-		all = append(all, part.data()...)
+	for _, chunk := range w.pending {
+		all = append(all, chunk.Data)
 	}
 	if w.md5 == nil {
 		w.md5 = md5.New()
@@ -278,29 +240,26 @@ func (w *objectWriter) putSingle(ctx context.Context, sha256Hex string) error {
 		}
 	}
 	err := w.client.PutChunks(ctx, w.key, w.contentType, all, s3client.Digests{
-		SHA256: sha256Hex,
+		SHA256: w.sum(),
 		MD5:    base64.StdEncoding.EncodeToString(w.md5.Sum(nil)),
 	})
 	w.releasePending()
 	return err
 }
 
-// releasePending releases the chunks of all pending parts.
+// releasePending returns the pending chunks to their pool.
 func (w *objectWriter) releasePending() {
-	for _, part := range w.pending {
-		part.release()
+	for _, chunk := range w.pending {
+		chunk.Release()
 	}
 	w.pending = nil
 }
 
-// abort discards an unfinished object. It is safe in any state, even if ctx is cancelled.
-func (w *objectWriter) abort(ctx context.Context) {
+// abort discards an unfinished object. It is safe in any state.
+func (w *objectWriter) abort() {
 	w.releasePending()
-	if u := w.upload; u != nil {
+	if w.upload != nil {
+		w.upload.Abort()
 		w.upload = nil
-		u.requests.stop()
-		w.client.AbortMultipart(ctx, w.key, u.id)
 	}
 }
-
-var errAborted = errors.New("upload aborted")

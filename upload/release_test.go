@@ -226,6 +226,7 @@ func TestPanicInRequestFailsWindow(t *testing.T) {
 	}{
 		{s3client.OpMultipartPart, "merged", 20 << 20}, {s3client.OpPut, "merged", 1000},
 		{s3client.OpPut, "per-partition", 1000},
+		{s3client.OpMultipartCreate, "merged", twoParts}, {s3client.OpMultipartComplete, "merged", twoParts},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
@@ -253,6 +254,9 @@ func TestPanicInRequestFailsWindow(t *testing.T) {
 			s.Close(t.Context())
 			if panicErr, ok := errors.AsType[*stages.PanicError](err); !ok || panicErr.Value != "in the client" {
 				t.Errorf("%s, %s: %v", c.op, c.layout, err)
+			}
+			if n := b.s3.OpenUploads(); n != 0 && c.op != s3client.OpMultipartCreate {
+				t.Errorf("%s, %s: %d uploads are open", c.op, c.layout, n)
 			}
 		})
 	}

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
@@ -12,8 +13,11 @@ import (
 // maxRequests limits the concurrent requests of a group.
 const maxRequests = 16
 
-// requestGroup sends requests in parallel within a memory limit: the parts of an object, or the
-// objects of a window that fit in one PUT each.
+// errAborted cancels the requests of a group that is stopped.
+var errAborted = errors.New("upload aborted")
+
+// requestGroup sends the single PUTs of a window with several objects in parallel, within a memory
+// limit.
 //
 // Invariants:
 //   - Chunks in flight plus those granted by waitForCapacity never exceed maxChunks.

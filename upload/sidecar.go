@@ -6,9 +6,10 @@ import (
 	"queen/stages"
 )
 
-// SidecarMemory is how many bytes of chunks a sidecar takes at most: one part, and the chunk that
-// is filled.
-const SidecarMemory = MinPart + stages.ChunkBytes
+// SidecarMemory is how many bytes a sidecar takes at most: the part that is sent, the part that is
+// filled, and two chunks. The second chunk covers the start of an s3client.Upload, which takes
+// 5.7 MiB in addition to a first part of 5 MiB.
+const SidecarMemory = 2*MinPart + 2*stages.ChunkBytes
 
 // ManifestMemory is what the manifest takes while a window with several objects is uploaded.
 const ManifestMemory = SidecarMemory
@@ -72,8 +73,8 @@ func (s *Sidecar) Finish(ctx context.Context) error {
 }
 
 // Abort discards the object if it is not finished, and releases everything held for it.
-func (s *Sidecar) Abort(ctx context.Context) {
+func (s *Sidecar) Abort() {
 	stages.Chunk{Buffer: s.buf}.Release()
 	s.buf = nil
-	s.out.abort(ctx)
+	s.out.abort()
 }

@@ -26,12 +26,12 @@ type StageOptions struct {
 	Client       *s3client.Client
 	Sink, Tenant string
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
-	// it is never more than three parts.
+	// MaxSinglePut caps it at one and a half parts.
 	Threshold int64
 	// KeepThreshold applies Threshold during a backlog too, because the user has chosen it.
 	KeepThreshold bool
 	// PartSize is the size in bytes of every part but the last, a whole number of chunks from
-	// MinPart to MaxPart; 0 = MaxPart. With Threshold it decides what the stage holds (Memory).
+	// MinPart to MaxPart; 0 = MaxPart. It decides how much the stage holds (Memory).
 	// During a backlog, the same memory is divided into parts of MinPart.
 	PartSize int64
 	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
@@ -99,8 +99,8 @@ func (o *StageOptions) Validate() error {
 func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,
-		putLimit: maxSinglePut(o.PartSize, o.Threshold),
-		memory:   Memory(o.PartSize, o.Threshold),
+		putLimit: MaxSinglePut(o.PartSize, o.Threshold),
+		memory:   Memory(o.PartSize),
 	}
 	if backlog {
 		l.partSize = MinPart
@@ -143,7 +143,7 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 			in.Job.Intent.K, s.window.job.Intent.K)
 	}
 	if err := s.window.handleChunk(ctx, in); err != nil {
-		s.window.abort(ctx)
+		s.window.abort()
 		s.window = nil
 		return fmt.Errorf("upload window %d of queue %q: %w", in.Job.Intent.K, in.Job.Queue.Name, err)
 	}
@@ -166,10 +166,10 @@ func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error
 }
 
 // Close aborts the window in progress, if any, and waits for the stage's goroutines. This may take
-// a few seconds even if ctx is cancelled. It is safe to call twice.
-func (s *Stage) Close(ctx context.Context) {
+// a few seconds, and the context does not shorten the wait. Close is safe to call twice.
+func (s *Stage) Close(context.Context) {
 	if s.window != nil {
-		s.window.abort(ctx)
+		s.window.abort()
 		s.window = nil
 	}
 }

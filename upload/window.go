@@ -85,7 +85,7 @@ func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 	}
 	err := w.writeChunk(ctx, in)
 	if errors.Is(err, errAlreadyUploaded) {
-		w.abort(ctx)
+		w.abort()
 		return nil
 	}
 	return err
@@ -259,12 +259,12 @@ func (w *windowUpload) finish(ctx context.Context) error {
 	return nil
 }
 
-// abort discards all uploads in progress. It is safe at any time, even if ctx is cancelled.
-func (w *windowUpload) abort(ctx context.Context) {
+// abort discards all uploads in progress. It is safe at any time.
+func (w *windowUpload) abort() {
 	w.puts.stop()
 	if w.obj != nil {
-		w.obj.abort(ctx)
+		w.obj.abort()
 		w.obj = nil
 	}
-	w.manifestWriter.abort(ctx)
+	w.manifestWriter.abort()
 }

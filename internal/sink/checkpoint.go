@@ -66,7 +66,7 @@ func (c checkpointer) write(ctx context.Context, w commit.CommittedWindow) (int,
 	}
 	key := upload.CheckpointKey(w.Intent.Prefix, c.out.cfg.Tenant, c.out.name, w.Pointer.K)
 	object := upload.NewSidecar(c.out.uploadOptions(), key, encode.CheckpointType)
-	defer object.Abort(ctx)
+	defer object.Abort()
 	writer := writerFunc(func(p []byte) (int, error) { return len(p), object.Write(ctx, p) })
 	if err := c.out.shared.formats.Checkpoint(writer, w.Pointer.K, w.Pointer.End, positions); err != nil {
 		return 0, fmt.Errorf("write %s: %w", key, err)

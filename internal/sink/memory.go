@@ -101,7 +101,7 @@ type memoryPlan struct {
 func newMemoryPlan(limit, threshold int64, format encode.Format, maxWorkers int) memoryPlan {
 	p := memoryPlan{limit: limit, queued: 1}
 	p.part = min(max(limit/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)
-	p.threshold = min(threshold, 3*p.part)
+	p.threshold = upload.MaxSinglePut(p.part, threshold)
 	if limit >= minLimitForQueue {
 		p.queued = int(min(limit/16/stages.ChunkBytes, maxQueuedChunks))
 	}
@@ -121,7 +121,7 @@ func (s *Shared) planFor(cfg *config.Sink, format encode.Format, maxWorkers int)
 // outputBytes returns the size of all chunks from the one that the encoder fills to those in
 // flight.
 func (p memoryPlan) outputBytes() int64 {
-	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part, p.threshold)
+	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part)
 }
 
 // fixedBytes returns what a window needs apart from its listing. Only the merged layout builds the
@@ -152,7 +152,15 @@ func listingBytes(appends, partitions int64) int64 {
 // unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. Each of
 // its objects may end with a chunk that is not full, and so does its manifest.
 func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
-	return max(0, p.outputBytes()-weight*maxExpansion-(objects+1)*stages.ChunkBytes)
+	encoded := weight * maxExpansion
+	used := encoded + (objects+1)*stages.ChunkBytes
+	switch {
+	case encoded > p.threshold:
+		used += upload.MultipartOverhead(p.part)
+	case encoded > upload.MinPart: // sent in the smallest parts during a backlog
+		used += upload.MultipartOverhead(upload.MinPart)
+	}
+	return max(0, p.outputBytes()-used)
 }
 
 // reservation is a pipeline's part of the memory budget: the memory of the window that is being

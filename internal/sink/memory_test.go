@@ -22,8 +22,8 @@ import (
 // are.
 func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 	for _, c := range []struct{ memory, threshold, part, limit int64 }{ // MiB
-		{1, 64, 5, 15}, {64, 64, 5, 15}, {64, 5, 5, 5}, {128, 64, 10, 30}, {256, 64, 16, 48}, {512, 64, 16, 48},
-		{512, 5, 16, 5}, {65536, 5120, 16, 48},
+		{1, 64, 5, 7}, {64, 64, 5, 7}, {64, 5, 5, 5}, {128, 64, 10, 15}, {256, 64, 16, 24}, {512, 64, 16, 24},
+		{512, 5, 16, 5}, {65536, 5120, 16, 24},
 	} {
 		for _, readers := range []int{1, 4, 64, 256} {
 			n := newMemoryPlan(c.memory<<20, c.threshold<<20, encode.NewRegistry()[0], readers)

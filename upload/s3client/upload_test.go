@@ -1,0 +1,47 @@
+package s3client
+
+import (
+	"context"
+	"io"
+	"testing"
+	"testing/synctest"
+
+	"queen/internal/testutil/fakes3"
+)
+
+// The upload manager completes an object when its input ends. An upload that is stopped early must
+// not look like that, whether the manager holds less than a part or has sent a part already.
+func TestStoppedUploadIsNeverCompleted(t *testing.T) {
+	const partSize = 5 << 20
+	data := make([]byte, partSize+1)
+	for name, stop := range map[string]func(*Upload, context.CancelCauseFunc){
+		"abort":           func(u *Upload, _ context.CancelCauseFunc) { u.Abort() },
+		"cancel with EOF": func(_ *Upload, cancel context.CancelCauseFunc) { cancel(io.EOF) },
+	} {
+		for _, size := range []int{1, len(data)} {
+			synctest.Test(t, func(t *testing.T) {
+				b := newTestBucket(t, fakes3.Options{}, nil)
+				ctx, cancel := context.WithCancelCause(t.Context())
+				defer cancel(nil)
+				u := b.StartUpload(ctx, UploadOptions{
+					Key: "k", ContentType: "text/plain", PartSize: partSize, Buffers: 2,
+				})
+				if err := u.Write(data[:size]); err != nil {
+					t.Fatal(err)
+				}
+				synctest.Wait()
+				stop(u, cancel)
+				synctest.Wait()
+				if err := u.Write(data[:1]); err == nil {
+					t.Errorf("%s after %d bytes: Write succeeded", name, size)
+				}
+				if _, err := u.Finish(); err == nil {
+					t.Errorf("%s after %d bytes: Finish succeeded", name, size)
+				}
+				if _, exists := b.s3.Object("k"); exists || b.s3.OpenUploads() != 0 {
+					t.Errorf("%s after %d bytes:\n%s", name, size, fakes3.Transcript(b.s3.Requests()))
+				}
+			})
+		}
+	}
+}
