@@ -16,6 +16,7 @@ import (
 	"queen/internal/testutil/fakes3"
 	"queen/stages"
 	"queen/stages/record"
+	"queen/upload"
 )
 
 // Memory is divided so that a window whose list takes half of it fits, whatever the other settings
@@ -51,6 +52,22 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 					}
 				}
 			}
+		}
+	}
+}
+
+// A small window reserves less than outputBytes. If its object may be sent in parts, it must also
+// reserve what the multipart upload needs in addition to the object.
+func TestSmallWindowReservesForMultipartUpload(t *testing.T) {
+	plan := newMemoryPlan(512<<20, 64<<20, encode.Formats()[0], 1)
+	for weight, overhead := range map[int64]int64{
+		512 << 10: 0,
+		2 << 20:   upload.MultipartOverhead(upload.MinPart),
+		5 << 20:   upload.MultipartOverhead(upload.MaxPart),
+	} {
+		reserved := plan.outputBytes() - plan.unusedOutputBytes(weight, 1)
+		if want := weight*maxExpansion + 2*stages.ChunkBytes + overhead; reserved != want {
+			t.Errorf("a window of %d KiB reserves %d KiB, want %d", weight>>10, reserved>>10, want>>10)
 		}
 	}
 }
