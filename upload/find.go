@@ -14,15 +14,15 @@ import (
 type Identity struct{ Sink, Tenant, Queue string }
 
 // FindUploaded looks for a manifest that matches id and the intent's window number, bounds, format,
-// compression, layout, writer and `at`. If there is one, the whole window is in the bucket and only
-// the commit remains. The result's Job is nil.
+// compression, layout, writer and `at`. If such a manifest exists, the whole window is in the
+// bucket and only the commit remains. The result's Job is nil.
 //
 // A missing, unparsable or different manifest counts as not found, and so does 403 AccessDenied;
 // the window is then uploaded again to the same keys. Any other failure is returned, because the
 // manifest may exist.
 //
-// `at` is compared because an intent that is rewritten for another encoder gets a new one, and the
-// manifest of the first encoder must not stand for the objects of the second.
+// `at` is compared because an intent that is rewritten for another encoder gets a new `at`. The
+// manifest that the first encoder left must not be taken for the objects of the second encoder.
 func FindUploaded(
 	ctx context.Context, c *s3client.Client, id Identity, in sinkapi.Intent,
 ) (*stages.Uploaded, bool, error) {
@@ -32,7 +32,7 @@ func FindUploaded(
 		return nil, false, ignoreAccessDenied(err)
 	}
 	if m == nil || !m.matchesIntent(id, in) {
-		return nil, false, nil // it will be overwritten
+		return nil, false, nil // the upload will overwrite the manifest
 	}
 	return &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes, Lost: m.losses}, true, nil
 }
@@ -51,7 +51,7 @@ func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *mani
 		parsed, err := newManifestParser(body).manifest(func(Object) {}, func(l LostRange) {
 			losses.Add(record.Range{Partition: l.Partition, From: l.From, To: l.To})
 		})
-		m = nil // an earlier attempt may have set it
+		m = nil // an earlier attempt may have set m
 		if err == nil {
 			m = &manifestSummary{Manifest: *parsed, losses: losses}
 		}

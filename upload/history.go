@@ -22,9 +22,9 @@ const maxProbeDistance = 1 << 22
 // once, and the responses are outside the memory budget. Usually only the first key is needed.
 const historyPageSize = 4
 
-// History finds the windows that a bucket already holds of one queue. It protects a lake from a
-// broker whose commit pointer is older than the lake, such as one restored from a backup.
-// Exactly-once delivery does not depend on it.
+// History finds the windows of a queue that a bucket already holds. A broker that was restored from
+// a backup has a commit pointer that is older than the lake, and would overwrite newer windows;
+// History detects that case. Exactly-once delivery does not depend on History.
 //
 // 403 AccessDenied for an object counts as "not found", because that is what AWS returns for a
 // missing key if the access key lacks s3:ListBucket. Any other failure is returned.
@@ -45,9 +45,9 @@ func (h History) OwnsObject(key string) bool {
 	return strings.HasPrefix(key, root) && !strings.Contains(key, "/../")
 }
 
-// Conflict returns the key of the manifest of window k if there is one that must not be
-// overwritten, and otherwise "". own is the open intent of that window. If it is nil, every
-// manifest conflicts; otherwise only one that does not describe that window.
+// Conflict returns the key of the manifest of window k if that manifest exists and must not be
+// overwritten, and otherwise "". own is the open intent of window k. If own is nil, any manifest
+// conflicts. Otherwise a manifest conflicts unless it describes the same window as own.
 func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
 	m, found, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
 	if !found || own != nil && m != nil && m.describesWindow(h.Identity, *own) {
@@ -68,8 +68,8 @@ func (h History) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key
 	return h.DataAfter(ctx, k, end)
 }
 
-// LastAfter returns the last manifest, without its objects, if its window is after k. Otherwise it
-// returns nil. It fails if that manifest is not valid.
+// LastAfter returns the last manifest, without its objects, if that manifest belongs to a window
+// after k, and otherwise nil. An invalid last manifest is an error.
 func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 	last := k
 	for later, err := range h.manifestsAfter(ctx, k) {
@@ -98,7 +98,7 @@ func (h History) invalidManifest(k uint64) error {
 
 // FirstEndingAfter returns the first manifest, without its objects, of a window that ends after ts.
 // It searches the windows after k up to last, which must end after ts. A window without a valid
-// manifest counts as expired, and so as one that ended earlier.
+// manifest is assumed to have expired, and therefore to have ended before ts.
 func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
 	// This is a binary search that tries the next window first, since that is the usual result.
 	for probe := k + 1; probe > k && probe < last.K; probe = k + (last.K-k)/2 {
@@ -156,8 +156,8 @@ func (h History) NextAfter(ctx context.Context, k uint64) (uint64, error) {
 }
 
 // probeAfter is manifestsAfter for a bucket that cannot be listed. It reads manifests at distances
-// that grow by half, and starts over from the last one that it found. So it finds the history
-// unless more than two thirds of the windows after k have expired.
+// that grow by half each time, and starts over from each manifest that it finds. This search finds
+// the history unless more than two thirds of the windows after k have expired.
 func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, error) bool) {
 	exists := func(k uint64) (bool, error) {
 		found, err := h.Client.Stream(ctx, h.manifestKey(k), func(io.Reader) {})
@@ -194,7 +194,7 @@ func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (ke
 	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
 	next := fmt.Sprintf("w-%010d", k+1)
 	after := ""
-	if k > 0 { // later windows start at end or after it, and keys without hour= sort after this one
+	if k > 0 { // later windows do not start before end, and keys without hour= sort after this key
 		after = root + time.UnixMicro(int64(end)).UTC().Format("dt=2006-01-02/hour=15/") + next
 	}
 listing:

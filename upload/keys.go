@@ -21,8 +21,8 @@ const (
 const longestExt = "jsonl.zst"
 
 // A partition name that needs more than maxPartition bytes in a key is truncated to
-// truncatedPartition bytes and gets a hash (contract S8), so that no producer can make a key that a
-// store rejects.
+// truncatedPartition bytes and followed by a hash. Producers choose partition names, and must not
+// be able to cause a key that the store rejects as too long.
 const (
 	maxPartition       = 120
 	truncatedPartition = 100
@@ -131,7 +131,8 @@ type KeyError struct {
 func (e *KeyError) Error() string { return fmt.Sprintf("queue %q: %s", e.Queue, e.Reason) }
 
 // ValidateKeyLengths returns a *KeyError if the longest key that the sink could write for a queue,
-// with any partition name, exceeds 1024 bytes or has a path segment over 255 bytes (contract B9).
+// with any partition name, exceeds 1024 bytes or has a path segment over 255 bytes. Stores reject
+// such keys, and checking ahead gives a clear error instead of an upload that can never succeed.
 func ValidateKeyLengths(prefix, tenant, queue, layout string) error {
 	in := sinkapi.Intent{K: 1<<64 - 1, Start: 1<<63 - 1, End: 1<<63 - 1, Prefix: prefix, Align: "hour", Layout: layout}
 	names := KeyParams{Tenant: tenant, Queue: queue, Ext: longestExt}

@@ -44,8 +44,8 @@ type Object struct {
 	Range *stages.Object `json:"-"`
 }
 
-// LostRange is a range of offsets, both ends included, that retention removed before the sink read
-// it.
+// LostRange is a range of offsets, both ends included, whose records retention removed before the
+// sink could read them.
 type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`

@@ -88,7 +88,7 @@ func MaxSinglePut(partSize, threshold int64) int64 {
 // channel, and the buffers of connections (about 50 KB per request).
 func Memory(partSize int64) int64 { return partsInMemory*partSize + stages.ChunkBytes }
 
-// newObjectWriter starts an object. If small is set, it is expected to fit in one PUT.
+// newObjectWriter starts an object. If small is set, the object is expected to fit in one PUT.
 func newObjectWriter(
 	opts StageOptions, limits objectLimits, key, contentType string, small bool,
 	beforeSend func(context.Context) error,
@@ -131,7 +131,8 @@ func (w *objectWriter) write(ctx context.Context, chunk stages.Chunk) error {
 	if !s3client.IsRejected(err) {
 		return err
 	}
-	if _, exists, _ := w.client.Head(ctx, w.key); !exists {
+	_, exists, _ := w.client.Head(ctx, w.key)
+	if !exists {
 		return err
 	}
 	w.abort()
@@ -185,8 +186,8 @@ func (w *objectWriter) summary() objectSummary { return objectSummary{bytes: w.s
 // pendingChunks returns how many chunks are kept for a single PUT.
 func (w *objectWriter) pendingChunks() int64 { return int64(len(w.pending)) }
 
-// finish sends what is left. When it returns nil, the store has the object. parts is how many
-// requests carried it.
+// finish sends what is left. When finish returns nil, the store has the object. parts is the number
+// of requests that carried the object's bytes.
 func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
 	switch {
 	case w.rejection != nil:

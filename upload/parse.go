@@ -23,7 +23,7 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
 	lost := []LostRange{}
 	p := newManifestParser(bytes.NewReader(text))
-	p.maxString = len(text) // it is in memory already
+	p.maxString = len(text) // the text is in memory already
 	m, err := p.manifest(
 		func(o Object) { objects = append(objects, o) },
 		func(l LostRange) { lost = append(lost, l) })
@@ -35,8 +35,9 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
-// manifest is like ParseManifest but passes on the objects and the lost ranges instead of
-// keeping them, because a bucket can send any number of them. It does not check the totals.
+// manifest is like ParseManifest, but passes each object and each lost range to a callback instead
+// of keeping them, because a manifest from a bucket can be of any length. The totals are not
+// checked.
 func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostRange)) (*Manifest, error) {
 	m := &Manifest{}
 	p.head(m)
@@ -153,7 +154,7 @@ func (p *manifestParser) more(opening, closing byte) bool {
 	b, err := p.r.Peek(1)
 	if p.err != nil || err != nil || b[0] == closing {
 		p.afterElement = false
-		return false // if it is something else, the caller's literal reports it
+		return false // the caller's next call of literal reports unexpected input
 	}
 	if p.afterElement {
 		p.literal(`,`)

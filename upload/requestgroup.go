@@ -20,7 +20,7 @@ var errAborted = errors.New("upload aborted")
 // limit.
 //
 // Invariants:
-//   - Chunks in flight plus those granted by waitForCapacity never exceed maxChunks.
+//   - Chunks in flight plus the chunks granted by waitForCapacity never exceed maxChunks.
 //   - The first failure cancels the other requests and is returned by every later call.
 //   - When waitIdle returns nil, the store has confirmed all requests. After stop no goroutine runs
 //     and no chunk is held.
@@ -78,7 +78,7 @@ func (g *requestGroup) addHeld(chunks int64) {
 	g.held += chunks
 }
 
-// waitForCapacity waits until this many more chunks can be held in addition to those in flight.
+// waitForCapacity waits until there is memory for this many chunks besides the chunks in flight.
 func (g *requestGroup) waitForCapacity(chunks int64) error {
 	return g.waitUntil(func(held int64) bool { return held+chunks <= g.maxChunks })
 }
@@ -88,9 +88,9 @@ func (g *requestGroup) waitIdle() error {
 	return g.waitUntil(func(held int64) bool { return held == 0 })
 }
 
-// waitUntil waits until ready returns true or nothing is in flight. It must read held before
-// checking for failure: a failed request cancels ctx before it decrements held. In the opposite
-// order, a request could fail between the two reads and be mistaken for a success.
+// waitUntil waits until ready returns true or nothing is in flight. held must be read before the
+// check for failure, because a failed request cancels ctx before it decrements held. In the
+// opposite order, a request could fail between the two reads and be mistaken for a success.
 func (g *requestGroup) waitUntil(ready func(held int64) bool) error {
 	for {
 		g.mu.Lock()

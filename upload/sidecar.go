@@ -6,17 +6,17 @@ import (
 	"queen/stages"
 )
 
-// SidecarMemory is how many bytes a sidecar takes at most: the part that is sent, the part that is
-// filled, and two chunks. The second chunk covers the start of an s3client.Upload, which takes
-// 5.7 MiB in addition to a first part of 5 MiB.
+// SidecarMemory is how many bytes a sidecar takes at most: the part that is being sent, the part
+// that is being filled, and two chunks. The second chunk is needed because s3client.Upload briefly
+// takes almost 11 MiB to read a first part of 5 MiB.
 const SidecarMemory = 2*MinPart + 2*stages.ChunkBytes
 
 // ManifestMemory is what the manifest takes while a window with several objects is uploaded.
 const ManifestMemory = SidecarMemory
 
-// Sidecar writes a metadata object: a manifest or a checkpoint. It is written sequentially and
-// takes little memory. A short one is sent in one request, a long one in parts of MinPart, one at a
-// time. The object does not exist before Finish.
+// Sidecar writes a metadata object, such as a manifest or a checkpoint, sequentially and in at most
+// SidecarMemory. An object of up to 5 MiB is sent in one request, and a longer object in parts of 5
+// MiB, one part at a time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *objectWriter
 	chunks *stages.ChunkPool
@@ -34,7 +34,7 @@ func NewSidecar(o StageOptions, key, contentType string) *Sidecar {
 	return s
 }
 
-// Write copies data into chunks and passes on the full ones.
+// Write copies data into chunks and passes on each chunk that is full.
 func (s *Sidecar) Write(ctx context.Context, data []byte) error {
 	for len(data) > 0 {
 		if s.buf == nil {

@@ -1,9 +1,23 @@
-// Package upload is the pipeline stage that writes a window to a bucket: first its data objects,
-// then its manifest. It also defines the object keys and the manifest format
-// (docs/reference/formats.md 7).
+// Package upload is the pipeline stage that writes a window to a bucket. A window is the records of
+// one queue in one span of time. The stage receives the window from the encoder as chunks of 1 MiB,
+// writes the chunks to one or more data objects, and then writes the manifest: a JSON object that
+// lists each data object with its size and SHA-256.
+//
+// A bucket has no transactions, and a process can stop between any two requests. Two rules make an
+// upload safe to repeat:
+//
+//   - Keys depend only on the window and its intent, which is recorded before the first request. A
+//     second attempt therefore overwrites the objects of the first attempt and adds no duplicates.
+//   - The manifest is written last. If the manifest exists, every data object is complete, and the
+//     next attempt has nothing to send.
+//
+// An object can be much larger than the memory of the stage. A small object is sent in one PUT,
+// and a large object in parts while the rest is still being encoded. With parts of 16 MiB, the
+// stage holds at most 49 MiB (Memory).
 //
 // Requests are sent through package s3client. An uploaded window is not committed until package
-// commit has advanced the commit pointer.
+// commit has advanced the commit pointer. This package also defines the object keys and the format
+// of the manifest (docs/reference/formats.md, section 7).
 package upload
 
 import (
@@ -14,7 +28,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// The crash points of this package (contract S15).
+// The crash points of this package. A test stops the process at a crash point to check that the
+// next process neither loses nor duplicates a record.
 const (
 	// PointMidUpload is between two parts, or between a single PUT and the manifest.
 	PointMidUpload   = "mid_upload"
@@ -28,7 +43,8 @@ type StageOptions struct {
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// MaxSinglePut caps it at one and a half parts.
 	Threshold int64
-	// KeepThreshold applies Threshold during a backlog too, because the user has chosen it.
+	// KeepThreshold applies Threshold during a backlog too. Set it if the user has chosen
+	// Threshold.
 	KeepThreshold bool
 	// PartSize is the size in bytes of every part but the last, a whole number of chunks from
 	// MinPart to MaxPart; 0 = MaxPart. It decides how much the stage holds (Memory).
@@ -36,29 +52,29 @@ type StageOptions struct {
 	PartSize int64
 	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
 	Chunks *stages.ChunkPool
-	// Describe returns the extension and the media type of a format. They come from the registry,
-	// which this package does not know.
+	// Describe returns the file extension and the media type of a format. The caller looks both up
+	// in its registry of formats, which this package does not import.
 	Describe func(format, compression string) (ext, contentType string, err error)
 	// Hook is called at each crash point; nil does nothing.
 	Hook func(point string)
 }
 
-// Stage uploads one window at a time: its objects while they are still being encoded (window.go),
-// then its manifest. Chunks arrive in order, and the result is emitted after the one marked
-// EndOfJob.
+// Stage uploads one window at a time: first the data objects, while they are still being encoded,
+// and then the manifest. Chunks arrive in order, and the result is emitted after the chunk that is
+// marked EndOfJob.
 //
 // Invariants:
-//   - Nothing of a job is sent before it is confirmed (stages.Job.WaitConfirmed).
-//   - A redo looks for a finished upload once more right before its first request, because the old
-//     owner's may have completed in the meantime; if it is there, nothing is sent and its manifest
-//     is committed.
+//   - Nothing of a job is sent before its intent is recorded (stages.Job.WaitConfirmed).
+//   - A redo (another attempt at a window) looks for the window's manifest right before its first
+//     request, because the previous holder of the sink lease may have finished the upload in the
+//     meantime. If the manifest exists, nothing is sent and that manifest is committed.
 //   - The manifest exists only after the store has confirmed all objects completely, and has the
-//     hashes of the bytes that were sent. (Parts of a long manifest are sent earlier; they are not
-//     visible until the upload is completed, which is done last.)
+//     hashes of the bytes that were sent. The parts of a long manifest are sent earlier, but stay
+//     invisible until the manifest's upload is completed.
 //   - Nothing is deleted. The stage aborts only its own failed uploads.
-//   - For a window with one object the stage holds at most Memory; with several, ManifestMemory
-//     more, however many there are.
-//   - Between windows, after a window that failed, and after Close it holds no chunk.
+//   - For a window with one object, the stage holds at most Memory. A window with several objects
+//     takes ManifestMemory in addition, however many objects there are.
+//   - Between windows, after a window that failed, and after Close the stage holds no chunk.
 //
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
 // nor Drain again.
@@ -95,7 +111,8 @@ func (o *StageOptions) Validate() error {
 //
 // One connection to a distant store is slower than the encoder, so a backlog is sent in the
 // smallest parts, which puts the most requests in flight. A window with several objects keeps the
-// threshold: its PUTs are sent in parallel, but its multipart uploads one after the other.
+// threshold, because single PUTs run in parallel, whereas multipart uploads run one after the
+// other.
 func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,
@@ -119,9 +136,9 @@ func NewStage(o StageOptions) *Stage {
 
 // Do consumes one chunk. ctx must be the pipeline's context for all chunks of a window.
 func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploaded) error) error {
-	if done := in.Job.Finished; done != nil {
+	if in.Job.Finished != nil {
 		in.Release()
-		up := *done
+		up := *in.Job.Finished
 		up.Job = in.Job
 		return emit(&up)
 	}
@@ -155,7 +172,7 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 	return emit(up)
 }
 
-// Drain emits nothing. If a window is unfinished, it aborts it and returns an error.
+// Drain emits nothing. If a window is unfinished, Drain aborts the window and returns an error.
 func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
 	if s.window == nil {
 		return nil
@@ -165,8 +182,8 @@ func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error
 	return fmt.Errorf("upload: input ended before the last chunk of window %d", k)
 }
 
-// Close aborts the window in progress, if any, and waits for the stage's goroutines. This may take
-// a few seconds, and the context does not shorten the wait. Close is safe to call twice.
+// Close aborts the window in progress, if any, and waits for the stage's goroutines. The abort may
+// take a few seconds, and the context does not shorten the wait. Close is safe to call twice.
 func (s *Stage) Close(context.Context) {
 	if s.window != nil {
 		s.window.abort()

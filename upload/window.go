@@ -10,8 +10,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// windowUpload is the window in progress: the object whose chunks are arriving, the objects in
-// flight in one request each, and the manifest.
+// windowUpload is the window in progress. It consists of the object whose chunks are arriving, the
+// finished objects whose single PUTs are in flight, and the manifest.
 //
 // Outline:
 //
@@ -77,7 +77,7 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 	return w, nil
 }
 
-// handleChunk handles one chunk and takes ownership of it. After the last one, result is set.
+// handleChunk takes ownership of a chunk. After the last chunk of the window, result is set.
 func (w *windowUpload) handleChunk(ctx context.Context, in stages.Chunk) error {
 	if w.result != nil {
 		in.Release()
@@ -105,7 +105,7 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 		in.Release()
 		return err
 	}
-	if err := w.obj.write(ctx, in); err != nil || !in.EndOfObject && !in.EndOfJob {
+	if err := w.obj.write(ctx, in); err != nil || (!in.EndOfObject && !in.EndOfJob) {
 		return err
 	}
 	if err := w.closeObject(ctx, in.Object, in.Stats); err != nil || !in.EndOfJob {
@@ -114,7 +114,7 @@ func (w *windowUpload) writeChunk(ctx context.Context, in stages.Chunk) error {
 	return w.finish(ctx)
 }
 
-// openObject starts an object unless one is open.
+// openObject starts an object unless an object is open already.
 func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	if w.obj != nil {
 		return nil
@@ -209,7 +209,8 @@ func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Obje
 	})
 }
 
-// startPut sends a whole object in the background. It takes ownership of it unless it fails.
+// startPut sends a whole object in the background. If startPut fails, the caller still owns the
+// object.
 func (w *windowUpload) startPut(obj *objectWriter) error {
 	return w.puts.start(obj.pendingChunks(), func(ctx context.Context) error {
 		if _, err := obj.finish(ctx); err != nil {

@@ -38,7 +38,7 @@ func newChunkReader(chunks [][]byte) *chunkReader {
 	return r
 }
 
-// detach waits for a read in progress; later ones fail.
+// detach waits for a read in progress; later reads fail.
 func (r *chunkReader) detach() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

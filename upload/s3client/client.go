@@ -1,11 +1,19 @@
-// Package s3client is a client for one bucket of an S3-compatible store. It is the only package
-// that imports the AWS SDK.
+// Package s3client is a client for one bucket of an S3-compatible store. No other package of the
+// broker imports the AWS SDK.
 //
-// On top of the SDK it adds retries with a timeout per attempt, a concurrency limit that adapts to
-// throttling, credential reloading, and errors that tell an operator what to do.
+// The SDK signs and sends requests, and its upload manager divides a large object into parts (see
+// Upload). A sink runs unattended against stores that hang, throttle and rotate keys, so this
+// package adds the following to every request:
 //
-// The sink uses only PUT, GET, HEAD and multipart uploads (contract S2); List and Open are for
-// tools that read a lake, and Delete is for `queen lake gc`.
+//   - Retries with backoff: by default 6 attempts, each with a timeout of 120 s.
+//   - A check before each attempt that the caller may still write (WithPermit). The sink checks its
+//     lease there.
+//   - A limit on concurrent requests, which is halved whenever the store responds with 503 or 429.
+//   - Reloading of credentials that the store has rejected.
+//   - Errors that tell an operator what to do, for example which permission is missing.
+//
+// Exactly-once delivery needs only PUT, GET, HEAD and multipart uploads, because those operations
+// behave alike in all stores. List, Open and Delete serve checks and the `queen lake` commands.
 package s3client
 
 import (
@@ -171,8 +179,9 @@ func New(o Options) (*Client, error) {
 }
 
 // WithPermit returns a copy of the client that calls permit before each attempt, on the request's
-// goroutine. If permit fails, the call returns its error without sending. This keeps a process that
-// was paused while its lease expired from writing when it resumes.
+// goroutine. If permit fails, the call returns that error without sending. The sink checks its
+// lease in permit, so a process that was paused until the sink lease expired does not write when it
+// resumes.
 func (c *Client) WithPermit(permit func() error) *Client {
 	clone := *c
 	clone.permit = permit

@@ -102,7 +102,7 @@ func (o *Options) newCredentialSource() *credentialSource {
 }
 
 // SetKeys replaces the keys of a client that does not use the default credentials. A request in
-// flight that is rejected for its old keys is retried with the new ones.
+// flight that is rejected for its old keys is retried with the new keys.
 func (c *Client) SetKeys(accessKey string, secretKey Secret) {
 	c.creds.mu.Lock()
 	defer c.creds.mu.Unlock()
@@ -194,8 +194,8 @@ func (s *credentialSource) generation() int {
 }
 
 // renew reloads the chain after the store has rejected the credentials of generation gen, and
-// reports whether they have changed. If several requests are rejected concurrently, one reloads and
-// the others wait for it.
+// reports whether the credentials have changed. If several requests are rejected concurrently, the
+// first request reloads and the others wait for the result.
 func (s *credentialSource) renew(ctx context.Context, gen int) bool {
 	if s.load == nil {
 		return s.generation() != gen
@@ -253,8 +253,8 @@ func sameCredentials(a, b aws.Credentials) bool {
 	return a.AccessKeyID == b.AccessKeyID && a.SecretAccessKey == b.SecretAccessKey && a.SessionToken == b.SessionToken
 }
 
-// isCredentialsRejected reports whether a response is about the credentials, so that new ones may
-// help.
+// isCredentialsRejected reports whether a response is about the credentials, so that new
+// credentials may help.
 func isCredentialsRejected(e *Error) bool {
 	switch e.Code {
 	case "ExpiredToken", "InvalidToken", "TokenRefreshRequired", "InvalidAccessKeyId", "UnknownAccessKey",

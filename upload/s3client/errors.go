@@ -27,7 +27,7 @@ type Error struct {
 	Message    string        // S3 error message, as one line of at most 300 characters
 	RequestID  string        // the store's request ID, if any
 	Hint       string        // advice for the operator, if any
-	Cause      Cause         // "" unless it is one of the common ones
+	Cause      Cause         // "" unless the failure has a common, known cause
 	Retryable  bool          // the same request may succeed later
 	RetryAfter time.Duration // from the Retry-After header, at most 60 s
 	Err        error         // cause; not printed if the store returned an error
@@ -91,7 +91,7 @@ func IsAccessDenied(err error) bool {
 	return ok && e.Status == http.StatusForbidden && e.Code == "AccessDenied"
 }
 
-// IsRejected reports whether the store does not permit or support the request, so that repeating it
+// IsRejected reports whether the store does not permit or support the request, so that a retry
 // would not help.
 func IsRejected(err error) bool {
 	e, ok := errors.AsType[*Error](err)

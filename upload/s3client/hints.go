@@ -14,9 +14,9 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// hint returns advice for the operator, which is printed after the store's message (contract B8).
-// It returns "" unless the failure identifies its cause: wrong advice is worse than none. It also
-// sets e.Cause.
+// hint returns advice for the operator, which is printed after the store's message, and sets
+// e.Cause. The advice is "" unless the failure identifies its cause, because wrong advice is worse
+// than none.
 func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	if e.Status == 0 {
 		return c.transportHint(e)
@@ -163,7 +163,7 @@ func (c *Client) transportHint(e *Error) string {
 	case op != nil && op.Op == "dial" && !errors.Is(op, syscall.EMFILE):
 		return "check that " + c.opts.Endpoint + " can be reached from here"
 	case e.Retryable:
-		return "endpoint " + c.opts.Endpoint // no advice, but the error itself may not name it
+		return "endpoint " + c.opts.Endpoint // no advice, but the error itself may not name the endpoint
 	}
 	return ""
 }

@@ -11,7 +11,7 @@ import (
 // adaptiveLimiter limits concurrent requests to one bucket once the store starts throttling.
 // Backoff slows down a single request; the limiter slows down all requests to the bucket.
 //
-// Each 503 or 429 halves the limit, down to one, and each success raises it by one (AIMD). Above
+// Each 503 or 429 halves the limit, to no less than 1, and each success adds 1 (AIMD). Above
 // maxLimit the limit is removed. Waiters are served in FIFO order.
 type adaptiveLimiter struct {
 	mu       sync.Mutex

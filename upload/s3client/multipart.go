@@ -18,7 +18,7 @@ import (
 )
 
 // MaxAbortTimeout is the default timeout for aborting a failed upload. The abort must outlive the
-// cancellation that made the upload fail, and end soon.
+// cancellation that made the upload fail, but must not delay a shutdown for long.
 const MaxAbortTimeout = 10 * time.Second
 
 // errNoETag is returned for a successful write whose response lacks an ETag.
@@ -37,7 +37,8 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 		if err != nil {
 			return err
 		}
-		if id = aws.ToString(out.UploadId); id == "" {
+		id = aws.ToString(out.UploadId)
+		if id == "" {
 			return &badResponseError{status: http.StatusOK, err: errors.New("the response has no upload ID")}
 		}
 		return nil
@@ -46,7 +47,7 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 }
 
 // UploadPart sends part n, counted from 1, and returns its opaque ETag. The chunks are not read
-// after it returns.
+// after UploadPart returns.
 //
 // The signature already covers the SHA-256, so Content-MD5 is sent only after the store has asked
 // for it, as AWS does in a bucket with object lock.
@@ -85,7 +86,8 @@ func (c *Client) uploadPart(
 		if err != nil {
 			return err
 		}
-		if etag = aws.ToString(out.ETag); etag == "" {
+		etag = aws.ToString(out.ETag)
+		if etag == "" {
 			return &badResponseError{status: http.StatusOK, err: errNoETag}
 		}
 		return checkIdentifier("an ETag", etag)

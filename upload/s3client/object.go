@@ -35,7 +35,7 @@ type Digests struct {
 	MD5    string // base64
 }
 
-// PutChunks writes chunks as one object. They are not read after it returns.
+// PutChunks writes chunks as one object. The chunks are not read after PutChunks returns.
 func (c *Client) PutChunks(ctx context.Context, key, contentType string, chunks [][]byte, sums Digests) error {
 	return c.retry(ctx, OpPut, key, func(ctx context.Context) error {
 		b := newChunkReader(chunks)
@@ -160,7 +160,8 @@ type ObjectInfo struct {
 }
 
 // List yields the objects under a prefix in key order, starting after the key `after`. Exactly-once
-// delivery must not depend on a listing (contract S2).
+// delivery must not depend on a listing, because the access key may lack s3:ListBucket and a
+// store's listing may be out of date.
 func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[ObjectInfo, error] {
 	return c.ListPaged(ctx, prefix, after, 1000)
 }

@@ -11,11 +11,12 @@ import (
 	"strings"
 )
 
-// EndpointPolicy says where a client may connect if a tenant has chosen its endpoint. Without one,
-// a tenant could have the node send requests to anything that the node can reach.
+// EndpointPolicy says where a client may connect if a tenant has chosen the endpoint. Without a
+// policy, a tenant could have the node send requests to anything that the node can reach.
 //
 // The policy is applied to the address of each connection, after the name has been resolved, so
-// changing a DNS record does not get around it. The zero value denies only reserved addresses.
+// changing a DNS record does not get around the policy. The zero value denies only reserved
+// addresses.
 type EndpointPolicy struct {
 	// If there are Networks or Hosts, the address must be in one of the networks, or its name must
 	// be one of the hosts or a subdomain. They never allow a reserved address or one of our own.
@@ -75,7 +76,8 @@ func inNetworks(networks []netip.Prefix, ip netip.Addr) bool {
 }
 
 // CheckEndpoint returns an error if the host of an endpoint URL is an IP address that is denied. A
-// name passes, because it is checked when a client connects. So does an invalid URL.
+// host name passes, because its addresses are checked when a client connects. An invalid URL passes
+// too.
 func (p *EndpointPolicy) CheckEndpoint(ctx context.Context, endpoint string) error {
 	u, err := url.Parse(endpoint)
 	if err != nil {

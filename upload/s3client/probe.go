@@ -15,13 +15,14 @@ import (
 // probeSendTimeout is how long a probe may take to connect and send.
 const probeSendTimeout = 5 * time.Second
 
-// Probe checks that the bucket is accessible with a HEAD of "<prefix>/", which need not exist
-// (contract B8). A HEAD response has no error code, so a 404 or a rejection is followed by a GET of
-// the same key to detect a missing bucket or an unknown access key. These requests are not retried;
-// the caller decides when to probe again.
+// Probe checks that the bucket is accessible, so that a wrong setting is reported before the first
+// upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response has no error code,
+// so a 404 or a rejection is followed by a GET of the same key to detect a missing bucket or an
+// unknown access key. These requests are not retried; the caller decides when to probe again.
 //
 // If this machine's clock is wrong, the SDK learns the store's time from the response and signs
-// with it from then on. So a HEAD that was rejected for that is sent once more.
+// later requests with the store's time. A HEAD that was rejected for clock skew is therefore sent
+// once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
 	limit := c.opts.ResponseTimeout + probeSendTimeout // longer, so that a response timeout is reported as such
@@ -81,9 +82,9 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 }
 
 // probeWithMarker distinguishes a missing key from missing read permission. AWS returns 403 for
-// both if the access key lacks s3:ListBucket, which the sink does not need. It creates the key as
-// an empty directory marker and reads it back. Later probes find the marker with their first
-// request.
+// both if the access key lacks s3:ListBucket, which the sink does not need. probeWithMarker creates
+// the key as an empty directory marker and reads the marker back. Later probes find the marker with
+// their first request.
 func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error) error {
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err

@@ -77,7 +77,7 @@ func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	op := opOf(r)
 	o.observe(op, resp.StatusCode)
 	if op != OpGet || resp.StatusCode >= 300 {
-		keys, _ := strconv.Atoi(r.URL.Query().Get("max-keys")) // 0 unless it is a listing
+		keys, _ := strconv.Atoi(r.URL.Query().Get("max-keys")) // 0 unless the request is a listing
 		resp.Body = readDocument(resp.Body, maxDocument+keys*maxListEntry)
 	}
 	return resp, nil
@@ -93,8 +93,8 @@ const (
 	maxListEntry = 2 << 10
 )
 
-// maxIdentifier limits a key in a listing and the ETag of a part, in bytes. Callers keep many of
-// those after the request has ended. S3 allows no longer key.
+// maxIdentifier limits a key in a listing and the ETag of a part, in bytes, because callers keep
+// thousands of keys and ETags after the request has ended. S3 allows no longer key.
 const maxIdentifier = 1 << 10
 
 // checkIdentifier returns an error for a key or an ETag that is too long.
@@ -107,8 +107,8 @@ func checkIdentifier(noun, value string) error {
 }
 
 // readDocument reads and closes body. The result yields the same bytes and error, but fails beyond
-// limit bytes. If the SDK parsed a document while it arrives, a store could stall it near its end,
-// and so hold many times its size in memory.
+// limit bytes. A parsed document takes many times its size in memory. If the SDK parsed a document
+// as it arrived, a store could pin that memory by stalling just before the end.
 func readDocument(body io.ReadCloser, limit int) io.ReadCloser {
 	defer body.Close()
 	data, err := io.ReadAll(io.LimitReader(body, int64(limit)))
@@ -140,8 +140,8 @@ func apiOptions() []func(*middleware.Stack) error {
 	}
 }
 
-// withPayloadHash makes a request carry and sign this hash of its body, over TLS too, and saves the
-// SDK from hashing it again for each attempt.
+// withPayloadHash makes a request carry and sign this hash of its body, over TLS too. The SDK then
+// does not hash the body again for each attempt.
 func withPayloadHash(sha256Hex string) func(*s3.Options) {
 	return func(o *s3.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {

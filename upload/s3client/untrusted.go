@@ -48,7 +48,7 @@ func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, a
 // untrustedTransport removes the text of other services from responses and errors.
 type untrustedTransport struct {
 	next      http.RoundTripper
-	transport *http.Transport // the one that next uses
+	transport *http.Transport // the transport underneath next
 }
 
 func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -61,7 +61,7 @@ func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	if err != nil {
 		return nil, redact(r.Context(), err)
 	}
-	resp.Header.Del("Location") // net/http quotes one that it cannot parse
+	resp.Header.Del("Location") // net/http quotes an invalid Location in its error
 	resp.Body = redactedBody{ReadCloser: resp.Body, ctx: r.Context()}
 	if resp.StatusCode >= 300 {
 		resp.Body = keepErrorDocument(resp.Body)
@@ -77,7 +77,7 @@ func keepErrorDocument(body io.ReadCloser) io.ReadCloser {
 		XMLName xml.Name `xml:"Error"`
 		Code    string
 	}
-	text, _ := io.ReadAll(body) // observingTransport has limited it, and a truncated one is not valid
+	text, _ := io.ReadAll(body) // observingTransport limits the body; a truncated document fails to parse
 	if xml.Unmarshal(text, &document) != nil || document.Code == "" {
 		return http.NoBody
 	}
@@ -117,7 +117,7 @@ func redact(ctx context.Context, err error) error {
 		return &redactedError{text: "the server's TLS certificate is not valid for this endpoint", cause: err}
 	}
 	if errors.As(err, new(tls.RecordHeaderError)) {
-		return err // http.Client recognizes it by its type, and its text has no more than a number
+		return err // http.Client checks the type of this error, whose text quotes only a number
 	}
 	if netErr, ok := errors.AsType[net.Error](err); ok {
 		return netErr // the network, DNS, a timeout or a TLS alert
