@@ -187,7 +187,9 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	for range 16 {
 		clients.Go(func() {
 			for range 600_000_000 / len(deletes) / 16 {
-				if status, text, err := n.Do("POST", "/api/v1/kv", deletes); status != 200 && status != 507 {
+				// While some batches wait for a snapshot, others may find no memory for their response.
+				status, text, err := n.Do("POST", "/api/v1/kv", deletes)
+				if status != 200 && status != 429 && status != 507 {
 					t.Errorf("%d %.200s %v", status, text, err)
 					return
 				}
