@@ -140,7 +140,7 @@ func TestExistingObjectIsAcceptedOnlyIfIdentical(t *testing.T) {
 				b.s3.Script(fakes3.Rule{Op: op, Key: "w-*", Status: 403, Code: "AccessDenied"})
 				s := newTestStage(b, MinPart, nil)
 				_, err := uploadWindow(t.Context(), s, testJob(), data)
-				s.Close(t.Context())
+				s.Close()
 				manifest, written := b.s3.Object(testManifestKey)
 				ok := err == nil && strings.Contains(string(manifest), fakes3.SHA256(data))
 				if name != "identical" {
@@ -160,7 +160,7 @@ func TestPartsGetContentMD5OnceTheStoreAsksForIt(t *testing.T) {
 		b.s3.Script(fakes3.Rule{Op: "multipart_part", Times: 1, Status: 400,
 			Body: "<Error><Code>InvalidRequest</Code><Message>Content-MD5 is required</Message></Error>"})
 		s := newTestStage(b, MinPart-1, nil) // so that the object is one part
-		defer s.Close(t.Context())
+		defer s.Close()
 		data := fakes3.Pattern(MinPart)
 		_, err := uploadWindow(t.Context(), s, testJob(), data)
 		sum := md5.Sum(data)

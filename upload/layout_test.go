@@ -74,7 +74,7 @@ func (s *partitionedWindow) upload(
 				beforeChunk()
 			}
 			if err := st.Do(ctx, in, emit); err != nil {
-				st.Close(ctx)
+				st.Close()
 				return nil, err
 			}
 		}

@@ -137,7 +137,7 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 					Via(stages.Via(r, "upload", up, 1)).
 					To(stages.Sink(r, "done", func(context.Context, *stages.Uploaded) error { return nil }))
 				err := r.Wait()
-				up.Close(ctx)
+				up.Close()
 				if err == nil || !strings.Contains(err.Error(), c.wantErr) {
 					t.Errorf("got %v", err)
 				}

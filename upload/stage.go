@@ -173,18 +173,18 @@ func (s *Stage) Do(ctx context.Context, in stages.Chunk, emit func(*stages.Uploa
 }
 
 // Drain emits nothing. If a window is unfinished, Drain aborts the window and returns an error.
-func (s *Stage) Drain(ctx context.Context, _ func(*stages.Uploaded) error) error {
+func (s *Stage) Drain(_ context.Context, _ func(*stages.Uploaded) error) error {
 	if s.window == nil {
 		return nil
 	}
 	k := s.window.job.Intent.K
-	s.Close(ctx)
+	s.Close()
 	return fmt.Errorf("upload: input ended before the last chunk of window %d", k)
 }
 
 // Close aborts the window in progress, if any, and waits for the stage's goroutines. The abort may
-// take a few seconds, and the context does not shorten the wait. Close is safe to call twice.
-func (s *Stage) Close(context.Context) {
+// take a few seconds. Close is safe to call twice.
+func (s *Stage) Close() {
 	if s.window != nil {
 		s.window.abort()
 		s.window = nil

@@ -208,8 +208,8 @@ func TestCloseAbortsUpload(t *testing.T) {
 			}
 		}
 		cancel()
-		s.Close(ctx)
-		s.Close(ctx)
+		s.Close()
+		s.Close()
 		if b.s3.OpenUploads() != 0 {
 			t.Errorf("%d open uploads: %s", b.s3.OpenUploads(), fakes3.Transcript(b.s3.Requests()))
 		}

@@ -94,7 +94,7 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 			return format.Ext(), format.ContentType(), nil
 		},
 	})
-	defer uploader.Close(ctx)
+	defer uploader.Close()
 
 	// A go-streams operator. A parallelism of 1 keeps the windows in order.
 	report := flow.NewMap(func(up *stages.Uploaded) *stages.Uploaded {

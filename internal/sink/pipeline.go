@@ -44,7 +44,7 @@ func (p *pipeline) run(ctx context.Context) error {
 	intent := observe(commit.NewIntentStage(opts), p.status.WindowCut)
 	encoder := p.newEncoder(memory)
 	uploader := upload.NewStage(p.uploadOptions())
-	defer uploader.Close(ctx)
+	defer uploader.Close()
 	committer := func(ctx context.Context, up *stages.Uploaded) error {
 		p.status.Enter(status.Commit)
 		return commit.NewCommitStage(opts).Do(ctx, up)
