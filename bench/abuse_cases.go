@@ -90,6 +90,8 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "GET /api/v1/system/backup"},
 		{request: "POST /api/v1/system/s3/resume", body: text(`{"dryRun":true}`)},
 		{request: "POST /api/v1/system/s3/iceberg/drop", body: text(`{"before":"2000-01-01"}`)},
+		{request: "PUT /api/v1/system/s3/fetch-concurrency", body: text(`{"override":4}`)},
+		{request: "DELETE /api/v1/system/s3/fetch-concurrency"},
 		{request: "GET " + members},
 		// A single node rejects these, and there is only one sink to unregister.
 		{request: "POST /api/v1/system/s3/unregister", body: text(`{"sink":"unknown"}`), status: http.StatusBadRequest},

@@ -86,6 +86,9 @@ type Options struct {
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
 	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
+	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes, or with nil clears
+	// the override. It may return a RequestError.
+	OverrideFetchConcurrency func(ctx context.Context, value *int) error
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
 	Tables sinkapi.Tables
 	// Console serves the web console. Nil disables its routes.

@@ -94,6 +94,8 @@ func Routes() []Route {
 		{"POST", sinkapi.ResumePath, AccessAdmin, ScopeNode, formatStandard, (*server).handleResume},
 		{"POST", sinkapi.UnregisterPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleUnregisterSink},
 		{"POST", sinkapi.DropPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleDropDays},
+		{"PUT", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleSetFetchConcurrency},
+		{"DELETE", FetchConcurrencyPath, AccessAdmin, ScopeNode, formatStandard, (*server).handleClearFetchConcurrency},
 		{"GET", "/health", AccessPublic, ScopeTenant, formatStandard, (*server).handleHealth},
 		{"GET", "/livez", AccessPublic, ScopeTenant, formatStandard, (*server).handleLiveness},
 		{"GET", "/status", AccessReadOnly, ScopeTenant, formatStandard, (*server).handleStatus},

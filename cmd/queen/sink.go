@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"queen/broker/api"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
 	"queen/stages/sinkapi"
@@ -28,11 +30,20 @@ settings: a node registers its sink again when it starts. The lake stays as it i
 A tenant's sink is unregistered by its DELETE in the control plane. This command needs the
 client port, and with authentication the admin role.`
 
+const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
+
+The override applies to the sinks of all tenants, from the next window on. It stays until you
+clear it, also across restarts. As with the setting, the cores and the memory budget of a node
+limit the value, and a core stays free while pushes arrive. "queen status" shows the value in
+force, and the throughput in MB/s.
+
+This command needs the client port, and with authentication the admin role.`
+
 func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "sink",
 		Aliases: []string{"sinks"},
-		Short:   "List and unregister sinks",
+		Short:   "List, tune and unregister sinks",
 		Example: "  queen sink list",
 	}
 	list := withJSON(&cobra.Command{
@@ -51,8 +62,47 @@ func newSinkCommand(environ []string) *cobra.Command {
 		Args:    exactArgs(0, "SINK"),
 	})
 	unregister.Flags().String("queue", "", "end only the registration for the queue with this `NAME`, or for *")
-	parent.AddCommand(withBroker(environ, list, listSinks), withBroker(environ, unregister, unregisterSink))
+	concurrency := withJSON(&cobra.Command{
+		Use:     "concurrency [N]",
+		Short:   "Override the fetch concurrency of the whole cluster",
+		Long:    concurrencyHelp,
+		Example: "  queen sink concurrency 1\n  queen sink concurrency --clear",
+		Args:    exactArgs(1),
+	})
+	concurrency.Flags().Bool("clear", false, "remove the override, so that each node uses its own setting again")
+	parent.AddCommand(
+		withBroker(environ, list, listSinks),
+		withBroker(environ, concurrency, overrideConcurrency),
+		withBroker(environ, unregister, unregisterSink),
+	)
 	return parent
+}
+
+func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	clearing, _ := cmd.Flags().GetBool("clear")
+	if clearing == (len(args) == 1) {
+		return usagef("give either a number or --clear; `queen status` shows the current fetch concurrency")
+	}
+	var resp api.FetchConcurrencyResponse
+	if clearing {
+		if err := c.Call(ctx, http.MethodDelete, api.FetchConcurrencyPath, nil, &resp); err != nil {
+			return err
+		}
+		return report(cmd, resp, func(w io.Writer) {
+			fmt.Fprintln(w, "override cleared: each node uses its QUEEN_S3_FETCH_CONCURRENCY from the next window on")
+		})
+	}
+	n, err := strconv.Atoi(args[0])
+	if err != nil {
+		return usagef("the fetch concurrency must be a whole number, not %q", args[0])
+	}
+	req := api.FetchConcurrencyRequest{Override: n}
+	if err := c.Call(ctx, http.MethodPut, api.FetchConcurrencyPath, req, &resp); err != nil {
+		return err
+	}
+	return report(cmd, resp, func(w io.Writer) {
+		fmt.Fprintf(w, "fetch concurrency overridden: all nodes use at most %d from the next window on\n", n)
+	})
 }
 
 func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {

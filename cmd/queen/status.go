@@ -43,6 +43,8 @@ func newStatusCommand(environ []string) *cobra.Command {
 		Short: "Show the state of the whole cluster, what is wrong, and what to do",
 		Long: "Show the problems, nodes, sinks and queues of the whole cluster, as the console does. Any node\n" +
 			"can report, even without a quorum. Queues with problems come first.\n\n" +
+			"PAYLOAD MB/S is how fast records reach the lake, in millions of bytes of payload before\n" +
+			"compression. FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
 			"The exit code is 1 if a problem is an error, and 0 if there are only warnings.",
 		Example: "  queen status\n  queen status --watch --search orders\n" +
 			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
@@ -182,14 +184,16 @@ func writeSinks(w io.Writer, sinks []console.Sink) {
 		fmt.Fprintln(w, "No sink is set up, so nothing is mirrored.")
 		return
 	}
-	table := terminal.NewTable(w, "SINK", "LAKE", "FORMAT", "QUEUES", "LAKE LAG", "STATE")
+	table := terminal.NewTable(w,
+		"SINK", "LAKE", "FORMAT", "QUEUES", "FETCH CONCURRENCY", "PAYLOAD MB/S", "LAKE LAG", "STATE")
 	for _, s := range sinks {
 		state := cmp.Or(string(s.Severity), formatBackfill(s.Backfill), "ok")
 		lake := ""
 		if s.Bucket != "" {
 			lake = "s3://" + s.Bucket + "/" + s.Prefix
 		}
-		table.Row(cmp.Or(s.Cluster, s.Name), lake, s.Format, s.Queues, formatSeconds(s.LagSeconds), state)
+		table.Row(cmp.Or(s.Cluster, s.Name), lake, s.Format, s.Queues, formatConcurrency(s.FetchConcurrency),
+			formatRate(s.PayloadMBPerSecond), formatSeconds(s.LagSeconds), state)
 	}
 	table.Flush()
 }
@@ -200,10 +204,10 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		fmt.Fprintln(w, "No queues found.")
 		return
 	}
-	table := terminal.NewTable(w,
-		"QUEUE", "PUSHED/S", "DEPTH", "CONSUMER LAG", "DEAD LETTERS", "WINDOW", "LAKE LAG", "OWNER", "STATE")
+	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "CONSUMER LAG", "DEAD LETTERS",
+		"WINDOW", "PAYLOAD MB/S", "LAKE LAG", "OWNER", "STATE")
 	for _, q := range page.Queues {
-		var consumerLag, window, lag, owner string
+		var consumerLag, window, throughput, lag, owner string
 		state := "not mirrored"
 		if q.Slowest != nil {
 			consumerLag = fmt.Sprint(q.Slowest.Lag)
@@ -215,13 +219,14 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 			if m.OwnerNode != 0 {
 				owner = fmt.Sprint("node ", m.OwnerNode)
 				window = fmt.Sprint(m.K)
+				throughput = formatRate(m.PayloadMBPerSecond)
 			}
 			if m.Problem != nil {
 				state = strings.ToLower(m.Problem.Label)
 			}
 		}
-		rate := strconv.FormatFloat(q.PushRate, 'f', 1, 64)
-		table.Row(q.Name, rate, q.Messages, consumerLag, q.DeadLetters, window, lag, owner, state)
+		table.Row(q.Name, formatRate(q.PushRate), q.Messages, consumerLag, q.DeadLetters,
+			window, throughput, lag, owner, state)
 	}
 	table.Flush()
 	if more := page.Total - len(page.Queues); more > 0 {
@@ -244,6 +249,26 @@ func writeTables(w io.Writer, queues []console.Queue) {
 		table.Row(t.Table, t.Version, t.Records, t.LagWindows, t.ExcludedRecords)
 	}
 	table.Flush()
+}
+
+func formatRate(perSecond float64) string { return strconv.FormatFloat(perSecond, 'f', 1, 64) }
+
+// formatConcurrency returns a text like "4 (override: 8, 3 under pushes)".
+func formatConcurrency(c console.FetchConcurrency) string {
+	if c.Effective == 0 {
+		return ""
+	}
+	var notes []string
+	if c.Override != 0 {
+		notes = append(notes, fmt.Sprint("override: ", c.Override))
+	}
+	if c.UnderPushes < c.Effective {
+		notes = append(notes, fmt.Sprint(c.UnderPushes, " under pushes"))
+	}
+	if len(notes) == 0 {
+		return fmt.Sprint(c.Effective)
+	}
+	return fmt.Sprintf("%d (%s)", c.Effective, strings.Join(notes, ", "))
 }
 
 // formatSeconds returns "" for nil.

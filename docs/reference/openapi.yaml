@@ -1426,6 +1426,40 @@ paths:
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/system/s3/fetch-concurrency:
+    put:
+      operationId: setFetchConcurrency
+      tags: [Node]
+      summary: Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, for the sinks of all tenants
+      description: The value must be from 1 to 256. Unknown members are rejected.
+      security: [{operatorToken: [admin]}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: {$ref: '#/components/schemas/api.FetchConcurrencyRequest'}
+            example: {override: 2}
+      responses:
+        '200':
+          description: The override is stored. It applies from the next window on.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.FetchConcurrencyResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+    delete:
+      operationId: clearFetchConcurrency
+      tags: [Node]
+      summary: Clear the override of QUEEN_S3_FETCH_CONCURRENCY
+      security: [{operatorToken: [admin]}]
+      responses:
+        '200':
+          description: There is no override any more, or there was none.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.FetchConcurrencyResponse'}
+        default: {$ref: '#/components/responses/Error'}
+
   /iceberg/v1/config:
     get:
       operationId: getIcebergConfig
@@ -3288,6 +3322,16 @@ components:
         newExpiresAt: {type: [string, "null"]}
         renewed: {description: partitions, type: integer}
         success: {type: boolean}
+    api.FetchConcurrencyRequest:
+      description: FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
+      type: object
+      required: [override]
+      properties: {override: {description: within the limits of the setting, type: integer}}
+    api.FetchConcurrencyResponse:
+      description: FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
+      type: object
+      required: [override]
+      properties: {override: {description: null if it was cleared, type: [integer, "null"]}}
     api.GroupDetail:
       description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
       type: object
@@ -3902,6 +3946,14 @@ components:
         - iceberg
         - records_lost
         - missing_queue
+    console.FetchConcurrency:
+      description: FetchConcurrency is the fetch concurrency on the node that responded, or on another node if that node does not run the sink. All values are 0 if the sink has not started.
+      type: object
+      required: [effective, underPushes]
+      properties:
+        effective: {description: as limited by the node's cores and memory, type: integer}
+        override: {description: what an administrator has set for the cluster, type: integer}
+        underPushes: {description: what remains of Effective while pushes arrive, type: integer}
     console.Group:
       description: Group is a consumer group of a queue.
       type: object
@@ -3940,6 +3992,7 @@ components:
         - backfill
         - problem
         - lastError
+        - payloadMBPerSecond
       properties:
         backfill: {anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]}
         completeThrough: {type: string}
@@ -3958,6 +4011,9 @@ components:
           anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
         owner: {description: 'the instance that holds the lease, if any', type: string}
         ownerNode: {description: 'its node, or 0 if it did not respond', type: integer}
+        payloadMBPerSecond:
+          description: PayloadMBPerSecond is how fast the owner commits payload to the lake, in 10^6 bytes before compression.
+          type: number
         problem:
           description: what is wrong now
           anyOf: [{$ref: '#/components/schemas/console.Problem'}, {type: "null"}]
@@ -4111,6 +4167,8 @@ components:
         - queues
         - lagSeconds
         - backfill
+        - payloadMBPerSecond
+        - fetchConcurrency
       properties:
         backfill:
           description: of all queues that are behind
@@ -4119,10 +4177,14 @@ components:
         cluster: {description: the tenant's name in the control plane, type: string}
         compression: {type: string}
         endpoint: {type: string}
+        fetchConcurrency: {$ref: '#/components/schemas/console.FetchConcurrency'}
         format: {type: string}
         lagSeconds: {description: of the queue that is furthest behind, type: [number, "null"]}
         layout: {type: string}
         name: {type: string}
+        payloadMBPerSecond:
+          description: PayloadMBPerSecond is the sum over all queues; see Mirror.
+          type: number
         prefix: {type: string}
         queues: {type: integer}
         severity: {$ref: '#/components/schemas/console.Severity', description: of its worst problem}
@@ -4718,6 +4780,7 @@ components:
         - name
         - ownedHere
         - partitions
+        - payloadMBPerSecond
         - records
         - recordsLost
         - redo
@@ -4739,6 +4802,9 @@ components:
         name: {type: string}
         ownedHere: {type: boolean}
         partitions: {type: integer}
+        payloadMBPerSecond:
+          description: PayloadMBPerSecond is how fast this node commits payload to the lake, in 10^6 bytes before compression.
+          type: number
         records: {type: integer, format: int64}
         recordsLost: {type: integer, format: int64}
         redo: {type: boolean}
@@ -4772,6 +4838,7 @@ components:
         - compressionLevel
         - error
         - fetchConcurrency
+        - fetchConcurrencyUnderPushes
         - format
         - health
         - instance
@@ -4801,6 +4868,12 @@ components:
         compressionLevel: {description: 0 if the codec has none, type: integer}
         error: {type: [string, "null"]}
         fetchConcurrency: {description: as limited by the cores and the memory, type: integer}
+        fetchConcurrencyOverride:
+          description: FetchOverride replaces QUEEN_S3_FETCH_CONCURRENCY. It is absent unless an administrator set it.
+          type: integer
+        fetchConcurrencyUnderPushes:
+          description: FetchUnderPushes is what remains of FetchConcurrency while pushes arrive.
+          type: integer
         format: {type: string}
         health: {$ref: '#/components/schemas/status.Health'}
         instance: {type: string}

@@ -212,6 +212,12 @@ func (s *Setting) store(field any, v string) error {
 	return nil
 }
 
+// CheckFetchConcurrency returns the error that QUEEN_S3_FETCH_CONCURRENCY=n would cause at startup.
+func CheckFetchConcurrency(n int) error {
+	c := Config{Sink: &Sink{}}
+	return c.load(environment{"QUEEN_S3_FETCH_CONCURRENCY": strconv.Itoa(n)}, Node)
+}
+
 func (s *Setting) parseNumber(v string) (int64, error) {
 	n, err := strconv.ParseInt(v, 10, 64)
 	if err != nil && errors.Is(err, strconv.ErrRange) {

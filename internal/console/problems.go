@@ -102,7 +102,7 @@ var causes = []causeSpec{
 			"(docs/recovery.md), before another one fails.", "#node-down"},
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
-			"QUEEN_S3_FETCH_CONCURRENCY (docs/tuning.md).", "#lag-keeps-growing"},
+			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lag-keeps-growing"},
 	{CauseIceberg, SeverityWarning, "Table behind", "The Iceberg table cannot be published",
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", ""},

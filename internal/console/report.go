@@ -83,6 +83,11 @@ func (c *Console) report(all bool) nodeReport {
 				Format:      s.Format,
 				Compression: s.Compression,
 				Layout:      s.Layout,
+				FetchConcurrency: FetchConcurrency{
+					Effective:   s.FetchConcurrency,
+					UnderPushes: s.FetchUnderPushes,
+					Override:    s.FetchOverride,
+				},
 			},
 			Problems: sinkProblems(&s),
 		}
@@ -129,6 +134,7 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 	if q.OwnedHere {
 		m.Owner = s.Instance
 		m.OwnerNode = node
+		m.PayloadMBPerSecond = q.PayloadMBPerSecond
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := queueKey{Tenant: tenant, Queue: q.Name}
 		// It may have caught up since the last sample.

@@ -241,6 +241,7 @@ func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLe
 		if m.LagSeconds != nil && (sink.LagSeconds == nil || *m.LagSeconds > *sink.LagSeconds) {
 			sink.LagSeconds = m.LagSeconds
 		}
+		sink.PayloadMBPerSecond += m.PayloadMBPerSecond
 		if b := m.Backfill; b != nil {
 			total += b.TotalBytes
 			remaining += b.RemainingBytes

@@ -88,6 +88,18 @@ type Sink struct {
 	Queues     int       `json:"queues"`
 	LagSeconds *float64  `json:"lagSeconds"` // of the queue that is furthest behind
 	Backfill   *Backfill `json:"backfill"`   // of all queues that are behind
+	// PayloadMBPerSecond is the sum over all queues; see Mirror.
+	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
+
+	FetchConcurrency FetchConcurrency `json:"fetchConcurrency"`
+}
+
+// FetchConcurrency is the fetch concurrency on the node that responded, or on another node if that
+// node does not run the sink. All values are 0 if the sink has not started.
+type FetchConcurrency struct {
+	Effective   int `json:"effective"`          // as limited by the node's cores and memory
+	UnderPushes int `json:"underPushes"`        // what remains of Effective while pushes arrive
+	Override    int `json:"override,omitempty"` // what an administrator has set for the cluster
 }
 
 // Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
@@ -112,6 +124,9 @@ type Mirror struct {
 	Backfill        *Backfill  `json:"backfill"`
 	Problem         *Problem   `json:"problem"`   // what is wrong now
 	LastError       *LastError `json:"lastError"` // stays after the queue has recovered
+	// PayloadMBPerSecond is how fast the owner commits payload to the lake, in 10^6 bytes before
+	// compression.
+	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
 	Iceberg *status.TableReport `json:"iceberg,omitempty"` // if the owner publishes a table
 }

@@ -253,6 +253,8 @@ func (n *Node) newHandler() (http.Handler, error) {
 		Stop:    n.stopping,
 		Ready:   n.ready,
 
+		OverrideFetchConcurrency: n.overrideFetchConcurrency,
+
 		Unregister: n.unregisterSink,
 		Quotas:     n.quotas,
 		QuotasOf:   n.quotasOf,

@@ -40,6 +40,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		Held:       r.tuner.setHeld,
 		Cores:      processors.Count(),
 		Pushing:    r.tuner.pushing,
+		Override:   n.fetchConcurrencyOverride,
 		Standalone: n.opts.Config.Cluster == nil,
 	})
 	connect := func(cfg *config.Sink) sink.Options {

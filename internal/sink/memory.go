@@ -13,6 +13,7 @@ import (
 	"queen/encode"
 	"queen/encode/rows"
 	"queen/internal/config"
+	"queen/internal/sink/status"
 	"queen/stages"
 	"queen/stages/record"
 	"queen/stages/sinkapi"
@@ -31,6 +32,7 @@ type Shared struct {
 	cores    int
 	threads  int // the size of encoders
 	pushing  func() bool
+	override func() int
 }
 
 // SharedOptions configure a Shared.
@@ -45,6 +47,9 @@ type SharedOptions struct {
 	// Pushing, if set, reports whether the broker is receiving pushes. Objects that are begun
 	// meanwhile leave one core to them.
 	Pushing func() bool
+	// Override, if set, returns the value that replaces QUEEN_S3_FETCH_CONCURRENCY in all sinks, or
+	// 0 if there is no override. It is called for every window.
+	Override func() int
 	// Standalone means that the broker is not a member of a cluster.
 	Standalone bool
 }
@@ -57,6 +62,9 @@ func NewShared(opts SharedOptions) *Shared {
 	if opts.Pushing == nil {
 		opts.Pushing = func() bool { return false }
 	}
+	if opts.Override == nil {
+		opts.Override = func() int { return 0 }
+	}
 	return &Shared{
 		standalone: opts.Standalone,
 		budget:     stages.NewBudget(opts.Memory, opts.Held),
@@ -65,6 +73,7 @@ func NewShared(opts SharedOptions) *Shared {
 		cores:      opts.Cores,
 		threads:    max(1, opts.Threads),
 		pushing:    opts.Pushing,
+		override:   opts.Override,
 	}
 }
 
@@ -116,6 +125,19 @@ func newMemoryPlan(limit, threshold int64, format encode.Format, maxWorkers int)
 // planFor returns the plan for windows of a format that are encoded by at most maxWorkers.
 func (s *Shared) planFor(cfg *config.Sink, format encode.Format, maxWorkers int) memoryPlan {
 	return newMemoryPlan(s.budget.Limit(), cfg.MultipartThreshold, format, min(maxWorkers, s.cores))
+}
+
+// workersUnderPushes returns how many of a window's workers may run while pushes arrive. With 8
+// cores and 2 windows at once, each window gets 3, so that a core stays free.
+func (s *Shared) workersUnderPushes(workers int) int {
+	return min(workers, max(1, (s.cores-1)/s.threads))
+}
+
+// concurrency returns the fetch concurrency that a large window of a format would get now.
+func (s *Shared) concurrency(cfg *config.Sink, format encode.Format) status.Concurrency {
+	override := s.override()
+	workers := s.planFor(cfg, format, cmp.Or(override, cfg.FetchConcurrency)).workers
+	return status.Concurrency{Effective: workers, UnderPushes: s.workersUnderPushes(workers), Override: override}
 }
 
 // outputBytes returns the size of all chunks from the one that the encoder fills to those in
@@ -233,10 +255,26 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 	r.exclusive = w.Reason == stages.Redo || checkpointDue(r.out.cfg, w.K)
 }
 
-// estimate returns what a window needs, by its size.
+// estimate chooses the number of workers for a window, and returns what the window then needs.
+//
+// An override of the fetch concurrency must not move the end of a window, so the limit on a
+// window's listing leaves room only for the workers of the setting. A window gets more workers than
+// that only if they fit into the budget next to its listing.
 func (r *reservation) estimate(w stages.Window, format encode.Format, layout string, listings int64) *windowMemory {
+	shared := r.out.shared
+	configured := r.out.cfg.FetchConcurrency
+	m := r.estimateWith(cmp.Or(shared.override(), configured), w, format, layout, listings)
+	for m.workers > configured && m.needed > shared.budget.Limit() {
+		m = r.estimateWith(m.workers-1, w, format, layout, listings)
+	}
+	return m
+}
+
+// estimateWith returns what a window needs with at most the given number of workers.
+func (r *reservation) estimateWith(
+	workers int, w stages.Window, format encode.Format, layout string, listings int64,
+) *windowMemory {
 	out := r.out
-	workers := out.cfg.FetchConcurrency
 	sizeKnown := w.Appends > 0 || w.Reason == stages.Loss
 	if sizeKnown && w.Weight < smallWindowBytes {
 		workers = 1
@@ -249,7 +287,7 @@ func (r *reservation) estimate(w stages.Window, format encode.Format, layout str
 	}
 	unused := plan.unusedOutputBytes(w.Weight, objects)
 	if !sizeKnown { // the queue was deleted, and only the listing will show the window's size
-		w.Appends = plan.maxAppends(partitions, layout)
+		w.Appends = out.shared.planFor(out.cfg, format, out.cfg.FetchConcurrency).maxAppends(partitions, layout)
 		unused = 0
 	}
 	needed := plan.fixedBytes(layout) - unused + listings*listingBytes(w.Appends, partitions)
@@ -341,8 +379,8 @@ func (r *reservation) revocable() bool {
 // workers returns how many goroutines may encode the next object of a job.
 func (r *reservation) workers(job *stages.Job) int {
 	workers := r.window(job.Intent.K).workers
-	if shared := r.out.shared; shared.pushing() {
-		return min(workers, max(1, (shared.cores-1)/shared.threads))
+	if r.out.shared.pushing() {
+		return r.out.shared.workersUnderPushes(workers)
 	}
 	return workers
 }

@@ -38,7 +38,7 @@ type output struct {
 	reporter *status.Reporter
 	spec     commit.OutputSpec
 	format   encode.Format
-	plan     memoryPlan // of a large window in that format
+	plan     memoryPlan // of a large window in that format, without an override
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
@@ -198,8 +198,22 @@ type queueOutput struct {
 func (o *queueOutput) leasedClient() *s3client.Client { return o.client.WithPermit(o.lease.Check) }
 
 func (o *queueOutput) newEncoder(memory *reservation) stages.Stage[*stages.Job, stages.Chunk] {
-	encoder := encode.New(o.shared.formats, o.readBodies, memory.workers, &o.shared.chunks, o.cfg.Tenant)
-	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: memory.shrink}
+	// The encoder works on one window at a time, and a failure ends its pipeline.
+	var payload payloadCounter
+	var workers int
+	chooseWorkers := func(job *stages.Job) int {
+		workers = memory.workers(job)
+		return workers
+	}
+	encoded := func(job *stages.Job, chunks int64) {
+		memory.shrink(job, chunks)
+		if job.Finished == nil && len(job.Sorted) > 0 {
+			bytes := payload.take(&job.Listing)
+			o.status.WindowEncoded(status.Encoding{K: job.Intent.K, PayloadBytes: bytes, Workers: workers})
+		}
+	}
+	encoder := encode.New(o.shared.formats, payload.count(o.readBodies), chooseWorkers, &o.shared.chunks, o.cfg.Tenant)
+	return limitedEncoder{Stage: encoder, permits: o.shared.encoders, encoded: encoded}
 }
 
 func (o *queueOutput) readBodies(

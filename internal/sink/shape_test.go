@@ -62,7 +62,7 @@ func shapes() (block, sink, bucket, placement, memory, st shape) {
 		"tenant": "text", "source": "env/cp", "cluster": "text|null", "phase": "starting/running/backoff/stopped/error",
 		"error":    "short|null",
 		"restarts": "int", "lastExit": "short|null", "uptimeMs": "int", "backoffMs": "int", "ok": "bool",
-		"compressionLevel": "int", "fetchConcurrency": "int",
+		"compressionLevel": "int", "fetchConcurrency": "int", "fetchConcurrencyUnderPushes": "int",
 		"sink": "text", "instance": "text",
 		"version": "2.0.0", "running": "bool", "bucket": "object", "format": "jsonl/parquet",
 		"compression": "zstd/gzip/none/snappy",
@@ -80,7 +80,7 @@ func shapes() (block, sink, bucket, placement, memory, st shape) {
 		"state": "claiming/held/restoring/filling/intent/upload/commit/drained/fenced/failed/missing/crashed/released",
 		"k":     "int", "tEnd": "timestamp|null",
 		"completeThrough": "timestamp|null", "safeTime": "timestamp|null", "lagSeconds": "float|null", "redo": "bool",
-		"bufferedBytes": "int", "partitions": "int",
+		"bufferedBytes": "int", "partitions": "int", "payloadMBPerSecond": "float",
 		"windowsCommitted": "int", "records": "int", "bytes": "int", "recordsLost": "int", "lastError": "object|null"}
 	return block, sink, bucket, placement, memory, st
 }

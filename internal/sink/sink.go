@@ -159,7 +159,8 @@ func newSink(opts Options, history status.History) (*Sink, error) {
 		Queues:   s.queues.statuses,
 		History:  history,
 		Level:    format.Level(),
-		Workers:  s.shared.planFor(cfg, format, cfg.FetchConcurrency).workers,
+
+		Concurrency: func() status.Concurrency { return s.shared.concurrency(cfg, format) },
 	})
 	if s.output, err = newOutput(s.env, opts, format, s.reporter, s.contended); err != nil {
 		return nil, err

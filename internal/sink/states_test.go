@@ -333,7 +333,7 @@ func (w *fixture) renderLog(from int) (text string) {
 	return text
 }
 
-var volatileValues = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
+var volatileValues = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|payloadMBPerSecond|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
 
 // asJSON returns a value as text, without what differs from run to run.
 func asJSON(t *testing.T, v any) string {

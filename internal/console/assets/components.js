@@ -118,7 +118,7 @@ export function BackfillBar({ backfill: b }) {
     <section class="card backfill" aria-label="Backfill">
       <p>
         <strong>Backfill ${percentDone(b)}%</strong><span>${format.bytes(done)} of ${format.bytes(b.totalBytes)}</span>
-        <span class="muted">${format.bytes(b.bytesPerSecond)}/s, about ${format.duration(b.etaSeconds)} left</span>
+        <span class="muted">About ${format.duration(b.etaSeconds)} left</span>
       </p>
       <progress max=${b.totalBytes} value=${done} aria-label="Backfill progress"></progress>
     </section>

@@ -12,6 +12,8 @@ export const compact = orDash((n) =>
 
 export const rate = orDash((n) => `${compact(n)}/s`);
 
+export const megabytesPerSecond = orDash((n) => `${compact(n)} MB/s`);
+
 export const bytes = orDash((n) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   const i = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), units.length - 1);

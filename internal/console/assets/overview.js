@@ -27,6 +27,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Pushed", format.rate(totals.pushRate)],
               ["Consumed", format.rate(totals.consumeRate)],
               ["Dead letters", format.count(totals.deadLetters)],
+              ["Mirrored", format.megabytesPerSecond(sink?.payloadMBPerSecond), sink && "of payload"],
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}
           />
@@ -82,6 +83,12 @@ const SinkBadge = ({ sink: { severity = "ok" } }) => html`<${Badge} tone=${sever
 
 const lakeURL = (sink) => (sink.bucket ? `s3://${sink.bucket}/${sink.prefix}` : "–");
 
+function concurrencyText({ effective, underPushes, override }) {
+  const notes = [override && `override: ${override}`, underPushes < effective && `${underPushes} under pushes`];
+  const text = notes.filter(Boolean).join(", ");
+  return text ? `${effective} (${text})` : `${effective}`;
+}
+
 function Sink({ sink }) {
   if (!sink) {
     return html`
@@ -98,6 +105,7 @@ function Sink({ sink }) {
           ["Lake", lakeURL(sink)],
           sink.endpoint && ["Endpoint", sink.endpoint],
           sink.format && ["Format", `${FORMATS[sink.format]}, ${sink.compression}, ${sink.layout}`],
+          sink.fetchConcurrency.effective > 0 && ["Fetch concurrency", concurrencyText(sink.fetchConcurrency)],
         ]}
       />
     <//>
@@ -118,6 +126,7 @@ function OtherSinks({ sinks, ownTenant }) {
     { label: "State", cell: (s) => html`<${SinkBadge} sink=${s} />` },
     { label: "Lake", cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
     { label: "Queues", numeric: true, cell: (s) => format.count(s.queues) },
+    { label: "Mirrored payload", numeric: true, cell: (s) => format.megabytesPerSecond(s.payloadMBPerSecond) },
     { label: "Lake lag", numeric: true, cell: (s) => format.duration(s.lagSeconds) },
   ];
   const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b)).slice(0, MAX_SINKS);

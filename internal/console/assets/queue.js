@@ -31,6 +31,7 @@ export function QueuePage({ params: { queue, tenant }, theme }) {
         ["Pushed", format.rate(q.pushRate)],
         ["Consumer lag", format.count(q.slowest?.lag), q.slowest?.lag > 0 && format.duration(q.slowest.lagSeconds)],
         ["Dead letters", format.count(q.deadLetters)],
+        ["Mirrored", format.megabytesPerSecond(m?.payloadMBPerSecond), m && "of payload"],
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
     />

@@ -231,11 +231,17 @@ func (q *Queue) UploadFound(k uint64) {
 		Msg("the window being redone was uploaded whole before the restart; committing it from its manifest")
 }
 
+// WindowEncoded reports a window that has been encoded, but not committed yet.
+func (q *Queue) WindowEncoded(e Encoding) { q.update(func() { q.statsLocked().throughput.encoded(e) }) }
+
 // WindowCommitted reports a committed window.
 func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	p := c.Pointer
 	lost := c.Lost.Records
+	var encoding Encoding
+	var elapsed time.Duration
 	q.update(func() {
+		encoding, elapsed = q.statsLocked().throughput.committed(p.K, q.since, q.reporter.opts.Now())
 		q.state = Filling
 		q.redo = false
 		q.stopped = false
@@ -255,8 +261,14 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 	q.reporter.counters.windowBytes.Observe(float64(p.Bytes))
 
 	lag := q.reporter.opts.SafeTime().Sub(p.End)
-	q.logInfo().Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
-		Float64("lag_seconds", seconds(lag)).Int64("lost", lost).Msg("window committed")
+	line := q.logInfo().Uint64("k", p.K).Int64("records", p.Records).Int64("bytes", p.Bytes).Str("t_end", p.End.ISO()).
+		Float64("lag_seconds", seconds(lag)).Int64("lost", lost)
+	if encoding.K != 0 { // otherwise the window is empty, or another process has uploaded it
+		line = line.Int64("payload_bytes", encoding.PayloadBytes).
+			Float64("payload_mb_per_second", mbPerSecond(encoding.PayloadBytes, elapsed)).
+			Int("fetch_concurrency", encoding.Workers)
+	}
+	line.Msg("window committed")
 	for _, r := range c.Lost.Examples {
 		q.logWarn().Uint64("k", p.K).Str("partition", r.Partition).Int64("from", r.From).Int64("to", r.To).
 			Msg("records went away before the sink read them")
@@ -487,6 +499,7 @@ func (q *Queue) snapshot() queueSnapshot {
 		// Read under the lock, so that CompleteThrough is never above it.
 		report.SafeTime = timestamp(q.reporter.opts.SafeTime())
 		report.Partitions = progress.Partitions
+		report.PayloadMBPerSecond = stats.throughput.current(q.since, q.reporter.opts.Now())
 	}
 	if lagKnown {
 		report.LagSeconds = new(seconds(lag))
@@ -536,6 +549,7 @@ type queueStats struct {
 	windows, records, lost int64
 	fetches, fetchErrors   int64
 	bytes                  []formatBytes // almost always one element
+	throughput             throughput
 	// unreported is the part of lost that no window up to unreportedK lists.
 	unreported  int64
 	unreportedK uint64

@@ -28,14 +28,18 @@ type ControlPlane struct {
 
 // SinkReport describes one sink on this node.
 type SinkReport struct {
-	Align            string        `json:"align"`
-	BackoffMs        int64         `json:"backoffMs"` // delay before the restart, in PhaseBackoff
-	Bucket           Bucket        `json:"bucket"`
-	Cluster          NullString    `json:"cluster"`
-	Compression      string        `json:"compression"`
-	CompressionLevel int           `json:"compressionLevel"` // 0 if the codec has none
-	Error            NullString    `json:"error"`
-	FetchConcurrency int           `json:"fetchConcurrency"` // as limited by the cores and the memory
+	Align            string     `json:"align"`
+	BackoffMs        int64      `json:"backoffMs"` // delay before the restart, in PhaseBackoff
+	Bucket           Bucket     `json:"bucket"`
+	Cluster          NullString `json:"cluster"`
+	Compression      string     `json:"compression"`
+	CompressionLevel int        `json:"compressionLevel"` // 0 if the codec has none
+	Error            NullString `json:"error"`
+	FetchConcurrency int        `json:"fetchConcurrency"` // as limited by the cores and the memory
+	// FetchOverride replaces QUEEN_S3_FETCH_CONCURRENCY. It is absent unless an administrator set it.
+	FetchOverride int `json:"fetchConcurrencyOverride,omitempty"`
+	// FetchUnderPushes is what remains of FetchConcurrency while pushes arrive.
+	FetchUnderPushes int           `json:"fetchConcurrencyUnderPushes"`
 	Format           string        `json:"format"`
 	Health           Health        `json:"health"`
 	Instance         string        `json:"instance"`
@@ -85,24 +89,28 @@ type Placement struct {
 
 // QueueReport describes one queue. The counts are those of this process.
 type QueueReport struct {
-	BufferedBytes    int64        `json:"bufferedBytes"` // in the open window, uncompressed
-	Bytes            int64        `json:"bytes"`         // in committed objects, compressed
-	CompleteThrough  NullString   `json:"completeThrough"`
-	HeldBy           NullString   `json:"heldBy"`            // the owner, if it is another node
-	Iceberg          *TableReport `json:"iceberg,omitempty"` // if published here or behind without an owner
-	K                uint64       `json:"k"`                 // the last committed window
-	LagSeconds       *float64     `json:"lagSeconds"`        // safeTime minus completeThrough
-	LastError        *LastError   `json:"lastError"`
-	Name             string       `json:"name"`
-	OwnedHere        bool         `json:"ownedHere"`
-	Partitions       int          `json:"partitions"`
-	Records          int64        `json:"records"`
-	RecordsLost      int64        `json:"recordsLost"`
-	Redo             bool         `json:"redo"`
-	SafeTime         NullString   `json:"safeTime"`
-	State            State        `json:"state"`
-	TEnd             NullString   `json:"tEnd"` // the end of window K
-	WindowsCommitted int64        `json:"windowsCommitted"`
+	BufferedBytes   int64        `json:"bufferedBytes"` // in the open window, uncompressed
+	Bytes           int64        `json:"bytes"`         // in committed objects, compressed
+	CompleteThrough NullString   `json:"completeThrough"`
+	HeldBy          NullString   `json:"heldBy"`            // the owner, if it is another node
+	Iceberg         *TableReport `json:"iceberg,omitempty"` // if published here or behind without an owner
+	K               uint64       `json:"k"`                 // the last committed window
+	LagSeconds      *float64     `json:"lagSeconds"`        // safeTime minus completeThrough
+	LastError       *LastError   `json:"lastError"`
+	Name            string       `json:"name"`
+	OwnedHere       bool         `json:"ownedHere"`
+	Partitions      int          `json:"partitions"`
+	// PayloadMBPerSecond is how fast this node commits payload to the lake, in 10^6 bytes before
+	// compression.
+	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
+
+	Records          int64      `json:"records"`
+	RecordsLost      int64      `json:"recordsLost"`
+	Redo             bool       `json:"redo"`
+	SafeTime         NullString `json:"safeTime"`
+	State            State      `json:"state"`
+	TEnd             NullString `json:"tEnd"` // the end of window K
+	WindowsCommitted int64      `json:"windowsCommitted"`
 
 	Reason Reason `json:"-"` // why it is unhealthy, if it is
 }
@@ -136,6 +144,7 @@ func (s NullString) MarshalJSON() ([]byte, error) {
 // Report returns the current status. It fills in placement.Held.
 func (r *Reporter) Report(placement Placement) Report {
 	cfg := r.opts.Config
+	concurrency := r.opts.Concurrency()
 	r.mu.Lock()
 	sink := SinkReport{
 		Align:            cfg.Align,
@@ -143,7 +152,9 @@ func (r *Reporter) Report(placement Placement) Report {
 		Bucket:           Bucket{Endpoint: cfg.Endpoint, Name: cfg.Bucket, Prefix: cfg.Prefix, Region: cfg.Region},
 		Compression:      cfg.Codec(),
 		CompressionLevel: r.opts.Level,
-		FetchConcurrency: r.opts.Workers,
+		FetchConcurrency: concurrency.Effective,
+		FetchOverride:    concurrency.Override,
+		FetchUnderPushes: concurrency.UnderPushes,
 		Format:           cfg.Format,
 		Instance:         cfg.Instance,
 		LastExit:         NullString(r.lastExit),

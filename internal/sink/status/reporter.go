@@ -46,8 +46,16 @@ type Options struct {
 	Budget   *stages.Budget
 	Queues   iter.Seq[*Queue] // the current queues, sorted by name
 	History  History          // zero for the first sink of a process
-	// Level and Workers are the effective compression level and fetch concurrency.
-	Level, Workers int
+	Level    int              // the effective compression level
+
+	Concurrency func() Concurrency // called with no lock held
+}
+
+// Concurrency is the fetch concurrency of a sink on this node.
+type Concurrency struct {
+	Effective   int // the override or else the setting, as limited by the cores and the memory
+	UnderPushes int // what remains of Effective while pushes arrive
+	Override    int // what an administrator has set for the cluster, or 0
 }
 
 // History is what survives the restart of a sink: its counters and last errors.
@@ -163,7 +171,7 @@ func (r *Reporter) Starting() {
 		Int64("multipart_threshold_mb", c.MultipartThreshold>>20).Int("threads", c.Threads).
 		Bool("env_sink", c.Tenant == record.DefaultTenant).
 		Int64("shutdown_grace_ms", c.ShutdownGrace.Milliseconds()).Str("crash_at", c.CrashAt).
-		Int("effective_fetch_concurrency", r.opts.Workers).Int("compression_level", r.opts.Level).
+		Int("effective_fetch_concurrency", r.opts.Concurrency().Effective).Int("compression_level", r.opts.Level).
 		Msg("starting the S3 sink in-process")
 }
 

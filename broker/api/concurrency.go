@@ -1,0 +1,59 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"queen/stages/sinkapi"
+)
+
+// FetchConcurrencyPath is the route that overrides QUEEN_S3_FETCH_CONCURRENCY for the whole cluster
+// (PUT), and clears the override (DELETE).
+const FetchConcurrencyPath = "/api/v1/system/s3/fetch-concurrency"
+
+// FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
+type FetchConcurrencyRequest struct {
+	Override int `json:"override"` // within the limits of the setting
+}
+
+// FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
+type FetchConcurrencyResponse struct {
+	Override *int `json:"override"` // null if it was cleared
+}
+
+// handleSetFetchConcurrency serves PUT /api/v1/system/s3/fetch-concurrency.
+func (s *server) handleSetFetchConcurrency(w http.ResponseWriter, r *http.Request, _ []string) error {
+	var req FetchConcurrencyRequest
+	if _, err := s.readSinkRequest(w, r, &req, new(string)); err != nil {
+		return err
+	}
+	if err := s.overrideFetchConcurrency(r, &req.Override); err != nil {
+		return err
+	}
+	s.logChange(r).Int("fetch_concurrency", req.Override).Msg("fetch concurrency overridden")
+	return writeJSON(w, http.StatusOK, FetchConcurrencyResponse{Override: &req.Override})
+}
+
+// handleClearFetchConcurrency serves DELETE /api/v1/system/s3/fetch-concurrency.
+func (s *server) handleClearFetchConcurrency(w http.ResponseWriter, r *http.Request, _ []string) error {
+	if err := s.overrideFetchConcurrency(r, nil); err != nil {
+		return err
+	}
+	s.logChange(r).Msg("fetch concurrency override cleared")
+	return writeJSON(w, http.StatusOK, FetchConcurrencyResponse{})
+}
+
+func (s *server) overrideFetchConcurrency(r *http.Request, value *int) error {
+	if s.opts.OverrideFetchConcurrency == nil {
+		return newError(codeBadRequest, "this node cannot override the fetch concurrency")
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), configureTimeout)
+	defer cancel()
+	err := s.opts.OverrideFetchConcurrency(ctx, value)
+	if errors.Is(err, sinkapi.ErrOutcomeUnknown) {
+		s.logFor(r).Warn().Interface("fetch_concurrency", value).Err(err).
+			Msg("fetch concurrency override may have changed")
+	}
+	return err
+}

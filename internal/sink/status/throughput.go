@@ -1,0 +1,86 @@
+package status
+
+import (
+	"math"
+	"time"
+)
+
+// minRateInterval is the shortest time over which a queue's throughput is averaged. A backfill
+// commits several windows in that time, which evens out their differences.
+const minRateInterval = 3 * time.Second
+
+// Encoding describes how a window was encoded.
+type Encoding struct {
+	K            uint64
+	PayloadBytes int64 // before compression
+	Workers      int   // the fetch concurrency that its last object got
+}
+
+// throughput measures how fast the payload of a queue reaches the lake.
+//
+// Payload counts when its window is committed, so failed attempts do not count. Commits come in
+// large steps: 100 MB every ten seconds, say. A rate over a fixed period would jump with the number
+// of commits in the period. So each interval begins and ends with a commit.
+type throughput struct {
+	// pending has the windows that are encoded but not committed, by K modulo 2. At most one window
+	// is encoded ahead of the window that is being uploaded.
+	pending     [2]Encoding
+	committedAt time.Time // of the last window
+
+	start time.Time // of the open interval, which is also the end of the last interval
+	bytes int64     // committed in the open interval
+
+	lastBytes  int64 // committed in the last interval
+	lastLength time.Duration
+}
+
+func (t *throughput) encoded(e Encoding) { t.pending[e.K%2] = e }
+
+// committed counts window k. It returns the window's encoding, which is zero if this process has
+// not encoded the window, and the time since the previous commit or the claim of the queue.
+func (t *throughput) committed(k uint64, claimedAt, now time.Time) (e Encoding, elapsed time.Duration) {
+	t.restartIfClaimed(claimedAt)
+	if t.pending[k%2].K == k {
+		e = t.pending[k%2]
+	}
+	t.pending[k%2] = Encoding{}
+	elapsed = now.Sub(t.committedAt)
+	t.committedAt = now
+
+	t.bytes += e.PayloadBytes
+	if now.Sub(t.start) >= minRateInterval {
+		t.lastBytes = t.bytes
+		t.lastLength = now.Sub(t.start)
+		t.start = now
+		t.bytes = 0
+	}
+	return e, elapsed
+}
+
+// current returns the MB/s of the last interval. The result is 0 once the queue has committed
+// nothing for twice the length of that interval.
+func (t *throughput) current(claimedAt, now time.Time) float64 {
+	t.restartIfClaimed(claimedAt)
+	switch {
+	case now.Sub(t.committedAt) >= 2*max(t.lastLength, minRateInterval):
+		return 0
+	case t.lastLength == 0: // the first interval is still open
+		return mbPerSecond(t.bytes, t.committedAt.Sub(t.start))
+	}
+	return mbPerSecond(t.lastBytes, t.lastLength)
+}
+
+// restartIfClaimed forgets the measurements from before this node last claimed the queue.
+func (t *throughput) restartIfClaimed(claimedAt time.Time) {
+	if claimedAt.After(t.committedAt) {
+		*t = throughput{pending: t.pending, committedAt: claimedAt, start: claimedAt}
+	}
+}
+
+// mbPerSecond returns a rate in 10^6 bytes per second, with three decimals.
+func mbPerSecond(bytes int64, elapsed time.Duration) float64 {
+	if elapsed <= 0 {
+		return 0
+	}
+	return math.Round(float64(bytes)/elapsed.Seconds()/1e3) / 1e3
+}
