@@ -9,7 +9,7 @@ import (
 // Waits before a claim.
 const (
 	claimDelayPerQueue = 50 * time.Millisecond   // for each queue that this node runs
-	maxClaimDelay      = 1500 * time.Millisecond // the limit for these and the jitter together
+	maxClaimDelay      = 1500 * time.Millisecond // for all queues and the jitter together
 )
 
 // Intervals between two polls of a lease. With pollIntervalPerLease, the rate of reads has a limit,
@@ -17,20 +17,20 @@ const (
 const (
 	minPollInterval      = 500 * time.Millisecond
 	pollIntervalPerLease = 2 * time.Millisecond
-	// for a lease that should have expired by this node's clock: that of the log may be behind
+	// for a lease that should have expired by this node's clock; the log's clock may be behind
 	overduePollInterval = 100 * time.Millisecond
 )
 
-// pollInterval is the interval between two polls of a lease that is not expected to change. It
-// is short enough to see each entry between its last refresh and its expiry, which tells a released
-// lease from an expired one.
+// pollInterval is the interval between two polls of a lease that is not expected to change. The
+// interval is at most a third of the TTL, so a poll sees each lease after its last renewal. The
+// planner then knows when the lease expires, and can tell a release from an expiry.
 func (p *Planner) pollInterval() time.Duration {
 	return min(p.opts.TTL/3, max(minPollInterval, time.Duration(len(p.wanted))*pollIntervalPerLease))
 }
 
-// Due returns the queues whose leases have to be polled now, sorted: each one after a
-// period, and before that those that may have expired and the one that was handed off. If any is
-// due, entries that are due soon are included, because entries are read together.
+// Due returns the queues whose leases have to be polled now, sorted by name. A lease is due after
+// pollInterval, or earlier if the lease may have expired or its queue is being handed off. Leases
+// are read together, so the result also has the leases that are at least halfway to being due.
 func (p *Planner) Due(now Instant) []string {
 	var due, soon []string
 	period := p.pollInterval()
@@ -88,8 +88,8 @@ func (p *Planner) pendingClaims() (n int) {
 	return n
 }
 
-// candidates returns the queues that may be claimed, in the order of their turn. They include those
-// whose lease names this node: an earlier process of it left them.
+// candidates returns the queues that may be claimed, in the order of their turn. A queue whose
+// lease names this node is a candidate too, because an earlier process left that lease behind.
 func (p *Planner) candidates() []*wantedQueue {
 	var all []*wantedQueue
 	for _, w := range p.wanted {
@@ -105,7 +105,7 @@ func (p *Planner) candidates() []*wantedQueue {
 
 func (w *wantedQueue) heldBySelf(p *Planner) bool { return w.holder == p.opts.Instance }
 
-// claimTime returns when to claim a queue, given the number of claims ahead of it.
+// claimTime returns when to claim a queue, given the number of claims that go first.
 func (p *Planner) claimTime(w *wantedQueue, counts Counts, ahead int) Instant {
 	if w.heldBySelf(p) {
 		return max(p.announcedAt, w.notBefore)
@@ -134,10 +134,10 @@ func (p *Planner) NextWakeup(now Instant, counts Counts, limit time.Duration) ti
 	return max(next-now, 0)
 }
 
-// Change is a queue whose holder is not the one last reported.
+// Change is a queue whose holder has changed since the last report.
 type Change struct {
 	Queue  string
-	Holder string // "" = it is free
+	Holder string // "" if the queue is free
 }
 
 // Changes returns the changes that have not been reported yet; see MarkReported.
@@ -171,17 +171,18 @@ func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
 	return now-p.overShareSince >= p.rebalanceDelay() && p.handoff.queue == "" && p.allNodesAlive(now)
 }
 
-// rebalanceDelay is how long this node must hold too many queues before it hands one off: a TTL,
-// and twice as long each time that no node took the queue, up to an hour. A live node may be unable
-// to take a queue: it lacks a key or what an intent asks for, or it is far behind. It counts as a
-// node anyway, since its entry does not say so. So the queue returns after the cool-down, and
-// the next attempt comes later each time.
+// rebalanceDelay is how long this node must hold too many queues before a handoff. The delay is
+// one TTL, and doubles after each handoff that no node took, up to an hour.
+//
+// A live node may be unable to take a queue, for example without the encryption key. Presence
+// entries do not show that, so the handoff fails and the queue has no owner during the cool-down.
+// The growing delay makes those gaps rare.
 func (p *Planner) rebalanceDelay() Instant {
 	return min(p.opts.TTL<<min(p.failedHandoffs, 16), max(p.opts.TTL, time.Hour))
 }
 
-// allNodesAlive reports whether all live nodes have sent a recent heartbeat. One that has
-// missed two heartbeats is probably gone, and a queue handed off for it would have no owner.
+// allNodesAlive reports whether all live nodes have sent a recent heartbeat. A node that has missed
+// two heartbeats is probably gone, and a queue handed off for that node would have no owner.
 func (p *Planner) allNodesAlive(now Instant) bool {
 	for _, n := range p.nodes {
 		if !n.suspect && n.expires-now < p.opts.TTL/3 {
@@ -197,8 +198,8 @@ type HeldQueue struct {
 	Buffered int64 // bytes of its open window
 }
 
-// LeastBuffered returns the queue to hand off: the one with the least buffered, by name among
-// equals; "" when there is none.
+// LeastBuffered returns the queue with the smallest open window, which is the quickest to hand off.
+// Names break ties. The result is "" if held is empty.
 func LeastBuffered(held []HeldQueue) string {
 	if len(held) == 0 {
 		return ""
@@ -209,7 +210,7 @@ func LeastBuffered(held []HeldQueue) string {
 }
 
 // BeginHandoff records that a queue is being handed off. MarkReleased has to follow, or
-// CancelHandoff if it is not released after all.
+// CancelHandoff if the queue is not released after all.
 func (p *Planner) BeginHandoff(now Instant, queue string) {
 	p.handoff = handoff{queue: queue, started: now, released: never}
 }
@@ -232,8 +233,8 @@ func (p *Planner) CancelHandoff(queue string) {
 	}
 }
 
-// Handoff returns the queue that is being handed off, or "", and the time since that began if it
-// is not released yet.
+// Handoff returns the queue that is being handed off, or "". Until the queue is released, elapsed
+// is the time since the handoff began.
 func (p *Planner) Handoff(now Instant) (queue string, elapsed time.Duration) {
 	if g := p.handoff; g.queue != "" && g.released == never {
 		return g.queue, now - g.started
@@ -241,8 +242,8 @@ func (p *Planner) Handoff(now Instant) (queue string, elapsed time.Duration) {
 	return p.handoff.queue, 0
 }
 
-// HandoffResult returns what became of the queue that was handed off: another node holds it, or
-// none took it within a TTL. Then the next one may follow.
+// HandoffResult returns the outcome of a handoff, once another node holds the queue or a TTL has
+// passed. holder is "" if no node took the queue. The next handoff may then begin.
 func (p *Planner) HandoffResult(now Instant) (queue, holder string, ok bool) {
 	g := p.handoff
 	if g.queue == "" || g.released == never {

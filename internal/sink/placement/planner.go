@@ -1,26 +1,26 @@
-// Package placement decides which node of a sink claims which queue, and when one is handed off
-// (contract S7).
+// Package placement spreads the queues of a sink evenly over the nodes, without a coordinator. Each
+// node has a Planner, which decides when that node claims a free queue and when it hands a queue
+// off.
 //
-// It is pure: it has no I/O, clock, goroutine or random source of its own. Package sink tells a
-// Planner what it sees (presence entries, leases of queues that it does not hold, how its own
-// claims went) and asks it what to do at a moment. Correctness does not depend on a Planner: a
-// claim is decided by the log, and the fence (package commit) keeps a node that is wrong from
-// writing.
+// A Planner has no I/O, clock, goroutine or random source of its own. Package sink tells the
+// Planner what the node sees: the presence entries of the nodes, the sink leases of the queues, and
+// the outcome of each claim. A wrong decision costs only time. The raft log decides which claim
+// wins, and the fence (package commit) keeps a node without the lease from committing.
 //
 //	planner.go  what is known about nodes and leases
 //	decide.go   when to poll, claim and hand off
 //
-// The rules, where N is the number of live nodes (this one included), Q the number of queues of the
-// sink, and a share is Q/N rounded up:
+// A node's share is the number of queues divided by the number of live nodes, rounded up: 4 for 10
+// queues on 3 nodes. The rules are:
 //
-//   - A node claims a free queue after a delay: a jitter plus 50 ms for each queue that it runs,
-//     1.5 s at most. A node that has its share waits a whole TTL longer. No node claims a queue
-//     during a cool-down. So the node that runs the fewest queues claims first.
-//   - When a lease expires without having been released, its holder no longer counts as a node
-//     until it writes its presence entry again.
-//   - A node that has held more than its share for a whole TTL hands off one queue, the one with
-//     the least to finish, and does not claim it for two TTLs. The next one follows when another
-//     node holds the last one, or when none has taken it within a TTL.
+//   - The node that runs the fewest queues claims first. A node waits 50 ms for each queue that it
+//     runs, plus a jitter, and 1.5 s at most. A node that has its share waits one TTL longer.
+//   - A node that lets a lease expire is probably dead. That node does not count as live until it
+//     writes its presence entry again.
+//   - A node that has held more than its share for a whole TTL hands off the queue with the
+//     smallest open window. The node does not claim that queue for two TTLs (the cool-down).
+//   - A node hands off one queue at a time. The next handoff begins when another node has taken the
+//     queue, or when no node has taken the queue within a TTL.
 package placement
 
 import "time"
@@ -35,10 +35,10 @@ const never = Instant(-1)
 type Options struct {
 	Instance string        // name of this node
 	TTL      time.Duration // TTL of lease and presence entries
-	// Jitter is drawn in [0, 1) each time a queue is seen free. The delay made from it is below the
-	// 50 ms for one queue, so it never puts a node before one that runs fewer queues.
+	// Jitter is drawn in [0, 1) each time a queue is seen free. The jitter delays a claim by less
+	// than 50 ms, so a node that runs fewer queues still claims first.
 	Jitter func() float64
-	// Standalone means that there can be no other node, so claims need not wait for one.
+	// Standalone means that there can be no other node, so claims need no delay.
 	Standalone bool
 }
 
@@ -46,11 +46,11 @@ type Options struct {
 // concurrent use.
 type Planner struct {
 	opts        Options
-	nodes       map[string]*node        // by name; without this one
+	nodes       map[string]*node        // the other nodes, by name
 	wanted      map[string]*wantedQueue // queues that this node wants and does not hold, by name
-	announcedAt Instant                 // when this node's own presence entry was first written; never = it was not
+	announcedAt Instant                 // when this node first wrote its presence entry, or never
 
-	overShareSince Instant // since when this node has held more than its share; never = it holds no more
+	overShareSince Instant // since when this node has held more than its share, or never
 	failedHandoffs int     // consecutive queues that were handed off and not taken, with the present nodes
 	handoff        handoff
 }
@@ -59,21 +59,21 @@ type Planner struct {
 type node struct {
 	version uint64
 	expires Instant // of the entry
-	suspect bool    // one of its leases expired since it wrote the entry
+	suspect bool    // a lease of the node has expired since the entry was written
 }
 
 // wantedQueue is a queue that this node does not hold.
 type wantedQueue struct {
 	name      string
-	polledAt  Instant // when its lease was last polled; never = it was not
-	holder    string  // as the entry said; "" = it is free
+	polledAt  Instant // when the lease was last polled, or never
+	holder    string  // as the lease said; "" if the queue is free
 	version   uint64
-	expires   Instant // of the lease, unless it is written again
-	freeSince Instant // since when it is seen free; never = it is not
+	expires   Instant // when the lease expires, unless the holder renews it
+	freeSince Instant // since when the queue has been seen free, or never
 	jitter    time.Duration
-	notBefore Instant // it is not claimed before this moment
-	reclaim   bool    // no node took it after this one handed it off: it is claimed again even above the share
-	claimed   bool    // Claims has returned it, and the outcome is not known yet
+	notBefore Instant // the earliest time for a claim
+	reclaim   bool    // no node took the queue in a handoff, so this node claims it even above its share
+	claimed   bool    // Claims has returned the queue, and the outcome is not known yet
 	reported  bool    // the holder was reported (MarkReported)
 }
 
@@ -97,9 +97,11 @@ func New(o Options) *Planner {
 
 // Entry is a lease or a presence entry.
 type Entry struct {
-	Node    string // whose it is; "" = there is no entry
+	Node    string // the node that wrote the entry; "" if there is no entry
 	Version uint64
-	TTL     time.Duration // until it expires; negative = not known: then a TTL from when this version was first seen
+	// TTL is the time until the entry expires, or negative if that is unknown. The entry is then
+	// assumed to expire Options.TTL after this version was first seen.
+	TTL time.Duration
 }
 
 // ObserveNodes records the presence entries of all nodes, read at one moment.
@@ -132,15 +134,15 @@ func (p *Planner) ObserveNodes(now Instant, entries []Entry) {
 }
 
 // MarkAnnounced records that this node's presence entry is written. Before that, nothing is claimed
-// or handed off: the other nodes do not count this one yet, and it may not know those that start at
-// the same time.
+// or handed off: the other nodes do not count this node yet, and this node may not have seen the
+// nodes that start at the same time.
 func (p *Planner) MarkAnnounced(now Instant) {
 	if p.announcedAt == never {
 		p.announcedAt = now
 	}
 }
 
-// pollLeasesOf makes the leases of a node that has gone due soon: it may have released them.
+// pollLeasesOf polls the leases of a departed node early, because the node may have released them.
 func (p *Planner) pollLeasesOf(now Instant, name string) {
 	for _, w := range p.wanted {
 		if w.holder == name {
@@ -166,11 +168,11 @@ func (p *Planner) Want(queue string) {
 	}
 }
 
-// Drop forgets a queue: this node holds it now, or it does not exist any more.
+// Drop forgets a queue that this node now holds, or that no longer exists.
 func (p *Planner) Drop(queue string) { delete(p.wanted, queue) }
 
-// ClaimLost records that a claim found another holder. The applied state of this node is behind the
-// log, so it may still show the queue as free.
+// ClaimLost records that a claim found another holder. This node's applied state may be behind the
+// log and still show the queue as free, so the next claim waits a third of a TTL.
 func (p *Planner) ClaimLost(now Instant, queue, holder string) {
 	p.Want(queue)
 	w := p.wanted[queue]
@@ -201,7 +203,7 @@ func (p *Planner) ObserveLease(now Instant, queue string, r Entry) {
 	if r.Node == "" {
 		if w.holder != "" && now >= w.expires {
 			p.markSuspect(w.holder)
-			w.notBefore = 0 // the cool-down was to leave it to that holder
+			w.notBefore = 0 // the cool-down was to leave the queue to that holder
 		}
 		w.setHolder("")
 		if w.freeSince == never {
@@ -215,8 +217,8 @@ func (p *Planner) ObserveLease(now Instant, queue string, r Entry) {
 	w.polledAt = now
 }
 
-// markSuspect treats a node as gone because it let a lease expire. Its presence entry may exist for
-// a while longer, but counts only after it is written again.
+// markSuspect treats a node that let a lease expire as gone. The node's presence entry may exist
+// for a while longer, but counts only after the node has written the entry again.
 func (p *Planner) markSuspect(name string) {
 	if n := p.nodes[name]; n != nil {
 		n.suspect = true

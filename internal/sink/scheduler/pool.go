@@ -1,5 +1,5 @@
 // Package scheduler runs the queues of a sink on a bounded number of goroutines. Each queue is a
-// Task. Only a running task has a goroutine, so thousands of idle or sleeping ones cost little.
+// Task. Only a running task has a goroutine, so thousands of idle tasks cost little.
 package scheduler
 
 import (
@@ -7,22 +7,23 @@ import (
 	"sync"
 )
 
-// maxOvertakes is how many established tasks may start before the next new one.
+// maxOvertakes is how many established tasks may start before the next new task.
 const maxOvertakes = 3
 
 // Limits are the sizes of a Pool.
 type Limits struct {
 	Workers    int // tasks that run at once
-	NewWorkers int // of those, tasks that were new when they started; at least 1
+	NewWorkers int // how many of the Workers may run new tasks; at least 1
 }
 
 // Pool runs tasks on workers that start on demand. It is safe for concurrent use.
 //
 // Thousands of queues can appear at once. In a single line, a queue that is already being mirrored
-// would wait for all of them. So established tasks (see Job) and new tasks each have a FIFO line:
+// would wait for all the new queues. So established tasks (see Job) and new tasks each have a FIFO
+// line:
 //
 //   - New tasks leave some workers free, so an established task usually starts at once.
-//   - Established tasks go first, but every fourth start goes to a new task if one may run.
+//   - Established tasks go first, but every fourth start goes to a new task, if NewWorkers allows.
 type Pool struct {
 	limits  Limits
 	protect func(name string, fn func())
@@ -52,7 +53,7 @@ func (p *Pool) Open(ctx context.Context) {
 	p.open = true
 }
 
-// Close stops tasks from starting, and waits for those that are running or queued.
+// Close stops tasks from starting, and waits for the running and the queued tasks.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	p.open = false

@@ -16,7 +16,7 @@ type Job interface {
 	Run(ctx context.Context)
 	// Runnable reports whether the task may start. It is called with the task's lock held.
 	Runnable() bool
-	// Established reports whether the task goes before new ones (see Pool). It is called with the
+	// Established reports whether the task goes before new tasks (see Pool). It is called with the
 	// locks of the task and the pool held.
 	Established() bool
 }
@@ -98,7 +98,7 @@ func (t *Task) Sleep(d time.Duration) {
 		t.pool.protect("queue "+t.name, func() {
 			t.lock.Lock()
 			defer t.lock.Unlock()
-			if t.timer == timer { // otherwise it was stopped after it had fired
+			if t.timer == timer { // otherwise the timer was stopped after firing
 				t.Start()
 			}
 		})
@@ -117,11 +117,11 @@ func (t *Task) StopTimer() {
 // ShouldYield reports whether other tasks are waiting for a worker.
 func (t *Task) ShouldYield() bool { return t.pool.Queued() > 0 }
 
-// Yield queues the task after those that are waiting. If there are none it returns false, and the
-// job keeps its worker.
+// Yield queues the task behind the waiting tasks. If no task is waiting, Yield returns false and
+// the job keeps its worker.
 func (t *Task) Yield() bool { return t.pool.requeue(t) }
 
-// Remove ends a task that is not active. It never runs again.
+// Remove ends a task that is not active. The task never runs again.
 func (t *Task) Remove() {
 	t.StopTimer()
 	t.state = removed
