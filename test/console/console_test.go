@@ -239,7 +239,7 @@ func TestBackfill(t *testing.T) {
 	}))
 	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_ENDPOINT", proxy.URL, "QUEEN_S3_TARGET_MB", "1"))
 	p := openPage(t, b.URL)
-	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB [\d.]+ \w+/s, about .+ left`)
+	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB About .+ left`)
 	p.expect("#queues tbody", `Backfill \d+%`)
 	p.screenshot("backfill")
 	expectStatus(t, b, 0, `orders .* backfill \d+%, \S+ left`)
