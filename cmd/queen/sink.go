@@ -32,10 +32,12 @@ client port, and with authentication the admin role.`
 
 const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
 
-The override applies to the sinks of all tenants, from the next window on. It stays until you
-clear it, also across restarts. As with the setting, the cores and the memory budget of a node
-limit the value, and a core stays free while pushes arrive. "queen status" shows the value in
-force, and the throughput in MB/s.
+The override applies to the sinks of all tenants. Windows that are being written, at most two
+per queue, finish with the old value. The override stays until you clear it, also across
+restarts.
+
+As with the setting, the cores and the memory budget of a node limit the value, and a core stays
+free while pushes arrive. "queen status" shows the value in force, and the throughput in MB/s.
 
 This command needs the client port, and with authentication the admin role.`
 
@@ -89,7 +91,7 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 			return err
 		}
 		return report(cmd, resp, func(w io.Writer) {
-			fmt.Fprintln(w, "override cleared: each node uses its QUEEN_S3_FETCH_CONCURRENCY from the next window on")
+			fmt.Fprintln(w, "override cleared: new windows use each node's QUEEN_S3_FETCH_CONCURRENCY")
 		})
 	}
 	n, err := strconv.Atoi(args[0])
@@ -101,7 +103,7 @@ func overrideConcurrency(ctx context.Context, cmd *cobra.Command, c *client.Clie
 		return err
 	}
 	return report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "fetch concurrency overridden: all nodes use at most %d from the next window on\n", n)
+		fmt.Fprintf(w, "fetch concurrency overridden: new windows use at most %d on every node\n", n)
 	})
 }
 

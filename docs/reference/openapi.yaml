@@ -1441,7 +1441,7 @@ paths:
             example: {override: 2}
       responses:
         '200':
-          description: The override is stored. It applies from the next window on.
+          description: The override is stored. Windows that are being written finish with the old value.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.FetchConcurrencyResponse'}
