@@ -241,6 +241,8 @@ func TestBackfill(t *testing.T) {
 	p := openPage(t, b.URL)
 	p.expect(".backfill", `Backfill [1-9]\d% [\d.]+ MiB of [\d.]+ MiB About .+ left`)
 	p.expect("#queues tbody", `Backfill \d+%`)
+	p.expect(".tiles", `Mirrored (0\.)?[1-9][\d.]* MB/s`)
+	p.expect("#sink", `Fetch concurrency [1-9]`)
 	p.screenshot("backfill")
 	expectStatus(t, b, 0, `orders .* backfill \d+%, \S+ left`)
 
