@@ -101,7 +101,7 @@ func TestMappedAndReadBytes(t *testing.T) {
 	if n := onDisk.View(1).Tail().Seg; n < 5 {
 		t.Fatalf("the log ends in segment %d: too few are sealed", n)
 	}
-	for _, f := range encode.Formats() {
+	for _, f := range encode.NewRegistry() {
 		var sums []string
 		for _, r := range []encode.Rows{rowsOf(t, onDisk, 1), rowsOf(t, onDisk, 0), rowsOf(t, inMemory, 1)} {
 			var out bytes.Buffer
@@ -165,7 +165,7 @@ func BenchmarkWindow(b *testing.B) {
 			partitions = min(partitions, appends)
 			b.Run(fmt.Sprintf("%d/%d", records, partitions), func(b *testing.B) {
 				s := newStore(b, segment.Options{FS: vfs.Default, Dir: b.TempDir()}, appends, records, partitions)
-				plain, err := encode.Lookup("jsonl", "none")
+				plain, err := encode.NewRegistry().Lookup("jsonl", "none", 0)
 				if err != nil {
 					b.Fatal(err)
 				}

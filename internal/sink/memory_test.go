@@ -59,7 +59,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 // A small window reserves less than outputBytes. If its object may be sent in parts, it must also
 // reserve what the multipart upload needs in addition to the object.
 func TestSmallWindowReservesForMultipartUpload(t *testing.T) {
-	plan := newMemoryPlan(512<<20, 64<<20, encode.Formats()[0], 1)
+	plan := newMemoryPlan(512<<20, 64<<20, encode.NewRegistry()[0], 1)
 	for weight, overhead := range map[int64]int64{
 		512 << 10: 0,
 		2 << 20:   upload.MultipartOverhead(upload.MinPart),
