@@ -88,7 +88,7 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 		parent := t.TempDir()
 		for _, dir := range []string{parent, filepath.Join(parent, "new")} {
 			_, err := Restore(t.Context(), dir, bytes.NewReader(data))
-			if err == nil || name == "corrupt record" && !errors.Is(err, record.ErrCorrupt) {
+			if err == nil || (name == "corrupt record" && !errors.Is(err, record.ErrCorrupt)) {
 				t.Errorf("%s: got %v", name, err)
 			}
 			if left, err := os.ReadDir(parent); err != nil || len(left) > 0 {

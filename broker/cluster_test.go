@@ -187,7 +187,7 @@ func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 			var changeErr *raftnode.ChangeError
 			for range 100 { // the leadership may move, also after a change of the voters
 				if !errors.As(err, &changeErr) ||
-					changeErr.Code != "leader_changed" && changeErr.Code != "leader_unreachable" {
+					(changeErr.Code != "leader_changed" && changeErr.Code != "leader_unreachable") {
 					break
 				}
 				time.Sleep(100 * time.Millisecond)

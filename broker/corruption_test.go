@@ -352,7 +352,7 @@ func openWithFlippedBit(dir string, f dataDir, path string, at int64, mask byte)
 func checksummedInSnapshot(path string) bool {
 	kind := strings.TrimPrefix(fileKind(path), "snapshots/")
 	return strings.HasPrefix(path, snapshotsDir) && (kind == "SNAPSHOT" || kind == "FORMAT" ||
-		strings.HasPrefix(kind, "state/") && kind != "state/*.sst")
+		(strings.HasPrefix(kind, "state/") && kind != "state/*.sst"))
 }
 
 // withoutState returns a copy of a directory that only a snapshot can repair.

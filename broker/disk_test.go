@@ -161,11 +161,13 @@ func TestCommandsInFlightMustFitAboveTheReserve(t *testing.T) {
 				}
 			}()
 		}
-		if synctest.Wait(); len(admitted) != 2 {
+		synctest.Wait()
+		if len(admitted) != 2 {
 			t.Fatalf("%d acks of 64 MiB were admitted to half of 200 MiB, want 2", len(admitted))
 		}
 		(<-admitted)()
-		if synctest.Wait(); len(admitted) != 2 {
+		synctest.Wait()
+		if len(admitted) != 2 {
 			t.Fatalf("%d acks are in flight after one has ended, want 2", len(admitted))
 		}
 		disk.setFree(b, testReserve-1)
@@ -249,7 +251,8 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 		tenant, _ := parseTenantID(record.DefaultTenant)
 		_, err = b.Propose(t.Context(), command.KindDelete, command.Delete{Tenant: tenant, Queue: "q"}.Append(nil))
 		must(t, err)
-		if time.Sleep((maxPinnedTicks + 3) * flushInterval); newest() == before {
+		time.Sleep((maxPinnedTicks + 3) * flushInterval)
+		if newest() == before {
 			t.Error("the snapshot still holds the segments of the deleted queue")
 		}
 	})

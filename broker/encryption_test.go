@@ -95,7 +95,7 @@ func TestEncryptedPayloadsNeedTheKeyAfterRestart(t *testing.T) {
 		b = startBroker(t, with(k))
 		got := strings.Join(readPayloads(t, b, "orders"), "|")
 		if decrypted := k == key; decrypted != (got == `{"secret":"hunter2"}|"hunter2"`) ||
-			!decrypted && !strings.HasPrefix(got, `!{"encrypted":"`) {
+			(!decrypted && !strings.HasPrefix(got, `!{"encrypted":"`)) {
 			t.Errorf("with key %v: %s", k, got)
 		}
 		for queue, want := range map[string]string{"orders": key.String(), "plain": ""} {

@@ -121,7 +121,7 @@ func (b *Broker) compactLoop(ctx context.Context) {
 // set, any amount of unflushed data is due. That is the case when files await deletion, or when a
 // replay would take long.
 func flushDue(unflushed int64, ticks int, urgent bool) bool {
-	return unflushed >= smallFlushBytes || unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent)
+	return unflushed >= smallFlushBytes || (unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent))
 }
 
 // reclaim deletes the files of records removed by retention or a queue deletion. It waits one tick

@@ -41,7 +41,7 @@ func (s *replicatedKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.R
 		return nil, nil, fmt.Errorf("kv batch: %w", err)
 	}
 	out, ok := response.(*kv.Outcome)
-	if !ok || out.Conflict == nil && len(out.Results) != len(ops) {
+	if !ok || (out.Conflict == nil && len(out.Results) != len(ops)) {
 		return nil, nil, fmt.Errorf("kv batch: %w: unexpected result of type %T", sinkapi.ErrOutcomeUnknown, response)
 	}
 	if l := out.Conflict; l != nil {

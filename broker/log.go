@@ -88,7 +88,8 @@ func (l *tenantLog) Headers(
 		n := 0
 		for _, span := range live {
 			for h, err := range view.Headers(span.From, span.To) {
-				if n++; err == nil && n%ctxCheckInterval == 0 {
+				n++
+				if err == nil && n%ctxCheckInterval == 0 {
 					err = ctx.Err()
 				}
 				if !yield(h, err) || err != nil {

@@ -81,7 +81,7 @@ func newCrashRecorder(seed uint64) *crashRecorder {
 // MaybeError is called before each operation on the main disk. It never injects an error.
 func (c *crashRecorder) MaybeError(op errorfs.Op) error {
 	sync := op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo
-	if sync || op.Kind.ReadOrWrite() == errorfs.OpIsWrite && c.sampleWrite() {
+	if sync || (op.Kind.ReadOrWrite() == errorfs.OpIsWrite && c.sampleWrite()) {
 		c.capture(fmt.Sprintf("before operation %d on %s", op.Kind, op.Path), true)
 	}
 	return nil
@@ -257,7 +257,7 @@ func readAll(ctx context.Context, b *Broker) (map[uint64]ackedPush, error) {
 			if err != nil {
 				return nil, fmt.Errorf("headers of %s: %w", q.Name, err)
 			}
-			if n := len(hs); timestamps[h.TS] || n > 0 && h.TS <= hs[n-1].TS {
+			if n := len(hs); timestamps[h.TS] || (n > 0 && h.TS <= hs[n-1].TS) {
 				return nil, fmt.Errorf("headers of %s: timestamp %d is out of order or duplicated", q.Name, h.TS)
 			}
 			timestamps[h.TS] = true

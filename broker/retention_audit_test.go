@@ -167,7 +167,8 @@ type windowContents struct {
 func (a *retentionAudit) randomQueue() string { return a.sinks[a.rng.IntN(len(a.sinks))].queue }
 
 func (a *retentionAudit) step() {
-	if a.now += record.Micros(a.rng.IntN(2_000_000)); a.rng.IntN(60) == 0 {
+	a.now += record.Micros(a.rng.IntN(2_000_000))
+	if a.rng.IntN(60) == 0 {
 		a.now += 3600_000_000 // transaction IDs move to disk
 	}
 	switch a.rng.IntN(20) {
@@ -251,7 +252,7 @@ func (a *retentionAudit) push(queue string) {
 	p.Appends = []command.PushAppend{{Partition: partition, Count: count, Block: block}}
 	r := a.apply(command.KindPush, p.Append(nil)).(*state.PushResult)
 	for _, l := range a.sinks {
-		if l.queue != queue || l.started && r.TS < l.start {
+		if l.queue != queue || (l.started && r.TS < l.start) {
 			continue
 		}
 		for i := range int64(count) {

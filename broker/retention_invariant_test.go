@@ -72,7 +72,8 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			var first, closed record.Micros // timestamp of the open window's first record; when its end was decided
 			for range 1440 {                // two hours
 				a.push(l.queue)
-				if a.now += 5_000_000; first == 0 {
+				a.now += 5_000_000
+				if first == 0 {
 					first = a.now
 				}
 				switch {

@@ -158,7 +158,7 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 				}
 				owner := from[formatFile]
 				same := func(part string, orMissing bool) bool {
-					return from[part] == owner || orMissing && from[part] == partMissing
+					return from[part] == owner || (orMissing && from[part] == partMissing)
 				}
 				none := from[raftDir]+from[stateDir]+from[segmentsDir] == 0
 				// A missing state is rebuilt from the log, and so are the segments: without a

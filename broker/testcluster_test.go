@@ -237,7 +237,8 @@ func (c *testCluster) changeMembers(by int, ch raftnode.Change) {
 		if err == nil {
 			return
 		}
-		if !errors.As(err, &changeErr) || changeErr.Code != "leader_changed" && changeErr.Code != "leader_unreachable" {
+		if !errors.As(err, &changeErr) ||
+			(changeErr.Code != "leader_changed" && changeErr.Code != "leader_unreachable") {
 			c.t.Fatalf("%+v: %v", ch, err)
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -109,7 +109,8 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 	d.MaybeScanArgs(t, "end", &end)
 	d.MaybeScanArgs(t, "k", &win.K)
 	win.End = record.Micros(end)
-	if win.KeyStart = win.Start; win.KeyStart == record.Beginning {
+	win.KeyStart = win.Start
+	if win.KeyStart == record.Beginning {
 		d.ScanArgs(t, "key-start", &keyStart)
 		win.KeyStart = record.Micros(keyStart)
 	}

@@ -28,7 +28,7 @@ func FuzzLease(f *testing.F) {
 		if again := parseLease(text); again != doc {
 			t.Fatalf("%q is read as %+v, and then as %+v", value, doc, again)
 		}
-		if json.Valid(value) && !sameJSON(value, value) || !sameJSON(text, append([]byte(" "), text...)) {
+		if (json.Valid(value) && !sameJSON(value, value)) || !sameJSON(text, append([]byte(" "), text...)) {
 			t.Fatalf("sameJSON is false for equivalent forms of %q", value)
 		}
 	})

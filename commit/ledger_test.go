@@ -56,7 +56,8 @@ func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 		if commit.KindOf(err) != commit.Retry || err == nil {
 			t.Errorf("the second intent: %v", err)
 		}
-		if recoverLedger(); p.pos.Redo == nil || p.pos.Redo.End != 2_000_000 {
+		recoverLedger()
+		if p.pos.Redo == nil || p.pos.Redo.End != 2_000_000 {
 			t.Errorf("position %+v", p.pos)
 		}
 	})

@@ -101,7 +101,8 @@ func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 		}
 		fails := 5
 		kv.Script(func([]sinkapi.Op) committest.Fault {
-			if fails--; fails >= 0 {
+			fails--
+			if fails >= 0 {
 				return committest.NotLeader
 			}
 			return committest.None

@@ -101,7 +101,8 @@ func TestCheckpointReturnsWriteErrors(t *testing.T) {
 	for _, after := range []int{0, 1 << 20} {
 		n := 0
 		w := writerFunc(func(p []byte) (int, error) {
-			if n += len(p); n > after {
+			n += len(p)
+			if n > after {
 				return 0, broken
 			}
 			return len(p), nil

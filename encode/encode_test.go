@@ -422,7 +422,8 @@ type failingWriter struct {
 }
 
 func (f *failingWriter) Write(p []byte) (int, error) {
-	if f.after -= len(p); f.after < 0 {
+	f.after -= len(p)
+	if f.after < 0 {
 		return 0, f.err
 	}
 	return len(p), nil

@@ -36,7 +36,7 @@ func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int
 	ended := false
 	cur := encodedObject{}
 	err := s.Do(t.Context(), j, func(c stages.Chunk) error {
-		if c.Job != j || ended || c.EndOfObject && c.EndOfJob || cur.data != nil && c.Object != cur.info {
+		if c.Job != j || ended || (c.EndOfObject && c.EndOfJob) || (cur.data != nil && c.Object != cur.info) {
 			t.Errorf("chunk of %+v, cut %v, end %v, after the end: %v", c.Object, c.EndOfObject, c.EndOfJob, ended)
 		}
 		cur.info, cur.data, ended = c.Object, append(cur.data, c.Data...), c.EndOfJob
@@ -148,7 +148,7 @@ func compareLayouts(t *testing.T, what string, f Format, merged, perPartition []
 		sum = stages.Stats{Records: sum.Records + o.stats.Records, Partitions: sum.Partitions + 1,
 			MinTS: min(sum.MinTS, o.stats.MinTS), MaxTS: max(sum.MaxTS, o.stats.MaxTS)}
 	}
-	if len(want) > 0 && sum != merged[0].stats || len(want) == 0 && len(perPartition) != 0 {
+	if (len(want) > 0 && sum != merged[0].stats) || (len(want) == 0 && len(perPartition) != 0) {
 		t.Errorf("%s: sums %+v, merged %+v, %d objects", what, sum, merged[0].stats, len(perPartition))
 	}
 	if !slices.EqualFunc(got, want, func(a, b decodetest.Row) bool {

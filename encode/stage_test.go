@@ -48,10 +48,11 @@ func TestStageChunks(t *testing.T) {
 		ended := false
 		chunks := &stages.ChunkPool{}
 		err := newStage(t, l, chunks).Do(t.Context(), j, func(c stages.Chunk) error {
-			if c.Job != j || ended || !c.EndOfJob && len(c.Data) != 1<<20 || len(c.Data) > 1<<20 {
+			if c.Job != j || ended || (!c.EndOfJob && len(c.Data) != 1<<20) || len(c.Data) > 1<<20 {
 				t.Errorf("%s: a chunk of %d bytes, end %v", f.Ext(), len(c.Data), c.EndOfJob)
 			}
-			if ended = c.EndOfJob; ended && c.Stats != stats {
+			ended = c.EndOfJob
+			if ended && c.Stats != stats {
 				t.Errorf("%s: stats %+v", f.Ext(), c.Stats)
 			}
 			got = append(got, c.Data...)

@@ -61,7 +61,8 @@ func newStore(t testing.TB, o segment.Options, appends, records, partitions int)
 			f.Weight += int32(record.Weight(36, 11, len(m.Payload)))
 		}
 		next[p] += int64(records)
-		if frames = append(frames, f); len(frames) == 64 || i == appends-1 {
+		frames = append(frames, f)
+		if len(frames) == 64 || i == appends-1 {
 			if _, _, err := s.Append(1, frames); err != nil {
 				t.Fatal(err)
 			}

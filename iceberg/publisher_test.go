@@ -21,7 +21,8 @@ func atEachRequest(t *testing.T, fault func(f *fixture, request func()) (added i
 		records, seen := int64(40), 0
 		reached = false
 		f.intercept = func(request func()) error {
-			if seen++; seen <= n {
+			seen++
+			if seen <= n {
 				request()
 				return nil
 			}
@@ -114,7 +115,8 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 func (f *fixture) failAfterPut(name string) {
 	f.t.Helper()
 	f.intercept = func(request func()) error {
-		if request(); f.objects[f.table.key("%s", name)] != nil {
+		request()
+		if f.objects[f.table.key("%s", name)] != nil {
 			return errCrash
 		}
 		return nil
@@ -223,7 +225,8 @@ func (f *fixture) backup() (restore func()) {
 	entry, pointer := f.kv.Get(f.table.EntryKey()), f.kv.Get(pointerKey)
 	return func() {
 		f.kv.Put(pointerKey, string(pointer.Value), 0)
-		if f.kv.Delete(f.table.EntryKey()); entry.Version != 0 {
+		f.kv.Delete(f.table.EntryKey())
+		if entry.Version != 0 {
 			f.kv.Put(entry.Key, string(entry.Value), 0)
 		}
 	}

@@ -99,7 +99,8 @@ func TestHeadersDrainInBacklog(t *testing.T) {
 		var got []stages.Batch
 		h := source.Headers{Log: log, Queue: 1, BatchSize: 10, Drain: drain}
 		err := h.Generate(t.Context(), func(b stages.Batch) error {
-			if got = append(got, b); len(got) == 3 {
+			got = append(got, b)
+			if len(got) == 3 {
 				close(drain)
 			}
 			return nil

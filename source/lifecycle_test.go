@@ -68,7 +68,8 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 		q.feed.Done()
 	}
 	wake = func() {
-		if running++; running > 1 {
+		running++
+		if running > 1 {
 			t.Error("two pipelines")
 		}
 		pipelines.Go(runPipeline)

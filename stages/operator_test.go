@@ -113,7 +113,7 @@ func TestForeignFlows(t *testing.T) {
 			Via(flow.NewPassThrough()).
 			To(sink)
 		err := run.Wait()
-		if fail != errors.Is(err, injected) || !fail && fmt.Sprint(sink.got) != "[0 2 4 6 8 10 12 14 16 18]" {
+		if fail != errors.Is(err, injected) || (!fail && fmt.Sprint(sink.got) != "[0 2 4 6 8 10 12 14 16 18]") {
 			t.Errorf("%v %v", sink.got, err)
 		}
 	}

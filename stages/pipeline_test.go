@@ -68,7 +68,8 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 		for i := range 1000 {
 			want = append(want, i)
 		}
-		if want = append(want, -1, -2); !slices.Equal(got, want) {
+		want = append(want, -1, -2)
+		if !slices.Equal(got, want) {
 			t.Errorf("buffer %d: got %d elements, the last %v", buffer, len(got), got[len(got)-3:])
 		}
 		if err := run.Wait(); err != nil {

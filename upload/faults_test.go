@@ -97,7 +97,7 @@ func TestEncryptionWorksWithStrictStore(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
 			b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
 				query := r.URL.Query()
-				createsObject := r.Method == http.MethodPut && !query.Has("partNumber") || query.Has("uploads")
+				createsObject := (r.Method == http.MethodPut && !query.Has("partNumber")) || query.Has("uploads")
 				if !createsObject && r.Header.Get("X-Amz-Server-Side-Encryption") != "" {
 					r.Header.Set("X-Amz-Content-Sha256", "rejected") // so that the signature fails
 				}

@@ -50,7 +50,7 @@ func (h History) OwnsObject(key string) bool {
 // conflicts. Otherwise a manifest conflicts unless it describes the same window as own.
 func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
 	m, found, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
-	if !found || own != nil && m != nil && m.describesWindow(h.Identity, *own) {
+	if !found || (own != nil && m != nil && m.describesWindow(h.Identity, *own)) {
 		return "", ignoreAccessDenied(err)
 	}
 	return h.manifestKey(k), nil
@@ -171,7 +171,8 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 			var found bool
 			if found, err = exists(k + distance); found {
 				inHistory = true
-				if last = k + distance; !yield(last, nil) {
+				last = k + distance
+				if !yield(last, nil) {
 					return
 				}
 			} else if inHistory {

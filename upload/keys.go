@@ -73,7 +73,8 @@ func dataStem(in sinkapi.Intent, params KeyParams) (string, error) {
 	}
 	at := in.Start
 	if at == record.Beginning { // never produced by package window
-		if at = params.First; at == record.Beginning {
+		at = params.First
+		if at == record.Beginning {
 			at = in.End
 		}
 	}

@@ -168,7 +168,7 @@ func TestKeyDateFollowsAlignment(t *testing.T) {
 				t.Errorf("%v %s: %s %v", c, layout, got, err)
 			}
 			if pattern, err := DataPattern(in, testTenant, "orders"); err != nil || !strings.HasSuffix(pattern, "*") ||
-				c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*")) {
+				(c.start != record.Beginning && !strings.HasPrefix(want, strings.TrimRight(pattern, ".*"))) {
 				t.Errorf("%v: %s %v", c, pattern, err)
 			}
 		}

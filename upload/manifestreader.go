@@ -48,7 +48,7 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 		return nil, err
 	}
 	if parseErr != nil || r.K != k || r.Tenant != h.Identity.Tenant || r.Queue != h.Identity.Queue ||
-		r.Records > 0 && r.MinTS == nil {
+		(r.Records > 0 && r.MinTS == nil) {
 		return nil, h.invalidManifest(k)
 	}
 	return r, nil

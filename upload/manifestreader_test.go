@@ -43,7 +43,8 @@ func TestManifestIsReadInPages(t *testing.T) {
 		}
 		var all []Object
 		for o, err := range r.All(t.Context()) {
-			if all = append(all, o); err != nil {
+			all = append(all, o)
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -195,7 +195,7 @@ func (p *manifestParser) digits() []byte {
 	p.raw = p.raw[:0]
 	for p.err == nil && len(p.raw) < 21 {
 		b, err := p.r.Peek(1)
-		if err != nil || b[0] != '-' && (b[0] < '0' || b[0] > '9') {
+		if err != nil || (b[0] != '-' && (b[0] < '0' || b[0] > '9')) {
 			break
 		}
 		p.raw = append(p.raw, b[0])

@@ -171,7 +171,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 			if err := s.Do(t.Context(), newChunk(&pool, job, d), nil); err != nil {
 				t.Fatal(err)
 			}
-			if want := int64(i+1) << 20; i >= 5 && pool.InUse() != 0 || i < 5 && pool.InUse() != want {
+			if want := int64(i+1) << 20; (i >= 5 && pool.InUse() != 0) || (i < 5 && pool.InUse() != want) {
 				t.Errorf("%d bytes are held after chunk %d", pool.InUse(), i)
 			}
 		}

@@ -28,7 +28,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 					t.Errorf("%s sends %s", r.Op, name)
 				}
 			}
-			if r.Header.Get("Content-Length") == "" && r.Bytes > 0 || len(r.Header["Transfer-Encoding"]) > 0 {
+			if (r.Header.Get("Content-Length") == "" && r.Bytes > 0) || len(r.Header["Transfer-Encoding"]) > 0 {
 				t.Errorf("%s sends a body of unknown length", r.Op)
 			}
 			if strings.Contains(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING") ||
@@ -69,7 +69,7 @@ func TestEncryptionHeadersOnlyOnCreation(t *testing.T) {
 				r.Header.Get("X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id") == "key-1"
 			none := len(r.Header["X-Amz-Server-Side-Encryption"]) == 0 &&
 				len(r.Header["X-Amz-Server-Side-Encryption-Aws-Kms-Key-Id"]) == 0
-			if want && !got || !want && !none {
+			if (want && !got) || (!want && !none) {
 				t.Errorf("%s: %v", r.Op, r.Header)
 			}
 		}

@@ -156,7 +156,7 @@ func (tr trial) checkContent(t *testing.T, w stages.Window) {
 		}
 		weight, n = weight+m.Weight, n+1
 		if m.TS < w.KeyStart ||
-			tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.KeyStart) {
+			(tr.rules.Align.unit() > 0 && tr.rules.Align.floor(m.TS) != tr.rules.Align.floor(w.KeyStart)) {
 			t.Errorf("window %+v holds %d", w, m.TS)
 		}
 	}
@@ -187,7 +187,7 @@ func (tr trial) want() [][]record.Micros {
 	var weight int64
 	full := func(more int) bool {
 		limit := int(tr.rules.MaxAppends)
-		return weight >= tr.rules.Target || limit > 0 && len(open)+more > limit
+		return weight >= tr.rules.Target || (limit > 0 && len(open)+more > limit)
 	}
 	for rest := tr.appends; len(rest) > 0; {
 		ts, n := rest[0].TS, 1
@@ -206,7 +206,7 @@ func (tr trial) want() [][]record.Micros {
 	}
 	if len(open) > 0 {
 		u := tr.rules.Align.unit()
-		if full(1) || u > 0 && tr.watermark >= tr.rules.Align.floor(open[0]).Add(u) {
+		if full(1) || (u > 0 && tr.watermark >= tr.rules.Align.floor(open[0]).Add(u)) {
 			out = append(out, open)
 		}
 	}

@@ -181,7 +181,8 @@ func (s *server) serveAcks(w http.ResponseWriter, r *http.Request, items []ackIt
 		}
 		b = appendBool(append(b, `,"leaseReleased":`...), result.Released)
 		b = appendBool(append(b, `,"dlq":`...), result.DeadLettered)
-		if out.buf = append(appendBool(append(b, `,"noop":`...), result.Noop), '}'); !out.flushIfFull() {
+		out.buf = append(appendBool(append(b, `,"noop":`...), result.Noop), '}')
+		if !out.flushIfFull() {
 			return nil
 		}
 	}

@@ -83,7 +83,8 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	var progress consume.Progress
 	var view segment.View
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		if at, exists = rd.Locate(tenant, items[0].partition); exists {
+		at, exists = rd.Locate(tenant, items[0].partition)
+		if exists {
 			view = rd.Segments(at.Queue.ID)
 			if g := rd.Consumers(at.Queue.ID).Group(items[0].group); g != nil {
 				progress = g.Progress(at.Index)
@@ -174,11 +175,13 @@ func (s *server) leasedIDs(
 	r *http.Request, view segment.View, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {
 	rng := recordRange{partition: p.ID, from: progress.LeaseFrom, end: progress.LeaseEnd}
-	if hashes = s.leased.get(rng); hashes != nil {
+	hashes = s.leased.get(rng)
+	if hashes != nil {
 		return hashes, rng.from, nil
 	}
 	rng.from = max(rng.from, p.Start)
-	if hashes = s.leased.get(rng); hashes != nil || rng.from >= rng.end {
+	hashes = s.leased.get(rng)
+	if hashes != nil || rng.from >= rng.end {
 		return hashes, rng.from, nil
 	}
 	ts := progress.Head

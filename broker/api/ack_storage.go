@@ -36,7 +36,8 @@ func (s *server) proposeAcks(
 		return nil, err
 	}
 	defer endTurn()
-	if refusal = s.checkStorage(ctx); refusal == nil {
+	refusal = s.checkStorage(ctx)
+	if refusal == nil {
 		// The broker checks for disk space, here and on the leader, and holds space for the dead
 		// letters until the proposal ends. A client that disconnects must therefore not end the
 		// proposal early.

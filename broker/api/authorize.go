@@ -88,7 +88,8 @@ func (s *server) authorize(r *http.Request, route *Route) (*caller, *denial) {
 	format := formatStandard
 	if !inProcess {
 		var d *denial
-		if c, d = s.opts.Security.authenticate(r); d != nil {
+		c, d = s.opts.Security.authenticate(r)
+		if d != nil {
 			return nil, d
 		}
 		format = formatPlain
@@ -146,7 +147,8 @@ func BearerToken(r *http.Request) string {
 // resolveTenant validates c.Tenant, converts it to lower case and sets c.tenantID.
 func (c *caller) resolveTenant() *denial {
 	var ok bool
-	if c.tenantID, ok = parseUUID([]byte(c.Tenant)); !ok {
+	c.tenantID, ok = parseUUID([]byte(c.Tenant))
+	if !ok {
 		return deny(formatPlain, codeBadRequest, "invalid x-queen-tenant header (must be a UUID)")
 	}
 	c.Tenant = strings.ToLower(c.Tenant)

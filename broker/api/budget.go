@@ -263,11 +263,13 @@ func (b *memoryBudget) fits(s *share, size int64) bool {
 // resize sets the size of a share. The caller holds mu.
 func (b *memoryBudget) resize(s *share, size int64) {
 	tenant := s.caller.tenantID
-	if b.byTenant[tenant] += size - s.bytes; b.byTenant[tenant] == 0 {
+	b.byTenant[tenant] += size - s.bytes
+	if b.byTenant[tenant] == 0 {
 		delete(b.byTenant, tenant)
 	}
 	b.used += size - s.bytes
-	if s.bytes = size; size == 0 {
+	s.bytes = size
+	if size == 0 {
 		delete(b.shares, s.request)
 	} else {
 		b.shares[s.request] = s

@@ -76,7 +76,8 @@ func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []strin
 		if err != nil {
 			return s.abort(r, out, err)
 		}
-		if p.write(out, entries[i].queue, clusterID); !out.flushIfFull() {
+		p.write(out, entries[i].queue, clusterID)
+		if !out.flushIfFull() {
 			return nil
 		}
 	}
@@ -203,7 +204,8 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 			e.after = v
 		case name.Is("since") && v.Kind() != jsontext.Null:
 			t, ok := parseTime(v)
-			if e.since = record.MicrosOf(t); !ok {
+			e.since = record.MicrosOf(t)
+			if !ok {
 				return newError(codeBadBody,
 					fmt.Sprintf("bad body: entry %d: since is not a timestamp, such as 2026-10-03T06:00:00Z", i))
 			}

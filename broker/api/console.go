@@ -81,7 +81,8 @@ func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
 	}
 	if q.has("tenant") {
 		var ok bool
-		if req.Tenant, ok = parseUUID([]byte(q.text("tenant"))); !ok {
+		req.Tenant, ok = parseUUID([]byte(q.text("tenant")))
+		if !ok {
 			q.fail("tenant", "a UUID")
 		}
 	}

@@ -656,7 +656,7 @@ func TestPushWakesOneWaitingPopPerPartition(t *testing.T) {
 			_, ids := poppedMessages(t, <-done)
 			got += ids
 		}
-		if got != "1221" && got != "2121" || f.proposed != 3+2+4 {
+		if (got != "1221" && got != "2121") || f.proposed != 3+2+4 {
 			t.Errorf("got %s with %d commands", got, f.proposed)
 		}
 	})

@@ -148,7 +148,8 @@ func (l *creationLimiter) count(
 	c *caller, missing func(*state.Reader) creation,
 ) (need creation, have usage, err error) {
 	err = l.broker.State().Read(func(rd *state.Reader) error {
-		if need = missing(rd); need == (creation{}) {
+		need = missing(rd)
+		if need == (creation{}) {
 			return nil
 		}
 		var allKept, ownKept int

@@ -131,7 +131,7 @@ func (s *server) scanLetters(
 		from.Sequence = oldest.ID.Sequence - 1
 		more = oldest.FailedAt >= f.from
 		err = fn(slices.DeleteFunc(page, func(l consume.Letter) bool {
-			return cmp.Or(f.group, l.Group) != l.Group || f.partition != "" && l.Partition != partition.ID ||
+			return cmp.Or(f.group, l.Group) != l.Group || (f.partition != "" && l.Partition != partition.ID) ||
 				l.FailedAt < f.from || l.FailedAt >= f.before
 		}))
 	}

@@ -184,7 +184,7 @@ func (q *query) number(name string, fallback, low, high int) int {
 		return fallback
 	}
 	n, err := strconv.Atoi(q.values.Get(name)) // saturates when out of range
-	if err != nil && !errors.Is(err, strconv.ErrRange) || n < low {
+	if (err != nil && !errors.Is(err, strconv.ErrRange)) || n < low {
 		q.fail(name, fmt.Sprintf("an integer of %d or more", low))
 	}
 	return min(n, high)

@@ -73,7 +73,7 @@ const plaintextWarningInterval = time.Minute
 func (s *server) warnPlaintext(tenant, queue string) {
 	now := s.opts.Now().UnixNano()
 	last := s.lastPlaintextWarning.Load()
-	if last != 0 && now-last < int64(plaintextWarningInterval) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
+	if (last != 0 && now-last < int64(plaintextWarningInterval)) || !s.lastPlaintextWarning.CompareAndSwap(last, now) {
 		return
 	}
 	log := withTenant(s.opts.Log.With(), tenant).Logger()

@@ -106,7 +106,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 				t.Fatalf("%d %.200s", w.Code, w.Body)
 			}
 			stored, flags := f.storedPayloads(t, "q")
-			if len(stored) != 1 || len(c.payload) > 8 && strings.Contains(stored[0], c.payload) ||
+			if len(stored) != 1 || (len(c.payload) > 8 && strings.Contains(stored[0], c.payload)) ||
 				!strings.HasPrefix(stored[0], `{"encrypted":"`) {
 				t.Errorf("stored as %.200q", stored)
 			}

@@ -186,7 +186,8 @@ func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fe
 // seek fills in the bounds of the partition, and the view to read from if there is something
 // at the offset.
 func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
-	if cur.loadBounds(rd, tenant, e.queue, e.partition); cur.errCode != "" {
+	cur.loadBounds(rd, tenant, e.queue, e.partition)
+	if cur.errCode != "" {
 		return
 	}
 	if e.offset < cur.low || e.offset > cur.high {
@@ -209,7 +210,8 @@ func (cur *fetchCursor) loadBounds(
 		cur.errCode = unknownPartition
 		return p, false
 	}
-	if p, ok = rd.Partition(q.ID, partition); ok {
+	p, ok = rd.Partition(q.ID, partition)
+	if ok {
 		cur.queue = q.ID
 		cur.part = p.ID
 		cur.low = p.Start
@@ -256,7 +258,8 @@ func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error
 		records -= wanted
 		cur.next += wanted
 		cur.ts = h.TS
-		if cur.appends = append(cur.appends, h); isDone() {
+		cur.appends = append(cur.appends, h)
+		if isDone() {
 			return size, nil
 		}
 	}
@@ -353,7 +356,7 @@ func (rw *recordWriter) append(_ int, body record.Body) error {
 			return err
 		case rec.Offset < rw.entry.offset:
 			continue
-		case rw.n == maxFetchRecords || rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes,
+		case rw.n == maxFetchRecords || (rw.n > 0 && rw.size+len(rec.Payload) > rw.entry.maxBytes),
 			!rw.call.take(len(rec.Payload)):
 			return errEntryFull
 		}

@@ -190,13 +190,13 @@ func FuzzPaths(f *testing.F) {
 				t.Fatalf("%q, escaped %q, leads to no route: %q", name, escaped, params)
 			}
 			got, err := decodeParams(params)
-			if (err == nil) != utf8.ValidString(name) || err == nil && got[0] != name {
+			if (err == nil) != utf8.ValidString(name) || (err == nil && got[0] != name) {
 				t.Fatalf("%q, escaped %q, arrives as %q, %v", name, escaped, got, err)
 			}
 		}
 		for _, method := range []string{"GET", "POST", "PUT", "DELETE"} {
 			route, params, allow := findRoute(routes, method, path)
-			if route != nil && len(allow) > 0 || route == nil && len(params) > 0 {
+			if (route != nil && len(allow) > 0) || (route == nil && len(params) > 0) {
 				t.Fatalf("%s %q: %v and %v %v", method, path, route, params, allow)
 			}
 			raw := append([]string{}, params...)

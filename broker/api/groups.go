@@ -475,7 +475,7 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 	}
 	// Without toEnd, only a body without any member means the end: a misspelled timestamp must not
 	// skip a backlog.
-	toEnd = toEnd || len(params) > 1 && !bytes.ContainsRune(body.Text(), ':')
+	toEnd = toEnd || (len(params) > 1 && !bytes.ContainsRune(body.Text(), ':'))
 	to, ok := parseTimestamp(timestamp)
 	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: true}
 	switch {
@@ -489,7 +489,8 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 	}
 	resp.Queues, resp.PartitionsUpdated, err = s.changeGroup(r, params, "consumer group moved",
 		func(subscription) command.Group { return command.Group{To: to} })
-	if resp.RowsUpdated = len(resp.Queues); err != nil || resp.RowsUpdated == 0 {
+	resp.RowsUpdated = len(resp.Queues)
+	if err != nil || resp.RowsUpdated == 0 {
 		return cmp.Or[error](err, newError(codeNotFound,
 			"no such consumer group, queue or partition: a group is created by its first pop"))
 	}

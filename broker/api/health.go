@@ -24,7 +24,7 @@ func (s *server) handleHealth(w http.ResponseWriter, _ *http.Request, _ []string
 	st := s.opts.Broker.Status()
 	health := "healthy"
 	status := http.StatusOK
-	ready := st.Ready || st.Role != "leader" && st.Leader != "" // a leader must also be accepting proposals
+	ready := st.Ready || (st.Role != "leader" && st.Leader != "") // a leader must also be accepting proposals
 	if st.Stalled {
 		health = "stalled"
 		status = http.StatusServiceUnavailable

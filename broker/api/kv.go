@@ -49,7 +49,8 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 		if i > 0 {
 			out.buf = append(out.buf, ',')
 		}
-		if out.writeResult(i, &outcome.Results[i]); !out.flushIfFull() {
+		out.writeResult(i, &outcome.Results[i])
+		if !out.flushIfFull() {
 			return nil
 		}
 	}

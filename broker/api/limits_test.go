@@ -89,7 +89,7 @@ func TestContentEncoding(t *testing.T) {
 		t.Helper()
 		before := f.proposed
 		w := f.pushEncoded(encoding, bytes.NewReader(body))
-		if w.Code != status || !strings.Contains(w.Body.String(), text) || status != 201 && f.proposed != before {
+		if w.Code != status || !strings.Contains(w.Body.String(), text) || (status != 201 && f.proposed != before) {
 			t.Errorf("%s: got %d %s, want %d %s", encoding, w.Code, w.Body, status, text)
 		}
 	}
@@ -185,7 +185,8 @@ func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 			}
 		})
 	}
-	if clients.Wait(); stored.Load() != 15 {
+	clients.Wait()
+	if stored.Load() != 15 {
 		t.Errorf("%d pushes succeeded, want 15", stored.Load())
 	}
 }
@@ -197,7 +198,8 @@ func TestTenantCannotUseUpTheBodyBudget(t *testing.T) {
 		ctx := context.WithValue(t.Context(), callerKey{}, &caller{tenantID: [16]byte{tenant}})
 		for ; ; n++ {
 			r := new(http.Request).WithContext(ctx)
-			if held = append(held, r); !budget.tryGrow(r, 5) {
+			held = append(held, r)
+			if !budget.tryGrow(r, 5) {
 				return n
 			}
 		}

@@ -282,7 +282,7 @@ func (s *server) renewLock(r *http.Request, op lockOp, result *LockResult) error
 	}
 	holders := appendHolder([]LockHolder{}, out.Results[0].Entry)
 	for range maxLockAttempts {
-		if len(holders) == 0 || holders[0].Token != uint64(op.token) && !op.owns(holders[0]) {
+		if len(holders) == 0 || (holders[0].Token != uint64(op.token) && !op.owns(holders[0])) {
 			break
 		}
 		h := holders[0]
@@ -308,7 +308,8 @@ func (s *server) releaseLock(r *http.Request, op lockOp, result *LockResult) err
 	if err != nil {
 		return err
 	}
-	if result.Released = &out.Results[0].Applied; !*result.Released {
+	result.Released = &out.Results[0].Applied
+	if !*result.Released {
 		result.Reason = "lost"
 	}
 	return nil

@@ -106,7 +106,8 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 			if err != nil || !name.Is("timestamp") || v.Kind() == jsontext.Null {
 				return parseQueueOrPartition(name, v, err, &e.queue, &e.partition)
 			}
-			if e.from, e.hasTimestamp = parseTimestamp(v); !e.hasTimestamp {
+			e.from, e.hasTimestamp = parseTimestamp(v)
+			if !e.hasTimestamp {
 				return newError(codeBadBody,
 					fmt.Sprintf("bad body: entry %d: timestamp is neither whole milliseconds since the epoch nor a "+
 						"time such as 2026-10-03T06:00:00Z", i))

@@ -51,8 +51,8 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 			// ISO timestamps sort chronologically.
 			i := slices.IndexFunc(records, func(r testRecord) bool { return r.TS >= at.ISO() })
 			e := got.Entries[0]
-			if i < 0 && (e.Offset != nil || e.TS != nil) ||
-				i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS) {
+			if (i < 0 && (e.Offset != nil || e.TS != nil)) ||
+				(i >= 0 && (e.Offset == nil || *e.Offset != records[i].Offset || *e.TS != records[i].TS)) {
 				t.Fatalf("p%d at %s: %s, want record %d of %d", p, at.ISO(), resp, i, len(records))
 			}
 		}

@@ -216,7 +216,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 				s.release(r, p)
 				return nil, errLapsed
 			}
-			if result != nil || err != nil && (!p.wait || !isTransient(err)) {
+			if result != nil || (err != nil && (!p.wait || !isTransient(err))) {
 				return result, err
 			}
 			if err != nil { // a waiting pop rides out an election
@@ -402,7 +402,8 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 		return nil, newError(codeLimit, fmt.Sprintf("queue %q already has %d consumer groups: delete unused ones",
 			p.cmd.Queue, consume.MaxGroups))
 	}
-	if p.conflates = result.Conflation; len(result.Claims) == 0 {
+	p.conflates = result.Conflation
+	if len(result.Claims) == 0 {
 		return nil, nil
 	}
 	return result, nil
@@ -505,7 +506,8 @@ func (s *server) writeClaim(
 		}
 		out.buf = append(b, `,"data":`...)
 		out.writeChunked(payload)
-		if b = append(out.buf, `,"producerSub":`...); len(m.Producer) == 0 {
+		b = append(out.buf, `,"producerSub":`...)
+		if len(m.Producer) == 0 {
 			b = append(b, "null"...)
 		} else {
 			b = jsontext.AppendQuoted(b, m.Producer)

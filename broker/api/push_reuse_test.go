@@ -52,7 +52,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 			}
 			if fmt.Sprint(got.queues) != fmt.Sprint(want.queues) ||
 				fmt.Sprintf("%+v", got.groups) != fmt.Sprintf("%+v", want.groups) ||
-				len(got.items) != len(want.items) || len(got.items) > 0 && !reflect.DeepEqual(got.items, want.items) {
+				len(got.items) != len(want.items) || (len(got.items) > 0 && !reflect.DeepEqual(got.items, want.items)) {
 				t.Fatalf("%d after %d: %+v, want %+v", j, i, got, want)
 			}
 		}

@@ -50,7 +50,7 @@ func TestPushLarge(t *testing.T) {
 	}
 	for i, p := range all {
 		if p.Index != i || p.Status != "queued" || p.Offset != 0 || p.TransactionID != p.MessageID ||
-			i > 0 && p.MessageID <= all[i-1].MessageID {
+			(i > 0 && p.MessageID <= all[i-1].MessageID) {
 			t.Fatalf("element %d is %+v", i, p)
 		}
 	}

@@ -127,7 +127,8 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	var meta *state.QueueConfig
 	err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var ok bool
-		if meta, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0]); !ok {
+		meta, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		if !ok {
 			return newError(codeNotFound, "Queue not found")
 		}
 		return nil

@@ -52,7 +52,8 @@ func (s *server) readRange(
 		}
 		batch = append(batch, h)
 		next = h.Base + int64(h.Count)
-		if size += int(h.Ref.Len); next < rng.end && size < maxReadBytes {
+		size += int(h.Ref.Len)
+		if next < rng.end && size < maxReadBytes {
 			continue
 		}
 		err := s.readAppends(r, view, batch, func(h *record.Header, offset int64, m segment.Message) error {

@@ -124,7 +124,7 @@ const membershipPath = "/api/v1/system/raft/membership"
 // until the node has replayed its log after startup. The membership routes work before that, or no
 // node could ever be added. So does the console, which has to explain why a node is not ready.
 func (r *Route) needsState() bool {
-	return strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole() ||
+	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole()) ||
 		strings.HasPrefix(r.Pattern, namespacesPath)
 }
 
@@ -133,9 +133,9 @@ func (r *Route) isConsole() bool { return r.Pattern == "/" || strings.Contains(r
 // routesFor leaves out routes that this node cannot serve.
 func routesFor(opts Options) []Route {
 	return slices.DeleteFunc(Routes(), func(r Route) bool {
-		return opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath) ||
-			opts.Backup == nil && r.Pattern == BackupPath ||
-			opts.Console == nil && r.isConsole()
+		return (opts.Members == nil && strings.HasPrefix(r.Pattern, membershipPath)) ||
+			(opts.Backup == nil && r.Pattern == BackupPath) ||
+			(opts.Console == nil && r.isConsole())
 	})
 }
 

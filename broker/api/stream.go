@@ -144,7 +144,8 @@ func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
 
 // next begins an element, which the caller writes to the returned stream.
 func (l *listStream) next() *stream {
-	if l.count++; l.count > 1 {
+	l.count++
+	if l.count > 1 {
 		l.out.buf = append(l.out.buf, ',')
 	}
 	l.out.flushIfFull()

@@ -258,7 +258,8 @@ func (s *server) handleGetTimer(w http.ResponseWriter, r *http.Request, params [
 	var t *timer.Timer
 	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
 		var ok bool
-		if queue, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0]); ok {
+		queue, ok = rd.Queue(callerOf(r.Context()).tenantID, params[0])
+		if ok {
 			t, err = timer.Find(rd.Entries(), queue.ID, params[1])
 		}
 		return err
@@ -320,7 +321,8 @@ func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params
 	err = s.opts.Broker.State().ReadEntries(r.Context(), queue.Tenant, func(entries kv.Reader) (describeErr error) {
 		scanned := 0
 		err := timer.List(entries, queue.ID, after, func(t *timer.Timer) bool {
-			if resp.Truncated = len(resp.Rows) == limit || scanned > maxScanBytes; resp.Truncated {
+			resp.Truncated = len(resp.Rows) == limit || scanned > maxScanBytes
+			if resp.Truncated {
 				resp.NextAfter = &resp.Rows[len(resp.Rows)-1].TimerKey
 				return false
 			}

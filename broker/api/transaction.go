@@ -122,7 +122,8 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 		return err
 	}
 	pushItem := func() error {
-		if t.isAck = append(t.isAck, false); len(t.isAck) > maxTransactionOps {
+		t.isAck = append(t.isAck, false)
+		if len(t.isAck) > maxTransactionOps {
 			return newError(codeTooLarge, fmt.Sprintf("a transaction may have at most %d acks and messages",
 				maxTransactionOps))
 		}
@@ -163,7 +164,8 @@ func (t *transaction) lendLease() {
 	for i := range t.acks {
 		named[t.acks[i].ack.Lease] = true
 	}
-	if delete(named, consume.LeaseID{}); len(named) != 1 {
+	delete(named, consume.LeaseID{})
+	if len(named) != 1 {
 		return
 	}
 	for id := range named {

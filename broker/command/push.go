@@ -119,7 +119,8 @@ func DecodePush(body []byte) (Push, error) {
 		encrypted = encrypted || p.Appends[len(p.Appends)-1].Flags&record.FlagEncrypted != 0
 	}
 	if encrypted {
-		if p.Key = r.U64(); r.Err() == nil && p.Key == 0 {
+		p.Key = r.U64()
+		if r.Err() == nil && p.Key == 0 {
 			r.Failf("encrypted payloads without a key fingerprint")
 		}
 	}

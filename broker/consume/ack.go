@@ -91,7 +91,8 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	rules := q.source.Rules()
 	var accepted []int
 	for i := range acks {
-		if out.Results[i] = out.next.check(&acks[i], tx.TTLNow(), rules); out.Results[i] == (AckResult{}) {
+		out.Results[i] = out.next.check(&acks[i], tx.TTLNow(), rules)
+		if out.Results[i] == (AckResult{}) {
 			accepted = append(accepted, i)
 		}
 	}
@@ -160,7 +161,8 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 			if err != nil {
 				return err
 			}
-			if stopped = !givenUp; stopped {
+			stopped = !givenUp
+			if stopped {
 				continue
 			}
 		}

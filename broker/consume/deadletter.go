@@ -71,7 +71,8 @@ func (q *Queue) DeleteLetter(tx Tx, id LetterID) (bool, error) {
 
 func (q *Queue) addDeadLetters(tx Tx, n int64) error {
 	key := queueKey(tableDeadLetterCount, q.id)
-	if q.deadLetters += n; q.deadLetters == 0 {
+	q.deadLetters += n
+	if q.deadLetters == 0 {
 		return tx.Delete(key)
 	}
 	return tx.Set(key, appendNumbers([]byte{formatVersion}, q.deadLetters))

@@ -129,7 +129,7 @@ func (s *fixture) wantOffset(tx string, now, window record.Micros, offset int64)
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	if found != (offset >= 0) || found && (r.Offset != offset || r.ID != [16]byte{byte(offset)}) {
+	if found != (offset >= 0) || (found && (r.Offset != offset || r.ID != [16]byte{byte(offset)})) {
 		s.t.Errorf("%s: id %s at %d, window %d: found %v %+v, want offset %d",
 			s.mode, tx, now, window, found, r, offset)
 	}

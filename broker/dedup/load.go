@@ -113,7 +113,8 @@ func (x *Index) loadFilters(b *bucket, scan ScanFunc, budget *int) error {
 		return err
 	}
 	n := uint64(len(all))
-	if b.legacy.filter.grow(x.shared, math.MaxUint8, n, n); b.legacy.filter != nil {
+	b.legacy.filter.grow(x.shared, math.MaxUint8, n, n)
+	if b.legacy.filter != nil {
 		for _, mixed := range all {
 			b.legacy.filter.add(mixed)
 		}

@@ -34,7 +34,8 @@ func (x *Index) StartRebuild(since uint32) *Rebuild {
 		return nil
 	}
 	r := &Rebuild{index: x, level: l.number, remaining: x.filterCapacity(b, l)}
-	if r.Grow(); r.filter == nil {
+	r.Grow()
+	if r.filter == nil {
 		return nil
 	}
 	l.rebuild = r
@@ -62,7 +63,8 @@ func (r *Rebuild) Full() bool { return r.filter[len(r.filter)-1].capacity == 0 &
 // remaining IDs.
 func (r *Rebuild) Grow() {
 	n := len(r.filter)
-	if r.filter.grow(r.index.shared, r.level, 1, r.remaining); len(r.filter) == n {
+	r.filter.grow(r.index.shared, r.level, 1, r.remaining)
+	if len(r.filter) == n {
 		r.remaining = 0
 	}
 }

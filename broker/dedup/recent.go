@@ -54,7 +54,7 @@ func (t *recentIDs) findSlot(key *idKey) uint64 {
 	bits := slotOf(key.mixed, 0)
 	for i := key.mixed.low & mask; ; i = (i + 1) & mask {
 		s := t.slots[i]
-		if s == 0 || s>>32 == bits>>32 && t.records[s.index()].idKey == *key {
+		if s == 0 || (s>>32 == bits>>32 && t.records[s.index()].idKey == *key) {
 			return i
 		}
 	}

@@ -49,7 +49,8 @@ func (d *decryptedBody) iterate(yield func(record.Record, error) bool) {
 func (d *decryptedBody) decryptRecord(rec record.Record, err error) bool {
 	if err == nil {
 		plain, ok := d.key.Decrypt(rec.Payload, &d.scratch)
-		if rec.Encrypted = !ok; ok {
+		rec.Encrypted = !ok
+		if ok {
 			rec.Payload = plain
 		}
 	}

@@ -107,7 +107,7 @@ func TestDifferentIVsGiveDifferentEnvelopes(t *testing.T) {
 // A key that is not 64 hex digits is rejected. Neither errors nor formatting reveal a key.
 func TestKeyIsNeverShown(t *testing.T) {
 	for _, bad := range []string{"", keyHex[2:], keyHex + "00", "zz" + keyHex[2:], strings.Repeat(" ", 64)} {
-		if k, err := ParseKey(bad); err == nil || k != nil || bad != "" && strings.Contains(err.Error(), bad) {
+		if k, err := ParseKey(bad); err == nil || k != nil || (bad != "" && strings.Contains(err.Error(), bad)) {
 			t.Errorf("%q: %v, %v", bad, k, err)
 		}
 	}

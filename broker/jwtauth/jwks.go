@@ -71,7 +71,7 @@ func (s *keySet) find(token *jwt.Token) (any, error) {
 		return nil, ErrUnknownKey
 	}
 	key, err := s.keys.Keyfunc(token)
-	if all, ok := key.(jwt.VerificationKeySet); err != nil || ok && len(all.Keys) == 0 {
+	if all, ok := key.(jwt.VerificationKeySet); err != nil || (ok && len(all.Keys) == 0) {
 		return nil, ErrUnknownKey
 	}
 	return key, nil

@@ -198,7 +198,8 @@ func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
 				}
 			})
 		}
-		if wg.Wait(); fetches.Load() != step.fetches {
+		wg.Wait()
+		if fetches.Load() != step.fetches {
 			t.Errorf("%s: %d fetches, want %d", step.name, fetches.Load(), step.fetches)
 		}
 	}

@@ -234,7 +234,7 @@ func (b *batch) incr(op *Op, live *document) (next document, reason string) {
 	}
 	sum := old + op.Delta
 	overflow := (op.Delta > 0) != (sum > old) && op.Delta != 0
-	if overflow || op.Min != nil && sum < *op.Min || op.Max != nil && sum > *op.Max {
+	if overflow || (op.Min != nil && sum < *op.Min) || (op.Max != nil && sum > *op.Max) {
 		return document{}, ReasonLimit
 	}
 	return document{expires: expires, value: strconv.AppendInt(nil, sum, 10)}, ""
@@ -338,7 +338,8 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			return false
 		}
 		if !d.isLive(b.ttlNow) { // expired but not swept yet; there may be millions of such documents to skip
-			if b.readBudget -= len(key) + len(value); b.readBudget <= 0 {
+			b.readBudget -= len(key) + len(value)
+			if b.readBudget <= 0 {
 				r.Truncated = true
 				r.lastScanned = string(key[keyStart:])
 			}

@@ -172,7 +172,8 @@ func TestScansAreBounded(t *testing.T) {
 				got = append(got, entry.Key)
 			}
 			after, on := out.Results[0].NextAfter()
-			if more = out.Results[0].Truncated; more && (!on || op.After != nil && after <= *op.After) {
+			more = out.Results[0].Truncated
+			if more && (!on || (op.After != nil && after <= *op.After)) {
 				t.Fatalf("after %q there is more, and the cursor is %q", got, after)
 			}
 			op.After = &after
@@ -243,7 +244,8 @@ func randomBatch(rng *rand.Rand, newest map[string]uint64) (ops []kv.Op) {
 		}
 		if op.Kind.Expires() {
 			op.Value, op.Delta = []byte("7"), 1
-			if op.Forever = rng.IntN(3) == 0; !op.Forever {
+			op.Forever = rng.IntN(3) == 0
+			if !op.Forever {
 				op.TTL = record.Micros(1 + rng.IntN(8))
 			}
 		}

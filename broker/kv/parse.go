@@ -93,7 +93,8 @@ func arrayElements(text []byte, limit int) (list []json.RawMessage, n int, ok bo
 	}
 	err := c.Array(func(int) error {
 		v, err := c.Value()
-		if n++; n <= limit {
+		n++
+		if n <= limit {
 			list = append(list, v.Text)
 		}
 		return err

@@ -27,7 +27,8 @@ func validate(ops []Op) *Error {
 		if err := validateOp(op); err != nil {
 			return err.withIndex(i)
 		}
-		if keys += len(op.Keys); keys > MaxKeys {
+		keys += len(op.Keys)
+		if keys > MaxKeys {
 			return badRequest(TooManyKeys, "more than %d keys", MaxKeys).withIndex(i)
 		}
 		if !op.Kind.Writes() {
@@ -138,8 +139,8 @@ func validNamespace(ns string) bool {
 	}
 	for i := range len(ns) {
 		c := ns[i]
-		word := c >= 'a' && c <= 'z' || c >= '0' && c <= '9'
-		if !word && (i == 0 || c != '.' && c != '_' && c != '-') {
+		word := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		if !word && (i == 0 || (c != '.' && c != '_' && c != '-')) {
 			return false
 		}
 	}

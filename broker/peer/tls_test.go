@@ -143,8 +143,8 @@ func TestTLSLoadErrorNamesFile(t *testing.T) {
 		{at("none"), key, ca.CA}, {cert, at("none"), ca.CA}, {cert, key, at("none")},
 		{at("empty"), key, ca.CA}, {cert, at("empty"), ca.CA}, {cert, key, at("empty")},
 	} {
-		if _, err := f.Load(); err == nil || !strings.Contains(err.Error(), at("none")) &&
-			!strings.Contains(err.Error(), at("empty")) {
+		if _, err := f.Load(); err == nil || (!strings.Contains(err.Error(), at("none")) &&
+			!strings.Contains(err.Error(), at("empty"))) {
 			t.Errorf("%+v: %v", f, err)
 		}
 	}

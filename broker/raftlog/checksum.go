@@ -56,7 +56,8 @@ func verifyChecksum(index uint64, e *raft.Log) error {
 	case x[0] != checksumVersion:
 		return fmt.Errorf("unsupported checksum version %d, expected %d", x[0], checksumVersion)
 	}
-	if e.Extensions = e.Extensions[checksumLen:]; len(e.Extensions) == 0 {
+	e.Extensions = e.Extensions[checksumLen:]
+	if len(e.Extensions) == 0 {
 		e.Extensions = nil
 	}
 	return nil

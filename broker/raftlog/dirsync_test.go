@@ -33,7 +33,8 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 			files := 0
 			disk := crashwal.New(func(e crashwal.Event) {
 				if e.Op == crashwal.Create && e.Done && strings.HasSuffix(e.Name, ".wal") {
-					if files++; files == 2 {
+					files++
+					if files == 2 {
 						close(made)
 					}
 				}
@@ -151,7 +152,7 @@ func TestDiskFullMeansNothingWasStored(t *testing.T) {
 		if s, err = OpenDisk(dir, smallFile, zerolog.Nop()); err != nil {
 			t.Fatal(err)
 		}
-		if last, err := s.LastIndex(); err != nil || last > 1 && diskFull {
+		if last, err := s.LastIndex(); err != nil || (last > 1 && diskFull) {
 			t.Errorf("failCreate=%v: last index is %d after ENOSPC, want 1: %v",
 				failCreate, last, err)
 		}

@@ -93,7 +93,8 @@ func (m *tailMarker) read(log zerolog.Logger) error {
 			continue
 		}
 		m.valid[i] = true
-		if validSlots++; validSlots == 1 || index > m.index.Load() {
+		validSlots++
+		if validSlots == 1 || index > m.index.Load() {
 			m.index.Store(index)
 			newest = i
 		}

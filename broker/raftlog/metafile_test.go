@@ -145,7 +145,7 @@ func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if got := int(s.NextSegmentID); got != max(committed, 0) && got != committed+1 ||
+			if got := int(s.NextSegmentID); (got != max(committed, 0) && got != committed+1) ||
 				!reflect.DeepEqual(s, metaState(uint64(got))) {
 				t.Fatalf("%s, %d%%: read %+v, committed was %d", name, percent, s, committed)
 			}

@@ -174,7 +174,8 @@ func scanTail(f io.ReaderAt) (tailInfo, error) {
 				return good, fmt.Errorf("%w: checksum mismatch in the batch at byte %d, followed by intact batches: "+
 					"restore the directory from a backup", types.ErrCorrupt, good.end)
 			}
-			if torn = torn || !intact; intact {
+			torn = torn || !intact
+			if intact {
 				good = current
 				good.end = offset
 			}

@@ -220,7 +220,7 @@ func FuzzScanTail(f *testing.F) {
 		if err != nil && !errors.Is(err, types.ErrCorrupt) {
 			t.Fatal(err)
 		}
-		if tail.end > int64(len(file)) || tail.end == 0 && tail.entries != 0 || int64(tail.indexStart) > tail.end {
+		if tail.end > int64(len(file)) || (tail.end == 0 && tail.entries != 0) || int64(tail.indexStart) > tail.end {
 			t.Fatalf("%+v of %d bytes", tail, len(file))
 		}
 	})

@@ -44,7 +44,7 @@ func (s *stableStore) Set(key, value []byte) error {
 // is not granted. Any other error ends the calling goroutine, because raft would panic or continue
 // as if nothing had happened. The goroutine's deferred calls still run, so raft can be shut down.
 func (s *stableStore) checkWrite(key []byte, err error) error {
-	if err == nil || errors.Is(err, syscall.ENOSPC) && string(key) != CurrentTermKey {
+	if err == nil || (errors.Is(err, syscall.ENOSPC) && string(key) != CurrentTermKey) {
 		return err
 	}
 	s.fatal(fmt.Errorf("raft log: store %s: %w", key, err))

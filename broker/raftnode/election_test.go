@@ -107,7 +107,8 @@ func (r *leaderHistory) record(t *testing.T, term uint64, id string) {
 	if r.byTerm[term] == nil {
 		r.byTerm[term] = map[string]bool{}
 	}
-	if r.byTerm[term][id] = true; len(r.byTerm[term]) > 1 { // fail immediately: the consequences may end the test first
+	r.byTerm[term][id] = true
+	if len(r.byTerm[term]) > 1 { // fail immediately: the consequences may end the test first
 		t.Errorf("term %d has the leaders %v", term, r.byTerm[term])
 	}
 }

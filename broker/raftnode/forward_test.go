@@ -33,7 +33,8 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 		r.Header.Set(headerKind, "3")
 		r.Header.Set(headerRequest, strings.Repeat("00", requestIDLen))
 		w := httptest.NewRecorder()
-		if c.handlePropose(w, r); w.Code != statusUnknownCommand || got != len(body) {
+		c.handlePropose(w, r)
+		if w.Code != statusUnknownCommand || got != len(body) {
 			t.Errorf("%d %s, %d bytes", w.Code, w.Body, got)
 		}
 	})

@@ -53,7 +53,8 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 				leader, n.raft.State(), n.IsLeader())
 		}
 		start := time.Now()
-		if c.waitForLeader(leader); time.Since(start) > rpcTimeout+time.Second {
+		c.waitForLeader(leader)
+		if time.Since(start) > rpcTimeout+time.Second {
 			t.Errorf("node %s leads after %s, the call ended after %s", leader, time.Since(start), rpcTimeout)
 		}
 		for _, id := range []string{leader, third} {
@@ -153,7 +154,8 @@ func (c *testCluster) checkOutcomes(results map[string]error) {
 			}
 		}
 	}
-	if c.t.Logf("%d commands: %d done, %d unknown, on each node", len(results), done/3, unknown/3); done == 0 ||
+	c.t.Logf("%d commands: %d done, %d unknown, on each node", len(results), done/3, unknown/3)
+	if done == 0 ||
 		unknown == 0 {
 		c.t.Error("want both successful and unknown outcomes")
 	}

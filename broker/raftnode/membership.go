@@ -115,7 +115,8 @@ func (n *Node) describeMember(s raft.Server, isLeader bool, last uint64) Member 
 		matched = f.matched
 		lag = last - min(last, f.matched)
 		live = known && since <= livenessTimeout
-		if ack = since.Milliseconds(); !known {
+		ack = since.Milliseconds()
+		if !known {
 			m.Matched = &matched
 			m.Lag = &lag
 			m.Live = &live

@@ -37,7 +37,8 @@ func (f *progressTracker) recordAck(id string, matched uint64, success bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	p := f.byID[id]
-	if p.lastAck = now; success {
+	p.lastAck = now
+	if success {
 		p.matched = max(p.matched, matched)
 	} else {
 		p.matched = min(p.matched, matched)

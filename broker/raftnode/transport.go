@@ -78,7 +78,8 @@ const maxAppendBytes = 8 << 20
 func limitEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
-		if size += len(e.Data); i > 0 && size > maxAppendBytes {
+		size += len(e.Data)
+		if i > 0 && size > maxAppendBytes {
 			args.Entries = args.Entries[:i]
 			return
 		}

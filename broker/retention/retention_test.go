@@ -92,7 +92,8 @@ func TestRemovedMatchesModel(t *testing.T) {
 				}
 			}
 			below := r.Below
-			if r = r.Remove(before, frozen); r.Below < below {
+			r = r.Remove(before, frozen)
+			if r.Below < below {
 				t.Fatalf("below went back from %d to %d", below, r.Below)
 			}
 			from := record.Micros(rng.IntN(top))

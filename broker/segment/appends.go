@@ -54,7 +54,7 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 	for low, high := 0, len(v.sealed); ; {
 		h, ok, err := v.First(p, from, offset)
 		switch {
-		case err != nil || ok && h.Base <= offset:
+		case err != nil || (ok && h.Base <= offset):
 			return h, ok, err
 		case low == high:
 			return record.Header{}, false, nil
@@ -91,7 +91,7 @@ type appendScan struct {
 // whether e is at or after the first matching entry.
 func (s *appendScan) reached(e []byte) bool {
 	p := entryPartition(e)
-	return p > s.partition || p == s.partition && entryTS(e) >= s.from && entryBase(e)+int64(entryCount(e)) > s.low
+	return p > s.partition || (p == s.partition && entryTS(e) >= s.from && entryBase(e)+int64(entryCount(e)) > s.low)
 }
 
 func (s *appendScan) emit(e []byte, seg uint32) bool {

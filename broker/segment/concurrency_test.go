@@ -132,7 +132,8 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 	close(checks)
 	n := 0
 	for c := range checks {
-		if n++; n%10 != 0 {
+		n++
+		if n%10 != 0 {
 			continue
 		}
 		after := openStore(t, c.disk, 3000)

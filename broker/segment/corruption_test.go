@@ -61,7 +61,7 @@ func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 						continue
 					}
 					found++
-					if !errors.Is(err, record.ErrCorrupt) && !errors.Is(err, ErrShort) ||
+					if (!errors.Is(err, record.ErrCorrupt) && !errors.Is(err, ErrShort)) ||
 						!strings.Contains(err.Error(), name) {
 						t.Fatalf("bit %d %s: the error does not name the file: %v", bit, when, err)
 					}

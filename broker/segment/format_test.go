@@ -190,7 +190,7 @@ func checkSorted(t *testing.T, entries []byte) {
 func TestParseName(t *testing.T) {
 	for name, want := range map[string]uint32{"00000001.seg": 1, "0000abcd.idx": 0xabcd, "ffffffff.seg.tmp": 1<<32 - 1,
 		"00000000.seg": 0, "0000ABCD.seg": 0, "1.seg": 0, "00000001": 0, "+0000001.seg": 0, "": 0} {
-		if seg, _, ok := parseName(name); seg != want && ok || ok != (want != 0) {
+		if seg, _, ok := parseName(name); (seg != want && ok) || ok != (want != 0) {
 			t.Errorf("%q: %d %v", name, seg, ok)
 		}
 	}

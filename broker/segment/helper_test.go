@@ -229,7 +229,7 @@ func compareListing(l record.Listing, hs []record.Header) error {
 		l.Records -= int64(h.Count)
 		l.Weight -= int64(h.Weight)
 	}
-	if n := len(hs); l.Records != 0 || l.Weight != 0 || n > 0 && (l.MinTS != hs[0].TS || l.MaxTS != hs[n-1].TS) {
+	if n := len(hs); l.Records != 0 || l.Weight != 0 || (n > 0 && (l.MinTS != hs[0].TS || l.MaxTS != hs[n-1].TS)) {
 		return fmt.Errorf("%w: wrong totals or time range in the listing", errWrongData)
 	}
 	return nil

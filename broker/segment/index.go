@@ -171,7 +171,7 @@ func checkPositions(entries, positions []byte) error {
 		base := entryBase(e)
 		off := entryOff(e)
 		if i > 0 && (partition < lastPartition ||
-			partition == lastPartition && (base < lastBase || base == lastBase && off <= lastOff)) {
+			(partition == lastPartition && (base < lastBase || (base == lastBase && off <= lastOff)))) {
 			return fmt.Errorf("positions are not sorted at %d", i)
 		}
 		lastPartition = partition

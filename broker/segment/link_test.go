@@ -47,7 +47,8 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 		names = append(names, l.Name)
 		info, err := disk.Stat("/links/" + l.Name)
 		last := strings.HasSuffix(l.Name, segmentName(tail.Seg))
-		if err != nil || info.Size() < l.Length || !last && info.Size() != l.Length || last && l.Length != tail.Len {
+		if err != nil || info.Size() < l.Length || (!last && info.Size() != l.Length) ||
+			(last && l.Length != tail.Len) {
 			t.Errorf("%+v: %v, %v", l, info, err)
 		}
 	}

@@ -136,7 +136,7 @@ func TestPartitionMapMatchesBuiltinMap(t *testing.T) {
 			for i := range 1000 {
 				id := next(i)
 				at, ok := p.get(id)
-				if n, exists := want[id]; ok != exists || ok && at != n {
+				if n, exists := want[id]; ok != exists || (ok && at != n) {
 					t.Fatalf("%s, limit %d: id %d is at %d, %v, want %d, %v", name, limit, id, at, ok, n, exists)
 				}
 				if !ok {
@@ -147,8 +147,8 @@ func TestPartitionMapMatchesBuiltinMap(t *testing.T) {
 					t.Fatalf("%s: table length %d exceeds limit %d", name, len(p.table), limit)
 				}
 			}
-			if far := name == "far" || name == "ends"; far && p.sparse == nil ||
-				!far && limit == 5000 && p.sparse != nil {
+			if far := name == "far" || name == "ends"; (far && p.sparse == nil) ||
+				(!far && limit == 5000 && p.sparse != nil) {
 				t.Errorf("%s, limit %d: uses map = %v", name, limit, p.sparse != nil)
 			}
 			for id, n := range want {

@@ -75,7 +75,8 @@ func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSiz
 	m.lastUsed = c.useClock
 	c.mu.Unlock()
 	m.mapOnce.Do(func() {
-		if m.data = c.tryMap(m.path, m.size); m.data != nil {
+		m.data = c.tryMap(m.path, m.size)
+		if m.data != nil {
 			tryPopulate(ctx, m.data)
 		}
 	})

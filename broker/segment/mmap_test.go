@@ -161,7 +161,8 @@ func TestGrowingSegmentIsRemapped(t *testing.T) {
 	first := listAsWindow(t, s)
 	rounds := 0
 	err := s.Bodies(t.Context(), &first, first.Appends, func(int, record.Body) error {
-		if rounds++; rounds > 10 {
+		rounds++
+		if rounds > 10 {
 			return nil
 		}
 		for range 100 {
@@ -238,7 +239,8 @@ func TestPageFaultBecomesError(t *testing.T) {
 			s, window, file := newLargeFrameStore(t)
 			n := 0
 			err := s.Bodies(t.Context(), &window, window.Appends, func(i int, b record.Body) error {
-				if n++; n > 1 {
+				n++
+				if n > 1 {
 					return nil
 				}
 				return os.Truncate(file, at)

@@ -125,7 +125,7 @@ func readString(b []byte) (s, rest []byte, err error) {
 	}
 	v, n := binary.Uvarint(b)
 	switch {
-	case n == 0 || n > 0 && v > math.MaxInt32:
+	case n == 0 || (n > 0 && v > math.MaxInt32):
 		return nil, nil, errTruncatedRecord
 	case n < 0 || b[n-1] == 0:
 		return nil, nil, errNotCanonical

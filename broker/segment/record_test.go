@@ -75,7 +75,8 @@ func FuzzMessages(f *testing.F) {
 		var last error
 		n := 0
 		for m, err := range Messages(block) {
-			if last = err; err == nil {
+			last = err
+			if err == nil {
 				again = AppendMessage(again, m)
 				n++
 			}

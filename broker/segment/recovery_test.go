@@ -155,8 +155,8 @@ func checkAttach(t *testing.T, fsys vfs.FS, dir string, tail Tail, want, all []F
 	}
 	for _, name := range names {
 		seg, ext, ok := parseName(name)
-		sealedHere := seg < tail.Seg || seg == tail.Seg && tail.Len >= 900
-		if !ok || seg > tail.Seg || ext == indexExt && !sealedHere || ext != indexExt && ext != segmentExt {
+		sealedHere := seg < tail.Seg || (seg == tail.Seg && tail.Len >= 900)
+		if !ok || seg > tail.Seg || (ext == indexExt && !sealedHere) || (ext != indexExt && ext != segmentExt) {
 			t.Errorf("%v: %s was not removed", tail, name)
 		}
 	}
@@ -296,7 +296,8 @@ func TestAttachChangesNothing(t *testing.T) {
 	for seg := uint32(1); seg < tail.Seg; seg++ {
 		wanted = append(wanted, indexName(seg), segmentName(seg))
 	}
-	if wanted = append(wanted, segmentName(tail.Seg)); err != nil || !slices.Equal(names, wanted) {
+	wanted = append(wanted, segmentName(tail.Seg))
+	if err != nil || !slices.Equal(names, wanted) {
 		t.Errorf("remaining files: %v, %v", names, err)
 	}
 	if ids, err := s.Queues(); err != nil || len(ids) != 1 {

@@ -86,7 +86,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 		got, err = collectHeaders(v.After(tail))
 		exp = nil
 		for _, h := range all {
-			if h.Ref.Seg > tail.Seg || h.Ref.Seg == tail.Seg && int64(h.Ref.Off) >= tail.Len {
+			if h.Ref.Seg > tail.Seg || (h.Ref.Seg == tail.Seg && int64(h.Ref.Off) >= tail.Len) {
 				exp = append(exp, h)
 			}
 		}
@@ -139,7 +139,7 @@ func TestFirstMatchesLinearSearch(t *testing.T) {
 					return h.Partition == p && h.TS >= from && h.Base+int64(h.Count) > low
 				})
 				h, ok, err := v.First(p, from, low)
-				if err != nil || ok != (i >= 0) || ok && h != all[i] {
+				if err != nil || ok != (i >= 0) || (ok && h != all[i]) {
 					t.Fatalf("First(%d, %d, %d): %+v %v %v, want append %d", p, from, low, h, ok, err, i)
 				}
 			}

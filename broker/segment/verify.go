@@ -24,7 +24,8 @@ func (s *Store) Verify(ctx context.Context, queue record.QueueID) error {
 	}
 	n := 0
 	for h, err := range view.Headers(record.Beginning, math.MaxInt64) {
-		if n++; err == nil && n%verifyBatch == 0 && h.TS > from {
+		n++
+		if err == nil && n%verifyBatch == 0 && h.TS > from {
 			err = verifyUpTo(h.TS)
 		}
 		if err != nil {

@@ -108,7 +108,7 @@ func (v View) Headers(from, before record.Micros) iter.Seq2[record.Header, error
 func (v View) After(t Tail) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		for _, sealed := range v.sealed {
-			if sealed.seg < t.Seg || sealed.seg == t.Seg && sealed.size <= t.Len {
+			if sealed.seg < t.Seg || (sealed.seg == t.Seg && sealed.size <= t.Len) {
 				continue
 			}
 			start := int64(0)
@@ -345,7 +345,7 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 // needed. The open segment is included only if the whole segment lies below the position.
 func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, sealed := range v.sealed {
-		if (sealed.seg < below.Seg || sealed.seg == below.Seg && sealed.size <= below.Len) &&
+		if (sealed.seg < below.Seg || (sealed.seg == below.Seg && sealed.size <= below.Len)) &&
 			!live(sealed.firstTS, sealed.lastTS) {
 			segs = append(segs, sealed.seg)
 		}

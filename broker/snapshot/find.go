@@ -122,7 +122,7 @@ func (f File) check(disk vfs.FS, path string) error {
 	if err != nil {
 		return err
 	}
-	if n := info.Size(); n < f.Length || n > f.Length && !strings.HasSuffix(f.Path, ".seg") {
+	if n := info.Size(); n < f.Length || (n > f.Length && !strings.HasSuffix(f.Path, ".seg")) {
 		return fmt.Errorf("file has %d bytes, the manifest lists %d", n, f.Length)
 	}
 	if !f.HasChecksum {

@@ -119,7 +119,8 @@ func parseFile(line string) (f File, err error) {
 			return f, errors.New("path escapes the snapshot directory")
 		}
 	}
-	if f.HasChecksum = sumField != "-"; f.HasChecksum {
+	f.HasChecksum = sumField != "-"
+	if f.HasChecksum {
 		_, err = fmt.Sscanf(sumField, "%08x", &f.Checksum)
 	}
 	return f, err

@@ -184,7 +184,7 @@ func (r *Receiver) checkFits(m *Manifest) error {
 func (r *Receiver) openFile() (err error) {
 	f := r.manifest.Files[r.next]
 	if subdir, name, found := strings.Cut(f.Path, "/"); found && (strings.Contains(name, "/") ||
-		subdir != stateName && subdir != segmentsName) {
+		(subdir != stateName && subdir != segmentsName)) {
 		return fmt.Errorf("unexpected file %s in manifest", f.Path)
 	}
 	r.file, err = r.create(f.Path)

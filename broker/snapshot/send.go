@@ -74,14 +74,16 @@ func (r *streamReader) Read(b []byte) (int, error) {
 	if r.remaining == 0 {
 		r.buf = binary.BigEndian.AppendUint32(nil, r.sum.Sum32())
 		err := r.file.Close()
-		if r.file = nil; err != nil {
+		r.file = nil
+		if err != nil {
 			return 0, fmt.Errorf("%s: %w", r.name, err)
 		}
 		return r.Read(b)
 	}
 	n, err := r.file.Read(b[:min(int64(len(b)), r.remaining)])
 	r.sum.Write(b[:n])
-	if r.remaining -= int64(n); err != nil && (r.remaining > 0 || !errors.Is(err, io.EOF)) {
+	r.remaining -= int64(n)
+	if err != nil && (r.remaining > 0 || !errors.Is(err, io.EOF)) {
 		return n, fmt.Errorf("read %s with %d bytes remaining: %w", r.name, r.remaining, err)
 	}
 	return n, nil

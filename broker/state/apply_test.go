@@ -66,7 +66,7 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 			proposed = now + record.Micros(rng.Int64N(1<<40))
 		}
 		r := n.apply(proposed, pushCmd(&next, 0, item{"q", "p", 0, []string{"=x"}}))[0].(*state.PushResult)
-		if r.TS <= now || r.TS < proposed || proposed <= now && r.TS != now+1 {
+		if r.TS <= now || r.TS < proposed || (proposed <= now && r.TS != now+1) {
 			t.Fatalf("timestamp %d after %d, proposed %d", r.TS, now, proposed)
 		}
 		n.read(func(r *state.Reader) {
@@ -79,7 +79,8 @@ func TestTimestampsStrictlyIncrease(t *testing.T) {
 			}
 			ttlNow = r.TTLClock()
 		})
-		if now = r.TS; n.Now() != now {
+		now = r.TS
+		if n.Now() != now {
 			t.Fatalf("safe time %d, timestamp %d", n.Now(), now)
 		}
 	}

@@ -50,7 +50,7 @@ func (s *State) Checkpoint(dir string) error {
 // directory without a state counts as empty.
 func ReadPosition(disk vfs.FS, dir string) (p Position, err error) {
 	found, err := pebble.Peek(dir, disk)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && !found.Exists {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && !found.Exists) {
 		return p, nil
 	}
 	if err != nil {

@@ -58,7 +58,8 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 				if seen < last {
 					return fmt.Errorf("entry %d after %d", seen, last)
 				}
-				if last = seen; last < entries {
+				last = seen
+				if last < entries {
 					<-changed
 				}
 			}

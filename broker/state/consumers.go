@@ -186,7 +186,8 @@ func (p popEffect) apply(tx *transaction) (any, error) {
 	}
 	ctx := tx.consumers()
 	g, err := q.consumers.Subscribe(ctx, &p.Pop.Pop)
-	if out.TooManyGroups = g == nil; g == nil || err != nil {
+	out.TooManyGroups = g == nil
+	if g == nil || err != nil {
 		return out, err
 	}
 	out.Conflation = g.Conflation

@@ -74,7 +74,8 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 		return w.push(queue)
 	case n < 55:
 		pop := consume.Pop{Group: group, Start: start, Conflation: group == "i", Batch: 1 + rng.IntN(4), Partitions: 2}
-		if w.leases += uint32(min(rng.IntN(10), 1)); rng.IntN(8) > 0 { // sometimes a retry, sometimes autoAck
+		w.leases += uint32(min(rng.IntN(10), 1))
+		if rng.IntN(8) > 0 { // sometimes a retry, sometimes autoAck
 			pop.Lease = messageID(w.leases + 1)
 			pop.LeaseTime = 4_000_000
 		}

@@ -107,7 +107,8 @@ func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
 			t.Errorf("queue %d had no turn in two commands", id+1)
 		}
 	}
-	if n.fireAll(2e6); n.pushedTo(1) != 3000 || n.countTable('J') != 0 {
+	n.fireAll(2e6)
+	if n.pushedTo(1) != 3000 || n.countTable('J') != 0 {
 		t.Errorf("%d timers of the backlog fired, %d timers are left", n.pushedTo(1), n.countTable('J'))
 	}
 }
@@ -118,7 +119,8 @@ func TestFireIsLimitedByConsumerGroups(t *testing.T) {
 	for g := range 64 {
 		n.apply(10, popCmd("q", consume.Pop{Group: fmt.Sprint(g), Batch: 1}))
 	}
-	if n.apply(1e6, n.prepareFire(1e6)); n.pushedTo(1) != 8192/64 {
+	n.apply(1e6, n.prepareFire(1e6))
+	if n.pushedTo(1) != 8192/64 {
 		t.Errorf("%d timers fired", n.pushedTo(1))
 	}
 }
@@ -245,7 +247,8 @@ func TestExpireSparesADocumentThatWasWrittenAgain(t *testing.T) {
 	var cursor state.ExpiryCursor
 	n.prepareExpire(&cursor) // its proposal fails
 	expire, _ := n.prepareExpire(&cursor)
-	if n.apply(1000, kvCmd(put("a", "2", 100)), expire); n.countTable('K') != 1 {
+	n.apply(1000, kvCmd(put("a", "2", 100)), expire)
+	if n.countTable('K') != 1 {
 		t.Errorf("%d documents", n.countTable('K'))
 	}
 }
@@ -269,7 +272,8 @@ func TestLocalScanSeesItsBatchAndNothingLater(t *testing.T) {
 	if other := run(newBoundedNode(t)); batch.Scan == 0 || !reflect.DeepEqual(got, other) {
 		t.Errorf("scan %d: the result is %+v, and on another node %+v", batch.Scan, got, other)
 	}
-	if scan.Complete(got); !reflect.DeepEqual(got, want) || len(got.Results[0].Entries) != 2 {
+	scan.Complete(got)
+	if !reflect.DeepEqual(got, want) || len(got.Results[0].Entries) != 2 {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	if newNode(t).StartLocalScan(&batch, 7) != nil {

@@ -87,7 +87,7 @@ func (m *meta) append(dst []byte) []byte {
 
 func decodeMeta(value []byte) (m meta, err error) {
 	upgraded := len(value) > 0 && value[0] == upgradedMetaVersion
-	if upgraded || len(value) > 0 && (value[0] == 2 || value[0] == metaVersion) {
+	if upgraded || (len(value) > 0 && (value[0] == 2 || value[0] == metaVersion)) {
 		value = append([]byte{formatVersion}, value[1:]...) // all versions begin with the fields of version 1
 	}
 	r, err := newValueReader(value)

@@ -55,7 +55,8 @@ func FuzzEntries(f *testing.F) {
 				}
 			case 4:
 				if h, err := decodeHeads(value); err == nil {
-					if again = h.append(); value[0] == 1 { // of an older version
+					again = h.append()
+					if value[0] == 1 { // of an older version
 						again = appendPosition(h.below)
 					}
 				}

@@ -77,7 +77,8 @@ func TestRenameCopiesAtMost4096LostRangesPerEntry(t *testing.T) {
 		if got := f.lostRecords("new"); got != want {
 			t.Errorf("version %d: the rename has copied %d ranges, want %d", version, got, want)
 		}
-		if f.sweep(f.Now()); f.lostRecords("new") != manyPartitions {
+		f.sweep(f.Now())
+		if f.lostRecords("new") != manyPartitions {
 			t.Errorf("version %d: %d ranges after the sweep commands", version, f.lostRecords("new"))
 		}
 	}

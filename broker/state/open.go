@@ -123,7 +123,8 @@ func (s *State) Recover() error {
 // openDB opens pebble. With readOnly and no database in the directory, db stays nil.
 func (s *State) openDB(readOnly bool) error {
 	o := s.pebbleOptions()
-	if o.ReadOnly = readOnly; readOnly {
+	o.ReadOnly = readOnly
+	if readOnly {
 		switch found, err := pebble.Peek(s.opts.Dir, o.FS); {
 		case errors.Is(err, fs.ErrNotExist): // no such directory
 			return nil

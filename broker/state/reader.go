@@ -394,7 +394,7 @@ func (r *Reader) isDue(q *queue) (bool, error) {
 			continue
 		}
 		oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(span.From)
-		if err != nil || ok && oldest < span.To {
+		if err != nil || (ok && oldest < span.To) {
 			return err == nil, err
 		}
 	}

@@ -64,7 +64,8 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 	err = s.scanIDs(r.From, r.To, func(key, value []byte) bool {
 		// Check rarely: the check takes the lock, which Apply holds for a long time while a filter
 		// is missing.
-		if untilCheck -= len(value); untilCheck <= 0 {
+		untilCheck -= len(value)
+		if untilCheck <= 0 {
 			needed = s.rebuildNeeded(r)
 			untilCheck = rebuildCheckBytes
 		}

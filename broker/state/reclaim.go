@@ -83,7 +83,8 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 			continue
 		}
 		segs, more := q.deadSegments(s.segments.View(q.config.ID))
-		if q.inReclaimList = more; more {
+		q.inReclaimList = more
+		if more {
 			remaining = append(remaining, q)
 		}
 		if len(segs) == 0 {
@@ -109,7 +110,7 @@ func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 		if q.dedupMarker != nil {
 			ids = q.dedupMarker.below
 		}
-		if ids.Seg < below.Seg || ids.Seg == below.Seg && ids.Len < below.Len {
+		if ids.Seg < below.Seg || (ids.Seg == below.Seg && ids.Len < below.Len) {
 			below = ids
 		}
 	}

@@ -104,7 +104,7 @@ func (r *remover) recordRemoval(p *partition, h record.Header) error {
 	r.records += int64(h.Count)
 	for i := range r.lost {
 		s := &r.plan.sinks[i]
-		if h.TS < s.Position || s.Open.From <= h.TS && h.TS < s.Open.To {
+		if h.TS < s.Position || (s.Open.From <= h.TS && h.TS < s.Open.To) {
 			continue
 		}
 		if err := r.lost[i].add(p, h.TS, h.Base, h.Base+int64(h.Count)-1); err != nil {

@@ -149,7 +149,8 @@ func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, 
 	}
 	if value != nil {
 		pointer, err := sinkapi.ParsePointer(value)
-		if known = err == nil; known {
+		known = err == nil
+		if known {
 			k = pointer.K
 			s.Position = pointer.End
 		}

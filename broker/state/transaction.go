@@ -147,7 +147,8 @@ func (t *documentTx) closeIter() (err error) {
 
 // Get implements kv.Tx.
 func (t *documentTx) Get(key []byte) (value []byte, err error) {
-	if t.gets++; !t.ordered || t.gets <= maxPointGets {
+	t.gets++
+	if !t.ordered || t.gets <= maxPointGets {
 		value, err = get(t.docs, key)
 		t.noteValue(key, value)
 		return value, err

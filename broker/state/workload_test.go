@@ -83,7 +83,8 @@ func removalWorkload(seed uint64, n int) [][]byte {
 	at, next := record.Micros(1_000_000), uint32(0)
 	k := make(map[string]uint64)
 	for len(entries) < n {
-		if at += record.Micros(rng.IntN(3_000_000)); rng.IntN(40) == 0 {
+		at += record.Micros(rng.IntN(3_000_000))
+		if rng.IntN(40) == 0 {
 			at += 3600_000_000
 		}
 		var commands []command.Command

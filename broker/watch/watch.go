@@ -59,7 +59,8 @@ func (w *Waiter) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for i, key := range w.keys {
-		if r.lists[key].Remove(w.elements[i]); r.lists[key].Len() == 0 {
+		r.lists[key].Remove(w.elements[i])
+		if r.lists[key].Len() == 0 {
 			delete(r.lists, key)
 		}
 	}

@@ -85,7 +85,8 @@ func newGCCommand(environ []string) *cobra.Command {
 			}
 		}
 		tables, err := lake.GC(ctx, l.store, l.options, opts)
-		if bar.Close(); err != nil {
+		bar.Close()
+		if err != nil {
 			return err
 		}
 		err = report(cmd, map[string]any{"dryRun": !remove, "tables": tables}, func(w io.Writer) {

@@ -123,7 +123,8 @@ func catLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 		bar = l.showProgress(cmd)
 	}
 	summary, err := lake.Cat(ctx, l.store, l.options, payloadOutput(cmd))
-	if bar.Close(); err != nil {
+	bar.Close()
+	if err != nil {
 		return err
 	}
 	return l.finish(ctx, cmd, summary, map[string]any{}, cmd.ErrOrStderr()) // standard output has only records
@@ -132,7 +133,8 @@ func catLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	bar := l.showProgress(cmd)
 	queues, summary, err := lake.Stats(ctx, l.store, l.options, time.Now())
-	if bar.Close(); err != nil {
+	bar.Close()
+	if err != nil {
 		return err
 	}
 	if !wantsJSON(cmd) && len(queues) > 0 {
@@ -155,7 +157,8 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	var sql strings.Builder
 	bar := l.showProgress(cmd)
 	summary, err := lake.DDL(ctx, l.store, l.options, engine, l.location, &sql)
-	if bar.Close(); err != nil {
+	bar.Close()
+	if err != nil {
 		return err
 	}
 	if !wantsJSON(cmd) {
@@ -194,7 +197,8 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 			fmt.Fprintln(cmd.OutOrStdout(), terminal.Escape(p.String()))
 		}
 	})
-	if bar.Close(); err != nil {
+	bar.Close()
+	if err != nil {
 		return err
 	}
 	// With --wait, the queues that are behind have been printed as problems.
@@ -212,7 +216,8 @@ type lakeFlags struct{ prefix, tenant, queue string }
 // register adds the flags to cmd, which takes TARGET as its argument.
 func (f *lakeFlags) register(cmd *cobra.Command) {
 	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) == 0 || slices.Contains([]string{"", "s3:"}, strings.Trim(args[0], "/ \t\r\n")) && args[0] != "/" {
+		if len(args) == 0 ||
+			(slices.Contains([]string{"", "s3:"}, strings.Trim(args[0], "/ \t\r\n")) && args[0] != "/") {
 			return fmt.Errorf("lake %s needs a TARGET: s3://BUCKET, or a directory with the contents of a bucket",
 				cmd.Name())
 		}
@@ -243,7 +248,8 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 	path, remote := strings.CutPrefix(l.target, "s3://")
 	bucket, inTarget, _ := strings.Cut(path, "/")
 	prefix := strings.TrimSpace(f.prefix)
-	if inTarget = strings.Trim(inTarget, "/"); remote && inTarget != "" {
+	inTarget = strings.Trim(inTarget, "/")
+	if remote && inTarget != "" {
 		if prefix != "" && strings.Trim(prefix, "/") != inTarget {
 			return nil, usagef("conflicting prefixes: %s in TARGET, %s in --prefix", inTarget, prefix)
 		}

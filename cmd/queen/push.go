@@ -91,7 +91,8 @@ func push(
 		in = io.NewSectionReader(file, 0, size)
 		bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", size, terminal.Bytes)
 		err := ingest.Check(ctx, to, io.TeeReader(io.NewSectionReader(file, 0, size), bar), opts)
-		if bar.Close(); err != nil {
+		bar.Close()
+		if err != nil {
 			return ingest.Result{LastLine: opts.Skip}, err
 		}
 	} else if terminal.Is(cmd.InOrStdin()) {

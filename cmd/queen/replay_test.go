@@ -43,7 +43,8 @@ func (l testLake) wait(records int64) {
 	for deadline := time.Now().Add(time.Minute); stats.Summary.Records != records; time.Sleep(20 * time.Millisecond) {
 		var out strings.Builder // a listing that overlaps an upload may find problems
 		run([]string{"lake", "stats", "s3://lake", "--json"}, l.bucket, &out, io.Discard)
-		if _ = json.Unmarshal([]byte(out.String()), &stats); time.Now().After(deadline) {
+		_ = json.Unmarshal([]byte(out.String()), &stats)
+		if time.Now().After(deadline) {
 			l.t.Fatalf("want %d records: %s", records, &out)
 		}
 	}
@@ -60,7 +61,8 @@ func (l testLake) copy(change func(key string, data []byte) []byte) string {
 	dir := l.t.TempDir()
 	for _, key := range l.store.Keys() {
 		data, _ := l.store.Object(key)
-		if data = change(key, slices.Clone(data)); data != nil {
+		data = change(key, slices.Clone(data))
+		if data != nil {
 			path := filepath.Join(dir, key)
 			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600)); err != nil {
 				l.t.Fatal(err)

@@ -252,7 +252,8 @@ func TestEveryBrokerSettingTakesEffect(t *testing.T) {
 	known := []string{}
 	for _, s := range config.Settings() {
 		if s.Scope == config.Broker && !strings.HasPrefix(s.Env, "JWT_") { // see TestJWTSettings in internal/node
-			if known = append(known, s.Env); len(cases[s.Env]) < 2 && testedElsewhere[s.Env] == "" {
+			known = append(known, s.Env)
+			if len(cases[s.Env]) < 2 && testedElsewhere[s.Env] == "" {
 				t.Errorf("%s has no test cases", s.Env)
 			}
 		}

@@ -21,7 +21,8 @@ type blockingWriter struct {
 }
 
 func (s *blockingWriter) Write(p []byte) (int, error) {
-	if s.pass -= int64(len(p)); s.pass < 0 {
+	s.pass -= int64(len(p))
+	if s.pass < 0 {
 		<-s.wait
 		return 0, io.ErrClosedPipe
 	}
@@ -68,7 +69,7 @@ func checkMemory(t *testing.T, c Codec, workers int, data []byte) {
 	<-done
 	w.Abort()
 	// Pooled gzip encoders do not survive the collections of heaptest.Live.
-	if limit := c.Memory(workers); used > limit+64<<10 || used < limit*3/4 && c.Name() != "gzip" {
+	if limit := c.Memory(workers); used > limit+64<<10 || (used < limit*3/4 && c.Name() != "gzip") {
 		t.Errorf("%s %d with %d workers took %d bytes, Memory says %d", c.Name(), c.Level(), workers, used, limit)
 	}
 	runtime.KeepAlive(data)

@@ -18,7 +18,8 @@ type batchBuffers struct {
 
 // writeGroup writes the current row group, column by column.
 func (e *encoder) writeGroup() error {
-	if e.groups++; e.groups > maxGroups {
+	e.groups++
+	if e.groups > maxGroups {
 		return fmt.Errorf("the window needs more than %d row groups, the limit of a Parquet file", maxGroups)
 	}
 	group := e.w.metadata.AppendRowGroup()
@@ -53,7 +54,7 @@ type pageSize struct{ rows, bytes int }
 
 // full reports whether a value of the given size must start a new page.
 func (p *pageSize) full(size int) bool {
-	return p.rows == pageRows || p.rows > 0 && p.bytes+size > pageBytes
+	return p.rows == pageRows || (p.rows > 0 && p.bytes+size > pageBytes)
 }
 
 func (p *pageSize) add(size int) {
@@ -101,7 +102,8 @@ func (t *stringColumn) add(v []byte) error {
 	} else {
 		t.scratch.levels[t.rows] = 0
 	}
-	if t.rows++; t.rows == batchRows {
+	t.rows++
+	if t.rows == batchRows {
 		return t.flush()
 	}
 	return nil
@@ -187,7 +189,8 @@ func (e *encoder) writeInts(valueAt func(s *span, nth int64) int64) func(file.Co
 					p = pageSize{}
 				}
 				p.add(8)
-				if batch = append(batch, valueAt(&e.group.spans[i], nth)); len(batch) == batchRows {
+				batch = append(batch, valueAt(&e.group.spans[i], nth))
+				if len(batch) == batchRows {
 					if err := flush(); err != nil {
 						return err
 					}

@@ -88,7 +88,7 @@ var (
 func randomWindow(r *rand.Rand) *window {
 	w := &window{}
 	for _, name := range oddNames {
-		if r.IntN(3) == 0 || name == "" && r.IntN(2) == 0 {
+		if r.IntN(3) == 0 || (name == "" && r.IntN(2) == 0) {
 			continue
 		}
 		ts, base := record.Micros(r.Int64N(1<<50)-1<<49), r.Int64N(1<<40)
@@ -122,7 +122,8 @@ type failingWriter struct {
 }
 
 func (f *failingWriter) Write(p []byte) (int, error) {
-	if f.left -= len(p); f.left >= 0 {
+	f.left -= len(p)
+	if f.left >= 0 {
 		return len(p), nil
 	}
 	if f.panic {

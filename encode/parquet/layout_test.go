@@ -40,7 +40,8 @@ group 0: 3 rows
  ts CODEC [DELTA_BINARY_PACKED RLE] 10 to 11, 0 null; pages 1:DELTA_BINARY_PACKED:3
  payload CODEC [PLAIN RLE] no statistics; pages 1:PLAIN:3
 `
-		if want = strings.ReplaceAll(want, "CODEC", codec); got != want {
+		want = strings.ReplaceAll(want, "CODEC", codec)
+		if got != want {
 			t.Errorf("%s: got\n%s\nwant\n%s", f.Compression(), got, want)
 		}
 		roundTrip(t, f, w, object)
@@ -220,7 +221,7 @@ func TestPagesRespectLimits(t *testing.T) {
 				}
 				rows += p.values
 				peak = max(peak, p.values)
-				if p.values < 1 || p.values > pageRows || p.bytes > pageBytes+8<<10 && p.values > 1 ||
+				if p.values < 1 || p.values > pageRows || (p.bytes > pageBytes+8<<10 && p.values > 1) ||
 					p.encoding != pages[0].encoding {
 					t.Errorf("group %d, column %d, page %d: %d bytes, %s among %v", g, c, i, p.bytes, p, pages)
 				}

@@ -21,7 +21,8 @@ type blockingWriter struct {
 }
 
 func (s *blockingWriter) Write(p []byte) (int, error) {
-	if s.pass -= len(p); s.pass < 0 {
+	s.pass -= len(p)
+	if s.pass < 0 {
 		<-s.wait
 	}
 	return len(p), nil

@@ -144,7 +144,8 @@ func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error
 func (p *pump) nextTaskLen(appends []record.Append) int {
 	var length int64
 	for i := range appends {
-		if length += int64(appends[i].Len); length > p.taskBytes && i > 0 {
+		length += int64(appends[i].Len)
+		if length > p.taskBytes && i > 0 {
 			return i
 		}
 	}

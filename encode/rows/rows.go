@@ -57,7 +57,7 @@ func (r Rows) Check() (stages.Stats, error) {
 		switch {
 		case !same:
 			s.Partitions++
-		case a.Seg < prev.Seg || a.Seg == prev.Seg && a.Off <= prev.Off:
+		case a.Seg < prev.Seg || (a.Seg == prev.Seg && a.Off <= prev.Off):
 			return stages.Stats{}, fmt.Errorf("append %d of partition %q: log position (%d, %d) follows (%d, %d): %w",
 				i, r.List.Partitions[a.Partition].Name, a.Seg, a.Off, prev.Seg, prev.Off, ErrOrder)
 		}
@@ -95,7 +95,7 @@ func (s *sortKey) advanceOver(first, last sortKey) error {
 	if s.valid && (first.partition == s.partition || first.name == s.name) {
 		ordered := first.ts >= s.ts && first.base >= s.end
 		if first.partition != s.partition {
-			ordered = first.ts > s.ts || first.ts == s.ts && first.base > s.base
+			ordered = first.ts > s.ts || (first.ts == s.ts && first.base > s.base)
 		}
 		if !ordered {
 			return fmt.Errorf(

@@ -25,7 +25,8 @@ func (c *Config) ensureCluster() *Cluster {
 func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 	cluster := c.ensureCluster()
 	for _, item := range strings.Split(v, ",") {
-		if item = strings.TrimSpace(item); item == "" {
+		item = strings.TrimSpace(item)
+		if item == "" {
 			continue
 		}
 		p, err := parsePeer(item)

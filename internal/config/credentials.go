@@ -34,7 +34,8 @@ func (s *Sink) resolveCredentials(env environment) error {
 // stores allow spaces in a secret key. The error never includes a value.
 func checkCredentialText(env environment, idVar, secretVar, tokenVar string) error {
 	for _, name := range []string{idVar, secretVar, tokenVar} {
-		if v := env[name]; strings.ContainsFunc(v, unicode.IsControl) || name != secretVar && strings.Contains(v, " ") {
+		v := env[name]
+		if strings.ContainsFunc(v, unicode.IsControl) || (name != secretVar && strings.Contains(v, " ")) {
 			return fmt.Errorf("%s contains white space or a control character: copy the value again", name)
 		}
 	}

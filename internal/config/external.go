@@ -28,7 +28,7 @@ func checkProxies(env environment) error {
 			v = "http://" + v
 		}
 		u, err := url.Parse(v)
-		if err != nil || u.Hostname() == "" || strings.Contains(v, "@") && u.User == nil ||
+		if err != nil || u.Hostname() == "" || (strings.Contains(v, "@") && u.User == nil) ||
 			!slices.Contains([]string{"http", "https", "socks5", "socks5h"}, u.Scheme) {
 			return fmt.Errorf("%s=%s is not a proxy URL: use http://[user:password@]host:port, "+
 				"and percent-encode special characters in the password", name, oneLine(hidePassword(env[name])))

@@ -184,7 +184,8 @@ func securitySettings() []Setting {
 // splitList returns the trimmed, non-empty items of a comma-separated list.
 func splitList(v string) (items []string) {
 	for item := range strings.SplitSeq(v, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}
@@ -213,7 +214,7 @@ func parseSkipPaths(s *Setting, c *Config, _ environment, v string) error {
 
 func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
 	u, err := url.ParseRequestURI(v)
-	if err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return fmt.Errorf("%s is not an https:// or http:// URL. It is %s", s.Env, s.Purpose)
 	}
 	c.Security.JWT.JWKSURL = v

@@ -110,7 +110,8 @@ func parseDocument(document []byte) (environment, error) {
 			return nil, fmt.Errorf("%s %w. It is %s",
 				name, err, sinkVar.ReplaceAllStringFunc(setting.Purpose, fieldName))
 		}
-		if text = strings.TrimSpace(text); text != "" {
+		text = strings.TrimSpace(text)
+		if text != "" {
 			env[setting.Env] = text
 		}
 	}

@@ -47,7 +47,7 @@ var kubernetesVar = regexp.MustCompile(
 // user may also set QUEEN_PORT by mistake instead of PORT; the value from Kubernetes is a URL, such
 // as tcp://10.0.0.1:6632.
 func isKubernetesVar(name, value string) bool {
-	return kubernetesVar.MatchString(name) || strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
+	return kubernetesVar.MatchString(name) || (strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://"))
 }
 
 // warnings returns one message for each variable that has no effect.
@@ -179,7 +179,8 @@ func countPartitions(v string) (queues []string, partitions int, err error) {
 	for item := range strings.SplitSeq(v, ",") {
 		queue, rest, ok := strings.Cut(item, ":")
 		if ok {
-			if queue = strings.TrimSpace(queue); queue == "" {
+			queue = strings.TrimSpace(queue)
+			if queue == "" {
 				return nil, 0, fmt.Errorf("has a list without a queue name")
 			}
 			queues = append(queues, queue)

@@ -75,7 +75,8 @@ func parseEmbedded(s *Setting, c *Config, _ environment, v string) error {
 func parseQueues(s *Setting, c *Config, _ environment, v string) error {
 	var names []string
 	for name := range strings.SplitSeq(v, ",") {
-		if name = strings.TrimSpace(name); name != "" && !slices.Contains(names, name) {
+		name = strings.TrimSpace(name)
+		if name != "" && !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
@@ -104,7 +105,7 @@ func parseEndpoint(s *Setting, c *Config, _ environment, v string) error {
 func checkEndpoint(v string) (string, error) {
 	scheme, rest, ok := strings.Cut(v, "://")
 	scheme = strings.ToLower(scheme)
-	if !ok || scheme != "http" && scheme != "https" {
+	if !ok || (scheme != "http" && scheme != "https") {
 		return "", fmt.Errorf("has no scheme: it starts with http:// or https://")
 	}
 	host, path, _ := strings.Cut(rest, "/")

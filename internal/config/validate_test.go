@@ -355,7 +355,7 @@ func checkValues(t *testing.T, c *Config) {
 			n = int64(*v)
 		case *string:
 			known := slices.ContainsFunc(s.Options, func(o Option) bool { return o.Value == *v })
-			if s.Required && *v == "" || s.Kind == Choice && !known && *v != s.Default {
+			if (s.Required && *v == "") || (s.Kind == Choice && !known && *v != s.Default) {
 				t.Fatalf("%s is accepted with %q", s.Env, *v)
 			}
 		}
@@ -365,7 +365,7 @@ func checkValues(t *testing.T, c *Config) {
 		}
 	}
 	if c.Sink.Endpoint == "" || c.Sink.Bucket == "" || c.Sink.Prefix == "" || c.Sink.Name == "" ||
-		!c.Sink.All && len(c.Sink.Queues) == 0 {
+		(!c.Sink.All && len(c.Sink.Queues) == 0) {
 		t.Fatalf("accepted without a usable value: %+v", c.Sink)
 	}
 }

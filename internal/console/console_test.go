@@ -144,7 +144,8 @@ func TestHistoryIsBoundedWithManyQueues(t *testing.T) {
 	if total > maxSamplesTotal || total < maxSamplesTotal/2 {
 		t.Errorf("%d samples are kept", total)
 	}
-	if s.record(time.Unix(99, 0), nil); len(s.timelines) > 0 {
+	s.record(time.Unix(99, 0), nil)
+	if len(s.timelines) > 0 {
 		t.Errorf("%d deleted queues are kept", len(s.timelines))
 	}
 }

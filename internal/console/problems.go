@@ -187,7 +187,8 @@ func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
 		slices.Sort(merged.Nodes)
 	}
 	if queue != "" {
-		if merged.QueueCount++; len(merged.Queues) < maxProblemQueues {
+		merged.QueueCount++
+		if len(merged.Queues) < maxProblemQueues {
 			merged.Queues = append(merged.Queues, queue)
 		}
 	}

@@ -37,7 +37,7 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 	for _, p := range s.problems {
 		if req.Operator {
 			out.Problems = append(out.Problems, p)
-		} else if p.Tenant == tenant || p.Tenant == "" && p.Severity == SeverityError {
+		} else if p.Tenant == tenant || (p.Tenant == "" && p.Severity == SeverityError) {
 			out.Problems = append(out.Problems, *forTenant(&p))
 		}
 	}
@@ -202,7 +202,8 @@ func (c *Console) describeQueue(
 		return q, nil, err
 	}
 	group, messages, err := c.measureGroup(ctx, config, slowest)
-	if q.Messages = messages; q.GroupCount > 0 {
+	q.Messages = messages
+	if q.GroupCount > 0 {
 		q.Slowest = &group
 	}
 	return q, groups, err
@@ -231,7 +232,8 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	var config *state.QueueConfig
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		var exists bool
-		if config, exists = rd.Queue(req.Tenant, req.Queue); !exists {
+		config, exists = rd.Queue(req.Tenant, req.Queue)
+		if !exists {
 			return api.NotFoundError(fmt.Sprintf("there is no queue %.256q", req.Queue))
 		}
 		return nil

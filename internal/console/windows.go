@@ -82,7 +82,8 @@ func (c *Console) readLake(
 		return nil, api.ForbiddenError("only a tenant itself can read its windows: sign in with one of its API keys")
 	}
 	l := queueLake{broker: c.opts.Broker, queue: req.Queue}
-	if l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String()); l.cfg == nil {
+	l.cfg, l.client = c.opts.Sinks.Bucket(req.Tenant.String())
+	if l.cfg == nil {
 		return nil, api.NotFoundError("this node runs no sink for the tenant")
 	}
 	key := commit.NewKeys(l.cfg.Name, record.EscapeName(req.Queue)).Committed()
@@ -147,11 +148,13 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		}
 		// A tenant controls its bucket, so the broker never parses Parquet from it.
 		read := l.recordsFromBucket
-		if out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant; out.FromLog {
+		out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant
+		if out.FromLog {
 			read = l.recordsFromLog
 		}
 		records, err := read(ctx, manifest)
-		if out.Records = append(out.Records, records...); err != nil {
+		out.Records = append(out.Records, records...)
+		if err != nil {
 			out.RecordsError = fmt.Sprintf("%.1000v", err)
 		}
 		return out, nil
@@ -161,7 +164,8 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 func (l queueLake) recordsFromBucket(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {
 	for _, object := range m.Objects[:min(len(m.Objects), previewRecords)] {
 		more, err := l.preview(ctx, m, object, previewRecords-len(records))
-		if records = append(records, more...); err != nil || len(records) == previewRecords {
+		records = append(records, more...)
+		if err != nil || len(records) == previewRecords {
 			return records, err
 		}
 	}
@@ -181,7 +185,8 @@ func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (reco
 			return nil, err
 		}
 		end = h.TS + 1
-		if count += int(h.Count); count >= previewRecords {
+		count += int(h.Count)
+		if count >= previewRecords {
 			break
 		}
 	}

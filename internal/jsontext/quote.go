@@ -45,7 +45,8 @@ func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 			if len(s)-i < 6 || s[i] != '\\' || s[i+1] != 'u' {
 				return dst, false
 			}
-			if r = utf16.DecodeRune(r, hex4(s[i+2:])); r == utf8.RuneError {
+			r = utf16.DecodeRune(r, hex4(s[i+2:]))
+			if r == utf8.RuneError {
 				return dst, false
 			}
 			i += 6
@@ -83,7 +84,8 @@ func AppendQuoted[T string | []byte](dst []byte, s T) []byte {
 	for len(s) > 0 {
 		valid := validPrefix(s)
 		dst = AppendEscaped(dst, s[:valid])
-		if s = s[valid:]; len(s) > 0 {
+		s = s[valid:]
+		if len(s) > 0 {
 			dst = utf8.AppendRune(dst, utf8.RuneError)
 			s = s[1:]
 		}

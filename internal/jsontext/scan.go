@@ -119,7 +119,8 @@ func plainStringEnd(b []byte, i int) int {
 	if i >= len(b) || b[i] != '"' {
 		return 0
 	}
-	if i = skipPlain(b, i+1); i < len(b) && b[i] == '"' {
+	i = skipPlain(b, i+1)
+	if i < len(b) && b[i] == '"' {
 		return i + 1
 	}
 	return 0

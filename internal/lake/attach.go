@@ -73,7 +73,7 @@ func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
 	r, ok := icebergReaders()[reader]
-	if !ok || catalog == "" && r.open == nil {
+	if !ok || (catalog == "" && r.open == nil) {
 		return fmt.Errorf("%s reads Iceberg tables only through the catalog: add --broker", reader)
 	}
 	tables, err := listTables(ctx, store, o)

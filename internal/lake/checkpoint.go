@@ -130,7 +130,7 @@ func checkPositions(d *json.Decoder) error {
 		if err := errors.Join(json.Unmarshal(entry[0], &name), json.Unmarshal(entry[1], &offset)); err != nil {
 			return fmt.Errorf("position %d: %w", n, err)
 		}
-		if offset < 0 || n > 0 && name < last {
+		if offset < 0 || (n > 0 && name < last) {
 			return fmt.Errorf("position %d, %q at %d, comes after %q", n, name, offset, last)
 		}
 		last = name

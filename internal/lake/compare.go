@@ -128,7 +128,7 @@ func (c *comparison) difference(r *objectChecker, row Row) string {
 // file tells them apart.
 func (m *Manifest) payloadMatches(want, got []byte) bool {
 	if m.Format == "parquet" {
-		return bytes.Equal(want, got) || got == nil && (len(want) == 0 || string(want) == "null")
+		return bytes.Equal(want, got) || (got == nil && (len(want) == 0 || string(want) == "null"))
 	}
 	return bytes.Equal(singleLine(want), got)
 }

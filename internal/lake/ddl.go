@@ -99,7 +99,7 @@ func identifier(name string) string {
 		}
 		return '_'
 	}, name)
-	if out == "" || out[0] >= '0' && out[0] <= '9' || out[0] == '_' {
+	if out == "" || (out[0] >= '0' && out[0] <= '9') || out[0] == '_' {
 		return "queue_" + strings.TrimLeft(out, "_")
 	}
 	return out

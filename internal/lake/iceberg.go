@@ -67,7 +67,7 @@ func (s tableSet) add(o Options, object Object) bool {
 		return false
 	}
 	tenant, name := strings.ReplaceAll(m[1], "_", "-"), m[2]
-	if o.Tenant != "" && tenant != o.Tenant || o.Queue != "" && name != sinkapi.TableName(o.Queue) {
+	if (o.Tenant != "" && tenant != o.Tenant) || (o.Queue != "" && name != sinkapi.TableName(o.Queue)) {
 		return true
 	}
 	file := tableFile{Object: object}
@@ -276,7 +276,8 @@ func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMet
 		return nil, damagef(key, "does not have %d as its last and current snapshot: another program wrote it", version)
 	}
 	bucketURL, ok := strings.CutSuffix(m.Location, r.root)
-	if m.bucketURL = bucketURL; !ok || !strings.HasPrefix(bucketURL, "s3://") || strings.Count(bucketURL, "/") != 3 {
+	m.bucketURL = bucketURL
+	if !ok || !strings.HasPrefix(bucketURL, "s3://") || strings.Count(bucketURL, "/") != 3 {
 		return nil, damagef(key, "has the location %q: a table cannot be copied or moved", m.Location)
 	}
 	return m, nil

@@ -117,7 +117,8 @@ func (l *tableLake) replace(name, from, to string) {
 func (l *tableLake) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		for o, err := range l.memStore.List(ctx, prefix) {
-			if o.Modified = l.modified[o.Key]; !yield(o, err) {
+			o.Modified = l.modified[o.Key]
+			if !yield(o, err) {
 				return
 			}
 		}
@@ -392,12 +393,13 @@ func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 		removed += g.Files
 		entry, _ := sinkapi.ParseTable(l.kv.Get(sinkapi.TableKeyPrefix + "orders").Value)
 		served := strings.TrimPrefix(entry.MetadataLocation(), "s3://lake/")
-		if g.Error != "" || entry.Published.Version > 0 && l.memStore[served] == nil {
+		if g.Error != "" || (entry.Published.Version > 0 && l.memStore[served] == nil) {
 			t.Fatalf("%s: the catalog serves %s; %+v", point, served, g)
 		}
 	}
 	for i := range 24 {
-		if l.publish(1); i == 19 {
+		l.publish(1)
+		if i == 19 {
 			l.drop("2026-10-05")
 		}
 		l.mustBeClean()

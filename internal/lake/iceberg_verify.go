@@ -75,7 +75,8 @@ func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 }
 
 func (t *tableAudit) reportf(where, format string, args ...any) {
-	if t.problems++; t.problems <= maxLineProblems {
+	t.problems++
+	if t.problems <= maxLineProblems {
 		t.audit.reportf(where, format, args...)
 	}
 }
@@ -123,7 +124,7 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 			return err
 		}
 		m, err := parseManifest(text)
-		if err != nil || m.K != k || m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil) {
+		if err != nil || m.K != k || (m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil)) {
 			continue // the audit of the queue has reported it
 		}
 		t.windows = append(t.windows, &m)

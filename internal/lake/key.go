@@ -101,10 +101,12 @@ const maxSearchedKeys = 1000
 func FindPrefix(ctx context.Context, store Store) (prefix string, found bool) {
 	n := 0
 	for object, err := range store.List(ctx, "") {
-		if n++; err != nil || n > maxSearchedKeys {
+		n++
+		if err != nil || n > maxSearchedKeys {
 			break
 		}
-		if prefix, _, found = strings.Cut("/"+object.Key, "/_queen/tenant="); found {
+		prefix, _, found = strings.Cut("/"+object.Key, "/_queen/tenant=")
+		if found {
 			return strings.TrimPrefix(prefix, "/"), true
 		}
 	}

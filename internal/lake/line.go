@@ -88,7 +88,7 @@ func (c *cursor) integer() int64 {
 		n = n*10 + int64(c.rest[i]-'0')
 		i++
 	}
-	if i == 0 || i > 1 && c.rest[0] == '0' || n < 0 {
+	if i == 0 || (i > 1 && c.rest[0] == '0') || n < 0 {
 		c.err = fmt.Errorf("has %.40q instead of an integer", c.rest)
 		return 0
 	}
@@ -98,7 +98,8 @@ func (c *cursor) integer() int64 {
 
 // text reads a JSON string in the canonical encoding that the lake uses.
 func (c *cursor) text() string {
-	if c.literal(`"`); c.err != nil {
+	c.literal(`"`)
+	if c.err != nil {
 		return ""
 	}
 	var out []byte

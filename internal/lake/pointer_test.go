@@ -65,7 +65,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 			warn := func(p Problem) { warnings = append(warnings, p.String()) }
 			_, problems := verify(t, m, Options{Log: log, Warn: warn})
 			matches := func(got []string, want string) bool {
-				return want == "" && len(got) == 0 || want != "" && len(got) == 1 && strings.Contains(got[0], want)
+				return (want == "" && len(got) == 0) || (want != "" && len(got) == 1 && strings.Contains(got[0], want))
 			}
 			if !matches(problems, c.problem) || !matches(warnings, c.warning) {
 				t.Errorf("problems %q, warnings %q", problems, warnings)

@@ -97,7 +97,8 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 		}
 		r := PreviewRecord{Partition: row.Partition, Offset: row.Offset, TransactionID: row.TxID, TS: iso(row.TS)}
 		r.SetPayload(row.Payload)
-		if records = append(records, r); len(records) == n {
+		records = append(records, r)
+		if len(records) == n {
 			break
 		}
 	}

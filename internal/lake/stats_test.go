@@ -73,8 +73,8 @@ func TestDDL(t *testing.T) {
 		"folder": {Dir: "/data/it's a lake/"},
 	} {
 		for _, engine := range Engines() {
-			if at.Bucket == "" && engine != "duckdb" && engine != "clickhouse" ||
-				location == "minio" && engine != "clickhouse" {
+			if (at.Bucket == "" && engine != "duckdb" && engine != "clickhouse") ||
+				(location == "minio" && engine != "clickhouse") {
 				continue
 			}
 			var out strings.Builder

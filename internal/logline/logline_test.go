@@ -87,7 +87,8 @@ func FuzzOneLine(f *testing.F) {
 		}
 		for _, want := range [][2]string{{" k=", first}, {" q=", second}} {
 			var got string
-			if rest, ok = strings.CutPrefix(rest, want[0]); ok {
+			rest, ok = strings.CutPrefix(rest, want[0])
+			if ok {
 				got, rest = readValue(t, rest)
 			}
 			if valid := string([]rune(want[1])); !ok || got != valid {

@@ -105,7 +105,7 @@ func (c *clientConn) addLag(n int) {
 // waitsForClient reports whether a request's read or write is in progress. In phaseHandling,
 // net/http reads only to notice a disconnect. The caller holds mu.
 func (c *clientConn) waitsForClient() bool {
-	return c.writing || c.reading && c.phase == phaseReceiving
+	return c.writing || (c.reading && c.phase == phaseReceiving)
 }
 
 // Lag implements api.Conn.
@@ -179,7 +179,8 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	for {
 		_ = c.SetWriteDeadline(socketNow().Add(writeRetryInterval)) // if this fails, so does the write
 		n, err := c.Conn.Write(p[written:])
-		if written += n; n > 0 {
+		written += n
+		if n > 0 {
 			lastByte = socketNow()
 		}
 		c.mu.Lock()
@@ -200,7 +201,7 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	useless = c.phase == phaseDraining || c.phase == phaseNew && !c.answered
+	useless = c.phase == phaseDraining || (c.phase == phaseNew && !c.answered)
 	age := idleEvictionAge
 	if useless && flooded {
 		age = floodEvictionAge

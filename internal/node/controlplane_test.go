@@ -284,7 +284,8 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 				r := httptest.NewRequest("POST", "/api/cp/provision", body)
 				r.Header.Set(controlplane.TokenHeader, controlToken)
 				w := httptest.NewRecorder()
-				if handler.ServeHTTP(w, r); w.Code != http.StatusCreated && w.Code != http.StatusConflict {
+				handler.ServeHTTP(w, r)
+				if w.Code != http.StatusCreated && w.Code != http.StatusConflict {
 					t.Error(w.Code, w.Body)
 				}
 			}
@@ -292,7 +293,8 @@ func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	}
 	callers.Wait()
 	var list controlplane.ClusterList
-	if f.control("GET", "clusters", "").decode(&list); len(list.Clusters) != count {
+	f.control("GET", "clusters", "").decode(&list)
+	if len(list.Clusters) != count {
 		t.Errorf("%d clusters, want %d", len(list.Clusters), count)
 	}
 }

@@ -45,7 +45,8 @@ func TestKeylessConnectionsDoNotDelayOthers(t *testing.T) {
 			for range 130 {
 				go io.Copy(io.Discard, send(request)) //nolint:errcheck // like a socket buffer
 			}
-			if expectStatus(t, send(keylessRequests["public"]), 200); time.Since(start) > time.Second {
+			expectStatus(t, send(keylessRequests["public"]), 200)
+			if time.Since(start) > time.Second {
 				t.Errorf("behind %s: response after %s", name, time.Since(start))
 			}
 		})

@@ -199,7 +199,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
 		for _, route := range api.Routes() {
 			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
-				route.Method == "DELETE" && !deletes ||
+				(route.Method == "DELETE" && !deletes) ||
 				strings.HasPrefix(route.Pattern, api.ConsolePath) { // changes with time; see console_test.go
 				continue
 			}
@@ -225,7 +225,8 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 	stored := map[string]string{}
 	for tenant, victim := range victims {
 		call(victim, "victim", false, api.AccessWriteOnly, api.AccessReadWrite)
-		if stored[tenant] = read(victim); !strings.Contains(stored[tenant], `"payload":"victim"`) {
+		stored[tenant] = read(victim)
+		if !strings.Contains(stored[tenant], `"payload":"victim"`) {
 			t.Fatalf("tenant %s cannot read its record:\n%s", tenant, stored[tenant])
 		}
 	}
@@ -352,7 +353,8 @@ func TestAllowedHostsAreEnforcedOnAllAddresses(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, _ = io.Copy(io.Discard, resp.Body)
-			if resp.Body.Close(); resp.StatusCode != want {
+			resp.Body.Close()
+			if resp.StatusCode != want {
 				t.Errorf("allowed %q, host %s: status %d, want %d", allowed, host, resp.StatusCode, want)
 			}
 		}

@@ -117,7 +117,8 @@ func TestProgressRenewsReadDeadline(t *testing.T) {
 						fmt.Fprint(conn, c.tail)
 					}
 				}()
-				if expectStatus(t, conn, c.want); time.Since(start) > c.within {
+				expectStatus(t, conn, c.want)
+				if time.Since(start) > c.within {
 					t.Errorf("response after %s", time.Since(start))
 				}
 			})
@@ -149,7 +150,8 @@ func TestNewConnectionEvictsIdleOrStalledOne(t *testing.T) {
 				expectStatus(t, c, 200)
 			}
 			start := time.Now()
-			if expectStatus(t, send(plainRequest), 200); time.Since(start) > 2*stalledEvictionAge {
+			expectStatus(t, send(plainRequest), 200)
+			if time.Since(start) > 2*stalledEvictionAge {
 				t.Errorf("behind %q: response after %s", held, time.Since(start))
 			}
 		})

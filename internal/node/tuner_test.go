@@ -66,7 +66,8 @@ func TestUnusedReservationsLeaveRoomForGarbage(t *testing.T) {
 	u := newTuner(func(Tuning) {}, 512<<20)
 	u.setHeld(512 << 20)
 	for live, want := range map[int64]int{100: 100, 250: 50, 400: 12, 2000: 6} { // MiB
-		if u.setLive(live << 20); u.current.GCPercent != want {
+		u.setLive(live << 20)
+		if u.current.GCPercent != want {
 			t.Errorf("%d MiB are live: GOGC is %d, want %d", live, u.current.GCPercent, want)
 		}
 	}

@@ -31,7 +31,8 @@ func (l *requestLimiter) release(cluster string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.free++
-	if l.held[cluster]--; l.held[cluster] == 0 {
+	l.held[cluster]--
+	if l.held[cluster] == 0 {
 		delete(l.held, cluster)
 	}
 }

@@ -120,7 +120,7 @@ func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	}
 	host := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), "."))
 	slug, _, _ := strings.Cut(host, ".")
-	if slices.Contains(p.opts.SharedHosts, host) || caller != nil && caller.Cluster == slug {
+	if slices.Contains(p.opts.SharedHosts, host) || (caller != nil && caller.Cluster == slug) {
 		return caller, nil
 	}
 	switch known, err := p.opts.Store.HasCluster(slug); {

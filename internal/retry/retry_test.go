@@ -49,7 +49,8 @@ func TestDoRetriesUntilSuccessOrDeadline(t *testing.T) {
 			start := time.Now()
 			calls := 0
 			err := retry.Backoff{First: time.Second, Max: time.Minute}.Do(ctx, func() error {
-				if calls++; calls <= tt.failures {
+				calls++
+				if calls <= tt.failures {
 					return errBusy
 				}
 				return nil

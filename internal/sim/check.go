@@ -208,7 +208,7 @@ func (sim *simulation) checkTimestamps() {
 				if prev, ok := pushes[rec.TS]; ok && prev != push {
 					sim.fail("pushes %s and %s share timestamp %d", prev, push, rec.TS)
 				}
-				if rec.TS < last || push != lastPush && rec.TS == last {
+				if rec.TS < last || (push != lastPush && rec.TS == last) {
 					sim.fail("%s/c%d: offset %d of push %s has timestamp %d, after %d of push %s",
 						queue, c, rec.Offset, push, rec.TS, last, lastPush)
 				}

@@ -85,7 +85,7 @@ func (o *ownershipChecker) record(sim *simulation, id int, ops []sinkapi.Op, res
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for i, op := range ops {
-		if op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent || !results[i].Applied {
+		if (op.Kind != sinkapi.OpPut && op.Kind != sinkapi.OpPutIfAbsent) || !results[i].Applied {
 			continue
 		}
 		base := op.Key[:strings.LastIndex(op.Key, ":")+1]

@@ -41,7 +41,7 @@ func TestNextWindowIsEncodedButNotSentDuringAnUpload(t *testing.T) {
 				w.t.Errorf("%d MiB: %d windows are encoded, want %d", memory>>20, n, encoded)
 			}
 			for _, r := range w.s3.Requests() {
-				if strings.Contains(r.Key, "0000000002") && r.Op != "get" || w.intentNumber() != 1 {
+				if (strings.Contains(r.Key, "0000000002") && r.Op != "get") || w.intentNumber() != 1 {
 					w.t.Errorf("before window 1 is committed: intent %d, %s %s", w.intentNumber(), r.Op, r.Key)
 				}
 			}

@@ -73,7 +73,7 @@ func TestBucketFaults(t *testing.T) {
 					message = message || strings.Contains(statusErrors(l), f.wantText)
 					// A hanging request keeps its memory for a second attempt, since nobody waits
 					// for it here. TestHungBucketDoesNotDelayOtherSinks covers the other case.
-					released = released || message && (w.shared.budget.Used() == 0 || f.name == "hangs")
+					released = released || (message && (w.shared.budget.Used() == 0 || f.name == "hangs"))
 				}
 				if worst < f.lag || !message || !released {
 					w.t.Errorf("lag up to %.0f s (want %v), reported: %v, memory released: %v; status: %s",

@@ -194,10 +194,12 @@ func TestBacklogsTakeTurns(t *testing.T) {
 				continue
 			}
 			_, name, _ := strings.Cut(line, `"queue":"`)
-			if name = name[:4]; peak[name] == 0 {
+			name = name[:4]
+			if peak[name] == 0 {
 				firsts++
 			}
-			if peak[name]++; peak[name] > ahead && firsts < n {
+			peak[name]++
+			if peak[name] > ahead && firsts < n {
 				t.Fatalf("%s had %d windows when %d queues had none", name, peak[name], n-firsts)
 			}
 		}
@@ -268,7 +270,8 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
 		task := l.s.pool.NewTask("late", noopJob{}, &q.mu)
-		if task.Start(); task.Active() {
+		task.Start()
+		if task.Active() {
 			t.Error("a sink that is over starts a runner")
 		}
 	})

@@ -114,7 +114,8 @@ func (s *scenario) run() {
 		}
 	}
 	for n := 0; !s.complete(l, "orders") || s.runningPipelines(l) > 0 || l.queue("orders").BufferedBytes != 0; n++ {
-		if elapse(10 * time.Second); n > 1000 {
+		elapse(10 * time.Second)
+		if n > 1000 {
 			s.t.Fatalf("the rest is never written: %v", l.queue("orders"))
 		}
 	}

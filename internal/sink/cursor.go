@@ -101,7 +101,9 @@ func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.HasOpenInten
 
 // mustFinish reports whether a shutdown or a handoff has to wait for a window: one with an intent,
 // or one that was forced to close.
-func (c *cursor) mustFinish() bool { return c.hasOpenIntent() || c.valid() && c.cutter.EmitsOnDrain() }
+func (c *cursor) mustFinish() bool {
+	return c.hasOpenIntent() || (c.valid() && c.cutter.EmitsOnDrain())
+}
 
 // progress returns the size of the open window and, if no record is waiting, the time through which
 // the lake is complete.

@@ -63,7 +63,8 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 			elapse(2 * time.Second)
 			fails := 6
 			w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
-				if fails--; fails >= 0 {
+				fails--
+				if fails >= 0 {
 					return committest.NotLeader
 				}
 				return committest.None

@@ -354,7 +354,7 @@ func (w *fixture) compare(queue string, seen map[string]int, lost int) {
 		}
 	}
 	for r, n := range seen {
-		if n != 1 || !stored[r] && lost == 0 {
+		if n != 1 || (!stored[r] && lost == 0) {
 			w.t.Errorf("record %s: %d times in the bucket, in the log: %v", r, n, stored[r])
 		}
 	}

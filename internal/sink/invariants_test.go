@@ -150,7 +150,8 @@ type shortLog struct {
 func (s *shortLog) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
 ) error {
-	if s.reads++; s.reads == 1 {
+	s.reads++
+	if s.reads == 1 {
 		appends = appends[:len(appends)-1]
 	}
 	return s.fakeBroker.Bodies(ctx, list, appends, into)
@@ -192,7 +193,8 @@ func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 		pointers := 0
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if ops[len(ops)-1].Key == committedKey {
-				if pointers++; pointers == 2 {
+				pointers++
+				if pointers == 2 {
 					return committest.UnknownNotApplied
 				}
 			}

@@ -63,7 +63,8 @@ func TestRedoAcrossSettings(t *testing.T) {
 	set := func(format, compression, layout, align, prefix string) func(*config.Sink) {
 		return func(c *config.Sink) {
 			c.Format, c.Layout, c.Align, c.Prefix = format, layout, align, prefix
-			if c.ParquetCodec = "zstd"; format == "jsonl" {
+			c.ParquetCodec = "zstd"
+			if format == "jsonl" {
 				c.Compression = compression
 			}
 		}
@@ -123,7 +124,10 @@ func TestRedoAcrossSettings(t *testing.T) {
 							!strings.HasPrefix(key, strings.TrimRight(pattern, "*.")) {
 							t.Errorf("%v: %s is not as the intent says: %s", err, key, pattern)
 						}
-					} else if fresh++; !strings.HasPrefix(key, now.Prefix+"/") ||
+						continue
+					}
+					fresh++
+					if !strings.HasPrefix(key, now.Prefix+"/") ||
 						strings.Contains(key, "-p-") != (now.Layout == "per-partition") ||
 						strings.Contains(key, "/hour=") == (now.Align == "day") {
 						t.Errorf("%s is not as the settings say", key)

@@ -434,7 +434,8 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 	var chunks int64
 	err := e.Stage.Do(ctx, job, func(c stages.Chunk) error {
 		release()
-		if chunks++; c.EndOfJob && e.encoded != nil {
+		chunks++
+		if c.EndOfJob && e.encoded != nil {
 			e.encoded(job, chunks)
 		}
 		if err := emit(c); err != nil || c.EndOfJob {

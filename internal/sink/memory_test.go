@@ -29,7 +29,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 		for _, readers := range []int{1, 4, 64, 256} {
 			n := newMemoryPlan(c.memory<<20, c.threshold<<20, encode.NewRegistry()[0], readers)
 			if n.part != c.part<<20 || n.threshold != c.limit<<20 || n.workers > readers ||
-				n.workers < min(readers, 2) && c.memory >= 64 || n.workers < min(readers, 8) && c.memory >= 512 {
+				(n.workers < min(readers, 2) && c.memory >= 64) || (n.workers < min(readers, 8) && c.memory >= 512) {
 				t.Errorf("%d MiB, threshold %d, %d readers: parts of %d MiB above %d, %d readers",
 					c.memory, c.threshold, readers, n.part>>20, n.threshold>>20, n.workers)
 			}
@@ -46,7 +46,7 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 					if l.Name != "merged" {
 						little += 6 << 20
 					}
-					if c.memory >= 64 && over > little || c.memory >= 128 && over > 0 {
+					if (c.memory >= 64 && over > little) || (c.memory >= 128 && over > 0) {
 						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window of %d appends takes %d MiB more",
 							c.memory, readers, partitions, l.Name, appends, over>>20)
 					}
@@ -174,7 +174,8 @@ type fakeEncoder struct {
 
 func (c fakeEncoder) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	for i := range c.n {
-		if *c.running++; *c.running > *c.peak {
+		*c.running++
+		if *c.running > *c.peak {
 			*c.peak = *c.running
 		}
 		elapse(time.Second)

@@ -28,7 +28,8 @@ func (n *caseIndex) remove(name string) {
 	defer n.mu.Unlock()
 	key := strings.ToLower(name)
 	rest := slices.DeleteFunc(n.folded[key], func(other string) bool { return other == name })
-	if n.folded[key] = rest; len(rest) == 0 {
+	n.folded[key] = rest
+	if len(rest) == 0 {
 		delete(n.folded, key)
 	}
 }

@@ -42,7 +42,8 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 		for done := false; !done; {
 			select {
 			case err := <-looked:
-				if done = true; err != nil {
+				done = true
+				if err != nil {
 					t.Fatal(err)
 				}
 			default:

@@ -393,7 +393,7 @@ func TestResumeOfAnUnknownQueueFails(t *testing.T) {
 		for queue, failures := range map[string]int{"orders": 0, "ordres": 1} {
 			resp, err := l.s.Resume(w.t.Context(), sinkapi.ResumeRequest{Queue: queue})
 			if err != nil || len(resp.Queues) != failures ||
-				failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name") {
+				(failures > 0 && !strings.Contains(resp.Queues[0].Error, "check the name")) {
 				t.Errorf("%s: %+v, %v", queue, resp, err)
 			}
 		}

@@ -129,7 +129,8 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		}
 		if !q.historyChecked {
 			err = q.out.checkHistory(ctx, cur.committed())
-			if q.historyChecked = err == nil; q.historyChecked {
+			q.historyChecked = err == nil
+			if q.historyChecked {
 				q.table.wake() // an earlier owner may have left windows unpublished
 			}
 		}
@@ -327,7 +328,7 @@ func (q *queueRunner) yieldWorker() bool {
 // tryFinishHandoff releases the lease if a handoff has nothing left to finish.
 func (q *queueRunner) tryFinishHandoff(ctx context.Context) bool {
 	q.mu.Lock()
-	if !q.checkHandoffLocked() || q.ownership == handingOff && q.cursor.mustFinish() {
+	if !q.checkHandoffLocked() || (q.ownership == handingOff && q.cursor.mustFinish()) {
 		q.mu.Unlock()
 		return false
 	}
@@ -397,7 +398,7 @@ func (q *queueRunner) stopReadingLocked() {
 		progress := cur.progress()
 		lag, _ := q.status.Lag(progress)
 		aged := lag >= 10*time.Second
-		closing := progress.Buffered >= 1<<20 || progress.Buffered > 0 && aged
+		closing := progress.Buffered >= 1<<20 || (progress.Buffered > 0 && aged)
 		q.status.ReadsStopping(progress.Buffered, aged, closing, q.ownership.inHandoff())
 		if closing {
 			cur.cutter.Force(stages.Drain)

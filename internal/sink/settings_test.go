@@ -76,7 +76,8 @@ func TestEverySetting(t *testing.T) {
 	}
 	known := map[string]bool{}
 	for _, s := range config.Settings() {
-		if known[s.Env] = true; s.Scope != config.Broker && len(cases[s.Env]) < 2 {
+		known[s.Env] = true
+		if s.Scope != config.Broker && len(cases[s.Env]) < 2 {
 			t.Errorf("%s has no test case", s.Env)
 		}
 	}

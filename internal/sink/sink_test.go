@@ -191,8 +191,8 @@ func TestCrashPoints(t *testing.T) {
 			got := run(t, point)
 			same := 0
 			for key, sum := range clean {
-				if strings.Contains(key, "/w-0000000004-") || strings.Contains(key, "windows/") &&
-					!strings.HasSuffix(key, "0001.json") {
+				if strings.Contains(key, "/w-0000000004-") || (strings.Contains(key, "windows/") &&
+					!strings.HasSuffix(key, "0001.json")) {
 					continue // the last window closes by age, and `at` is the time of its intent
 				}
 				if got[key] != sum {
@@ -219,7 +219,8 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		start := time.Now()
 		blips := 0 // the polls before this failure do not count as failures
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
-			if blips++; blips > 1 {
+			blips++
+			if blips > 1 {
 				return committest.None
 			}
 			return committest.NotLeader

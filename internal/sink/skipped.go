@@ -292,7 +292,8 @@ func (s *Sink) addSkipped(
 		if skipped.From > skipped.To {
 			continue
 		}
-		if result.SkippedRanges++; result.SkippedRanges <= sinkapi.MaxSkippedRanges {
+		result.SkippedRanges++
+		if result.SkippedRanges <= sinkapi.MaxSkippedRanges {
 			result.Skipped = append(result.Skipped, skipped)
 		}
 	}

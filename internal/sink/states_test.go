@@ -326,7 +326,8 @@ func (w *fixture) renderLog(from int) (text string) {
 			continue
 		}
 		delete(fields, "stack")
-		if line = "log    " + asJSON(w.t, fields) + "\n"; !strings.Contains(text, line) {
+		line = "log    " + asJSON(w.t, fields) + "\n"
+		if !strings.Contains(text, line) {
 			text += line
 		}
 	}

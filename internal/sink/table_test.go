@@ -108,7 +108,8 @@ func TestWindowWithThousandsOfObjectsIsPublishedWithinTheBudget(t *testing.T) {
 		w.shared = NewShared(SharedOptions{Memory: 64 << 20, Held: func(bytes int64) { peak = max(peak, bytes) }})
 		l = w.start(withIceberg)
 		l.waitForTable(10_000)
-		if l.stop(); peak != 8<<20 {
+		l.stop()
+		if peak != 8<<20 {
 			t.Errorf("%d bytes were reserved", peak)
 		}
 	})
@@ -212,7 +213,8 @@ func TestHungPublisherHardlyDelaysShutdown(t *testing.T) {
 		l := w.start(withIceberg)
 		l.mirror(1)
 		began := time.Now()
-		if l.stop(); time.Since(began) > tableDrainTimeout {
+		l.stop()
+		if time.Since(began) > tableDrainTimeout {
 			t.Errorf("the drain took %v", time.Since(began))
 		}
 	})
@@ -390,7 +392,8 @@ func TestResumedLakeContinuesItsTable(t *testing.T) {
 
 		l = w.start(withIceberg)
 		defer l.stop()
-		if elapse(5 * time.Minute); w.requests("put") != puts {
+		elapse(5 * time.Minute)
+		if w.requests("put") != puts {
 			t.Error("a stopped queue has written to the bucket")
 		}
 		l.resume(false)
@@ -411,7 +414,8 @@ func TestSlowVersionGivesItsMemoryToAWindow(t *testing.T) {
 		l = w.start(func(c *config.Sink) { withIceberg(c); c.MemoryBytes = 16 << 20 })
 		defer l.stop()
 		began := time.Now()
-		if l.mirror(1); time.Since(began) > 3*maxTableHold {
+		l.mirror(1)
+		if time.Since(began) > 3*maxTableHold {
 			t.Errorf("a window took %v", time.Since(began))
 		}
 		l.waitForTable(41)

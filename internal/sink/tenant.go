@@ -76,7 +76,8 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 	defer t.ended.Store(true)
 	drain := func() {}
 	defer func() {
-		if drain(); t.current() != nil {
+		drain()
+		if t.current() != nil {
 			slots.Release(1)
 		}
 	}()
@@ -192,7 +193,7 @@ func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 // coversQueues reports whether running selects every queue that wanted does.
 func coversQueues(running, wanted *config.Sink) bool {
 	isNew := func(queue string) bool { return !slices.Contains(running.Queues, queue) }
-	return running.All || !wanted.All && !slices.ContainsFunc(wanted.Queues, isNew)
+	return running.All || (!wanted.All && !slices.ContainsFunc(wanted.Queues, isNew))
 }
 
 // current returns the sink, or nil.

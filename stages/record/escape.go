@@ -26,5 +26,6 @@ func EscapeName(name string) string {
 }
 
 func isUnreserved(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-'
+	isLetter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+	return isLetter || ('0' <= c && c <= '9') || c == '.' || c == '_' || c == '-'
 }

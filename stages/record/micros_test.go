@@ -27,7 +27,7 @@ func TestISO(t *testing.T) {
 			t.Errorf("%d: %s, want %s", c.m, got, c.want)
 		}
 		m, err := ParseISO(c.want)
-		if four := len(c.want) == isoSize; four != (err == nil) || four && m != c.m {
+		if four := len(c.want) == isoSize; four != (err == nil) || (four && m != c.m) {
 			t.Errorf("parse %s: %d %v", c.want, m, err)
 		}
 	}

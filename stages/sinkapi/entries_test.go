@@ -109,7 +109,8 @@ func TestEntriesRoundTrip(t *testing.T) {
 	if err != nil || got.From == nil || *got.From != from {
 		t.Fatalf("%+v, %v", got, err)
 	}
-	if got.From = in.From; got != in {
+	got.From = in.From
+	if got != in {
 		t.Errorf("%+v, want %+v", got, in)
 	}
 	for _, at := range []record.Micros{record.Beginning, 0, 17} {
@@ -149,7 +150,7 @@ func FuzzEntries(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if again, err := sinkapi.ParseStart(entry); err != nil || again != at && at != record.Beginning {
+			if again, err := sinkapi.ParseStart(entry); err != nil || (again != at && at != record.Beginning) {
 				t.Errorf("%d and %d: %v", at, again, err)
 			}
 		}

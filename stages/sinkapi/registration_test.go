@@ -27,7 +27,8 @@ func TestRegistrationsKeepTheTimeAtWhichAQueueWasFirstSelected(t *testing.T) {
 		args := strings.Fields(step.do)
 		if args[0] == "remove" {
 			var found bool
-			if sinks, found = sinks.Remove(args[1], args[2]); !found {
+			sinks, found = sinks.Remove(args[1], args[2])
+			if !found {
 				t.Fatalf("%s: not found", step.do)
 			}
 		} else {

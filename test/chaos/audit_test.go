@@ -99,7 +99,8 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 				problems.add("%s is in %v with %s; the client sent %v with %s",
 					r.TransactionID, at, r.Payload, sent, want)
 			}
-			if found[id][seq]++; found[id][seq] == 2 {
+			found[id][seq]++
+			if found[id][seq] == 2 {
 				problems.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
 			}
 			if !sent.acked {

@@ -52,7 +52,7 @@ func TestLogAuditFindsEachViolation(t *testing.T) {
 
 func check(t *testing.T, name string, got violations, want string) {
 	t.Helper()
-	if want == "" && len(got) > 0 || want != "" && (len(got) != 1 || !strings.Contains(got[0], want)) {
+	if (want == "" && len(got) > 0) || (want != "" && (len(got) != 1 || !strings.Contains(got[0], want))) {
 		t.Errorf("%s: violations %q, want one with %q", name, got, want)
 	}
 }
@@ -106,10 +106,10 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 			body = ""
 		}
 		status, _, err := send(c.method, c.key, body)
-		if whole := err == nil; whole != (c.status != 0) || whole && status != c.status {
+		if whole := err == nil; whole != (c.status != 0) || (whole && status != c.status) {
 			t.Errorf("fault %d, %s: status %d, %v; want %d", c.fault, c.method, status, err, c.status)
 		}
-		if got := stored[c.key]; (got == c.content) != c.reaches || !c.reaches && got != "" {
+		if got := stored[c.key]; (got == c.content) != c.reaches || (!c.reaches && got != "") {
 			t.Errorf("fault %d, %s: the store has %q", c.fault, c.method, got)
 		}
 		if hit := b.hits() > 0; hit != (c.fault != bucketHealthy) {
@@ -132,7 +132,8 @@ func TestBucketProxyInjectsFaults(t *testing.T) {
 	if _, _, err := send("DELETE", "/lake/a", ""); err != nil {
 		t.Fatal(err)
 	}
-	if got, _ = b.audit(); len(got) != 2 {
+	got, _ = b.audit()
+	if len(got) != 2 {
 		t.Errorf("violations %q after a DELETE", got)
 	}
 }

@@ -198,7 +198,7 @@ func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	for limit := time.Now().Add(30 * time.Second); err == nil && ctx.Err() == nil && time.Now().Before(limit) &&
 		(!noticed || time.Now().Before(earliestEnd)); {
 		h, healthErr := n.health(c.clients.quick)
-		noticed = noticed || n.exited() || healthErr == nil && !h.Raft.StorageReady
+		noticed = noticed || n.exited() || (healthErr == nil && !h.Raft.StorageReady)
 		err = c.pause(ctx, 100*time.Millisecond)
 	}
 	if err = errors.Join(err, n.disk.free()); err == nil && !noticed && ctx.Err() == nil {

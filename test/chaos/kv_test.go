@@ -86,7 +86,7 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		}
 		return s, true
 	case in.write && out.applied:
-		if in.expect != kvNoExpect && in.expect != s.version || out.version <= max(s.versionFloor, s.version) {
+		if (in.expect != kvNoExpect && in.expect != s.version) || out.version <= max(s.versionFloor, s.version) {
 			return s, false
 		}
 		return kvState{in.value, out.version, 0}, true
@@ -100,7 +100,7 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		}
 		s.version, s.versionFloor = out.version, 0 // now it is known
 	}
-	lost := !in.write || in.expect != kvNoExpect && in.expect != s.version // why a write was not applied
+	lost := !in.write || (in.expect != kvNoExpect && in.expect != s.version) // why a write was not applied
 	return s, lost && out.version == s.version
 }
 

@@ -169,7 +169,8 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 	}
 	offsets := make([]int64, items)
 	for i, r := range results {
-		if offsets[i] = r.Offset; r.Status != "queued" && r.Status != "duplicate" {
+		offsets[i] = r.Offset
+		if r.Status != "queued" && r.Status != "duplicate" {
 			p.stats.note("push item " + r.Status)
 			return nil, fmt.Errorf("push item %d: %s", i, r.Status)
 		}
@@ -193,7 +194,7 @@ func post(c *http.Client, url string, body []byte) (int, []byte, error) {
 	resp, err := c.Do(req)
 	if err != nil {
 		var op *net.OpError
-		if errors.As(err, &op) && op.Op == "dial" || errors.Is(err, syscall.ECONNREFUSED) {
+		if (errors.As(err, &op) && op.Op == "dial") || errors.Is(err, syscall.ECONNREFUSED) {
 			return 0, nil, fmt.Errorf("%w: %w", errNotSent, err)
 		}
 		return 0, nil, err

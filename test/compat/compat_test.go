@@ -166,7 +166,7 @@ func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatc
 	if strings.Contains(lake, "parquet") != strings.Contains(string(out), "pyarrow") {
 		t.Errorf("read.py detected the wrong format:\n%s", out)
 	}
-	if wantMatch && (bad > 0 || good < minReaders) || !wantMatch && (good > 0 || bad < minReaders) {
+	if (wantMatch && (bad > 0 || good < minReaders)) || (!wantMatch && (good > 0 || bad < minReaders)) {
 		t.Errorf("%d of %d readers match; want a match: %v\n%s", good, good+bad, wantMatch, out)
 	}
 	if wantMatch {

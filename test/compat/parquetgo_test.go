@@ -39,7 +39,8 @@ func readGo(t *testing.T, lake string, want map[string][]row) {
 				got = append(got, readGoFile(t, name, queue)...)
 			}
 		}
-		if sorted(got); len(got) != len(want[queue]) {
+		sorted(got)
+		if len(got) != len(want[queue]) {
 			t.Fatalf("parquet-go reads %d records of %q, %d were pushed", len(got), queue, len(want[queue]))
 		}
 		all := slices.Clone(want[queue])

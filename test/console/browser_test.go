@@ -47,7 +47,7 @@ func openPage(t *testing.T, url string) *page {
 	reading.Go(func() {
 		for m, err := range messages {
 			// The browser also logs the requests that a test makes fail.
-			if err == nil && (m.IsException() || m.Type == "error" && !strings.Contains(m.URL, "/api/v1/console/")) {
+			if err == nil && (m.IsException() || (m.Type == "error" && !strings.Contains(m.URL, "/api/v1/console/"))) {
 				t.Errorf("the browser logged: %v (%s:%d)", m, m.URL, m.Line+1)
 			}
 		}
@@ -128,7 +128,8 @@ func (p *page) activate(text string) {
 	p.t.Helper()
 	p.expect("a, button", regexp.QuoteMeta(text))
 	for range 200 {
-		if p.press(kb.Tab); p.eval("document.activeElement.innerText") == text {
+		p.press(kb.Tab)
+		if p.eval("document.activeElement.innerText") == text {
 			p.press(kb.Enter)
 			return
 		}

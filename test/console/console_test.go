@@ -68,7 +68,7 @@ func call(t *testing.T, method, url, header, body string, response any) {
 	}
 	defer resp.Body.Close()
 	text, _ := io.ReadAll(resp.Body)
-	if resp.StatusCode >= 300 || response != nil && json.Unmarshal(text, response) != nil {
+	if resp.StatusCode >= 300 || (response != nil && json.Unmarshal(text, response) != nil) {
 		t.Fatalf("%s %s: %s %s", method, url, resp.Status, text)
 	}
 }

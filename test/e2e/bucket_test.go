@@ -100,13 +100,13 @@ func testBucketFault(t *testing.T, f bucketFault) {
 	seen := func() bool { return maxLag >= f.lag && reported != "" && released }
 	// a slow machine reports it later
 	for start := time.Now(); time.Since(start) < f.duration ||
-		!seen() && time.Since(start) < 4*f.duration; <-time.After(50 * time.Millisecond) {
+		(!seen() && time.Since(start) < 4*f.duration); <-time.After(50 * time.Millisecond) {
 		status := statusOf(t, b)
 		maxLag = max(maxLag, status.lag)
 		if strings.Contains(status.errors, f.wantError) {
 			reported = status.errors
 		}
-		released = released || reported != "" && status.buffered == 0
+		released = released || (reported != "" && status.buffered == 0)
 	}
 	if !seen() {
 		t.Errorf("during the fault: lag up to %.1f s (want %v), memory released: %v, errors: %s",
@@ -208,7 +208,8 @@ type truncatingWriter struct {
 }
 
 func (s *truncatingWriter) Write(p []byte) (int, error) {
-	if s.left -= len(p); s.left < 0 {
+	s.left -= len(p)
+	if s.left < 0 {
 		s.broken.Add(1)
 		_ = http.NewResponseController(s.ResponseWriter).Flush()
 		panic(http.ErrAbortHandler)

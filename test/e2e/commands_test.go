@@ -86,7 +86,8 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 		}
 		logProgress := func(what string) {
 			n := countRecords(b)
-			if t.Logf("%s: killed %s at %d records", strings.Join(args[:2], " "), what, n); n >= records {
+			t.Logf("%s: killed %s at %d records", strings.Join(args[:2], " "), what, n)
+			if n >= records {
 				t.Fatal("that was too late")
 			}
 		}
@@ -147,7 +148,8 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 		}
 		offsets[p]++
 	}
-	if t.Logf("compared %d records in %d partitions", total, len(offsets)); total != records {
+	t.Logf("compared %d records in %d partitions", total, len(offsets))
+	if total != records {
 		t.Errorf("want %d records", records)
 	}
 }

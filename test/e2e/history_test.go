@@ -214,7 +214,7 @@ func TestRunbookLostDataDirectory(t *testing.T) {
 			l := newLakeFixture(t)
 			l.proxy.SetFault(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 				_, err := os.Stat(filepath.Join(filepath.Dir(l.dir), r.URL.Path))
-				if listing == "denied" && (r.URL.Query().Has("list-type") || r.Method == "GET" && err != nil) {
+				if listing == "denied" && (r.URL.Query().Has("list-type") || (r.Method == "GET" && err != nil)) {
 					harness.Reject(403, "AccessDenied", "Access Denied", nil)(w, r, next)
 					return
 				}

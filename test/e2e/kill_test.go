@@ -34,7 +34,8 @@ func TestKillLoop(t *testing.T) {
 	dir := filepath.Join(work, "data")
 	kills := 0
 	random := rand.New(rand.NewPCG(1, 2))
-	for ; kills < rounds || load.pushes.Load() <= wantPushes && kills < 4*rounds; kills++ { // a slow machine needs more
+	// A slow machine needs more rounds for the same number of pushes.
+	for ; kills < rounds || (load.pushes.Load() <= wantPushes && kills < 4*rounds); kills++ {
 		round := kills
 		b := harness.StartBroker(t, dir, env)
 		stop := load.run(b, round)
@@ -81,7 +82,7 @@ func killAt(
 ) (upload, open bool) {
 	t.Helper()
 	want := func(r harness.Request) bool {
-		return point == duringObject && r.Data || point == duringManifest && r.Manifest
+		return (point == duringObject && r.Data) || (point == duringManifest && r.Manifest)
 	}
 	hit, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once

@@ -144,7 +144,8 @@ func checkObjectKeys(t *testing.T, lake string, s outputFormat, partitions int) 
 		if strings.HasPrefix(key, "queen/_queen/") {
 			continue
 		}
-		if n++; !data.MatchString(key) {
+		n++
+		if !data.MatchString(key) {
 			t.Errorf("%s does not match %s: %s", key, s, data)
 		}
 	}

@@ -134,7 +134,8 @@ func checkQueueKeys(t *testing.T, lake string) {
 		if n.path == "" {
 			continue
 		}
-		if seen[n.path]++; seen[n.path] > 1 {
+		seen[n.path]++
+		if seen[n.path] > 1 {
 			t.Errorf("two names have the path %s", n.path)
 		}
 		data, manifests := 0, 0

@@ -146,7 +146,8 @@ func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...
 	records := 0
 	for _, p := range []string{"p-0", "p-1", "p-2"} {
 		for _, r := range fetchAll(t, b, "orders", p) {
-			if records++; seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)] != 1 {
+			records++
+			if seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)] != 1 {
 				t.Errorf("%s %d is in the objects %d times",
 					p, r.Offset, seen[fmt.Sprintf("%s %d %s", p, r.Offset, r.Payload)])
 			}

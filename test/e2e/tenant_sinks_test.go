@@ -205,7 +205,8 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 		n.waitMirrored(0)
 		code, out := harness.RunCommand(t, "lake", "verify", n.store.Lake(n.slug), "--broker", c.proxyURL(1),
 			"--token", n.key)
-		if t.Log(out); code != 0 ||
+		t.Log(out)
+		if code != 0 ||
 			!strings.Contains(out, fmt.Sprintf(" %d compared with the log", n.acknowledged.Load())) {
 			t.Errorf("the audit of %s failed; %d records were acknowledged", n.slug, n.acknowledged.Load())
 		}

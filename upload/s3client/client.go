@@ -127,7 +127,7 @@ func (o *Options) setDefaults() {
 func (o *Options) Validate() error {
 	var problems []error
 	u, err := url.Parse(o.Endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") || strings.Trim(u.Path, "/") != "" {
 		problems = append(problems,
 			fmt.Errorf("endpoint: %q must be an http:// or https:// URL with a host and no path", o.Endpoint))
 	}

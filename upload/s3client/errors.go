@@ -95,7 +95,7 @@ func IsAccessDenied(err error) bool {
 // would not help.
 func IsRejected(err error) bool {
 	e, ok := errors.AsType[*Error](err)
-	return ok && (e.Status >= 400 && !e.Retryable || e.Status == http.StatusNotImplemented)
+	return ok && ((e.Status >= 400 && !e.Retryable) || e.Status == http.StatusNotImplemented)
 }
 
 // WrapError prefixes err with the operation and the object's URL.
@@ -114,7 +114,8 @@ func sanitize(text string, limit int) string {
 	var b strings.Builder
 	n := 0
 	for _, r := range strings.Join(strings.Fields(text), " ") {
-		if n++; n > limit {
+		n++
+		if n > limit {
 			return b.String() + "…"
 		}
 		if !unicode.IsPrint(r) {
@@ -146,7 +147,7 @@ func (c *Client) newError(op Op, key string, err error) *Error {
 		e.Message = sanitize(api.ErrorMessage(), maxMessage)
 	}
 	if text := http.StatusText(e.Status); e.Code == "UnknownError" ||
-		e.Message == text && e.Code == strings.ReplaceAll(text, " ", "") {
+		(e.Message == text && e.Code == strings.ReplaceAll(text, " ", "")) {
 		// These are the SDK's placeholders for a response without an error document.
 		e.Code = ""
 		e.Message = ""

@@ -72,7 +72,8 @@ func (l *adaptiveLimiter) release(e *Error) {
 		}
 		l.limit = max(1, l.limit/2)
 	case e == nil && l.limit > 0:
-		if l.limit++; l.limit > maxLimit {
+		l.limit++
+		if l.limit > maxLimit {
 			l.limit = 0
 		}
 	}

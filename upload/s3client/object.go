@@ -99,7 +99,8 @@ func (c *Client) Stream(ctx context.Context, key string, fn func(body io.Reader)
 		}
 		defer out.Body.Close()
 		body := &errorRecorder{r: out.Body}
-		if fn(body); body.err != nil {
+		fn(body)
+		if body.err != nil {
 			return &badResponseError{status: http.StatusOK, err: fmt.Errorf("the body is truncated: %w", body.err)}
 		}
 		return nil

@@ -46,7 +46,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 		return head
 	}
 	get := c.probeGet(attemptCtx, key)
-	if IsNotFound(get) || head.Status == http.StatusNotFound && IsAccessDenied(get) {
+	if IsNotFound(get) || (head.Status == http.StatusNotFound && IsAccessDenied(get)) {
 		get = nil
 	}
 	if get, ok := errors.AsType[*Error](get); ok && isCredentialsRejected(get) && c.creds.renew(attemptCtx, gen) {

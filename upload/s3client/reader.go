@@ -80,7 +80,8 @@ func (c *Client) openAt(ctx context.Context, key string, from int64, etag *strin
 		ctx, cancel := context.WithCancelCause(ctx) // the body outlives the attempt
 		stop := context.AfterFunc(attempt, func() { cancel(context.Cause(attempt)) })
 		out, err := c.api.GetObject(ctx, in)
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			cancel(nil)
 			return err
 		}

@@ -85,8 +85,8 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 					b.s3.Put("k", fakes3.Pattern(999))
 				}
 				got, err := io.ReadAll(body)
-				if c.wantErr == "" && (err != nil || !bytes.Equal(got, want)) ||
-					c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr)) {
+				if (c.wantErr == "" && (err != nil || !bytes.Equal(got, want))) ||
+					(c.wantErr != "" && (err == nil || !strings.Contains(err.Error(), c.wantErr))) {
 					t.Errorf("%d bytes, %v", len(got), err)
 				}
 				if n := len(b.s3.Requests()); c.gets > 0 && n != c.gets {

@@ -58,7 +58,7 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 		if rejection != nil && e.Code == "RequestTimeTooSkewed" && rejection.Code == e.Code {
 			return rejection // the correction failed; only the first error has the real skew
 		}
-		if !e.Retryable || n >= c.opts.Attempts || timedOut && c.opts.Contended() {
+		if !e.Retryable || n >= c.opts.Attempts || (timedOut && c.opts.Contended()) {
 			return e
 		}
 		if err := retry.Sleep(ctx, max(backoff.Delay(waits), e.RetryAfter)); err != nil {
@@ -100,7 +100,7 @@ func (c *Client) attemptOnce(
 		e.Hint = c.hint(e, nil)
 	}
 	var netErr net.Error
-	return e, expired || errors.As(err, &netErr) && netErr.Timeout()
+	return e, expired || (errors.As(err, &netErr) && netErr.Timeout())
 }
 
 // notSentError is the error of a request that was not sent.

@@ -238,7 +238,7 @@ func TestSlowResponseTimesOut(t *testing.T) {
 			checkDuration(t, 120*time.Second, 121*time.Second, func() {
 				err := c.do(t.Context(), b)
 				if e, ok := errors.AsType[*Error](err); !ok ||
-					!strings.Contains(err.Error(), "request timed out after 2m0s") && e.Status < 300 {
+					(!strings.Contains(err.Error(), "request timed out after 2m0s") && e.Status < 300) {
 					t.Errorf("%s: %v", name, err)
 				}
 			})

@@ -162,7 +162,8 @@ func TestFailuresLeakNoConnections(t *testing.T) {
 				_, _, _ = client.Get(t.Context(), "long", 10)
 				_ = client.Probe(t.Context(), "queen")
 			}
-			if b.s3.ClearRules(); i%10 == 0 { // the rest of the response is not read
+			b.s3.ClearRules()
+			if i%10 == 0 { // the rest of the response is not read
 				if _, _, err := client.Get(t.Context(), "long", 10); err == nil {
 					t.Fatal("an object over the limit is read")
 				}

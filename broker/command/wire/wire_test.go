@@ -61,7 +61,7 @@ func TestEndRejectsTrailingBytes(t *testing.T) {
 func TestCountIsBoundedByInput(t *testing.T) {
 	for n, ok := range map[uint64]bool{0: true, 2: true, 3: false, math.MaxUint64: false} {
 		r := wire.NewReader(append(binary.AppendUvarint(nil, n), 1, 2, 3, 4, 5))
-		if got := r.Count(2); (r.Err() == nil) != ok || ok && got != int(n) {
+		if got := r.Count(2); (r.Err() == nil) != ok || (ok && got != int(n)) {
 			t.Errorf("%d: %d, %v", n, got, r.Err())
 		}
 	}

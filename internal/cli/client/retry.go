@@ -46,7 +46,7 @@ func (c *Client) IsTemporary(ctx context.Context, err error) bool {
 	}
 	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Status == http.StatusRequestTimeout || e.Status == http.StatusTooManyRequests ||
-			e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout
+			(e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout)
 	}
 	return c.reached.Load() && (isDialError(err) || errors.As(err, new(*url.Error)))
 }

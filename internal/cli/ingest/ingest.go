@@ -69,7 +69,8 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 	var request []byte
 	size := smallRequest
 	err := opts.scan(in, func(l line) error {
-		if request = appendRequest(request[:0], opts.Queue, l); len(request) > size {
+		request = appendRequest(request[:0], opts.Queue, l)
+		if len(request) > size {
 			size = len(request)
 			largest = l.number
 		}
@@ -98,7 +99,8 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 	err := opts.scan(newReadAhead(ctx, in, func() error { return p.flush(ctx) }), func(l line) error {
 		l.Payload = bytes.Clone(l.Payload)
 		p.batch = append(p.batch, l)
-		if p.size += l.Size(); p.size < client.BatchBytes && len(p.batch) < client.BatchItems {
+		p.size += l.Size()
+		if p.size < client.BatchBytes && len(p.batch) < client.BatchItems {
 			return nil
 		}
 		return p.flush(ctx)
@@ -256,7 +258,8 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 			p.result.Stored++
 		}
 	}
-	if p.result.LastLine = last; last >= p.result.UnknownUntil {
+	p.result.LastLine = last
+	if last >= p.result.UnknownUntil {
 		p.result.UnknownUntil = 0
 	}
 	return nil

@@ -153,7 +153,8 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 		rows = slices.DeleteFunc(rows, func(r row) bool {
 			return c.progress.covers(span{From: r.ts, To: r.ts + 1, Rows: r.index + 1})
 		})
-		if c.result.Skipped += int64(before - len(rows)); len(rows) == 0 {
+		c.result.Skipped += int64(before - len(rows))
+		if len(rows) == 0 {
 			return nil
 		}
 		for _, r := range rows {

@@ -58,7 +58,7 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 		return err
 	}
 	key, last, err := lastProgress(ctx, r.Broker, t.id)
-	if err != nil || key == "" && !used {
+	if err != nil || (key == "" && !used) {
 		return err
 	}
 	var since lake.Queue // from the last span up to the range
@@ -97,7 +97,7 @@ func hasRecords(ctx context.Context, broker *client.Client, queue string) (bool,
 // checkOrder fails if the target may already have a record that belongs after r, which it lacks.
 func (c *windowCopy) checkOrder(r row) error {
 	later := func(s span) bool { return s.From > r.ts && s.Rows > r.index }
-	if c.Append || c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later) {
+	if c.Append || (c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later)) {
 		return nil
 	}
 	return fmt.Errorf("queue %q already has later records than that of %s, so they would be out of order: "+

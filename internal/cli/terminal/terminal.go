@@ -27,7 +27,9 @@ func Escape(s string) string { return string(appendEscaped(nil, []byte(s), "")) 
 
 func appendEscaped(dst, text []byte, except string) []byte {
 	for _, r := range string(text) {
-		if unicode.IsControl(r) && !strings.ContainsRune(except, r) || r > 0xff && unicode.Is(unicode.Bidi_Control, r) {
+		isControl := unicode.IsControl(r) && !strings.ContainsRune(except, r)
+		changesDirection := r > 0xff && unicode.Is(unicode.Bidi_Control, r)
+		if isControl || changesDirection {
 			dst = fmt.Appendf(dst, `\u%04x`, r)
 		} else {
 			dst = utf8.AppendRune(dst, r)
@@ -76,7 +78,8 @@ func NewTable(w io.Writer, columns ...any) Table {
 func (t Table) Row(cells ...any) {
 	texts := make([]string, len(cells))
 	for i, cell := range cells {
-		if texts[i] = Escape(fmt.Sprint(cell)); texts[i] == "" {
+		texts[i] = Escape(fmt.Sprint(cell))
+		if texts[i] == "" {
 			texts[i] = "-"
 		}
 	}

@@ -27,7 +27,8 @@ func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 		for range hours * 3600 * 2 {
 			w.run(500 * time.Millisecond)
 			for _, q := range w.names {
-				if samples++; w.kv.Get("s3:s:"+q+":lease").Version == 0 {
+				samples++
+				if w.kv.Get("s3:s:"+q+":lease").Version == 0 {
 					free++
 				}
 			}

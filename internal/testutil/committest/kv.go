@@ -195,7 +195,7 @@ func (k *KV) withTTL(entry sinkapi.Entry) sinkapi.LiveEntry {
 
 func (k *KV) get(key string) sinkapi.Entry {
 	r, ok := k.entries[key]
-	if !ok || !r.expires.IsZero() && !r.expires.After(k.Now()) {
+	if !ok || (!r.expires.IsZero() && !r.expires.After(k.Now())) {
 		return sinkapi.Entry{Key: key}
 	}
 	return sinkapi.Entry{Key: key, Value: bytes.Clone(r.value), Version: r.version}
@@ -293,7 +293,8 @@ func (k *KV) applyMultiKey(op sinkapi.Op, r *sinkapi.Result) {
 	case sinkapi.OpGetPrefix:
 		for _, key := range slices.Sorted(maps.Keys(k.entries)) {
 			if entry := k.get(key); strings.HasPrefix(key, op.Key) && key > op.After && entry.Version != 0 {
-				if r.More = len(r.Entries) == op.Limit; r.More {
+				r.More = len(r.Entries) == op.Limit
+				if r.More {
 					return
 				}
 				r.Entries = append(r.Entries, entry)
@@ -314,7 +315,7 @@ func mustBeValid(ops []sinkapi.Op) {
 			}
 			written[op.Key] = true
 		}
-		if put && op.Forever == (op.TTL != 0) || put && op.TTL%time.Second != 0 {
+		if (put && op.Forever == (op.TTL != 0)) || (put && op.TTL%time.Second != 0) {
 			panic(fmt.Sprintf("put %s: want either a TTL in whole seconds or Forever, got %v and %v",
 				op.Key, op.TTL, op.Forever))
 		}

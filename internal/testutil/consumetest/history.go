@@ -39,7 +39,7 @@ type delivery struct {
 
 // mayPrecede reports whether the lease of d may have ended before that of other began.
 func (d *delivery) mayPrecede(other *delivery) bool {
-	return d.ackSent != 0 && d.ackSent < other.returned.seq || other.returned.time.Sub(d.called.time) >= minLeaseTime
+	return (d.ackSent != 0 && d.ackSent < other.returned.seq) || other.returned.time.Sub(d.called.time) >= minLeaseTime
 }
 
 // cursor is what clients know about a group's position in a partition. Requests have unknown

@@ -53,7 +53,8 @@ func TestHistoryFindsEachViolation(t *testing.T) {
 	} {
 		h = newHistory(func() time.Time { return now })
 		c.run()
-		if got := h.violations; (len(got) == 0) != (c.want == "") || c.want != "" && !strings.Contains(got[0], c.want) {
+		got := h.violations
+		if (len(got) == 0) != (c.want == "") || (c.want != "" && !strings.Contains(got[0], c.want)) {
 			t.Errorf("%s: violations %q, want %q", c.name, got, c.want)
 		}
 	}

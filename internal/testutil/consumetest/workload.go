@@ -292,7 +292,8 @@ func (w *Workload) forward(r *rand.Rand, d *delivery) {
 	w.history.beginAck(d, end)
 	for again := true; again; again = r.IntN(8) == 0 { // as if the response had been lost
 		var response struct{ Success bool }
-		if w.call("POST", "/api/v1/transaction", object{"operations": operations}, &response); response.Success {
+		w.call("POST", "/api/v1/transaction", object{"operations": operations}, &response)
+		if response.Success {
 			w.history.confirm(d.cursor, end)
 			w.history.count("transactions committed")
 		} else {

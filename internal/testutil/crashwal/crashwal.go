@@ -306,7 +306,8 @@ func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	for _, name := range slices.Compact(names) {
 		f := d.synced[name]
 		if f == nil {
-			if f = d.live[name]; !keep() {
+			f = d.live[name]
+			if !keep() {
 				continue
 			}
 		}

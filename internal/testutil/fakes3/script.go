@@ -93,12 +93,12 @@ func (s *Server) ClearRules() {
 // matchRule returns a copy of the rule for a request. The caller holds mu.
 func (s *Server) matchRule(rec *Request) Rule {
 	for _, r := range s.rules {
-		if r.Op != "" && r.Op != rec.Op || r.Key != "" && !matches(r.Key, rec.Key) ||
-			r.Part != 0 && rec.Query.Get("partNumber") != strconv.Itoa(r.Part) {
+		if (r.Op != "" && r.Op != rec.Op) || (r.Key != "" && !matches(r.Key, rec.Key)) ||
+			(r.Part != 0 && rec.Query.Get("partNumber") != strconv.Itoa(r.Part)) {
 			continue
 		}
 		r.seen++
-		if r.seen <= r.Skip || r.Times > 0 && r.seen > r.Skip+r.Times {
+		if r.seen <= r.Skip || (r.Times > 0 && r.seen > r.Skip+r.Times) {
 			continue
 		}
 		if r.SkipEvery > 0 && (r.seen-r.Skip)%r.SkipEvery == 0 {

@@ -35,7 +35,8 @@ func Bounded(t testing.TB, input, times int, decode func()) {
 		runtime.ReadMemStats(&before)
 		decode()
 		runtime.ReadMemStats(&after)
-		if least = min(least, after.TotalAlloc-before.TotalAlloc); least <= limit {
+		least = min(least, after.TotalAlloc-before.TotalAlloc)
+		if least <= limit {
 			return
 		}
 	}
