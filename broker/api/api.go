@@ -26,12 +26,12 @@ import (
 type Broker interface {
 	// Propose makes one command durable, applies it, and returns the state's result. An error that
 	// wraps sinkapi.ErrOutcomeUnknown means that the command may have been applied; any other error
-	// means that it was not.
+	// means that the command was not applied.
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// CatchUp waits until this node has applied every command whose result any node has returned.
 	CatchUp(ctx context.Context) error
-	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone means that
-	// another request has deleted it meanwhile.
+	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
+	// another request has deleted the queue meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
 	// State returns this node's applied state.
 	State() *state.State
@@ -52,8 +52,9 @@ type Options struct {
 	Backup func() (stream io.ReadCloser, size int64, err error)
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
-	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
-	// The data of responses gets as much again, and so do waiting requests. Write buffers get half.
+	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory. Three
+	// more budgets derive from it: response data and waiting requests each get the same amount, and
+	// write buffers get half.
 	BodyMemory int64
 	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
 	// limit.
@@ -76,8 +77,8 @@ type Options struct {
 	Log zerolog.Logger
 	// Version is the program version that /health reports.
 	Version string
-	// Status returns the `s3` field of /status for one tenant, or for all if tenant is empty. If it
-	// is nil or returns nil, the field is omitted.
+	// Status returns the `s3` field of /status for one tenant, or for all if tenant is empty. If
+	// Status is nil or returns nil, the field is omitted.
 	Status func(tenant string) any
 	// Configured, if not nil, is called after a request to this node has configured a queue.
 	Configured func(*state.QueueConfig)

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// pauseFactor is how many times as long as a build the pause after it lasts. So clients that ask
-	// for one report in a loop use a fifth of a core.
+	// pauseFactor sets the pause after a report is built: a build of 100 ms is followed by a pause
+	// of 400 ms. So clients that ask for a report in a loop use at most a fifth of a core.
 	pauseFactor = 4
 	// maxReportPause keeps the wait well below the 10 s after which Prometheus gives up.
 	maxReportPause = 2 * time.Second
@@ -18,9 +18,9 @@ const (
 // reportBuilder limits the work for reports that describe every queue: the metrics and /status.
 //
 // With 10,000 queues, a report takes a tenth of a second or more, and many times the memory of its
-// text. It cannot be split into pages like other long reads. So concurrent requests for a report
-// share one build, and a pause follows each build. A request during the pause waits for the next
-// build.
+// text. A report cannot be split into pages like other long reads. So concurrent requests for a
+// report share one build, and a pause follows each build. A request during the pause waits for the
+// next build.
 type reportBuilder struct {
 	now     func() time.Time
 	running singleflight.Group

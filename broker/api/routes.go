@@ -181,8 +181,9 @@ func rawPath(u *url.URL) string {
 	return u.EscapedPath()
 }
 
-// findRoute returns the route for a method and a path. If there is none, it returns the methods
-// that the path supports, sorted; an empty list means an unknown path.
+// findRoute returns the route for a method and a path, and the parameters in the path. If there is
+// no such route, the last result has the methods that the path supports, sorted. That list is empty
+// for an unknown path.
 func findRoute(routes []compiledRoute, method, path string) (*compiledRoute, []string, []string) {
 	if method == http.MethodHead {
 		method = http.MethodGet

@@ -55,8 +55,8 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// keptRecords counts the records that deleted queues keep for the open windows of registered sinks.
-// If name is not empty, only queues of that name count.
+// keptRecords counts the records of deleted queues that are kept because a registered sink has them
+// in an open window. If name is not empty, only queues of that name count.
 func (s *server) keptRecords(
 	ctx context.Context, tenant [16]byte, name string,
 ) (kept []sinkapi.DeletedQueue, _ error) {
@@ -86,7 +86,8 @@ func (s *server) keptRecords(
 	return kept, nil
 }
 
-// countKept fills in the records of the open window of a sink, if a deleted queue keeps them.
+// countKept counts the records that the deleted queue kept.Queue still holds for the open window of
+// kept.Sink, and stores the result in kept.
 func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.DeletedQueue) error {
 	var view segment.View
 	var spans []retention.Span
