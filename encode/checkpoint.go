@@ -17,7 +17,7 @@ const CheckpointType = "application/zstd"
 
 // Checkpoint writes the next offset of each partition after window k, as compact JSON in one zstd
 // frame (docs/reference/formats.md 7.5). positions must be sorted by name. The output depends only
-// on the arguments. After an error, the caller must discard it.
+// on the arguments. After an error, the caller must discard what was written.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
 	z, err := r.checkpointCodec().Writer(w, 1)
 	if err != nil {

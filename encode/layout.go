@@ -8,13 +8,15 @@ import (
 	"queen/stages/record"
 )
 
-// Layout is how the records of a window are spread over data objects. Its objects are a pure
-// function of the listing, and come in a fixed order.
+// Layout is how the records of a window are spread over data objects. The objects and their order
+// depend only on the window's listing, so a redo writes the same objects.
 type Layout struct {
 	Name string // as in settings, intents and manifests
 	// next returns how many of the remaining sorted appends form the next object. rest is not
-	// empty, and the result is at least 1. If next is nil, every window is one object, even an
-	// empty window unless its intent has OmitEmpty; otherwise an empty window has no objects.
+	// empty, and the result is at least 1.
+	//
+	// If next is nil, the whole window is one object. An empty window then still gets an object,
+	// unless its intent has OmitEmpty. If next is set, an empty window has no objects.
 	next func(list *record.Listing, rest []record.Append) int
 }
 
@@ -36,7 +38,8 @@ func findLayout(name string) (Layout, error) {
 	return Layout{}, &UnknownError{Layout: name}
 }
 
-// samePartition makes one object for each partition name. Incarnations of one name share it.
+// samePartition makes one object for each partition name. A partition that was deleted and
+// recreated within the window still gets a single object.
 func samePartition(list *record.Listing, rest []record.Append) int {
 	part := rest[0].Partition
 	for i, a := range rest {

@@ -28,7 +28,8 @@ import (
 type Rows = rows.Rows
 
 // Format writes one kind of object. Its output depends only on the content of the rows: it is
-// identical on every node, for any number of workers and cores (contract B1).
+// identical on every node, for any number of workers and cores. So a window that is redone gets the
+// same bytes (contract B1).
 type Format interface {
 	Name() string        // jsonl, parquet
 	Compression() string // the effective codec: zstd, gzip, none; zstd, snappy
@@ -61,7 +62,7 @@ func NewRegistry() Registry {
 }
 
 // UnknownError reports that an intent or a setting names a format or layout that this binary does
-// not support. Such a window is left to a node that does.
+// not support. Such a window is left to a node that supports it.
 type UnknownError struct {
 	Format, Compression string
 	Layout              string // empty if the format is what is unknown
@@ -76,12 +77,13 @@ func (e *UnknownError) Error() string {
 		"finish the window with the version of queen that started it, or a newer one", e.Format, e.Compression)
 }
 
-// Registry is a list of formats that reuse their encoders, so keep one to encode many objects.
-// Encoders that are not used for a while are freed.
+// Registry is a list of formats. The formats reuse their encoders, so keep the same Registry for
+// many objects. Encoders that are not used for a while are freed.
 type Registry []Format
 
-// Lookup finds a format by the names that an intent records, at the highest of its levels that is
-// not above the given one. Level 0 selects the default. The error is an *UnknownError.
+// Lookup finds a format by the names that an intent records. If the format lacks the given level,
+// Lookup takes the next lower level: zstd has levels 1, 3 and 6, so level 5 selects 3. Level 0
+// selects the default. The error is an *UnknownError.
 func (r Registry) Lookup(format, compression string, level int) (Format, error) {
 	var found Format
 	for _, f := range r {

@@ -15,8 +15,8 @@ type ReadFunc func(
 ) error
 
 // EncoderError reports that a window's intent specifies an encoder that this binary does not have,
-// so it would write different bytes under the same key. The intent must first be rewritten with a
-// fenced write (contract B1).
+// so this binary would write different bytes under the same key. The intent must first be rewritten
+// with a fenced write (contract B1).
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
@@ -26,9 +26,10 @@ func (e *EncoderError) Error() string {
 	return fmt.Sprintf("window %d: the intent requires encoder %q, but this version has %q", e.K, e.Want, e.Have)
 }
 
-// Stage encodes one job at a time and emits its objects, one after the other (layout.go), in chunks
-// of stages.ChunkBytes. It uses the intent's format and layout, never a setting. Besides the
-// encoder and what is read ahead, it holds one chunk: the one being filled or emitted.
+// Stage encodes one job at a time and emits the job's objects in order (layout.go), in chunks of
+// stages.ChunkBytes. The format and the layout come from the intent and never from a setting, so a
+// redo writes the same bytes after the settings have changed. Besides the encoder and the
+// read-ahead buffers, a Stage holds only the chunk that is being filled or emitted.
 //
 // The chunks of a job are emitted in order. The last chunk of an object has Stats and either
 // EndOfObject or EndOfJob set, and may be short or empty. A job that is already uploaded becomes
@@ -97,7 +98,7 @@ type chunker struct {
 	chunks *stages.ChunkPool
 	object *stages.Object // being written
 	buf    *stages.Buffer // being filled; nil = none yet
-	n      int            // bytes in it
+	n      int            // bytes in buf
 }
 
 func (c *chunker) Write(p []byte) (int, error) {
