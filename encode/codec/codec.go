@@ -14,9 +14,9 @@ import (
 	"queen/stages"
 )
 
-// Library is the compression library, at the version that go.mod requires. It is part of every
-// encoder id, because a library may write other bytes from one version to the next; a test compares
-// it with the build.
+// Library is the compression library, at the version that go.mod requires. Library is part of every
+// encoder id, because another version may write different bytes. A test checks that the constant
+// matches the build.
 const Library = "klauspost/compress v1.20.4"
 
 // Codec is one way to compress an object.

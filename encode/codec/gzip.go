@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// gzipBlockBytes affects the output. Blocks are compressed in parallel, as in pigz: each uses
-	// the end of the previous one as its dictionary, and ends at a byte boundary.
+	// gzipBlockBytes affects the output. Blocks are compressed in parallel, as in pigz: each block
+	// uses the end of the previous block as its dictionary, and ends at a byte boundary.
 	gzipBlockBytes = 512 << 10
 	gzipDictBytes  = 32 << 10
 	// gzipHeader has no time, file name or operating system (RFC 1952, section 2.3).
@@ -41,7 +41,7 @@ func (gzipCodec) ContentType() string { return "application/gzip" }
 func (c gzipCodec) Level() int        { return c.level }
 func (c gzipCodec) Encoder() string   { return fmt.Sprintf("%s gzip %d b512k", Library, c.level) }
 
-// Memory counts the encoders, the pending blocks and the one that is being filled.
+// Memory counts the encoders, the pending blocks and the block that is being filled.
 func (gzipCodec) Memory(workers int) int64 {
 	const block = 2 * (gzipBlockBytes + gzipDictBytes)
 	return int64(max(1, workers)*flateMemory + (ordered.MaxPending(workers)+1)*block)
@@ -73,7 +73,7 @@ func (c gzipCodec) newBlock(previous []byte) *gzipBlock {
 	return b
 }
 
-// compress fills the output of a block. The last one ends the DEFLATE stream.
+// compress fills the output of a block. The last block ends the DEFLATE stream.
 func (c gzipCodec) compress(b *gzipBlock, last bool) (err error) {
 	z, ok := c.encoders.Get().(*flate.Writer)
 	if !ok {

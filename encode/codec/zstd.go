@@ -9,7 +9,7 @@ import (
 )
 
 // zstdWindow affects the output. The library splits a frame into jobs of four windows, and
-// compresses those in parallel.
+// compresses the jobs in parallel.
 const (
 	zstdWindow   = 512 << 10
 	zstdJobBytes = 4 * zstdWindow
@@ -22,8 +22,8 @@ func ZstdLevels() []int { return []int{1, 3, 6} }
 type zstdCodec struct {
 	level int
 	// encoders has a *sync.Pool of *zstd.Encoder for each concurrency, because a new encoder
-	// allocates tens of megabytes. Only one that was closed without an error is reused. It writes
-	// the same bytes as a new one (TestReusedEncoders).
+	// allocates tens of megabytes. An encoder is reused only if it was closed without an error. A
+	// reused encoder writes the same bytes as a new encoder (TestReusedEncoders).
 	encoders *sync.Map
 }
 
