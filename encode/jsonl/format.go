@@ -40,8 +40,9 @@ func (f Format) Level() int { return f.codec.Level() }
 // Ext is the extension of keys, without its leading dot.
 func (f Format) Ext() string { return "jsonl" + f.codec.Suffix() }
 
-// ContentType is the media type of the stored bytes. Only it and the extension show the
-// compression, never a Content-Encoding: readers would decompress that by themselves.
+// ContentType is the media type of the stored bytes. Only the media type and the extension show the
+// compression. Objects have no Content-Encoding, because HTTP clients would then decompress them on
+// download.
 func (f Format) ContentType() string {
 	if t := f.codec.ContentType(); t != "" {
 		return t
@@ -58,7 +59,7 @@ func (f Format) Writer() string {
 }
 
 // Encoder identifies everything that affects the output: two binaries with the same Encoder write
-// the same bytes for the same rows (contract B1).
+// the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
 // Memory is the peak memory for encoding one object, in bytes, which is that of the compressor.

@@ -11,9 +11,9 @@ import (
 	"queen/stages/record"
 )
 
-// lineFormatter formats appends as lines. It caches the text that all records of a partition (the
-// escaped name) or of an append (the timestamp) share, which otherwise costs as much as the rest of
-// the line.
+// lineFormatter formats appends as lines. It caches the text that many records share: the escaped
+// name of a partition, and the timestamp of an append. Formatting that text for each record would
+// cost as much as the rest of the line.
 type lineFormatter struct {
 	partition string
 	prefix    []byte // {"partition":"…","offset":
@@ -49,7 +49,7 @@ const (
 )
 
 // Append writes the lines of one append, byte for byte as docs/reference/formats.md 7.2 says. The
-// payload is copied, never parsed and printed (contract S9).
+// payload is copied and never parsed, so the lake has the producer's own text (contract S9).
 func (l *lineFormatter) Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error) {
 	if l.prefix == nil || name != l.partition {
 		l.partition = name
@@ -137,9 +137,9 @@ func isPlain(s []byte) bool {
 	return found == 0
 }
 
-// escapeMask is nonzero if any of the first eight bytes of s needs escaping. It tests them as one
-// word: each subtraction sets the high bit of the bytes that are below 0x20, or that the XOR with a
-// quote or backslash made zero.
+// escapeMask is nonzero if any of the first eight bytes of s needs escaping. It tests the eight
+// bytes as one word. The first subtraction sets the high bit of each byte below 0x20. The other two
+// do the same for each quote and backslash, which the XOR has turned into zero.
 func escapeMask(s []byte) uint64 {
 	const ones, high = 0x0101010101010101, 0x8080808080808080
 	x := binary.LittleEndian.Uint64(s)
@@ -149,7 +149,7 @@ func escapeMask(s []byte) uint64 {
 }
 
 // appendPayload copies the producer's text, replacing each CR and LF between tokens with a space.
-// It searches only if the flags allow for line breaks.
+// It skips the search if the append's flags rule out line breaks.
 func appendPayload(dst, payload []byte, flags uint32) []byte {
 	if len(payload) == 0 {
 		return append(dst, partNull...)
