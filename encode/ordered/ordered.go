@@ -25,8 +25,8 @@ type task struct {
 	complete []func() error
 }
 
-// MaxPending returns how many tasks a queue with this many workers holds at most. Twice their
-// number keeps them busy while the oldest task is completed.
+// MaxPending returns how many tasks a queue with this many workers holds at most. Two tasks per
+// worker keep the workers busy while the oldest task is completed.
 func MaxPending(workers int) int {
 	if workers <= 1 {
 		return 1
@@ -37,7 +37,8 @@ func MaxPending(workers int) int {
 // New returns an empty queue with at least one worker.
 func New(workers int) *Queue { return &Queue{workers: make(chan struct{}, max(1, workers))} }
 
-// Add starts a task. It completes earlier ones until there is capacity for the next.
+// Add starts a task. If the queue is then full, Add completes earlier tasks until there is room for
+// another task.
 func (q *Queue) Add(work, complete func() error) error {
 	if q.err != nil {
 		return q.err
