@@ -19,7 +19,7 @@ import (
 // Invariants:
 //   - Each of the two streams makes one pass over the window, reading ahead while columns are
 //     written. The payloads of a row group are consumed after its other columns are written. So
-//     each body is read twice, wherever the groups end.
+//     each body is read exactly twice, no matter where the groups end.
 //   - Where a group ends depends on its records alone. A record that does not fit stays in the
 //     stream.
 //   - Only the spans of a group and at most maxBufferedTxIDs bytes of its transaction ids are

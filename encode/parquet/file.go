@@ -19,9 +19,9 @@ import (
 const magic = "PAR1"
 
 // fileWriter takes the place of the library's file.Writer, which compresses on one goroutine, and
-// writes the same bytes. The library still encodes values, pages and metadata. Everything that
-// writes to the object or depends on a position in it goes through the queue, and so stays in
-// order.
+// writes the same bytes. The library still encodes values, pages and metadata. Pages are compressed
+// in parallel but must be written in order. So every step that writes to the object, or needs a
+// position in the object, goes through the queue.
 type fileWriter struct {
 	format   Format
 	codec    compress.Codec
@@ -110,7 +110,8 @@ func (w *fileWriter) compress(dst, page []byte) []byte {
 }
 
 // parallelPageWriter gets uncompressed pages from a column writer, and passes them on compressed.
-// The sizes that it returns are 0, because they are not known yet; the metadata does not use them.
+// Its methods return a size of 0, because the compressed size is not known yet. The file's metadata
+// does not use that size.
 type parallelPageWriter struct {
 	file.PageWriter
 	file *fileWriter
@@ -143,7 +144,7 @@ func (p parallelPageWriter) WriteDataPage(page file.DataPage) (int64, error) {
 	case len(data) <= smallPageBytes:
 		data = w.compress(nil, data)
 		return 0, w.queue.Then(func() error { return write(data) })
-	case len(data) > pageBytes+pageSlack: // a large record: at most one is in memory
+	case len(data) > pageBytes+pageSlack: // a large record: keep at most one such page in memory
 		if err := w.queue.Wait(); err != nil {
 			return 0, err
 		}

@@ -76,7 +76,7 @@ func (Format) ContentType() string { return "application/vnd.apache.parquet" }
 func (f Format) Writer() string { return writerID + f.name }
 
 // Encoder identifies everything that affects the output: two binaries with the same Encoder write
-// the same bytes for the same rows (contract B1).
+// the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
 func (f Format) Encoder() string {
 	return fmt.Sprintf("%s groups %d rows %d weight, pages %d rows %d bytes, arrow-go %s, %s",
 		layoutVersion, groupRows, groupWeight, pageRows, pageBytes,
@@ -84,8 +84,8 @@ func (f Format) Encoder() string {
 }
 
 // Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers the
-// ids of a row group, the page being built (values, page) or the partition dictionary, the pages
-// being compressed, their compressors, and the buffers of the additional streams.
+// ids of a row group, the page being built or else the partition dictionary, the pages being
+// compressed, their compressors, and the buffers of the additional streams.
 //
 // A record larger than a page needs up to eight times its size in addition (contract section 4):
 // the read buffer, the value buffer while it grows to the next power of two, the page, and the

@@ -21,9 +21,9 @@ const (
 	// pageBytes. It has at least one value.
 	pageRows  = 20_000
 	pageBytes = 1 << 20
-	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. Above it, the group
-	// uses no dictionary: the library would otherwise mix two encodings in one chunk and list them
-	// in random map order.
+	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. A group with a
+	// larger dictionary uses no dictionary at all. The library would otherwise mix two encodings in
+	// one chunk and list them in random order, so two attempts could write different bytes.
 	dictionaryBytes = 1 << 20
 	// statsBytes is the maximum length of a partition name in statistics; see omitNameStats.
 	statsBytes = 1024
@@ -32,8 +32,8 @@ const (
 // These values affect memory use but not the output.
 const (
 	batchRows = 1024 // values handed to the library at a time
-	// maxBufferedTxIDs limits the bytes of transaction ids buffered per group. Beyond it, they are
-	// read again.
+	// maxBufferedTxIDs limits the bytes of transaction ids buffered per group. If a group has more,
+	// its ids are read from the log again.
 	maxBufferedTxIDs = 4 << 20
 	spansBytes       = groupRows * (32 + 8) // one span per append, plus a quarter for slice growth
 	pageSlack        = 64 << 10             // definition levels, and codec overhead for incompressible data
@@ -54,8 +54,8 @@ const (
 	payloadColumn
 )
 
-// recordSchema returns the schema, message queen_record. The field ids are those of the Iceberg
-// table.
+// recordSchema returns the Parquet schema, whose root is named queen_record. The field ids match
+// the Iceberg table.
 func recordSchema() (*schema.GroupNode, error) {
 	text := schema.StringLogicalType{}
 	fields := make(schema.FieldList, payloadColumn+1)

@@ -157,7 +157,7 @@ type idRecord struct {
 	remaining   int // records of the append that come after it
 	ts          record.Micros
 	offset      int64
-	txID        []byte // valid until the next one is read
+	txID        []byte // valid until the next record is read
 	payloadLen  int    // bytes
 }
 
@@ -168,7 +168,7 @@ type idReader struct {
 	unread bool // last was put back
 }
 
-// next reads the next record into last. It returns io.EOF after the last one.
+// next reads the next record into last. It returns io.EOF at the end of the stream.
 func (r *idReader) next() error {
 	if r.unread {
 		r.unread = false
