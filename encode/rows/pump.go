@@ -19,17 +19,19 @@ const (
 	lineOverhead = 40
 )
 
-// Memory is the peak memory of Pump in bytes: one buffer per reader, and one being written. At most
-// one record that is larger than a buffer is held in addition.
+// Memory is the peak memory of Pump in bytes: one buffer per reader, and the buffer that is being
+// written. At most one record that is larger than a buffer is held in addition.
 func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
-// ReserveFunc returns a buffer with capacity for n more bytes: dst itself or, after flushing dst,
-// an empty one. Flushing may block. An error fails the window, and the formatter must return it.
+// ReserveFunc returns a buffer with capacity for n more bytes: either dst itself, or an empty
+// buffer after dst has been flushed. Flushing may block. An error fails the window, and the
+// formatter must return that error.
 type ReserveFunc func(dst []byte, n int) ([]byte, error)
 
-// Formatter appends the encoding of one append to dst. Each worker has its own, so it may keep
-// scratch space. It must check that the body has exactly the records that the header declares, and
-// must reserve space for each record with its ReserveFunc. h is valid until Append returns.
+// Formatter appends the encoding of one append to dst. Each worker has its own Formatter, which may
+// therefore keep scratch space. Append must check that the body has exactly the records that the
+// header declares, and must reserve space for each record with its ReserveFunc. h is valid until
+// Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }
@@ -91,8 +93,8 @@ type pump struct {
 	bufferBytes int   // capacity of each buffer
 	tasks       chan *task
 	written     chan []byte // returns the last written buffer (nil at first) to the worker that sent a piece
-	// oversized holds a record that is larger than a buffer. It belongs to the worker of the task
-	// being written.
+	// oversized holds a record that is larger than a buffer. Only the worker whose task is being
+	// written may use this buffer.
 	oversized []byte
 	fail      context.CancelCauseFunc
 }

@@ -16,12 +16,12 @@ import (
 // Rows is the content of one object: its appends, in the order of the object, and how to get their
 // bodies.
 type Rows struct {
-	// Appends are the listing's, sorted by (partition name bytes, timestamp, offset); an encoder
-	// rejects anything else.
+	// Appends come from the listing, and are sorted by (partition name bytes, timestamp, offset).
+	// An encoder rejects any other order.
 	Appends []record.Append
 	List    *record.Listing // its Partitions are sorted by name
-	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. It is
-	// called by several goroutines.
+	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. Several
+	// goroutines call Read at the same time.
 	Read func(ctx context.Context, appends []record.Append, into func(i int, body record.Body) error) error
 	// Workers is how many goroutines read bodies, and how many compress; at least 1. It does not
 	// affect the output.
