@@ -48,7 +48,7 @@ const (
 // manifestEntry is one data object in a manifest file.
 type manifestEntry struct {
 	Status       int32    `avro:"status"`
-	Snapshot     int64    `avro:"snapshot_id"` // the version that added it, like the next two
+	Snapshot     int64    `avro:"snapshot_id"` // version that added the object, like the next two fields
 	Sequence     int64    `avro:"sequence_number"`
 	FileSequence int64    `avro:"file_sequence_number"`
 	File         dataFile `avro:"data_file"`
@@ -133,15 +133,15 @@ type partitionSummary struct {
 
 func (m *manifestFile) files() int64 { return int64(m.AddedFiles) + int64(m.ExistingFiles) }
 
-// startsBefore reports whether the manifest may have an object of a day before this one.
+// startsBefore reports whether the manifest may have an object of a day before the given day.
 func (m *manifestFile) startsBefore(day int32) bool {
 	return len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 ||
 		int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
 }
 
-// container is a kind of Avro object container file: a fixed header and one uncompressed block. The
-// library's own writer orders the header at random, and PyIceberg cannot read its uncompressed
-// files.
+// container is a kind of Avro object container file: a fixed header and one uncompressed block. We
+// write these files ourselves, because the Avro library orders the header at random, and PyIceberg
+// cannot read the library's uncompressed files.
 type container struct {
 	schema *avro.Schema
 	header []byte
@@ -181,7 +181,8 @@ func (c container) file(n int64, records []byte) []byte {
 
 var errForeignFile = errors.New("not in the form that Queen writes")
 
-// decodeFile calls visit with each record of a file that c.file returned. It must have n records.
+// decodeFile calls visit with each record of a file that c.file returned. The file must have n
+// records.
 func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) error {
 	block, ok := bytes.CutPrefix(file, c.header)
 	if ok && n == 0 && len(block) == 0 {
@@ -196,7 +197,7 @@ func decodeFile[T any](c container, file []byte, n int64, visit func(T) error) e
 	rest := block[width:]
 	for range n {
 		var v T
-		// An array can take many times its encoded size in memory.
+		// Limit the input, because a decoded array can take many times its encoded size in memory.
 		input := rest[:min(len(rest), maxRecordBytes)]
 		unread, err := c.schema.Decode(input, &v)
 		if err != nil {

@@ -22,7 +22,8 @@ import (
 
 // Lake is the bucket, as far as one table needs it.
 type Lake interface {
-	// Get reads an object, and fails if it has more than limit bytes. A missing one is not an error.
+	// Get reads an object, and fails if it has more than limit bytes. A missing object is not an
+	// error.
 	Get(ctx context.Context, key string, limit int64) (data []byte, found bool, err error)
 	Put(ctx context.Context, key, contentType string, data []byte) error
 	// ListKeys yields the keys that begin with prefix.

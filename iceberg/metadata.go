@@ -48,7 +48,7 @@ func (t Table) key(format string, args ...any) string {
 	return sinkapi.TableRoot(t.Prefix, t.Tenant, t.Queue) + "/metadata/" + fmt.Sprintf(format, args...)
 }
 
-// url does not escape the key, because readers do not unescape it.
+// url returns the s3:// URL of a key. The key is not escaped, because readers do not unescape it.
 func (t Table) url(key string) string { return "s3://" + t.Bucket + "/" + key }
 
 // metadata is a metadata file.
@@ -186,8 +186,9 @@ func (t Table) encodeMetadata(v sinkapi.TableVersion, snapshots []snapshot) ([]b
 	return sinkapi.MarshalEntry(m) // encoding/json sorts the keys of maps
 }
 
-// CheckMetadata returns an error unless file is a metadata file of that version. A tenant's
-// endpoint may be any service, whose responses the catalog must not pass on.
+// CheckMetadata returns an error unless file is a metadata file of that version. A tenant can point
+// its sink at any HTTP service, and the catalog must not pass that service's responses on to
+// clients.
 func (t Table) CheckMetadata(file []byte, version int64) error {
 	if _, _, err := parseMetadata(file, version); err != nil {
 		return t.unreadable(t.MetadataKey(version), err)

@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// maxWindows limits how many windows one version adds, and so how long it holds its memory.
+	// maxWindows limits how many windows one version adds, and so how long publishing the version
+	// holds memory.
 	maxWindows = 64
 	// versionBits limits the version numbers that are accepted from the bucket.
 	versionBits = 48
@@ -22,15 +23,16 @@ const (
 //
 // Invariants:
 //
-//  1. A version is written only after the table's entry has given its number to an intent. No
-//     number is given out twice, so all who write a key write the same bytes.
+//  1. A version is written only after an intent for its number is stored in the table's entry. No
+//     number is used for two intents, so all publishers that write a key write the same bytes.
 //  2. The entry changes only by compare-and-set on the version at which it was read. This fences a
 //     publisher that is out of date, so several may run at once, on any nodes.
 //  3. An intent names only committed windows, and starts after the last published one.
 //  4. The entry publishes a version after all its files and the hint are written.
 //
-// Only the hint is ever overwritten with other bytes. A late PUT can set it back to an older
-// version, which is complete too; the next step corrects it.
+// The hint (version-hint.text) names the current version, and is the only file that is ever
+// overwritten with different bytes. A late PUT can set the hint back to an older version. That
+// version is complete too, and the next step corrects the hint.
 type Publisher struct {
 	Table      Table
 	Lake       Lake
@@ -40,7 +42,8 @@ type Publisher struct {
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
 	// Hook is called after each PUT of a version, with the name of a crash point.
 	Hook func(point string)
-	// Notice is called when the table is not simply continued, with a message for the log.
+	// Notice is called with a message for the log when the table is built again, or continued from
+	// a version that the broker did not know.
 	Notice func(message string)
 }
 
@@ -79,7 +82,8 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 }
 
 // DropDays removes the days before a date from the table, and returns how many records they had.
-// The date is recorded first, so the queue's owner finishes a call that fails later.
+// The date is stored in the table's entry first. If the call fails after that, the queue's owner
+// finishes the drop.
 func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (records int64, err error) {
 	var first *state
 	for {
@@ -177,7 +181,8 @@ func (p *Publisher) step(ctx context.Context, s *state) error {
 	return p.writeHint(ctx, s.Published.Version)
 }
 
-// publish writes the version of the open intent, or of a new one.
+// publish writes the version that the open intent describes. If there is no open intent, it records
+// a new intent first.
 func (p *Publisher) publish(ctx context.Context, s *state) error {
 	var windows []*Window
 	var err error
@@ -231,8 +236,9 @@ func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err 
 	return windows, p.store(ctx, s)
 }
 
-// readUnpublished returns the first run of windows after k, up to last, that have manifests, and
-// the number of its first window. If none has a manifest, that number is last+1.
+// readUnpublished returns the next windows to publish, and the number of the first. It looks at
+// windows k+1 to last, skips the leading windows that have no manifest, and then reads as
+// readWindows does. If no window has a manifest, the number is last+1.
 func (p *Publisher) readUnpublished(ctx context.Context, k, last uint64) (uint64, []*Window, error) {
 	windows, err := p.readWindows(ctx, k+1, last)
 	if err != nil || len(windows) > 0 {
@@ -247,7 +253,7 @@ func (p *Publisher) readUnpublished(ctx context.Context, k, last uint64) (uint64
 }
 
 // redo returns the windows of the open intent. If a manifest has been deleted since, the same bytes
-// cannot be written again, and it abandons the intent.
+// cannot be written again, so redo abandons the intent.
 func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
 	in := s.Intent
 	if in.DropBefore != "" {
@@ -261,8 +267,8 @@ func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
 	return nil, p.store(ctx, s)
 }
 
-// readWindows reads the windows from first on. It stops after last, before one without a manifest,
-// or when they are enough for one version.
+// readWindows reads the windows from first on. It stops after window last, before a window without
+// a manifest, or when it has enough windows for one version.
 func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Window, error) {
 	var windows []*Window
 	var memory int64
@@ -277,8 +283,9 @@ func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Win
 	return windows, nil
 }
 
-// checkLastWindow builds the table again if its last window is no longer the lake's. That happens
-// if an operator has removed the windows that a restored broker did not know.
+// checkLastWindow builds the table again if the table's last window has been removed from the lake
+// or replaced. That happens if an operator has removed the windows that a restored broker did not
+// know.
 func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool, err error) {
 	if s.Published.K == 0 {
 		return false, nil
@@ -307,8 +314,9 @@ func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error 
 
 // findNewest returns the highest version number that the entry, the hint or the bucket has.
 //
-// Usually the hint confirms the entry, and the next version does not exist. Otherwise the entry may
-// be out of date, and only a listing gets past the gaps that `queen lake gc` leaves.
+// Usually the hint agrees with the entry and the next version does not exist, which takes one GET
+// to check. Otherwise the entry may be out of date. findNewest then lists the bucket, because
+// `queen lake gc` leaves gaps in the version numbers.
 func (p *Publisher) findNewest(ctx context.Context, s *state, hint int64) (int64, error) {
 	newest := max(hint, s.LastVersion)
 	if hint > 0 && hint == s.Published.Version {
@@ -353,7 +361,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 			s.reset()
 		}
 	}
-	s.LastVersion = version + 1 // the previous broker may have begun that one
+	s.LastVersion = version + 1 // the previous broker may have begun version+1
 	if err := p.store(ctx, s); err != nil {
 		return err
 	}
@@ -400,8 +408,8 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-// store writes the table's entry, or returns errChanged. If the outcome is unknown, the next step
-// finds it out.
+// store writes the table's entry, or returns errChanged. If the outcome of the write is unknown,
+// the next step learns it by reading the entry.
 func (p *Publisher) store(ctx context.Context, s *state) error {
 	value, err := sinkapi.MarshalEntry(s.Table)
 	if err != nil {

@@ -12,30 +12,32 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// writer is recorded in intents. Increment it when the bytes of a version change, which the golden
-// files show: an intent of another writer is then abandoned, and its version number is not reused.
+// writer identifies how this build encodes a version, and is recorded in intents. Increment it when
+// the bytes of a version change, which the golden files show. A publisher abandons an intent with
+// another writer, and does not reuse that intent's version number.
 const writer = 1
 
 // These limits affect the output.
 const (
-	maxSnapshots = 16 // in a metadata file; this is all the expiry
+	maxSnapshots = 16 // in a metadata file; older snapshots expire
 	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries.
 	maxManifestBytes = 1 << 20
 )
 
-// These limit memory, whatever a bucket contains.
+// These limits bound memory, whatever a bucket contains.
 const (
-	// MaxMetadataBytes limits a metadata file that is read. Ours have about 15 KB. A crafted one
-	// takes some 30 times its size once it is parsed.
+	// MaxMetadataBytes limits a metadata file that is read. Queen's own files have about 15 KB. A
+	// crafted file can take some 30 times its size once it is parsed.
 	MaxMetadataBytes = 128 << 10
-	// maxManifests is the length of the manifest list at which a table takes no more windows. It
-	// then has tens of millions of objects.
+	// maxManifests is the length of the manifest list at which a table takes no more windows. Such
+	// a table has tens of millions of objects.
 	maxManifests = 1 << 15
-	// listBytesPerManifest covers a line of the list in the old file, decoded, and in the new file.
+	// listBytesPerManifest is the memory for one line of the manifest list, which is held three
+	// times: in the old file, decoded, and in the new file.
 	listBytesPerManifest = 2 << 10
 	// maxLineOverhead limits an encoded line of the list, apart from the directory in its path.
 	maxLineOverhead = 256
-	// maxRecordBytes limits one Avro record. Ours have a few KB at most.
+	// maxRecordBytes limits one Avro record. Queen's own records have a few KB at most.
 	maxRecordBytes = 64 << 10
 )
 
@@ -49,8 +51,8 @@ func versionMemory(base sinkapi.TableVersion) int64 {
 var errFileMissing = errors.New("the file is missing")
 
 // versionWriter writes the files of one version. It uses no clock and no state of its own, so the
-// same inputs give the same bytes under the same keys. Each file is written before any other names
-// it.
+// same inputs give the same bytes under the same keys. Each file is written before any file that
+// refers to it.
 type versionWriter struct {
 	table Table
 	lake  Lake
@@ -170,10 +172,15 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 	return w.flush(ctx, added)
 }
 
-// mergeAndFlush writes the last manifest file of a version. It takes in the previous one for as
-// long as that has less than twice as many entries and the result fits, like the carry of a binary
-// counter. So an entry is rewritten about ten times in its life, and the list has about ten
-// manifests that are not full. This is all the merging.
+// mergeAndFlush writes the last manifest file of a version.
+//
+// If every version added a small manifest file, the manifest list would grow quickly. So the new
+// file absorbs the previous file while that has less than twice as many entries and the result fits
+// into maxManifestBytes. For example, 1 new entry after files of 8, 2 and 1 entries leaves files of
+// 8 and 4.
+//
+// An entry is thus rewritten about ten times in its life, and the list has about ten files that are
+// not full. Manifest files are merged nowhere else.
 func (w *versionWriter) mergeAndFlush(ctx context.Context, added *manifestBuffer) error {
 	files, size := added.summary.files(), int64(len(added.entries))
 	keep := len(w.list)
