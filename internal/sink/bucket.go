@@ -24,8 +24,8 @@ type bucketMonitor struct {
 	requested chan struct{}
 
 	mu sync.Mutex
-	// responded is nil if the last probe got a response. Otherwise the next one that does closes
-	// it.
+	// responded is nil if the last probe got a response. Otherwise the channel is open, and the
+	// next probe that gets a response closes it.
 	responded chan struct{}
 }
 
@@ -90,8 +90,8 @@ func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {
 	return err == nil
 }
 
-// waitUntilResponsive blocks while probes get no response. A window that held memory while it
-// waited for such a bucket would delay all other sinks.
+// waitUntilResponsive blocks while probes get no response. Callers wait here before they reserve
+// memory, because memory that is held for a silent bucket would delay all other sinks.
 func (m *bucketMonitor) waitUntilResponsive(ctx context.Context) error {
 	m.mu.Lock()
 	responded := m.responded

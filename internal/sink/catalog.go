@@ -13,9 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file implements sinkapi.Tables. It works on every node that runs the tenant's sink,
-// whichever owns the queues. A table that is in another bucket or prefix than the sink's is left
-// out.
+// This file implements sinkapi.Tables. Any node that runs the tenant's sink can answer, even if
+// another node owns the queue. A table is left out if its bucket or prefix is not the sink's.
 
 var _ sinkapi.Tables = (*Manager)(nil)
 
@@ -54,8 +53,8 @@ func (m *Manager) publishingSink(tenant string) (*Sink, error) {
 	return supervisor.current(), nil
 }
 
-// readTables reads entries through the log, so that no node serves an older version than another
-// has served.
+// readTables reads the KV entries of tables through the raft log. The local state may be behind,
+// and a client that asks two nodes could then see a table go back to an older version.
 func (s *Sink) readTables(ctx context.Context, op sinkapi.Op) (tables []sinkapi.Table, err error) {
 	for {
 		results, _, err := s.kv.Batch(ctx, []sinkapi.Op{op})

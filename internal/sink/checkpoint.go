@@ -31,8 +31,9 @@ func checkpointDue(cfg *config.Sink, k uint64) bool {
 	return k%uint64(max(1, cfg.CheckpointEvery)) == 0
 }
 
-// afterCommit writes the checkpoint of a window if one is due. Each attempt reserves as much memory
-// as the window did. If it fails, the window stays committed.
+// afterCommit writes the checkpoint of a window if a checkpoint is due. Each attempt reserves as
+// much memory as the window did. If all attempts fail, the checkpoint is skipped and the window
+// stays committed.
 func (c checkpointer) afterCommit(ctx context.Context, w commit.CommittedWindow) {
 	if !checkpointDue(c.out.cfg, w.Pointer.K) {
 		return

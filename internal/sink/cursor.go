@@ -13,8 +13,9 @@ import (
 	"queen/window"
 )
 
-// cursor is a queue's committed position and the open window that follows it. It is recovered from
-// the KV store, and is valid until an attempt fails, the lease is lost or the queue is deleted.
+// cursor is a queue's committed position and the open window that follows that position. The runner
+// recovers the cursor from the KV store. The cursor is valid until an attempt fails, the sink lease
+// is lost or the queue is deleted.
 //
 // A nil cursor is invalid and has no open intent.
 type cursor struct {
@@ -25,7 +26,7 @@ type cursor struct {
 	feed   *source.Feed
 	stale  atomic.Bool
 	// awaitingFirst is set until the first record of a queue without windows is read. Only the
-	// goroutine that fills the cutter uses it.
+	// goroutine that fills the cutter uses this field.
 	awaitingFirst bool
 
 	mu       sync.Mutex
@@ -56,11 +57,13 @@ func (c *cursor) From() record.Micros { return c.cutter.From() }
 
 func (c *cursor) HasPending() bool { return c.cutter.HasPending() }
 
-// Fill is called only while no pipeline runs, so no window that lists the losses is under way.
+// Fill adds a batch to the open window, and tells the cutter about lost records that no committed
+// window lists yet. Fill is called only while no pipeline runs, so no window that already lists
+// those records can be under way.
 func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
 	since := c.out.catalog.UnreportedLosses(c.out.name).Since
 	if since != 0 && !c.isCurrent() {
-		since = 0 // the next cursor lists them
+		since = 0 // the next cursor lists the losses
 	}
 	c.cutter.ReportLoss(since)
 	c.observeBatch(b)
@@ -99,8 +102,8 @@ func (c *cursor) invalidate() {
 
 func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.HasOpenIntent() }
 
-// mustFinish reports whether a shutdown or a handoff has to wait for a window: one with an intent,
-// or one that was forced to close.
+// mustFinish reports whether a shutdown or a handoff has to wait for a window. That is the case if
+// the window has an intent or was forced to close.
 func (c *cursor) mustFinish() bool {
 	return c.hasOpenIntent() || (c.valid() && c.cutter.EmitsOnDrain())
 }
@@ -113,8 +116,8 @@ func (c *cursor) progress() status.Progress {
 		return progress
 	}
 	position := c.committed()
-	// Discovery fills the window concurrently. Read the feed first, so that whatever it has passed
-	// on is visible in the cutter.
+	// Discovery fills the window concurrently. Read the feed first, so that every append that the
+	// feed has passed on is visible in the cutter.
 	through, quiet := c.feed.CompleteThrough()
 	open := c.cutter.Status()
 	progress.Buffered = open.Weight
@@ -125,7 +128,8 @@ func (c *cursor) progress() status.Progress {
 	if !quiet {
 		through = open.Watermark
 	}
-	// Check this last: a queue that is recreated afterwards has only later timestamps.
+	// Check last that the queue still exists. If the queue is recreated after this check, all its
+	// new records are later than the reported time, so the result stays true.
 	if c.isCurrent() {
 		progress.CompleteThrough = through
 	}

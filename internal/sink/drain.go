@@ -12,10 +12,14 @@ import (
 // errGraceExpired cancels the pipelines that a drain or a handoff cannot wait for.
 var errGraceExpired = errors.New("the shutdown grace period expired")
 
-// Drain stops reading, finishes the windows that have an intent or are large enough, releases the
-// leases and waits for Run to return. Windows get nine tenths of the grace period; those that are
-// unfinished by then are cancelled, and their next owner redoes them. If ctx ends, the drain is
-// aborted and the cause returned. Drain does not wait for a sink that is stuck after a panic.
+// Drain shuts the sink down in order. It stops reading, finishes the windows that have an intent or
+// are large enough, releases the sink leases and waits for Run to return.
+//
+// Windows get nine tenths of the grace period, for example 27 s of 30 s. A window that is
+// unfinished by then is cancelled, and the next owner of its queue redoes it.
+//
+// If ctx ends, Drain aborts the sink and returns the cause. Drain does not wait for a sink that is
+// stuck after a panic.
 func (s *Sink) Drain(ctx context.Context) error {
 	s.lifecycle.beginStop()
 	if !s.running.Load() {

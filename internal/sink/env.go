@@ -37,14 +37,14 @@ func (e *env) leaseTTL() time.Duration { return commit.RoundTTL(e.cfg.LeaseTTL) 
 // renewInterval is how often leases and the presence entry are rewritten.
 func (e *env) renewInterval() time.Duration { return max(100*time.Millisecond, e.cfg.LeaseTTL/3) }
 
-// renewTimeout keeps a renewal that hangs from delaying the next one.
+// renewTimeout limits a renewal, so that a request that hangs does not delay the next renewal.
 func (e *env) renewTimeout() time.Duration { return max(time.Second, e.renewInterval()) }
 
 // listInterval is how often the sink checks for created and deleted queues.
 func (e *env) listInterval() time.Duration { return max(time.Second, 10*e.cfg.DiscoveryInterval) }
 
-// lifecycle tells the components of a sink when it started and whether it is stopping, and stops it
-// when one of them panics.
+// lifecycle tells the components of a sink when the sink started and whether it is stopping. If a
+// component panics, lifecycle stops the sink.
 type lifecycle struct {
 	// Sink.Run sets these before it starts any component.
 	started time.Time
@@ -73,7 +73,8 @@ func (l *lifecycle) isStopping() bool {
 	}
 }
 
-// abortOnPanic runs a component that serves all queues, and aborts the sink if it panics.
+// abortOnPanic runs a component that serves all queues, and aborts the sink if the component
+// panics.
 func (l *lifecycle) abortOnPanic(component string, fn func()) {
 	err := stages.CatchPanic(func() error { fn(); return nil })
 	if err == nil {
@@ -93,7 +94,7 @@ func newLatch() (<-chan struct{}, func()) {
 	return ch, sync.OnceFunc(func() { close(ch) })
 }
 
-// notify wakes the receiver of ch, which has a buffer of one, without blocking.
+// notify wakes the receiver of ch without blocking. ch must have a capacity of 1.
 func notify(ch chan<- struct{}) {
 	select {
 	case ch <- struct{}{}:
@@ -134,8 +135,8 @@ func newIncarnation(entropy io.Reader) (string, error) {
 	return hex.EncodeToString(id), nil
 }
 
-// kvTimeout limits one KV batch, so that one that hangs cannot block a lease forever. The outcome
-// of a batch that times out is unknown, and its entries are read back.
+// kvTimeout limits each KV batch, so that a batch that hangs cannot block a sink lease forever. A
+// batch that times out may still have been applied, so the caller reads the entries back.
 const kvTimeout = 10 * time.Second
 
 // timeoutKV applies kvTimeout to each batch.

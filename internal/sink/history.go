@@ -17,8 +17,9 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file keeps a broker from overwriting a lake that is ahead of its commit pointer, and lets an
-// operator move the pointer to the end of such a lake. See docs/recovery.md.
+// After a restore from a backup, the lake may have windows that the broker does not know. This file
+// keeps the broker from overwriting those windows, and lets an operator move the commit pointer to
+// the end of the lake. See docs/recovery.md.
 
 // maxConcurrentResumes limits how many queues one call of Resume handles at the same time.
 const maxConcurrentResumes = 16
@@ -41,14 +42,16 @@ func findUnexplained(ctx context.Context, history upload.History, p commit.Posit
 	return history.AnyAfter(ctx, p.Redo.K, p.Redo.End)
 }
 
-// checkHistory blocks the queue if the bucket holds windows that its position does not explain.
+// checkHistory blocks the queue if the bucket has a window that is neither committed nor covered by
+// the open intent.
 func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error {
 	key, err := findUnexplained(ctx, o.history(o.leasedClient(), o.name), p)
 	return cmp.Or(err, o.blockOn(key, p.K))
 }
 
-// checkUnwritten blocks the queue if window k already has a manifest. It catches what checkHistory
-// cannot: another broker that writes to the prefix, or history that probing has missed.
+// checkUnwritten blocks the queue if window k already has a manifest. That catches two cases that
+// checkHistory cannot: another broker writes to the same prefix, or the probes of checkHistory
+// missed an old window.
 func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
 	key, err := o.history(o.leasedClient(), o.name).Conflict(ctx, k, nil)
 	return cmp.Or(err, o.blockOn(key, k-1))
@@ -60,7 +63,7 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 		return nil
 	}
 	if err := o.lease.Check(); err != nil {
-		return err // the next owner may have written it
+		return err // the next owner may have written the object
 	}
 	position := "has no commit pointer for it"
 	if committed > 0 {
@@ -80,8 +83,10 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 }
 
 // Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's
-// last window. It works on any node, leaves all other queues alone, and can be repeated. The only
-// error is that req names a queue that the sink does not mirror; failures are in the response.
+// last window. Resume works on any node, leaves all other queues alone, and can be repeated.
+//
+// Resume returns an error only if req names a queue that the sink does not mirror. The failure of a
+// single queue is in the response.
 func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
 	names := slices.Clone(s.cfg.Queues)
 	switch {
@@ -114,7 +119,8 @@ func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.R
 	return sinkapi.ResumeResponse{DryRun: req.DryRun, Checked: len(names), Queues: results}, nil
 }
 
-// resumeQueue fills in result, unless the queue's position explains its lake.
+// resumeQueue resumes one queue and fills in result. If the lake is not ahead of the broker, there
+// is nothing to resume, and result stays as it is.
 func (s *Sink) resumeQueue(
 	ctx context.Context, result *sinkapi.ResumedQueue, req sinkapi.ResumeRequest, limits readbackLimits,
 ) error {
@@ -164,7 +170,8 @@ func (s *Sink) resumeQueue(
 	if req.DryRun {
 		return nil
 	}
-	// The marker comes first, so that no resumed lake is without one.
+	// Write the marker before moving the pointer, so that a crash between the two cannot leave a
+	// resumed lake without a marker.
 	if err := history.MarkResumed(ctx, last); err != nil {
 		return err
 	}

@@ -42,8 +42,9 @@ func (k *leaseKeeper) newLease(queue string) (*commit.Lease, error) {
 	return commit.NewLease(k.store, kvKeys(k.cfg, queue), incarnation), nil
 }
 
-// acquire tries to take a lease. One that an earlier process of this node left behind is taken over
-// only by the first claim, within one TTL of the start.
+// acquire tries to take a sink lease. After a restart, the previous process of this node may still
+// hold the lease. Only the queue's first claim may take such a lease over, and only within one TTL
+// of the sink's start.
 func (k *leaseKeeper) acquire(ctx context.Context, lease *commit.Lease, firstClaim bool) (commit.Claim, error) {
 	if err := acquire(ctx, k.claims); err != nil {
 		return commit.Claim{}, err
@@ -52,7 +53,7 @@ func (k *leaseKeeper) acquire(ctx context.Context, lease *commit.Lease, firstCla
 	return lease.Acquire(ctx, firstClaim && k.now().Sub(k.lifecycle.started) <= k.leaseTTL())
 }
 
-// release gives up leases. Those that it cannot delete expire.
+// release gives up sink leases. A lease that cannot be deleted expires after its TTL.
 func (k *leaseKeeper) release(ctx context.Context, leases ...*commit.Lease) {
 	remaining, err := commit.Release(ctx, k.kv, leases)
 	k.queues.changed.Store(true)

@@ -28,15 +28,17 @@ type ManagerOptions struct {
 	// Config has the node-wide settings. If it selects queues, it is also the default tenant's
 	// sink.
 	Config *config.Sink
-	// Connect returns the options of the sink with these settings. All must have the same Shared.
+	// Connect returns the options of the sink with these settings. Every result must have the same
+	// Shared.
 	Connect func(*config.Sink) Options
 	// Tenants returns the other sinks that should run now, at most one per tenant.
 	Tenants func(context.Context) ([]TenantSettings, error)
-	// Started, if set, is called when a tenant's sink has reached its bucket, and again until it
-	// succeeds. updatedAt identifies the TenantSettings that cfg was made from.
+	// Started, if set, is called when a tenant's sink has reached its bucket, and again until
+	// Started returns nil. updatedAt identifies the TenantSettings that cfg was made from.
 	Started func(ctx context.Context, cfg *config.Sink, updatedAt int64) error
-	// MaxTenants limits how many of those run, and TenantConns the connections of each. Running out
-	// of file descriptors would end the broker.
+	// MaxTenants limits how many of the sinks that Tenants returns may run, and TenantConns limits
+	// the connections of each. Without these limits, the broker could run out of file descriptors
+	// and exit.
 	MaxTenants, TenantConns int
 	Logger                  zerolog.Logger
 }
@@ -68,8 +70,8 @@ func NewManager(opts ManagerOptions) (*Manager, error) {
 	return m, nil
 }
 
-// Run runs the sinks until Stop has drained them, and then returns nil. If ctx ends first, it
-// aborts them and returns the cause. Any other error means that the process must exit.
+// Run runs the sinks until Stop has drained them, and then returns nil. If ctx ends first, Run
+// aborts the sinks and returns the cause. Any other error means that the process must exit.
 func (m *Manager) Run(ctx context.Context) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)

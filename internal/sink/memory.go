@@ -44,8 +44,8 @@ type SharedOptions struct {
 	Held func(bytes int64)
 	// Cores, if set, limits QUEEN_S3_FETCH_CONCURRENCY.
 	Cores int
-	// Pushing, if set, reports whether the broker is receiving pushes. Objects that are begun
-	// meanwhile leave one core to them.
+	// Pushing, if set, reports whether the broker is receiving pushes. An object that is begun
+	// during pushes gets fewer workers, so that a core stays free for the broker.
 	Pushing func() bool
 	// Override, if set, returns the value that replaces QUEEN_S3_FETCH_CONCURRENCY in all sinks, or
 	// 0 if there is no override. It is called for every window.
@@ -78,35 +78,41 @@ func NewShared(opts SharedOptions) *Shared {
 }
 
 const (
-	// maxQueuedChunks is enough for a window of the default size, if it compresses four times.
+	// maxQueuedChunks limits the chunks that wait between the encoder and the upload. That is
+	// enough for a whole window of the default size, if it compresses to a quarter.
 	maxQueuedChunks = 32
-	// minLimitForQueue is the smallest memory limit that has room for two windows with a queue.
+	// minLimitForQueue is the smallest memory limit at which more than one chunk may wait for the
+	// upload. From this limit on, two windows fit together with their waiting chunks.
 	minLimitForQueue = 256 << 20
 	// smallWindowBytes is the weight below which one worker is as fast as several.
 	smallWindowBytes = 1 << 20
-	// maxBytesPerAppend is the size per append, without its partition, that contract B3 assumes:
-	// memory pressure never closes a window whose listing fits into half of the budget at this
-	// size.
+	// maxBytesPerAppend backs a promise to users (contract B3): memory pressure never closes a
+	// window whose listing fits into half of the budget, at 40 bytes per append plus the
+	// partitions.
 	maxBytesPerAppend = 40
-	// maxExpansion bounds the size of an object, in times its weight: JSON escapes a control
-	// character in six bytes.
+	// maxExpansion is how many times larger than its weight an object can be. In the worst case,
+	// JSON escapes each byte as six bytes, such as \u0001.
 	maxExpansion = 6
 )
 
-// memoryPlan is the memory that a window needs while it is written, in bytes. While it fills, it
-// needs none.
+// memoryPlan is the memory that a window needs while it is written, in bytes. A window that is
+// still filling needs no memory, because its records stay in the log.
 type memoryPlan struct {
 	limit     int64
 	part      int64 // size of a part of a multipart upload
 	threshold int64 // largest object that is sent in one request
 	queued    int   // chunks that may wait between the encoder and the upload
 	workers   int   // goroutines that read and compress: the effective fetch concurrency
-	encoder   int64 // their memory
+	encoder   int64 // memory of the workers
 }
 
-// newMemoryPlan divides a memory limit. A part is a twelfth of it, so that listings still fit at 64
-// MiB. Workers get a quarter, or up to half of a small limit. Below about 50 MiB, a window needs
-// more than the limit, and windows are written one at a time.
+// newMemoryPlan divides a memory limit between the upload and the workers.
+//
+// A part of a multipart upload is about a twelfth of the limit, which leaves room for listings even
+// at 64 MiB. The workers get a quarter of the limit or 32 MiB, whichever is more, but at most half.
+//
+// Below about 50 MiB, a single window needs more than the limit, and windows are written one at a
+// time.
 func newMemoryPlan(limit, threshold int64, format encode.Format, maxWorkers int) memoryPlan {
 	p := memoryPlan{limit: limit, queued: 1}
 	p.part = min(max(limit/12, upload.MinPart), upload.MaxPart) &^ (stages.ChunkBytes - 1)
@@ -140,14 +146,15 @@ func (s *Shared) concurrency(cfg *config.Sink, format encode.Format) status.Conc
 	return status.Concurrency{Effective: workers, UnderPushes: s.workersUnderPushes(workers), Override: override}
 }
 
-// outputBytes returns the size of all chunks from the one that the encoder fills to those in
-// flight.
+// outputBytes returns the size of all chunks that a window can hold at once: the chunk that the
+// encoder fills, the chunks that wait, and the chunks that are being uploaded.
 func (p memoryPlan) outputBytes() int64 {
 	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part)
 }
 
-// fixedBytes returns what a window needs apart from its listing. Only the merged layout builds the
-// manifest after the object is sent; the others hold both at once.
+// fixedBytes returns what a window needs apart from its listing. The merged layout builds the
+// manifest after its only object is sent, so the manifest needs no extra memory. The other layouts
+// hold an object and the manifest at the same time.
 func (p memoryPlan) fixedBytes(layout string) int64 {
 	if layout == "merged" {
 		return p.encoder + p.outputBytes()
@@ -155,8 +162,9 @@ func (p memoryPlan) fixedBytes(layout string) int64 {
 	return p.encoder + p.outputBytes() + upload.ManifestMemory
 }
 
-// maxAppends returns how many appends a window may hold. Its listing gets at most half of the limit
-// and at most what fixedBytes leaves, but never less than contract B3 guarantees.
+// maxAppends returns how many appends a window may hold. The window's listing gets half of the
+// limit, or what fixedBytes leaves if that is less. The listing never gets less than users are
+// promised (see maxBytesPerAppend).
 func (p memoryPlan) maxAppends(partitions int64, layout string) int64 {
 	capacity := max(min(p.limit/2, p.limit-p.fixedBytes(layout)), p.limit/2/maxBytesPerAppend*record.AppendBytes)
 	appends := (capacity - partitions*record.PartitionBytes) / record.AppendBytes
@@ -171,8 +179,8 @@ func listingBytes(appends, partitions int64) int64 {
 	return appends*record.AppendBytes + min(appends, partitions)*record.PartitionBytes
 }
 
-// unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. Each of
-// its objects may end with a chunk that is not full, and so does its manifest.
+// unusedOutputBytes returns how much of outputBytes a window of this weight cannot fill. The
+// estimate allows for a partly filled last chunk in each object and in the manifest.
 func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 	encoded := weight * maxExpansion
 	used := encoded + (objects+1)*stages.ChunkBytes
@@ -186,28 +194,32 @@ func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 }
 
 // reservation is a pipeline's part of the memory budget: the memory of the window that is being
-// written, and of the next one if that is encoded ahead.
+// written, and of the next window if that is encoded ahead.
 //
-// A window acquires all that it needs at once, before it is listed. It never waits for more while
-// its pipeline holds any, so windows cannot deadlock. A small window keeps only its encoded bytes
-// while it waits for the bucket; any other keeps everything until it is committed or fails.
+// Two windows that each held some memory and waited for more could deadlock. So a window acquires
+// all that it needs at once, before it is listed, and never waits for memory while its pipeline
+// holds any.
+//
+// Once a small window is encoded, it keeps little more than its encoded bytes (see shrink). A large
+// window keeps all its memory until it is committed or fails.
 type reservation struct {
 	out    *queueOutput
 	cursor *cursor
 
 	mu      sync.Mutex
 	windows map[uint64]*windowMemory // by window number
-	// exclusive is set if the last window may release its memory and wait for it again, as a redo
-	// and a checkpoint do. The next one is then not encoded ahead.
+	// exclusive keeps the next window from being encoded ahead. It is set if the latest window is a
+	// redo or gets a checkpoint. Such a window may release its memory and wait for it again, and a
+	// pipeline must hold no memory while it waits.
 	exclusive bool
 }
 
 // windowMemory is the memory of one window, in bytes.
 type windowMemory struct {
 	needed, held int64
-	listings     int64 // 2 if it is encoded ahead, otherwise 1
+	listings     int64 // 2 if the window is encoded ahead, otherwise 1
 	workers      int
-	slow         bool // it was granted to a slow sink
+	slow         bool // the memory was granted while the sink was slow
 }
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
@@ -314,11 +326,13 @@ func (r *reservation) reacquire(ctx context.Context, k uint64) error {
 	return err
 }
 
-// maxNewWaiters is how many new queues can be ahead of an established one that needs memory.
+// maxNewWaiters is how many new queues can wait for memory ahead of an established queue (see
+// queueOutput.established).
 const maxNewWaiters = 4
 
-// acquireMemory waits for bytes of the budget, which is fair between sinks and serves the queues of
-// one sink in order. Only maxNewWaiters new queues join that line at a time.
+// acquireMemory waits for bytes of the budget. The budget is fair between sinks, but serves the
+// queues of one sink in order of arrival. So that thousands of new queues cannot delay an
+// established queue, only maxNewWaiters new queues wait for the budget at a time.
 func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted int64, err error) {
 	if !o.established.Load() {
 		if err := acquire(ctx, o.newWindows); err != nil {
@@ -364,7 +378,8 @@ func (r *reservation) window(k uint64) windowMemory {
 	return windowMemory{}
 }
 
-// revocable reports whether the pipeline holds memory outside of the share of slow sinks.
+// revocable reports whether the pipeline holds memory that stallWatch may take away, which is any
+// memory outside the share of slow sinks.
 func (r *reservation) revocable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -385,9 +400,10 @@ func (r *reservation) workers(job *stages.Job) int {
 	return workers
 }
 
-// shrink is called when a window has been encoded into the given number of chunks. If they are few,
-// it keeps only those, one for the manifest, and the listing. A large window keeps its encoder's
-// memory, because the encoder stays in a pool at its full size.
+// shrink is called when a window has been encoded into the given number of chunks. A window of at
+// most 5 MiB that lists no losses then keeps only the memory for its chunks, its listing and one
+// chunk of manifest. A large window keeps all its memory, because its encoder stays in a pool at
+// full size.
 func (r *reservation) shrink(job *stages.Job, chunks int64) {
 	list := &job.Listing
 	if chunks*stages.ChunkBytes > upload.MinPart || len(list.Lost) > 0 { // lost ranges can make a manifest long

@@ -34,8 +34,8 @@ func (n *caseIndex) remove(name string) {
 	}
 }
 
-// findSimilar returns the queue whose name differs from this one only in case, the first in sort
-// order, or "".
+// findSimilar returns a queue whose name differs from name only in case, or "" if there is none. Of
+// several such queues, it returns the first in sort order.
 func (n *caseIndex) findSimilar(name string) string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -53,8 +53,9 @@ var (
 	dates   = regexp.MustCompile(`^[0-9]{4}-[0-9]{1,2}-[0-9]{1,2}([T ][0-9:.]+([zZ]|[+-][0-9:]+)?)?$`)
 )
 
-// inferredType returns the type that readers infer from a name in a Hive path, or "" if they
-// correctly infer text. Each case applies to at least one of DuckDB, Polars, Spark and pandas.
+// inferredType returns the type that query engines guess for a queue name in a Hive path: "a
+// number" for queue=123, for example. It returns "" if they correctly read the name as text. Each
+// case applies to at least one of DuckDB, Polars, Spark and pandas.
 func inferredType(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":

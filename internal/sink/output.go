@@ -112,8 +112,11 @@ func newOutput(
 	return o, nil
 }
 
-// abortTimeout limits aborting a failed multipart upload. In a drain, two aborts (an object and its
-// manifest) fit into half of the last tenth of the grace period; the other half is for the leases.
+// abortTimeout limits the request that aborts a failed multipart upload.
+//
+// A drain leaves the last tenth of the grace period for cleaning up: 3 s of 30 s. Half of that is
+// for releasing the sink leases. The other half must cover two aborts, of an object and of its
+// manifest, so each abort gets a fortieth.
 func (o *output) abortTimeout() time.Duration {
 	timeout := s3client.MaxAbortTimeout
 	if o.Slow() { // others may be waiting for the window's memory
@@ -129,16 +132,18 @@ func (o *output) abortTimeout() time.Duration {
 func (o *output) rules(partitions int) window.Rules {
 	return window.Rules{
 		Target: max(1, o.cfg.TargetBytes),
-		// Age counts on the log clock (contract S5), but the cutter sees the watermark, which
-		// trails it by the guard.
+		// A window's age is measured on the log clock (contract S5). The cutter sees only the
+		// watermark, which trails that clock by SafeGuard, so subtract SafeGuard.
 		MaxAge:     o.cfg.MaxWindow - o.cfg.SafeGuard,
 		Align:      window.Align(o.cfg.Align),
 		MaxAppends: o.plan.maxAppends(int64(partitions), o.cfg.Layout),
 	}
 }
 
-// adaptIntent checks that this node can redo the window of an intent (contract B1). It returns the
-// intent, with this build's encoder if another one began the window.
+// adaptIntent checks that this node can redo the window of an intent: it needs the same encryption
+// key, format and layout (contract B1). If a build with another encoder began the window,
+// adaptIntent returns the intent with this build's encoder. Otherwise it returns the intent
+// unchanged.
 func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if err := o.canDecrypt(in.Key); err != nil {
 		return in, err
@@ -157,7 +162,8 @@ func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	in.Writer = format.Writer()
 	in.Encoder = format.Encoder()
 	in.Level = format.Level()
-	// The previous owner may still upload its manifest, which must not match the new intent.
+	// The previous owner may still upload its manifest. A new time keeps that manifest from being
+	// mistaken for the result of the new intent.
 	in.At = record.MicrosOf(o.now()).ISO()
 	return in, nil
 }
@@ -189,8 +195,9 @@ type queueOutput struct {
 	partitions atomic.Int64 // at the last count
 	slow       atomic.Bool  // see stallWatch
 	stalls     atomic.Int32 // cancellations since the last window without a slow request
-	// established is set once the queue has a committed window and its owner, this node, has caught
-	// up with it. Until then the queue is new: its claim, first window and backlog go second.
+	// established is set once the queue has a committed window, and this node owns the queue and
+	// has caught up with the log. Until then the queue counts as new, and established queues go
+	// ahead of its claim, its first window and its backlog.
 	established atomic.Bool
 }
 
@@ -298,8 +305,9 @@ func (o *queueOutput) checkName() error {
 	return nil
 }
 
-// checkEncryptionKey rejects a queue that this node cannot decrypt (contract B1): it would write
-// envelopes where a node with the key writes their content.
+// checkEncryptionKey rejects a queue that this node cannot decrypt. This node would write encrypted
+// envelopes where a node with the key writes plain payloads, so two attempts at a window would
+// differ (contract B1).
 func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	if err := o.canDecrypt(info.Key); err != nil {
 		err = fmt.Errorf("queue %q: %w: start this node with that QUEEN_ENCRYPTION_KEY", o.name, err)
@@ -308,9 +316,11 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 	return nil
 }
 
-// start returns where mirroring of the queue starts. It fails if the sink has been renamed on another
-// node. The two names have separate leases, so both could write the first window; later windows are
-// safe, because they stop the new name until it is resumed.
+// start returns where mirroring of the queue starts.
+//
+// It fails if the sink has been renamed on another node. The old and the new name have separate
+// sink leases, so both could write the first window. Later windows need no such check: the new name
+// finds the earlier windows in the bucket, and stops until an operator resumes the queue.
 func (o *queueOutput) start() (record.Micros, error) {
 	at, err := o.catalog.Start(o.name)
 	if errors.Is(err, sinkapi.ErrRenamed) {
@@ -321,7 +331,9 @@ func (o *queueOutput) start() (record.Micros, error) {
 	return at, err
 }
 
-// beforeWindow checks the bucket. Only a window that holds no memory waits for it to respond.
+// beforeWindow checks that the bucket does not have the window yet, unless the window is a redo. If
+// the bucket is not responding, a window without memory first waits for a response. A window that
+// holds memory does not wait, because that would delay other sinks.
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
 	if w.K == 1 && w.Reason != stages.Redo {
@@ -337,12 +349,12 @@ func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMe
 	return o.checkUnwritten(ctx, w.K)
 }
 
-// checkBeforeIntent checks the key again, because the window may have waited long for records or
-// memory. It returns the queue's current info, which has the key if any record of the window is
-// encrypted.
+// checkBeforeIntent checks the encryption key again, because the window may have waited long for
+// records or memory. It returns the queue's current info, which has the key if any record of the
+// window is encrypted.
 func (o *queueOutput) checkBeforeIntent(cur *cursor) (sinkapi.QueueInfo, error) {
 	info := cur.queue
-	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID { // otherwise the listing reports it
+	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID { // otherwise the listing reports the delete
 		info = current
 	}
 	return info, o.checkEncryptionKey(info)

@@ -1,8 +1,8 @@
 package sink
 
-// ownership is this node's role for one queue. It decides what the queue's runner does next.
-// Exactly once does not depend on it: a node that wrongly believes that it owns a queue is stopped
-// by the fence (package commit).
+// ownership is this node's role for one queue, and decides what the queue's runner does next. The
+// exactly-once guarantee does not depend on this state. If a node wrongly believes that it owns a
+// queue, the broker rejects the node's commit (see the fence in package commit).
 //
 // The usual cycle is unowned, claimable, owned, handingOff, unowned.
 type ownership uint8
@@ -32,9 +32,9 @@ const (
 	shutdownBegun
 )
 
-// transitions lists every change of ownership. In a state that does not list it, an event is
-// ignored: the runner, the placer and the drain send events concurrently, so one may be outdated
-// when it arrives.
+// transitions lists every change of ownership. The runner, the placer and the drain send events
+// concurrently, so an event may be outdated when it arrives. A state therefore ignores every event
+// that it does not list.
 var transitions = map[ownership]map[ownershipEvent]ownership{
 	unowned: {
 		claimGranted:  claimable,

@@ -104,8 +104,8 @@ func (p *placer) report() status.Placement {
 	}
 }
 
-// heartbeatLoop renews this node's presence entry and reads those of the others, until ctx ends.
-// While that fails, the last known nodes count.
+// heartbeatLoop renews this node's presence entry and reads the entries of the other nodes, until
+// ctx ends. While heartbeats fail, the planner uses the last known list of nodes.
 func (p *placer) heartbeatLoop(ctx context.Context) {
 	backoff := retry.Backoff{First: time.Second, Max: p.renewInterval()}
 	for {
@@ -144,7 +144,8 @@ func placementEntry(e sinkapi.LiveEntry) placement.Entry {
 	return placement.Entry{Node: commit.HolderOf(e.Entry), Version: e.Version, TTL: e.TTL}
 }
 
-// leave deletes the presence entry, after heartbeatLoop has returned. If that fails, it expires.
+// leave deletes the presence entry. Call it after heartbeatLoop has returned. If the delete fails,
+// the entry expires after its TTL.
 func (p *placer) leave(ctx context.Context) {
 	if ctx.Err() != nil {
 		return
@@ -213,7 +214,8 @@ func (p *placer) poll(ctx context.Context, now placement.Instant) error {
 	return nil
 }
 
-// applyPlan passes the planner's decisions to the runners, and returns the delay until the next.
+// applyPlan passes the planner's decisions to the runners, and returns the delay until the planner
+// should run again.
 func (p *placer) applyPlan(now placement.Instant) time.Duration {
 	p.recount()
 	p.mu.Lock()

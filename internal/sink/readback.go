@@ -21,8 +21,9 @@ import (
 	"queen/upload"
 )
 
-// This file reads a window back from the bucket, for a resume. It runs inside a broker, outside the
-// memory budget, and a tenant's bucket may be hostile. So memory and time have fixed limits.
+// This file reads a window back from the bucket, for a resume. The code runs inside a broker and
+// outside the memory budget, and a tenant's bucket may be hostile. So memory and time have fixed
+// limits.
 const (
 	maxReadbacks    = 2                // windows that one resume reads at the same time
 	readbackTimeout = 10 * time.Minute // for all windows of one resume
@@ -43,7 +44,7 @@ func newReadbackLimits(ctx context.Context) (readbackLimits, context.CancelFunc)
 	return readbackLimits{slots: semaphore.NewWeighted(maxReadbacks), expired: expired}, cancel
 }
 
-// run calls read when it is its turn, with a context that ends when the time is up.
+// run waits for a free slot and then calls read, with a context that ends at readbackTimeout.
 func (l readbackLimits) run(read func(context.Context) error) error {
 	if err := l.slots.Acquire(l.expired, 1); err != nil {
 		return context.Cause(l.expired)
@@ -59,8 +60,9 @@ func (l readbackLimits) run(read func(context.Context) error) error {
 // recordVisitor receives the offset and the timestamp of a record.
 type recordVisitor func(offset int64, ts record.Micros)
 
-// readWindow calls visit for each record of window k. After an error, the records that were visited
-// mean nothing: an object is compared with its hash only at its end.
+// readWindow calls visit for each record of window k. An object is compared with its hash only
+// after its last record is visited, so after an error the caller must discard everything that visit
+// received.
 func readWindow(ctx context.Context, history upload.History, k uint64, visit recordVisitor) error {
 	m, err := history.OpenManifest(ctx, k)
 	switch {
@@ -153,7 +155,8 @@ func scanLine(line []byte, visit recordVisitor) error {
 	return nil
 }
 
-// scanParquet copies an object to a temporary file, because its footer comes last.
+// scanParquet copies an object to a temporary file, because a Parquet reader needs the footer
+// first, and the footer is at the end.
 func scanParquet(ctx context.Context, object io.Reader, compression string, visit recordVisitor) error {
 	spool, err := parquetfile.Spool(object)
 	if err != nil {

@@ -32,8 +32,8 @@ type heldError struct{ holder string }
 
 func (e *heldError) Error() string { return "held by " + e.holder }
 
-// blockedError means that no node may mirror the queue until an operator acts: its name is too
-// long, or it would overwrite existing windows.
+// blockedError means that no node may mirror the queue until an operator acts: the queue's name is
+// too long, or mirroring would overwrite existing windows.
 type blockedError struct{ err error }
 
 func (e *blockedError) Error() string { return e.err.Error() }
@@ -151,8 +151,8 @@ func (q *queueRunner) failAndRelease(ctx context.Context, err error, delay time.
 	return suspend(delay)
 }
 
-// nextCorruptionDelay returns how long to leave a queue with corrupt data to other nodes: two TTLs,
-// doubling up to an hour.
+// nextCorruptionDelay returns how long to leave a queue with corrupt data to other nodes: two TTLs
+// of the sink lease at first, doubling with each failure up to an hour.
 func (q *queueRunner) nextCorruptionDelay() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -176,8 +176,11 @@ func (q *queueRunner) capHandoffDelay(decision retryDecision) retryDecision {
 	return retryDecision{delay: min(decision.delay, maxHandoffDelay)}
 }
 
-// sleep gives up the worker until the next attempt is due. During shutdown it returns false for a
-// transient error, because the drain waits for workers and not for timers.
+// sleep gives up the worker until the next attempt is due, and returns true.
+//
+// A drain waits for workers but not for timers, so it would miss a sleeping queue. After a
+// transient error during shutdown, sleep therefore returns false, and the caller retries on the
+// same worker.
 func (q *queueRunner) sleep(decision retryDecision) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

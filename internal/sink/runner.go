@@ -17,11 +17,11 @@ import (
 
 // queueRunner drives one queue: it claims the lease, recovers the committed position, and runs the
 // pipeline whenever a window is due. An idle queue has no goroutine. Discovery adds new appends to
-// its open window and wakes the runner when that window is due.
+// the queue's open window, and wakes the runner when that window is due.
 //
 // Locking: never wait for a request or a goroutine while holding mu. The locks of the cursor, the
-// placer, the scheduler, the status and the broker's state may be taken under mu, so none of them
-// calls the runner while holding its own.
+// placer, the scheduler, the status and the broker's state may be taken under mu, so those
+// components must not call the runner while they hold their own lock.
 type queueRunner struct {
 	*env
 	name      string
@@ -143,7 +143,8 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 		q.status.CaughtUp()
 		return q.markIdle(cur), nil
 	case recovered && q.yieldWorker():
-		// Waiting queues may only need to be claimed, which is much faster than writing a window.
+		// Let the waiting queues go first. They may only need to be claimed, which is much faster
+		// than writing this queue's window.
 		return true, nil
 	}
 	if err := stages.CatchPanic(func() error { return q.runPipeline(ctx, cur) }); err != nil {
@@ -155,8 +156,8 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 	return q.task.Yield(), nil
 }
 
-// prepare returns a valid cursor. If there is none, it validates the queue, claims its lease and
-// recovers its position, and reports that in recovered.
+// prepare returns a valid cursor. If the runner has none, prepare validates the queue, claims the
+// sink lease and recovers the position, and then sets recovered to true.
 func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool, err error) {
 	q.mu.Lock()
 	previous := q.cursor
@@ -234,7 +235,7 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	q.status.Enter(status.Restoring)
 	var ledger *commit.Ledger
 	if previous != nil && previous.queue.ID == info.ID {
-		ledger = previous.ledger // it may have a commit whose outcome is still unknown
+		ledger = previous.ledger // the ledger may have a commit whose outcome is still unknown
 	} else {
 		ledger = commit.NewLedger(q.lease, info, ledgerListener{q: q})
 	}
@@ -258,7 +259,8 @@ func (q *queueRunner) recoverCursor(ctx context.Context, info sinkapi.QueueInfo,
 	return cur, nil
 }
 
-// runPipeline runs the pipeline once, where the event handlers below can stop it.
+// runPipeline runs the pipeline once. It stores the pipeline in q.pipeline, so that the event
+// handlers below can stop it.
 func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	p := &pipeline{queueOutput: q.out, cursor: cur, cancel: cancel}
@@ -272,7 +274,8 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	}
 	q.mu.Unlock()
 
-	// The fence protects the KV entries. This also stops a node without a lease from uploading.
+	// The fence keeps a node without the sink lease from committing, but not from uploading. The
+	// watchdog cancels the uploads when the lease expires.
 	var watchdog sync.WaitGroup
 	watchdog.Go(func() {
 		q.lifecycle.abortOnPanic("lease of "+q.name, func() { cancel(waitForExpiry(ctx, q.lease, q.now)) })
@@ -346,8 +349,8 @@ func (q *queueRunner) tryFinishHandoff(ctx context.Context) bool {
 	return true
 }
 
-// checkHandoffLocked reports whether a handoff is in progress, after cancelling one whose lease is
-// lost.
+// checkHandoffLocked reports whether a handoff is in progress. If the sink lease is lost, it first
+// cancels the handoff.
 func (q *queueRunner) checkHandoffLocked() bool {
 	if !q.lease.Held() {
 		q.transitionLocked(handoffCancelled)
@@ -392,7 +395,7 @@ func (q *queueRunner) invalidateLocked() {
 }
 
 // stopReadingLocked prepares a shutdown or a handoff. The open window is closed and finished if it
-// has at least 1 MiB or the queue lags by 10 s. A smaller one is left to the next owner.
+// has at least 1 MiB or the queue lags by 10 s. Any other window is left to the next owner.
 func (q *queueRunner) stopReadingLocked() {
 	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.HasPending()) {
 		progress := cur.progress()
@@ -424,7 +427,8 @@ func (q *queueRunner) wake() {
 	q.task.Wake()
 }
 
-// onCommitted resets the retry counts, because the pipeline of a busy queue may never end.
+// onCommitted advances the cursor after a commit. It also resets the retry counts, which cannot
+// wait for the end of the pipeline: the pipeline of a busy queue may never end.
 func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.mu.Lock()
 	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End})
@@ -530,8 +534,8 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.task.Start()
 }
 
-// onFlushRequested closes the window with the records up to a timestamp. The request is polled, so
-// a queue that has no cursor yet gets it again.
+// onFlushRequested closes the window with the records up to a timestamp. A queue without a cursor
+// can ignore the request, because the sink polls for requests and repeats this call.
 func (q *queueRunner) onFlushRequested(through record.Micros) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -566,8 +570,8 @@ func (q *queueRunner) tryRemove() bool {
 	return true
 }
 
-// undrained reports whether the queue is owned here and has not drained, and if so the number of
-// its window with an open intent, or 0.
+// undrained reports whether this node owns the queue and has not drained it. If so, openWindow is
+// the number of the window that has an open intent, or 0 if there is none.
 func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -581,7 +585,8 @@ func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
 
 // Progress implements status.Source.
 func (q *queueRunner) Progress() status.Progress {
-	// The lease decides, not the ownership: a partitioned node is not told that it has expired.
+	// Ask the lease and not the ownership. A node that is cut off from the cluster is never told
+	// that its lease has expired.
 	leaseValid := q.lease.Check() == nil
 	q.mu.Lock()
 	defer q.mu.Unlock()

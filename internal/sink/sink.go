@@ -34,9 +34,10 @@ const Version = "2.0.0"
 // the bucket, and holds about 2 MiB meanwhile.
 const maxWorkers = 128
 
-// queueLimits returns the size of the pool of queues. New queues get three quarters of the workers
-// and of the connections, if those are limited. That also bounds how many of their KV batches,
-// bucket requests and encodings can be ahead of an established queue's.
+// queueLimits returns the size of the pool of queues. New queues (see queueOutput.established) may
+// use three quarters of the workers, which is 96 of 128, or three quarters of maxConns if that is
+// lower. This also limits how many KV batches, bucket requests and encodings of new queues can be
+// ahead of an established queue.
 func queueLimits(maxConns int) scheduler.Limits {
 	usable := min(maxWorkers, cmp.Or(maxConns, maxWorkers))
 	return scheduler.Limits{Workers: maxWorkers, NewWorkers: max(usable*3/4, maxConcurrentClaims)}
@@ -61,9 +62,9 @@ type Options struct {
 	Rand io.Reader
 	// Dial, if set, opens the connections to the bucket.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// MaxConns, if set, limits their number.
+	// MaxConns, if set, limits the number of connections to the bucket.
 	MaxConns int
-	// TenantPolicy restricts those connections, unless the sink is the operator's.
+	// TenantPolicy restricts where the sink may connect, unless the sink is the operator's.
 	TenantPolicy s3client.EndpointPolicy
 	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
@@ -256,7 +257,8 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 	start(serving, &loops, "list", s.listLoop)
 	start(serving, &loops, "placement", s.placer.run)
 
-	// These continue during the drain, which needs its leases and may wait for the bucket.
+	// These loops continue during the drain, which needs the sink leases and may wait for the
+	// bucket.
 	var keepers sync.WaitGroup
 	keeping, stopKeepers := context.WithCancel(ctx)
 	start(keeping, &keepers, "refresh", s.leases.refreshLoop)
@@ -288,7 +290,7 @@ func (s *Sink) serve(ctx, serving, work context.Context) status.DrainResult {
 // contended reports whether a queue is waiting for a worker or for memory.
 func (s *Sink) contended() bool { return s.pool.Queued() > 0 || s.shared.budget.Waiting() }
 
-// addQueue creates the runner of a queue. It returns nil if the queue already has one.
+// addQueue creates the runner of a queue. It returns nil if the queue already has a runner.
 func (s *Sink) addQueue(name string) (*queueRunner, error) {
 	if s.queues.get(name) != nil {
 		return nil, nil
@@ -338,9 +340,10 @@ func (s *Sink) listLoop(ctx context.Context) {
 }
 
 // syncQueues tells each runner the current state of its queue. With QUEEN_S3_QUEUES=*, it also adds
-// runners for new queues and removes those of deleted ones.
+// runners for new queues and removes the runners of deleted queues.
 func (s *Sink) syncQueues() {
-	// Allocate all runners before any starts, so that they are not scattered among garbage.
+	// Allocate all runners before any starts, so that the long-lived runners are not scattered
+	// among short-lived garbage on the heap.
 	for _, q := range s.addNewQueues() {
 		q.wake()
 	}
@@ -353,8 +356,8 @@ func (s *Sink) syncQueues() {
 	}
 }
 
-// syncUrgentQueues does the same for the queues that are being deleted, and closes the windows that
-// a delete is waiting for.
+// syncUrgentQueues does the work of syncQueues for the queues that are being deleted, and closes
+// the windows that a delete is waiting for.
 func (s *Sink) syncUrgentQueues() {
 	for _, urgent := range s.catalog.Urgent() {
 		info, exists := s.catalog.Find(urgent.Name)
@@ -392,7 +395,7 @@ func (s *Sink) addNewQueues() (added []*queueRunner) {
 	return added
 }
 
-// Status returns the `s3` object of GET /status (contract S12).
+// Status returns the `s3` object of GET /status.
 func (s *Sink) Status() status.Report { return s.reporter.Report(s.placer.report()) }
 
 // Registry returns the metrics of this sink.

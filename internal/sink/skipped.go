@@ -15,17 +15,20 @@ import (
 	"queen/upload"
 )
 
-// This file finds out which of the records that a resume skips are in the lake. Being older than
-// the lake's end proves nothing: the lake may have been continued from another backup, which did
-// not have them. Offsets prove nothing either, because they repeat after a restore. So the records
-// are compared with the count and the timestamps in each manifest.
+// A resume skips the records that are older than the end of the lake. This file finds out which of
+// those records the lake has.
 //
-// That decides every window but the one during which the backup was taken, of which the broker has
-// only a part. Its objects are read, and their offsets and timestamps compared with the log's.
+// A record's age proves nothing, because the lake may have been continued from another backup that
+// lacked the record. Its offset proves nothing either, because offsets repeat after a restore. So
+// the records are compared with the count and the timestamps in each manifest.
+//
+// The manifests settle all windows but one: the window during which the backup was taken. The
+// broker has only a part of that window, so the resume reads its objects and compares their offsets
+// and timestamps with the log.
 
 const (
-	// maxPieces limits the memory of that comparison to about 4 MiB. A window with more pushes has
-	// several in each piece.
+	// maxPieces limits the memory of that comparison to about 4 MiB. If a window has more pushes
+	// than this, each piece covers several pushes.
 	maxPieces = 1 << 16
 	// maxSpansPerWindow limits the work of listing ranges. Two logs that have diverged give two
 	// spans.
@@ -38,14 +41,15 @@ type skippedSpan struct {
 	first, last record.Micros
 	records     int64
 	inLake      sinkapi.Presence
-	undecided   error // why the window's objects have left it Unknown, or nil
+	undecided   error // why the span could not be compared with the objects, or nil
 }
 
 // errNotInLake means that a resume would skip records that the lake lacks or may lack.
 var errNotInLake = errors.New("save those that the lake lacks (docs/recovery.md), then resume with --accept-loss")
 
 // listSkipped adds the records between p and the end of the lake's last window to result. If the
-// lake may lack any, the error wraps errNotInLake, and result is complete.
+// lake may lack any of these records, listSkipped still fills in all of result, and returns an
+// error that wraps errNotInLake.
 func (s *Sink) listSkipped(
 	ctx context.Context, result *sinkapi.ResumedQueue,
 	history upload.History, limits readbackLimits, p commit.Position, last *upload.Manifest,
@@ -59,7 +63,8 @@ func (s *Sink) listSkipped(
 		return err
 	}
 	if len(spans) == 0 && p.Redo != nil {
-		// Of a deleted queue, only the open window can be read. The resume discards it.
+		// If the queue was deleted, only the records of its open window can still be read. The
+		// resume discards that window, so its records count as skipped.
 		list, err := s.log.Listing(ctx, info.ID, s.cfg.Name, p.Redo.K)
 		if err != nil {
 			return err
@@ -130,8 +135,9 @@ func (s *Sink) compareWithLake(
 	}
 }
 
-// decideSpan divides a span by what the objects of window k have of it. If they cannot be read, it
-// returns the span with the reason.
+// decideSpan reads the objects of window k, and splits a span into the parts that the lake has,
+// lacks or may lack. If the objects cannot be read, it returns the whole span, with the error in
+// undecided.
 func (s *Sink) decideSpan(
 	queue record.QueueID, history upload.History, limits readbackLimits, k uint64, span skippedSpan,
 ) (parts []skippedSpan) {
@@ -249,7 +255,8 @@ func (s skippedSpan) presenceIn(m *upload.Manifest) sinkapi.Presence {
 	return sinkapi.Unknown
 }
 
-// appendSpan adds a span unless it is empty, and merges it with the previous one if it can.
+// appendSpan adds a span unless it is empty. If the previous span has the same inLake, the two are
+// merged.
 func appendSpan(spans []skippedSpan, span skippedSpan) []skippedSpan {
 	switch n := len(spans); {
 	case span.records == 0:

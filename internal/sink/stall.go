@@ -10,8 +10,9 @@ import (
 // stallTimeout is how long a request may keep a window's memory from other sinks.
 const stallTimeout = 2 * time.Second
 
-// minSlowWait is how long a queue that has stalled once waits for the share of slow sinks, before
-// it tries outside of it again. The time doubles with each stall, up to maxSlowDoublings times.
+// minSlowWait is how long a queue waits for memory from the share of slow sinks after its first
+// stall. The queue then stops counting as slow. The wait doubles with each stall, up to
+// maxSlowDoublings times: 10 s, 20 s, and so on up to 320 s.
 const (
 	minSlowWait      = 10 * time.Second
 	maxSlowDoublings = 5
@@ -20,13 +21,16 @@ const (
 var errStalled = fmt.Errorf("the bucket took more than %v for a request while other sinks waited for memory; "+
 	"retrying with a smaller share of the memory: check the bucket, or raise QUEEN_S3_MEMORY_MB", stallTimeout)
 
-// stallWatch keeps the buckets that hang from delaying the other sinks (contract B10).
+// stallWatch keeps a bucket that hangs from delaying the other sinks (contract B10). All sinks
+// share one memory budget, and a window holds its memory until the bucket responds.
 //
 // If a request of a pipeline has taken longer than stallTimeout while another sink waits for
-// memory, the pipeline is cancelled and its sink counts as slow. Slow sinks share half of the
-// budget, and are not cancelled there, so a bucket that is merely slow still gets its windows. A
-// sink is no longer slow once each of its cancelled queues has committed a window without such a
-// request, or has left this node.
+// memory, the pipeline is cancelled and its sink counts as slow. All slow sinks together may hold
+// half of the budget. Their pipelines are not cancelled within that half, so a bucket that is
+// merely slow still gets its windows.
+//
+// A cancelled queue recovers when it commits a window without a slow request, or leaves this node.
+// The sink stops being slow when all its queues have recovered.
 type stallWatch struct {
 	out     *queueOutput
 	memory  *reservation
@@ -34,7 +38,7 @@ type stallWatch struct {
 	stalled atomic.Bool             // a request has exceeded stallTimeout since the last commit
 }
 
-// watch is called before each request, and its result afterwards.
+// watch is called before each request. The caller calls done when the request has ended.
 func (s *stallWatch) watch() (done func()) {
 	finished, finish := newLatch()
 	timer := time.AfterFunc(stallTimeout, func() {
@@ -65,9 +69,9 @@ func (s *stallWatch) committed() {
 	}
 }
 
-// limitSlowWait is called before a queue waits for memory, and its result afterwards. Buckets that
-// hang can occupy the share of slow sinks for minutes, and one that has recovered must not wait for
-// them.
+// limitSlowWait limits how long a slow queue waits for memory (see minSlowWait). Buckets that hang
+// can occupy the share of slow sinks for minutes, and a queue whose bucket has recovered must not
+// wait that long. Call limitSlowWait before waiting for memory, and done afterwards.
 func (o *queueOutput) limitSlowWait() (done func() bool) {
 	if !o.slow.Load() {
 		return func() bool { return false }

@@ -31,8 +31,8 @@ func (e *crashError) Error() string { return e.component + ": " + e.err.Error() 
 func (e *crashError) Unwrap() error { return e.err }
 
 // Supervisor runs a sink, and replaces it when a component that serves all queues panics. A sink
-// recovers all its state from the KV store, so this is as good as restarting the process, and the
-// broker is not affected. (A panic in a single queue only suspends that queue.)
+// recovers all its state from the KV store, so a new sink is as good as a new process, and the
+// broker keeps running. (A panic in a single queue only suspends that queue.)
 type Supervisor struct {
 	opts Options
 
@@ -72,8 +72,8 @@ func (v *Supervisor) Run(ctx context.Context) error {
 	}
 }
 
-// start calls Run in the background, and passes its error to fail. drain drains the sink, or aborts
-// it after the grace period, and waits for Run.
+// start calls Run in the background, and passes its error to fail. The returned function drains the
+// sink and waits for Run. It aborts the sink if the grace period expires.
 func (v *Supervisor) start(ctx context.Context, fail context.CancelCauseFunc) (drain func()) {
 	ctx, abort := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -93,8 +93,9 @@ func (v *Supervisor) start(ctx context.Context, fail context.CancelCauseFunc) (d
 	}
 }
 
-// runSink runs a sink to its end. A component that panicked may still hold a lock that others wait
-// for; the error then says that the sink is stuck.
+// runSink runs a sink to its end. A component that panicked may still hold a lock that other
+// components wait for. If the sink has not stopped crashStopTimeout after a panic, runSink returns
+// an error that says so.
 func runSink(ctx context.Context, s *Sink) error {
 	result := make(chan error, 1)
 	go func() { result <- s.Run(ctx) }()

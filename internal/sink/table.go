@@ -17,21 +17,23 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file runs the stage after commit, which publishes a queue as an Iceberg table. It is not
-// part of the pipeline, so that neither its errors nor its delays reach the windows.
+// This file runs the stage after commit, which publishes a queue as an Iceberg table. The stage is
+// not part of the pipeline, so a table that fails or is slow does not hold up the windows.
 
 const (
 	// publishInterval is the least time between two versions of a table that keeps up. Windows that
 	// are committed faster share a version.
 	publishInterval = time.Second
-	// idleCheckInterval is how often the hint of an idle table is checked. The first check comes
-	// after requestDeadline, when the late PUTs of an ordinary failure have arrived.
+	// idleCheckInterval is how often the version hint of an idle table is checked, because a late
+	// PUT can set the hint back. The first check comes earlier, after requestDeadline, when the
+	// late PUTs of an ordinary failure have arrived.
 	idleCheckInterval = time.Hour
 	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
 	tableDrainTimeout = 2 * time.Second
-	// maxTableHold is how long one version may hold its memory while anyone waits for some.
+	// maxTableHold is how long publishing a version may hold memory while others wait for memory.
 	maxTableHold = 10 * time.Second
-	// tablePageSize is the number of keys in a listing, whose response is outside the budget.
+	// tablePageSize is the number of keys in one page of a bucket listing. It is small because the
+	// response is not counted in the memory budget.
 	tablePageSize = 100
 )
 
@@ -51,9 +53,9 @@ func tableWorkers(memory int64, maxConns int) int {
 	return max(1, workers)
 }
 
-// tableRunner schedules the publishing of one queue, on the node that owns it. While the table is
-// up to date, it has a timer and no goroutine. The methods that the sink calls accept a nil
-// receiver, which stands for a sink without tables.
+// tableRunner schedules the publishing of one queue, on the node that owns the queue. While the
+// table is up to date, the runner has a timer and no goroutine. The methods that the sink calls
+// accept a nil receiver, which stands for a sink without tables.
 type tableRunner struct {
 	out *queueOutput
 
@@ -76,7 +78,7 @@ func (t *tableRunner) wake() {
 	defer t.mu.Unlock()
 	t.task.Notify()
 	if !t.pending.IsZero() {
-		return // it is running, or its timer is set
+		return // the runner is running, or its timer is set
 	}
 	t.pending = t.out.now()
 	if !t.task.Active() {
@@ -105,7 +107,8 @@ func (t *tableRunner) Run(ctx context.Context) {
 	}
 }
 
-// step returns false when it has given up the worker.
+// step publishes at most one version and schedules the next step. It returns false when it has
+// given up the worker.
 func (t *tableRunner) step(ctx context.Context) (again bool) {
 	out := t.out
 	t.mu.Lock()
@@ -232,7 +235,8 @@ func (t *tableRunner) progress() *status.TableProgress {
 	return progress
 }
 
-// drainTables publishes the windows that the drain of the queues has committed. cancel aborts that.
+// drainTables publishes the windows that the drain of the queues has committed. It calls cancel if
+// publishing takes too long.
 func (s *Sink) drainTables(cancel context.CancelFunc) {
 	defer time.AfterFunc(min(tableDrainTimeout, s.cfg.ShutdownGrace/20), cancel).Stop()
 	for _, q := range s.queues.all() {
@@ -269,9 +273,9 @@ func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publi
 	}
 }
 
-// withTableMemory calls fn while it holds memory of the budget. If a request takes longer than
-// stallTimeout, or all of fn longer than maxTableHold, while anyone waits for memory, fn is
-// cancelled: windows come first.
+// withTableMemory calls fn while it holds memory of the budget. Windows come before tables, so fn
+// is cancelled if others wait for memory and fn is slow: a request has taken longer than
+// stallTimeout (2 s), or fn as a whole longer than maxTableHold (10 s).
 func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 	if err := o.bucket.waitUntilResponsive(ctx); err != nil {
 		return err

@@ -17,8 +17,8 @@ import (
 	"queen/internal/sink/status"
 )
 
-// New settings get this long to prove usable. If they fail, they are tried again with a backoff,
-// because a new key or bucket may take a while to become valid.
+// New settings get trialTimeout to write a probe to their bucket. A trial that fails is repeated
+// with a backoff, because a new key or bucket may take a while to become valid.
 const (
 	trialTimeout    = 10 * time.Second
 	firstTrialDelay = time.Second
@@ -37,8 +37,9 @@ type TenantSettings struct {
 // tenantSink keeps one tenant's sink in line with its settings.
 //
 // Invariants:
-//   - At most one sink of the tenant runs: the next one starts when the previous one has drained.
-//   - A running sink is replaced only by one that has access to its bucket (contract B10).
+//   - At most one sink of the tenant runs: the next sink starts when the previous sink has drained.
+//   - A running sink is replaced only by a sink that has access to its bucket, so a mistake in new
+//     settings does not stop mirroring (contract B10).
 type tenantSink struct {
 	opts  *ManagerOptions // nil for the environment's sink, which never changes and has no run
 	ended atomic.Bool     // run has returned
@@ -49,7 +50,7 @@ type tenantSink struct {
 	supersede  context.CancelFunc // tells run that settings or removed has changed; may be nil
 	supervisor *Supervisor        // nil until some settings were valid
 	problem    string             // why the latest settings are not in use
-	uncovered  bool               // those settings select a queue that the running sink does not
+	uncovered  bool               // the latest settings select a queue that the running sink does not
 }
 
 func (t *tenantSink) update(settings TenantSettings) {
@@ -70,8 +71,8 @@ func (t *tenantSink) remove() {
 	}
 }
 
-// run applies each version of the settings until the tenant is removed or ctx ends. It holds one of
-// the slots from the start of its first sink on.
+// run applies each version of the settings until the tenant is removed or ctx ends. The tenant
+// takes a slot when its first sink starts, and keeps the slot until run returns.
 func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slots *semaphore.Weighted) {
 	defer t.ended.Store(true)
 	drain := func() {}
@@ -107,8 +108,11 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 }
 
 // announce calls ManagerOptions.Started once the sink has reached its bucket, and retries until it
-// succeeds or ctx ends. A node that has just restarted runs the latest settings without a trial,
-// while the other nodes may still have to use the previous ones.
+// succeeds or ctx ends.
+//
+// Starting the sink is not proof enough that the settings work. A node that has just restarted runs
+// the latest settings without a trial, while the other nodes may still have to use the previous
+// settings.
 func (t *tenantSink) announce(ctx context.Context, sink *Supervisor, updatedAt int64) {
 	for t.opts.Started != nil && retry.Sleep(ctx, reconcileInterval) == nil {
 		if sink.current().reachedBucket.Load() && t.opts.Started(ctx, sink.opts.Config, updatedAt) == nil {
@@ -127,7 +131,7 @@ func (t *tenantSink) ensureSlot(ctx context.Context, slots *semaphore.Weighted) 
 	return slots.Acquire(ctx, 1) == nil
 }
 
-// prepare returns a sink that may replace the current one. It returns nil if the settings are
+// prepare returns a sink that may replace the current sink. It returns nil if the settings are
 // invalid, or if ctx ends before they work.
 func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supervisor {
 	previous := t.current()
@@ -176,8 +180,8 @@ func (t *tenantSink) build(settings TenantSettings) (*Supervisor, error) {
 	return NewSupervisor(opts)
 }
 
-// reportProblem records why the latest settings are not in use. wanted has them, or is nil if they
-// are invalid.
+// reportProblem records why the latest settings are not in use. wanted is the parsed form of these
+// settings, or nil if they are invalid.
 func (t *tenantSink) reportProblem(err error, wanted *config.Sink) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
