@@ -196,8 +196,9 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 }
 
 // TenantMetrics returns the metrics of a sink from the control plane. sink is nil if none could be
-// started. applied says whether the latest settings are usable. If covered is false, they select a
-// queue that sink does not mirror, which overrides its health verdict.
+// started. applied says whether the latest settings are usable. covered is false if the latest
+// settings select a queue that the running sink does not mirror; the sink is then reported as
+// unhealthy.
 func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
 	gauge := func(name string, value bool) *dto.MetricFamily {
 		f := lookupFamily(name)

@@ -4,12 +4,15 @@ import (
 	"time"
 )
 
-// minLagLimit is the lag up to which a queue is healthy, however short its windows are.
+// minLagLimit is the lake lag up to which a queue is always healthy. The limit is three times the
+// maximum age of a window, but at least minLagLimit.
 const minLagLimit = 30 * time.Second
 
-// Health is the verdict on a sink. If it is OK, it has the number of owned queues. Otherwise it has
-// the reason and the first affected queue, if there is any queue. ReasonMissing is the exception:
-// it comes with an OK verdict, because a queue may be created at any time (contract S1).
+// Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy
+// verdict has the reason and the first affected queue, if the sink has any queue.
+//
+// ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may
+// be created at any time (contract S1).
 type Health struct {
 	LimitMs int64  `json:"limitMs,omitempty"`
 	OK      bool   `json:"ok"`
@@ -124,8 +127,9 @@ func (c *healthCheck) reason(q queueSnapshot) Reason {
 	return ReasonUnclaimed
 }
 
-// staleness returns the lag of a queue, plus the time for which discovery has been failing. While
-// the lag is unknown, it is the time since the queue was claimed or began to wait for an owner.
+// staleness returns the lake lag of a queue, plus the time for which discovery has been failing.
+// While the lake lag is unknown, it returns the time since the queue was claimed or began to wait
+// for an owner.
 func (c *healthCheck) staleness(q queueSnapshot) time.Duration {
 	if q.LagSeconds == nil {
 		return c.now.Sub(q.since)

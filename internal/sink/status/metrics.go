@@ -6,8 +6,8 @@ import (
 	"queen/stages/record"
 )
 
-// counters are the families without a queue label. The sink that replaces a failed one continues
-// them.
+// counters are the families without a queue label. When a sink is restarted after a panic, the new
+// sink keeps these counters.
 type counters struct {
 	requests                   *prometheus.CounterVec
 	precondition, givenBack    prometheus.Counter
@@ -137,8 +137,9 @@ func oneIf(b bool) float64 {
 
 func (q queueSnapshot) hasGauges() bool { return q.owned && q.State != Crashed }
 
-// collectCounters sends the counters of a queue. One that has never counted has no sample, except
-// that of lost records: an alert on its increase needs the 0.
+// collectCounters sends the counters of a queue. A counter that is still 0 has no sample. The
+// exception is the counter of lost records, because an alert on its increase needs to see the 0
+// first.
 func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string, stats queueStats) {
 	count := func(d *prometheus.Desc, n int64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n),

@@ -53,8 +53,8 @@ type Progress struct {
 	LeaseValid bool
 	Partitions int
 	Buffered   int64 // bytes in the open window
-	// CompleteThrough is the time up to which the lake has all records of a queue that has caught
-	// up. Otherwise it is record.Beginning.
+	// CompleteThrough is the time up to which the lake has all records of the queue. It is
+	// record.Beginning unless the queue has caught up with the log.
 	CompleteThrough record.Micros
 }
 
@@ -145,7 +145,7 @@ func (q *Queue) Restored(position commit.Position) {
 			q.since = q.reporter.opts.Now()
 		}
 		if q.blocked && position.K > q.k {
-			q.lastError = nil // it is about the lease, which the resume has deleted
+			q.lastError = nil // the error is about the lease, which the resume has deleted
 		}
 		q.blocked = false
 		if q.stats != nil && (position.Resumed || q.k == 0) {
@@ -176,7 +176,7 @@ func (q *Queue) Restored(position commit.Position) {
 }
 
 // WarnAboutName logs that readers may infer another type than text from the queue's name, or
-// confuse it with a similar one. Empty arguments log nothing.
+// confuse the queue with another of a similar name. Empty arguments log nothing.
 func (q *Queue) WarnAboutName(inferredType, similar string) {
 	if inferredType != "" {
 		q.logWarn().Str("taken_for", inferredType).
@@ -327,7 +327,8 @@ func (q *Queue) Crashed(err error, stack []byte) {
 	q.stop(Crashed, err).Bytes("stack", stack).Msg("queue stopped")
 }
 
-// Fenced reports that holder took the lease. sameName means that it uses this node's instance name.
+// Fenced reports that holder took the lease. sameName means that holder uses this node's instance
+// name.
 func (q *Queue) Fenced(err error, holder string, sameName bool) {
 	line := q.logWarn().AnErr("why", err)
 	if sameName {
@@ -395,7 +396,8 @@ func (q *Queue) HandoffSettled(owner string) {
 func (q *Queue) logInfo() *zerolog.Event { return q.reporter.log.Info().Str("queue", q.name) }
 func (q *Queue) logWarn() *zerolog.Event { return q.reporter.log.Warn().Str("queue", q.name) }
 
-// update calls fn with the lock held. Logging happens outside of it, because it may block.
+// update calls fn with the lock held. Logging happens without the lock, because a write to the log
+// output may block.
 func (q *Queue) update(fn func()) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -493,10 +495,10 @@ func (q *Queue) snapshot() queueSnapshot {
 		report.Bytes += b.n
 	}
 	if !progress.LeaseValid && (q.state == Restoring || q.state == Filling || q.state.writing()) {
-		report.State = Claiming // it will reclaim the queue as soon as the cluster responds
+		report.State = Claiming // this node reclaims the queue as soon as the cluster responds
 	}
 	if q.owned {
-		// Read under the lock, so that CompleteThrough is never above it.
+		// Read under the lock, so that CompleteThrough is never above SafeTime.
 		report.SafeTime = timestamp(q.reporter.opts.SafeTime())
 		report.Partitions = progress.Partitions
 		report.PayloadMBPerSecond = stats.throughput.current(q.since, q.reporter.opts.Now())
@@ -516,7 +518,7 @@ func (q *Queue) snapshot() queueSnapshot {
 }
 
 // lossVisibility is how long a deleted queue stays in the status and the metrics after a loss, so
-// that it is scraped.
+// that Prometheus has time to scrape the loss.
 const lossVisibility = 15 * time.Minute
 
 // LostRecently reports whether the queue has lost records within lossVisibility.
@@ -526,9 +528,11 @@ func (q *Queue) LostRecently() bool {
 	return !q.lostAt.IsZero() && q.reporter.opts.Now().Sub(q.lostAt) < lossVisibility
 }
 
-// countLosses counts the lost records of an owned queue without waiting for the window that lists
-// them, which needs the bucket. Until a sink has reached its bucket, no queue has an owner, and it
-// counts them all.
+// countLosses counts the lost records of an owned queue. It does not wait for the window that lists
+// the losses, because that window cannot be committed while the bucket is down.
+//
+// Until a sink has reached its bucket, no queue has an owner, so the losses of every queue are
+// counted.
 func (q *Queue) countLosses() {
 	var k uint64
 	var owned bool
@@ -561,8 +565,8 @@ type formatBytes struct {
 	n      int64
 }
 
-// addUnreported counts those of the n records that were lost after window k and are not counted
-// yet.
+// addUnreported records that n records in all were lost after window k. It adds to s.lost only the
+// part of n that earlier calls have not counted.
 func (s *queueStats) addUnreported(k uint64, n int64) {
 	if k != s.unreportedK { // another node has committed since
 		s.unreportedK = k

@@ -87,7 +87,7 @@ type Placement struct {
 	Share      int        `json:"share"`
 }
 
-// QueueReport describes one queue. The counts are those of this process.
+// QueueReport describes one queue. The counts cover only what this process has done.
 type QueueReport struct {
 	BufferedBytes   int64        `json:"bufferedBytes"` // in the open window, uncompressed
 	Bytes           int64        `json:"bytes"`         // in committed objects, compressed
@@ -115,8 +115,8 @@ type QueueReport struct {
 	Reason Reason `json:"-"` // why it is unhealthy, if it is
 }
 
-// LastError is the most recent error of a queue. It stays after the queue has recovered, unless a
-// resume has moved its commit pointer.
+// LastError is the most recent error of a queue. The error stays visible after the queue has
+// recovered, unless a resume has moved the queue's commit pointer.
 type LastError struct {
 	At      string `json:"at"`
 	Message string `json:"message"`
@@ -211,6 +211,6 @@ func timestamp(m record.Micros) NullString {
 	return NullString(m.ISO())
 }
 
-// seconds converts whole microseconds so that they print as 2.595, where Duration.Seconds gives
-// 2.5949999999999998.
+// seconds converts d to seconds by way of whole microseconds. The result prints as 2.595 where
+// Duration.Seconds gives 2.5949999999999998.
 func seconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1e6 }

@@ -84,7 +84,7 @@ type Reporter struct {
 	probeErr     error
 	polledAt     time.Time     // last successful poll of discovery
 	safeTime     record.Micros // as last observed
-	advancedAt   time.Time     // when it was last seen to change
+	advancedAt   time.Time     // when safeTime was last seen to change
 }
 
 // NewReporter returns a reporter in PhaseStarting.
@@ -106,7 +106,8 @@ func NewReporter(opts Options) *Reporter {
 	return r
 }
 
-// History returns the history for the sink that replaces this one, which must have stopped.
+// History returns the history to pass to the sink that replaces this sink. Call it only after this
+// sink has stopped.
 func (r *Reporter) History() History {
 	h := History{
 		restarts:   r.opts.History.restarts + 1,

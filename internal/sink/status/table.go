@@ -14,8 +14,9 @@ type TableProgress struct {
 	Err          error           // of the last attempt to publish
 }
 
-// lag returns a lower bound for how long a table that is behind has been so. A node that has just
-// claimed the queue, or cannot begin to publish, knows only when the last window was committed.
+// lag returns a lower bound for the table lag of a table that is behind. It is only a bound because
+// a node that has just claimed the queue, or cannot begin to publish, knows only when the last
+// window was committed.
 func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 	if !p.PendingSince.IsZero() {
 		lag = now.Sub(p.PendingSince)
@@ -82,7 +83,8 @@ func (q *Queue) PublishFailed(err error) {
 	}
 }
 
-// TableNotice logs that a table is not simply continued.
+// TableNotice logs that a table was built again, or continued from a version that the broker did
+// not know.
 func (r *Reporter) TableNotice(queue, what string) {
 	r.log.Warn().Str("queue", queue).Str("what", what).Msg("the Iceberg table did not match the broker's state")
 }

@@ -8,14 +8,14 @@ import (
 	"queen/stages"
 )
 
-// Minimum intervals between log lines of one kind, over all queues. An error usually affects all of
-// them, and the status shows each queue's own.
+// Minimum intervals between log lines of one kind, over all queues. An error usually affects every
+// queue, so one line is enough. GET /status shows the error of each queue.
 const (
 	shortInterval = 5 * time.Second
 	longInterval  = 30 * time.Second
 )
 
-// sweepThreshold is the number of kinds above which expired ones are dropped.
+// sweepThreshold is the number of kinds above which expired kinds are dropped.
 const sweepThreshold = 1024
 
 // throttle limits the rate of repeated log lines.
