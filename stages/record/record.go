@@ -12,20 +12,20 @@ import (
 	"math"
 )
 
-// Micros is a time on the broker's log clock, in microseconds since the Unix epoch. The sink never
-// derives window bounds from the wall clock, only from record timestamps and safe times (contract
-// S5).
+// Micros is a time on the broker's log clock, in microseconds since the Unix epoch. The sink
+// derives window bounds only from record timestamps and safe times, never from the wall clock,
+// which differs between nodes (contract S5).
 type Micros int64
 
-// Beginning precedes every timestamp. It is where a queue starts under `earliest`. Arithmetic on it
-// saturates.
+// Beginning precedes every timestamp. It is where a queue starts under `earliest`. Adding a
+// duration to Beginning gives Beginning.
 const Beginning = Micros(math.MinInt64)
 
 // DefaultTenant is the tenant of a broker without tenancy.
 const DefaultTenant = "00000000-0000-0000-0000-000000000001"
 
 // TenantHeader is the HTTP header with which a trusted proxy selects a tenant. Responses to
-// requests on behalf of a tenant have it too.
+// requests on behalf of a tenant have the header too.
 const TenantHeader = "X-Queen-Tenant"
 
 // Reserved tenants, which no client can act as.
@@ -56,7 +56,7 @@ type Ref struct {
 // Header describes one append (the records that one push put into one partition) without its body.
 type Header struct {
 	TS        Micros      // timestamp of the push, the same in all its partitions
-	Partition PartitionID // incarnation it went to
+	Partition PartitionID // incarnation that received the append
 	Base      int64       // offset of its first record
 	Count     int32       // records, at least 1; their offsets are Base .. Base+Count-1
 	Weight    int32       // sum of the records' weights, bytes (see Weight)
@@ -81,9 +81,9 @@ type Record struct {
 	Encrypted bool
 }
 
-// Weight is what one record counts towards TARGET_MB, MEMORY_MB and bufferedBytes: 64 + transaction
-// id + partition name + payload text, in bytes, a missing payload counting as 4 (contract S5;
-// "uncompressed records").
+// Weight is the size in bytes with which one record counts towards TARGET_MB, MEMORY_MB and
+// bufferedBytes (the "uncompressed records" of contract S5). The weight is 64 plus the lengths of
+// the transaction id, the partition name and the payload text. A missing payload counts as 4 bytes.
 func Weight(txID, partition, payload int) int {
 	if payload == 0 {
 		payload = 4
@@ -133,8 +133,9 @@ type Partition struct {
 // bytes are shared with the broker.
 const PartitionBytes = 24 + 48
 
-// Listing is the content of window K, read from one view of this node's applied state in which the
-// intent of K is open (design invariant 2), or a preview of that.
+// Listing is the content of window K. It is read from a single view of this node's applied state in
+// which the intent of K is open, so every node lists the same records (design invariant 2). A
+// Listing can also be a preview, which is read before the intent is stored.
 //
 // All timestamps satisfy Start <= TS < End. Until they
 // are sorted, Appends are in log order, (Seg, Off), which is also timestamp order.
