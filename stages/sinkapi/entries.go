@@ -12,8 +12,9 @@ import (
 )
 
 // This file has the only parsers of the sink's KV entries (docs/reference/formats.md section 8).
-// Package commit resumes from these entries and the broker lists windows by them; if the two parsed
-// an entry differently, design invariant 2 would break.
+// Package commit resumes from these entries, and the broker lists windows by them. If the two
+// parsed an entry differently, they would disagree on which records a window has (design invariant
+// 2).
 
 // Pointer is the entry that commits a window.
 type Pointer struct {
@@ -87,10 +88,11 @@ func ParsePointer(value []byte) (Pointer, error) {
 	return p, nil
 }
 
-// ParseIntent parses an intent. It fails unless the value is an object with k, tStart and tEnd;
-// nothing can have been uploaded under such an entry, so it counts as absent. Unknown fields or
-// types, written by a newer binary, are not an error: the bounds are returned and Unknown is set
-// (contract B1).
+// ParseIntent parses an intent. It fails unless the value is an object with k, tStart and tEnd.
+// Nothing can have been uploaded under such a broken entry, so callers treat the entry as absent.
+//
+// A newer binary may have written unknown fields or types. That is not an error: ParseIntent
+// returns the bounds and sets Unknown, so that the window is left to a newer node (contract B1).
 func ParseIntent(value []byte) (Intent, error) {
 	members, err := parseObject(value)
 	if err != nil {
@@ -133,18 +135,18 @@ func ParseIntent(value []byte) (Intent, error) {
 	return in, nil
 }
 
-// Start is the entry that records where mirroring of a queue starts, which is decided once
-// (contract S11).
+// Start is the entry that records where mirroring of a queue starts. The start is decided once, so
+// a restart or a new owner cannot move it (contract S11).
 type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
-	// Wait is how long retention of every kind waits for this sink past a record's deadline
-	// (contract S10), microseconds. It follows the settings of the queue's owner.
+	// Wait is how many microseconds past a record's deadline every kind of retention waits for this
+	// sink (contract S10). The value comes from the settings of the node that owns the queue.
 	Wait record.Micros `json:"wait"`
 }
 
-// DefaultWait is used for an entry without a wait, as an earlier build wrote it: two windows, the
-// guard and a minute under default settings.
+// DefaultWait is used for entries of an earlier build, which have no wait. It is the wait under the
+// default settings: two windows of 300 s, the guard of 5 s, and a minute.
 const DefaultWait = record.Micros((2*300 + 5 + 60) * 1_000_000)
 
 // StartAt returns the start entry of a queue that is read from t. Beginning means from its first

@@ -11,8 +11,9 @@ import (
 
 // A sink may take minutes or days to reach a queue: its bucket may be down, or it may be disabled.
 // Retention and deletes go on meanwhile. So a sink is registered in the log when it is configured,
-// before it touches its bucket. From then on it covers its queues, even those that do not exist
-// yet: retention waits for it, and whatever is removed unread is listed as lost (contract S10).
+// before it touches its bucket. From then on the sink covers its queues, even queues that do not
+// exist yet. Retention waits for the sink in a covered queue, and records that are removed unread
+// are listed as lost (contract S10).
 
 // Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
 type Registration struct {
@@ -61,7 +62,7 @@ func (s Selection) coverage() Coverage {
 	return Coverage{Since: s.Since, Start: s.Since}
 }
 
-// Coverage returns from when the sink covers a queue. ok is false if it does not cover it.
+// Coverage returns from when the sink covers a queue. ok is false if the queue is not covered.
 func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 	for _, s := range r.Selections {
 		if !s.All && !slices.Contains(s.Queues, queue) {
@@ -108,19 +109,20 @@ func (rs Registrations) Find(sink string) (Registration, bool) {
 	return rs[i], true
 }
 
-// Add registers a sink at the time now, and ends no coverage: other nodes may still run with earlier
-// settings.
+// Add registers a sink at the time now. Queues that were covered before stay covered, because other
+// nodes may still run with earlier settings.
 //
-// A queue that is covered already keeps its time, and its start can only move to earliest. A sink
-// that writes to the lake of another is that sink under a new name, and replaces it.
+// A queue that is covered already keeps its Since, and its start can only change from latest to
+// earliest. If a registered sink with another name writes to the same lake, the sink counts as
+// renamed, and the new registration replaces the old.
 func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
 	others, covered := rs.split(spec)
 	maps.Copy(covered, covered.selectedBy(spec, now))
 	return others.with(rs.newRegistration(spec, covered))
 }
 
-// Replace is like Add, but ends all coverage that spec does not select. It is for settings that have
-// replaced all earlier ones.
+// Replace is like Add, but ends all coverage that spec does not select. Use it for settings that
+// supersede all earlier settings.
 func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
 	_, covered := rs.split(spec)
 	return Registrations{rs.newRegistration(spec, covered.selectedBy(spec, now))}
@@ -151,7 +153,8 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	return rest.with(r), found
 }
 
-// split returns the registrations that spec leaves alone, and the coverage of those it continues.
+// split separates the registrations that spec continues, which have the same name or the same lake,
+// from the others. It returns the others, and the combined coverage of the continued registrations.
 func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
 	covered = coverageByQueue{}
 	for _, r := range rs {
@@ -186,7 +189,8 @@ func (rs Registrations) newRegistration(spec SinkSpec, covered coverageByQueue) 
 	}
 }
 
-// Covers reports whether the queues of spec are covered, under its name or one that replaced it.
+// Covers reports whether the queues of spec are covered, under the name in spec or under a name
+// that replaced it.
 func (rs Registrations) Covers(spec SinkSpec) bool {
 	_, covered := rs.split(spec)
 	_, all := covered[allQueues]
@@ -231,8 +235,8 @@ func (m coverageByQueue) widen(key string, c Coverage) Coverage {
 	return c
 }
 
-// selectedBy returns the coverage of the queues that spec selects. With *, those are also the
-// queues that were named before.
+// selectedBy returns the coverage of the queues that spec selects. If spec selects *, the result
+// also has every queue that is already in m.
 func (m coverageByQueue) selectedBy(spec SinkSpec, now record.Micros) coverageByQueue {
 	keys := selectedKeys(spec.All, spec.Queues)
 	if spec.All {
@@ -275,8 +279,9 @@ type SinksResponse struct {
 	Deleted []DeletedQueue `json:"deleted,omitempty"`
 }
 
-// DeletedQueue counts records of a deleted queue that no committed window has or lists. They are
-// either lost, including any losses of a new queue of that name, or kept for an open window.
+// DeletedQueue counts the records of a deleted queue that no committed window contains or lists as
+// lost. If Kept is set, the records are kept for an open window. Otherwise they are lost, and the
+// count includes any losses of a new queue with the same name.
 type DeletedQueue struct {
 	Sink    string        `json:"sink"`
 	Queue   string        `json:"queue"`

@@ -28,7 +28,7 @@ type ResumedQueue struct {
 	LakeK   uint64 `json:"lakeK"`          // the last window in the lake
 	TEnd    string `json:"tEnd,omitempty"` // mirroring continues at this time; ISO 8601
 	// Skipped has the first MaxSkippedRanges ranges of the records that this broker has not
-	// committed and that are older than TEnd. Those that are in the lake come last. The counts
+	// committed and that are older than TEnd. Ranges that are in the lake come last. The counts
 	// cover all ranges.
 	Skipped        []SkippedRange `json:"skipped"`
 	SkippedRanges  int            `json:"skippedRanges"`
@@ -53,8 +53,8 @@ type Presence string
 
 // The values of Presence.
 const (
-	// Present records have the count and the first and last timestamp that a manifest states, or
-	// their offsets and timestamps are in the objects of a window.
+	// Present means that the lake has the records. Either their count and their first and last
+	// timestamp match a manifest, or their offsets and timestamps are in the objects of a window.
 	Present Presence = "yes"
 	// Absent records have timestamps that no manifest covers, or that the window's objects lack.
 	Absent Presence = "no"

@@ -12,8 +12,9 @@ import (
 	"queen/stages/record"
 )
 
-// Intent is the entry that fixes window k before anything is uploaded: bounds, and every value that
-// affects the output or keys (contract B1). Its JSON form is the entry itself
+// Intent is the entry that fixes window k before anything is uploaded. It has the window's bounds
+// and every value that affects the bytes or the keys, so that another node can write the same
+// window again after a crash (contract B1). The JSON form of an Intent is the stored entry
 // (docs/reference/formats.md section 8).
 type Intent struct {
 	K     uint64         `json:"k"`
@@ -69,8 +70,8 @@ type QueueInfo struct {
 
 // Log is read-only access to one tenant's records in this node's applied state.
 type Log interface {
-	// SafeTime returns this node's safe time: every append that it has not applied yet will have a
-	// later timestamp. It never decreases.
+	// SafeTime returns this node's safe time: every append that the node has not applied yet will
+	// have a later timestamp. The safe time never decreases.
 	SafeTime() record.Micros
 	// ChangedQueues returns the queues that have an append with TS >= since, and the safe time as
 	// of before the search.
@@ -78,12 +79,13 @@ type Log interface {
 	// Headers yields the appends with from <= TS < before in timestamp order. Bodies are not
 	// touched.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
-	// Listing lists window k of a queue from one view in which the intent of (sink, queue, k) is
-	// the open one; it fails with ErrNoIntent when this node has not applied that intent, or has
-	// applied its pointer.
+	// Listing lists window k of a queue. It reads a single view of the state, in which the intent
+	// of (sink, queue, k) must be open. Listing fails with ErrNoIntent if this node has not applied
+	// that intent yet, or has already applied the window's commit pointer.
 	Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error)
 	// Preview returns what Listing would if the intent of window k, from start to end, were open
-	// now. Until it is, retention may remove the listed appends, so that Bodies fails.
+	// now. Until the intent is open, retention may remove the listed appends, and Bodies then
+	// fails.
 	Preview(
 		ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 	) (record.Listing, error)
@@ -93,9 +95,11 @@ type Log interface {
 	// and retention has removed nothing with TS >= at.
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
 	// Bodies calls into once for each append, in the order given; list is the listing that they
-	// belong to. It never skips one: a listing of another generation is an error (ErrStaleRef), and
-	// so is a frame that is corrupt, or is not the one that was listed, or holds other records than
-	// its header says (ErrCorrupt). A Body is valid until into returns.
+	// belong to. A Body is valid until into returns.
+	//
+	// Bodies never skips an append. It fails with ErrStaleRef if the listing is of another
+	// generation. It fails with ErrCorrupt if a frame is corrupt, is not the listed frame, or holds
+	// other records than its header says.
 	Bodies(
 		ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
 	) error
@@ -105,7 +109,7 @@ type Log interface {
 // is found until the sink has committed its open window and listed its losses.
 type Queues interface {
 	Find(name string) (QueueInfo, bool)
-	// List returns all queues in creation order, and then the deleted ones.
+	// List returns all queues in creation order, and then the deleted queues.
 	List() []QueueInfo
 	// Urgent returns the queues that are about to be deleted, or were deleted with losses. It is
 	// cheap enough to be polled.
@@ -129,8 +133,9 @@ type UrgentQueue struct {
 // Losses describes lost records.
 type Losses struct {
 	Records int64
-	// Since is the timestamp of the oldest one: a window that ends after it lists it. It is 0 if
-	// there is none, or if the cluster version does not allow a window that only lists losses.
+	// Since is the timestamp of the oldest lost record. A window that ends after Since lists that
+	// record. Since is 0 if nothing is lost, or if the cluster version does not allow a window that
+	// only lists losses.
 	Since record.Micros
 }
 
@@ -203,10 +208,12 @@ type LiveEntry struct {
 }
 
 // LocalKV reads KV entries, of the same namespace and tenant as a KV, in this node's applied state.
-// It costs no log entry and never waits. The node may be behind, so what it shows only decides when
-// to ask the log (contract S7). Expired entries are left out. The caller owns the result.
+// A read costs no log entry and never waits. The node may be behind, so the sink uses the result
+// only to decide when to send a KV batch through the log (contract S7). Expired entries are left
+// out. The caller owns the result.
 type LocalKV interface {
-	// Entries returns the live entries under keys, in any order; keys without one are left out.
+	// Entries returns the live entries under keys, in any order; keys without an entry are left
+	// out.
 	Entries(ctx context.Context, keys []string) ([]LiveEntry, error)
 	// Prefix returns all live entries whose keys begin with prefix, in byte order.
 	Prefix(ctx context.Context, prefix string) ([]LiveEntry, error)

@@ -21,9 +21,12 @@ const TableKeyPrefix = "iceberg:"
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
 const maxTableStem = 100
 
-// TableName returns the name of a queue's Iceberg table, which consists of a-z, 0-9 and _, because
-// some readers fail on anything else. Such a name is kept unless it is long or contains "__". Any
-// other gets "__" and a hash, so that two queues never share a table.
+// TableName returns the name of a queue's Iceberg table. Some readers fail on characters other than
+// a-z, 0-9 and _, so a table name has only those.
+//
+// A queue name of such characters, like "orders", is kept, unless it is longer than 100 bytes or
+// contains "__". Any other name is converted and gets "__" and a hash, so that two queues never
+// share a table: "Orders.EU" becomes "orders_eu__" and 12 hex digits.
 func TableName(queue string) string {
 	stem := strings.Map(func(r rune) rune {
 		switch {
@@ -74,7 +77,7 @@ type TableVersion struct {
 	End       record.Micros `json:"tEnd"`    // of the last window that had a manifest
 	Records   int64         `json:"records"`
 	Files     int64         `json:"files"`     // data objects
-	Bytes     int64         `json:"bytes"`     // of those
+	Bytes     int64         `json:"bytes"`     // of the data objects
 	Manifests int64         `json:"manifests"` // Avro files in the manifest list
 	// ExcludedRecords are in windows that are not Parquet, or that span more than one UTC day.
 	ExcludedRecords int64 `json:"excludedRecords"`
@@ -85,8 +88,9 @@ type TableVersion struct {
 	DroppedBefore  string `json:"droppedBefore,omitempty"`
 }
 
-// TableIntent says how the next version differs from the published one. It either adds the windows
-// From to To, counting earlier unpublished ones as missing, or drops the days before DropBefore.
+// TableIntent says how the next version differs from the published one. The version either adds the
+// windows From to To, or drops the days before DropBefore. Unpublished windows before From count as
+// missing.
 type TableIntent struct {
 	Writer     int    `json:"writer"` // the same writer produces the same bytes
 	From       uint64 `json:"from,omitempty"`
