@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -93,6 +94,17 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 
 // Write copies data into the upload. It blocks while all buffers are full.
 func (u *Upload) Write(data []byte) error {
+	for chunk := range slices.Chunk(data, stages.ChunkBytes) {
+		if err := u.writeChunk(chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeChunk copies at most one chunk. More data could include the end of the first part, and
+// writeChunk would then wait forever for a part that it has not passed on.
+func (u *Upload) writeChunk(data []byte) error {
 	// The manager holds the first part outside of its pool. It allocates the pool's last buffer
 	// once it has read Buffers parts, so the first part must be gone by then.
 	u.written += int64(len(data))

@@ -1,10 +1,12 @@
 package s3client
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"queen/internal/testutil/fakes3"
 )
@@ -43,5 +45,27 @@ func TestStoppedUploadIsNeverCompleted(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The size of a write does not matter, even if the write is larger than all buffers together.
+func TestUploadInOneWrite(t *testing.T) {
+	const partSize = 5 << 20
+	for size, want := range map[int]int{0: 1, partSize: 1, 2 * partSize: 2, 2*partSize + 1: 3} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newTestBucket(t, fakes3.Options{}, nil)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			u := b.StartUpload(ctx, UploadOptions{Key: "k", ContentType: "text/plain", PartSize: partSize, Buffers: 2})
+			data := bytes.Repeat([]byte("0123456"), size/7+1)[:size]
+			if err := u.Write(data); err != nil {
+				t.Fatalf("%d bytes: %v", size, err)
+			}
+			parts, err := u.Finish()
+			got, _ := b.s3.Object("k")
+			if err != nil || parts != want || !bytes.Equal(got, data) {
+				t.Errorf("%d bytes: got %d bytes in %d parts, error %v", size, len(got), parts, err)
+			}
+		})
 	}
 }
