@@ -175,7 +175,7 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 				t.Errorf("%d bytes are held after chunk %d", pool.InUse(), i)
 			}
 		}
-		s.Close(t.Context())
+		s.Close()
 	})
 	var pool stages.ChunkPool // same for a job that is already marked finished
 	job := testJob()
@@ -251,7 +251,7 @@ func TestPanicInRequestFailsWindow(t *testing.T) {
 				}
 				return nil
 			})
-			s.Close(t.Context())
+			s.Close()
 			if panicErr, ok := errors.AsType[*stages.PanicError](err); !ok || panicErr.Value != "in the client" {
 				t.Errorf("%s, %s: %v", c.op, c.layout, err)
 			}

@@ -54,7 +54,7 @@ func TestTranscripts(t *testing.T) {
 			})
 			start := time.Now()
 			up, err := uploadWindow(t.Context(), s, job, fakes3.Pattern(size))
-			s.Close(t.Context())
+			s.Close()
 			out.WriteString(fakes3.Transcript(b.s3.Requests(), "Content-Type", "Content-Md5"))
 			fmt.Fprintf(&out, "after %v: ", time.Since(start))
 			if err != nil {
