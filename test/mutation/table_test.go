@@ -99,7 +99,7 @@ var table = []mutation{
 	},
 	{
 		invariant: set, description: "what is in a window that a sink has open counts as lost to it when it is removed",
-		file: "broker/state/remover.go", from: "s.Open.From <= h.TS && h.TS < s.Open.To {", to: "false {",
+		file: "broker/state/remover.go", from: "(s.Open.From <= h.TS && h.TS < s.Open.To) {", to: "false {",
 		pkg: "broker", test: "TestEachRecordIsCommittedOrReportedLostOnce", wantMessage: "but the broker reported",
 	},
 	{
