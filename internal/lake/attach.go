@@ -20,8 +20,9 @@ type icebergReader struct {
 	comment string // begins a comment line
 	// catalog attaches the REST catalog at uri, under the name lake.
 	catalog   func(at Location, uri string) string
-	reference string // the format of a table's name in a query after that
-	// setUp and open make a table available without the catalog. open is nil if that is impossible.
+	reference string // format string for a table's name in a query through the catalog
+	// setUp and open make a table available without the catalog. open is nil for a reader that
+	// needs the catalog.
 	setUp func(at Location) string
 	open  func(at Location, name, root string) string
 }
@@ -66,9 +67,9 @@ func icebergReaders() map[string]icebergReader {
 // IcebergReaders returns the readers that Attach supports, by the names that --for takes.
 func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders())) }
 
-// Attach prints the statements with which a reader opens the Iceberg tables of a bucket: through
-// the REST catalog with the URI catalog, or directly if that is "". They have placeholders for the
-// credentials.
+// Attach prints the statements with which a reader opens the Iceberg tables of a bucket. The
+// statements use the REST catalog at the URI catalog; if catalog is "", they open the tables
+// directly. Credentials appear as placeholders.
 func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
@@ -174,7 +175,7 @@ func sparkCatalog(at Location, uri string) (statements string) {
 		{".uri", uri},
 		{".token", "<TOKEN>"},
 		{".token-refresh-enabled", "false"}, // the catalog has no OAuth endpoint
-		{".cache-enabled", "false"},         // or a table that is queried often stays at its first version
+		{".cache-enabled", "false"},         // with the cache, a busy table stays at its first version
 		{".io-impl", "org.apache.iceberg.aws.s3.S3FileIO"},
 		{".client.region", at.Region},
 		{".s3.endpoint", at.endpoint()},

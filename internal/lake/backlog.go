@@ -9,16 +9,16 @@ import (
 	"queen/stages/record"
 )
 
-// logAudit accounts for the offsets of a queue that the lake neither has nor lists as lost. The
-// comparison of records cannot find them, since it starts from the lake. They come before the first
-// record of a partition in the lake, or after its last one, and each is one of these:
-//
+// logAudit accounts for the offsets that the log has assigned but that the lake neither has nor
+// lists as lost. Comparing records cannot find these offsets, because the comparison visits only
+// the lake's records. Such an offset lies before a partition's first record in the lake or after
+// its last record, and is one of:
 //   - older than the sink's coverage, or than the lake's first window after an expiry or a resume;
 //   - not mirrored yet, because it is newer than the lake's last window;
 //   - missing, which is a problem.
 //
-// A record that the log still has is judged by its timestamp. Of one that retention has removed,
-// only the times of the first and the last write to its partition are known.
+// A record that is still in the log is classified by its timestamp. If retention has removed the
+// record, the audit has only the times of the first and last write to the partition to go by.
 type logAudit struct {
 	audit   *audit
 	log     Log
@@ -33,10 +33,10 @@ type logAudit struct {
 
 	firstWrites map[string]record.Micros // by partition; read on first use
 	backlog     int64                    // records that are not mirrored yet
-	oldest      record.Micros            // timestamp of the first of them
+	oldest      record.Micros            // timestamp of the oldest record in the backlog
 }
 
-// checkLog audits the offsets of a queue that its windows, which h describes, do not account for.
+// checkLog runs a logAudit for one queue. h is the history of the queue's windows.
 func (a *audit) checkLog(ctx context.Context, q *queueKeys, h *history, c coverage) (err error) {
 	l := &logAudit{audit: a, log: a.options.Log, keys: q, queue: unescapeName(q.queue), history: h, oldest: never}
 	l.setBounds(c)
@@ -69,7 +69,7 @@ func (l *logAudit) setBounds(c coverage) {
 	l.begin = h.begin
 	l.end = h.end
 	l.whole = l.keys.expired == 0 && len(l.keys.resumes) == 0 && len(l.keys.unread) == 0
-	if h.end == record.Beginning && c.pointer != nil { // its windows have expired, or are elsewhere
+	if h.end == record.Beginning && c.pointer != nil { // the queue's windows have expired, or are elsewhere
 		l.begin = c.pointer.End
 		l.end = c.pointer.End
 		l.whole = false
@@ -96,8 +96,8 @@ func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err
 	return l.firstWrites[partition] >= l.since, err
 }
 
-// checkStart audits the offsets before the first record that the lake has of a partition. If that
-// settles them, it removes the partition from the history's late starts.
+// checkStart audits the offsets before the lake's first record of a partition. If it can decide
+// whether those offsets belong in the lake, it removes the partition from history.lateStarts.
 func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
 	first, late := l.history.lateStarts[p.Name]
 	if !late || first.TS < l.createdAt {
@@ -125,8 +125,9 @@ func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
 	return nil
 }
 
-// warnOfLateStarts warns of the first offsets that checkStart could not judge. An expiry or a
-// resume explains them, and so does a partition that is older than the sink's coverage.
+// warnOfLateStarts warns of the partitions whose first offsets are absent from the lake and that
+// checkStart could not decide. There is no warning after an expiry or a resume, or for a partition
+// that is older than the sink's coverage, because each of these explains the absence.
 func (l *logAudit) warnOfLateStarts() {
 	if !l.whole {
 		return
@@ -162,7 +163,7 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
 	case p.LastWrite < l.end:
 		l.audit.reportf(l.keys.String(), "lacks offsets %d to %d of partition %q, which the broker has removed "+
 			"and no manifest lists as lost", next, p.Low-1, p.Name)
-	default: // the next window has to list them; they are at least as old as the last write
+	default: // the next window must list the removed records, which are no newer than the last write
 		l.backlog += removed
 		l.oldest = min(l.oldest, p.LastWrite)
 	}
@@ -190,8 +191,9 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
 	return h.skipLost(p.Name, 0, p.Low), err
 }
 
-// reportMissing reads the offsets from..to-1 of a partition, and reports and counts those that the
-// lake should have. It stops at the first record that is newer than the lake, and returns it.
+// reportMissing reads the offsets [from, to) of a partition from the log, and reports and counts
+// the records that should be in the lake. It stops at the first record that is newer than the
+// lake's last window, and returns that record as newer.
 func (l *logAudit) reportMissing(
 	ctx context.Context, partition string, from, to int64,
 ) (missing int64, newer *Row, _ error) {

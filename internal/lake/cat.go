@@ -11,10 +11,12 @@ import (
 )
 
 // Cat writes the records of every committed window as JSON lines, queue by queue and in window
-// order. It does for a complete lake, whatever its compression, what `zstd -dc` and the like do for
-// one object; a row of a Parquet file is printed as the equivalent line. An object that is corrupt,
-// or does not match its manifest, is an error: what came before it has been written. A missing
-// manifest between two windows is a problem.
+// order. It is like `zstd -dc` for a whole lake, in any format and compression: a Parquet row is
+// printed as the equivalent line.
+//
+// Cat stops with an error at an object that is corrupt or does not match its manifest; the records
+// before that point have already been written. A manifest that is missing between two windows only
+// counts as a problem in the summary.
 func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

@@ -15,7 +15,7 @@ type objectChecker struct {
 	key        string
 	history    *history
 	limit      int // problems of lines that may still be listed
-	suppressed int // and those that were not listed
+	suppressed int // problems beyond the limit, which are only counted
 
 	last       Row // payload not kept
 	hasRecords bool
@@ -129,11 +129,11 @@ func (r *objectChecker) checkOrder(n int64, row Row) {
 	}
 }
 
-// checkOffset checks that each record is in the lake once, and none is left out. A partition that
-// was deleted and created again begins at 0.
+// checkOffset checks that a partition's offsets have no duplicate and no unexplained gap. The
+// offsets may restart at 0, because a partition can be deleted and created again.
 func (r *objectChecker) checkOffset(n int64, row Row) {
-	// follows reports whether the row has this offset, or all offsets from it up to the row are
-	// lost.
+	// follows reports whether the row is the next record when offset is expected: either the row
+	// has that offset, or all offsets in between are listed as lost.
 	follows := func(offset int64) bool {
 		return row.Offset == offset || r.history.skipLost(row.Partition, offset, row.Offset) == row.Offset
 	}

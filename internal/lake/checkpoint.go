@@ -14,13 +14,13 @@ import (
 // maxCheckpoint is the limit for the decompressed text of a checkpoint, in bytes.
 const maxCheckpoint = 512 << 20
 
-// maxPosition is the limit for one position, in bytes: an escaped name has less than 3 KB. A parsed
-// position takes 16 times as much memory and more.
+// maxPosition limits the JSON text of one position, in bytes, because parsing can take 16 times as
+// much memory as the text, or more. A valid position is small: an escaped name has less than 3 KB.
 const maxPosition = 64 << 10
 
-// checkCheckpoint audits the checkpoint of a window (docs/reference/formats.md 7.5); end is that of
-// its manifest. Nothing in a lake depends on a checkpoint, so a problem in one concerns that object
-// and no record.
+// checkCheckpoint audits the checkpoint of window k, which ends at end (docs/reference/formats.md
+// 7.5). Nothing else in a lake depends on a checkpoint, so a damaged checkpoint does not affect any
+// record.
 func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)

@@ -8,9 +8,9 @@ import (
 	"queen/stages/record"
 )
 
-// The size of pages of the log, bytes of payload. Each window visits each of its partitions once,
-// and what a page holds beyond the window is wasted: so the first page of a visit is small,
-// and each further one larger.
+// Sizes of the pages in which the log is fetched, in bytes of payload. Each window needs only a
+// slice of a partition, and whatever a page holds beyond that slice is wasted. So the first page
+// for a partition is 32 KiB, and each further page is 4 times larger, up to 8 MiB.
 const (
 	firstPage   = 32 << 10
 	pageGrowth  = 4
@@ -22,18 +22,19 @@ const (
 type comparison struct {
 	log       Log
 	queue     string
-	safeTime  record.Micros // up to here the log was complete when it was asked last
-	createdAt record.Micros // when the queue that the log has under this name was created
+	safeTime  record.Micros // the log's safeTime when it was last read
+	createdAt record.Micros // when the current queue of this name was created
 	partition string
 	page      []Row
 	last      int64 // offset of the row before, in this partition
 	size      int64 // of the newest page
-	// low is where the log of each partition began when it was read last, if that is not 0.
+	// low holds each partition's lowest offset in the log, as of the last fetch. Partitions that
+	// begin at 0 have no entry.
 	low map[string]int64
 }
 
-// checkCaughtUp makes sure that the broker's log has all that a window can hold. A node that has
-// not caught up would make good records look foreign.
+// checkCaughtUp fails unless the node has applied the log up to the end of the window. On a node
+// that lags, valid records of the lake would be reported as absent from the log.
 func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error) {
 	if c == nil || m.End <= c.safeTime {
 		return nil
@@ -123,9 +124,9 @@ func (c *comparison) difference(r *objectChecker, row Row) string {
 	return ""
 }
 
-// payloadMatches reports whether an object of this format has a payload of the log in the right
-// form. The log's API has one spelling, null, for no payload and for the payload null; a Parquet
-// file tells them apart.
+// payloadMatches reports whether got, from an object of this manifest, equals the log's payload
+// want. The log's API returns null both for a missing payload and for the JSON value null. Parquet
+// distinguishes the two, so either form matches null.
 func (m *Manifest) payloadMatches(want, got []byte) bool {
 	if m.Format == "parquet" {
 		return bytes.Equal(want, got) || (got == nil && (len(want) == 0 || string(want) == "null"))
@@ -133,8 +134,8 @@ func (m *Manifest) payloadMatches(want, got []byte) bool {
 	return bytes.Equal(singleLine(want), got)
 }
 
-// singleLine returns a payload as it is in a line: each raw line break is one space, and no payload
-// is null (contract S9).
+// singleLine returns a payload as JSONL stores it (contract S9). A record must fit on one line, so
+// each raw CR or LF becomes a space. A missing payload becomes null.
 func singleLine(payload []byte) []byte {
 	if len(payload) == 0 {
 		return []byte("null")

@@ -12,8 +12,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file finds out which queues a broker mirrors into a lake, and since when. The lake cannot
-// tell: a queue whose first window was never written has left no trace in it.
+// This file asks the broker which queues it mirrors into a lake, and since when. The lake alone
+// cannot answer that: a queue whose first window was never written has no object in the lake.
 
 // pollInterval is how often a commit pointer is read while an audit waits for it.
 const pollInterval = 200 * time.Millisecond
@@ -22,15 +22,17 @@ const pollInterval = 200 * time.Millisecond
 type coverage struct {
 	sink    string   // "" if no sink mirrors the queue into the lake
 	pointer *Pointer // nil before the first window
-	// start is from when the records belong in the lake, or never if the broker does not say.
+	// start is the timestamp from which records belong in the lake. It has the value never if the
+	// broker does not know.
 	start record.Micros
-	// since is from when each record is in the lake or listed as lost, even if it was removed
-	// before the sink's first window. It is never if the broker does not say.
+	// since is the timestamp from which every record must be in the lake or listed as lost, even a
+	// record that was removed before the sink's first window. It has the value never if the broker
+	// does not know.
 	since record.Micros
 }
 
-// openLog reads which sinks write to the lake, and waits for them if the options say so. It ignores
-// their buckets, because the lake may be a copy.
+// openLog finds the sinks that write to the lake and, if Options.Wait is set, waits for them to
+// catch up. Sinks are matched by prefix only, not by bucket, because the lake may be a copy.
 func (a *audit) openLog(ctx context.Context) error {
 	a.summary.Broker = &BrokerSummary{NotMirrored: []Backlog{}}
 	registered, err := a.options.Log.Sinks(ctx)
@@ -63,8 +65,10 @@ func (a *audit) addSinkName(name string) {
 	}
 }
 
-// findCoverage asks the broker about the sink that wrote a queue, or else about the lake's other
-// sinks. A broker that registers no sinks knows a queue only from its sink's first claim on.
+// findCoverage finds the sink that mirrors a queue into the lake. It asks the broker about the sink
+// that the queue's manifests name or, without a manifest, about each of the lake's sinks. An older
+// broker, which registers no sinks, knows of a queue's sink only once the sink has claimed the
+// queue.
 func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error) {
 	none := coverage{start: never, since: never}
 	if a.options.Log == nil {
@@ -89,8 +93,7 @@ func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error
 func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverage, registered bool, err error) {
 	c = coverage{sink: sink, start: never, since: never}
 	for _, r := range a.sinks {
-		// A sink that was renamed is registered under its new name, and its manifests have the old
-		// one.
+		// A renamed sink is registered under its new name, while its manifests have the old name.
 		if covered, ok := r.Coverage(queue); ok && (r.Name == sink || !registered) {
 			c.start = covered.Start
 			c.since = covered.Since
@@ -111,8 +114,8 @@ func (a *audit) readCoverage(ctx context.Context, sink, queue string) (c coverag
 	return c, registered, err
 }
 
-// brokerQueues returns the broker's queues that the options select, by their names in keys. They
-// have no keys themselves.
+// brokerQueues returns the broker's queues that the options select, by percent-encoded name. The
+// results have only the tenant and the queue set.
 func (a *audit) brokerQueues(ctx context.Context) (map[string]*queueKeys, error) {
 	names, err := a.options.Log.Queues(ctx)
 	queues := map[string]*queueKeys{}
@@ -156,8 +159,8 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 	return a.checkLog(ctx, q, newHistory(record.Beginning), c)
 }
 
-// waitForSinks returns when the commit pointer of each queue has passed the queue's records up to
-// the deadline. It ignores the errors of single queues, which the audit meets again and reports.
+// waitForSinks waits until the sinks have committed every record up to a.deadline. It ignores an
+// error that concerns a single queue, because the audit will hit the same error and report it.
 func (a *audit) waitForSinks(ctx context.Context) error {
 	if len(a.sinks) == 0 { // only the manifests name the sinks
 		preview := &audit{store: a.store, options: a.options, report: func(Problem) {}}
@@ -201,8 +204,8 @@ func (a *audit) deletedQueues(ctx context.Context) ([]sinkapi.DeletedQueue, erro
 	}), err
 }
 
-// checkDeletedQueues counts the losses of deleted queues as not mirrored yet. The log has no trace
-// of those records any more.
+// checkDeletedQueues counts the records of deleted queues as not mirrored yet, until a sink lists
+// them as lost. checkLog cannot find these records, because they are gone from the log.
 func (a *audit) checkDeletedQueues(ctx context.Context) error {
 	deleted, err := a.deletedQueues(ctx)
 	for _, d := range deleted {
@@ -240,12 +243,12 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	return nil
 }
 
-// MirroredBy returns the name of a sink that mirrors the broker's queue of q's name into q's lake,
-// which is at a location, or "" if there is none. The broker need not have that queue now. log must
-// be that of q's tenant.
+// MirroredBy returns the name of a sink that writes the broker's queue named q.Name into the lake
+// that q was read from, or "" if no sink does. at is that lake's location, and log must belong to
+// q's tenant. The queue need not exist in the broker.
 //
-// A store may have several addresses, and a directory does not say which bucket it is. So a lake is
-// also recognized by the sink's commit pointer, which names one of its windows.
+// Comparing locations is not enough: a store may have several addresses, and a directory has no
+// bucket name. So a sink also matches if its commit pointer names a window of this lake.
 func (q Queue) MirroredBy(ctx context.Context, log Log, at Location) (string, error) {
 	registered, err := log.Sinks(ctx)
 	if err != nil {
@@ -280,7 +283,7 @@ func (q Queue) hasLastWindowOf(ctx context.Context, log Log, sink string) (bool,
 	if err != nil || !q.audit.isUnderPrefix(q.keys, p) {
 		return false, err
 	}
-	windows, err := q.audit.listManifests(ctx, q.keys) // it may be newer than the first listing
+	windows, err := q.audit.listManifests(ctx, q.keys) // the window may be newer than the first listing
 	if err != nil || !windows[p.K] {
 		return false, err
 	}

@@ -23,7 +23,7 @@ type Location struct {
 // Engines returns the engines that DDL supports, by the names that --for takes.
 func Engines() []string { return slices.Sorted(maps.Keys(dialects())) }
 
-// dialects write the statements for one queue.
+// dialects returns, for each engine, the function that writes the statements for one queue.
 func dialects() map[string]func(t *table) string {
 	return map[string]func(*table) string{
 		"duckdb":     duckDB,
@@ -34,9 +34,10 @@ func dialects() map[string]func(t *table) string {
 	}
 }
 
-// DDL prints the statements that make each queue of a lake a view or a table of the engine. They
-// follow from the manifests, so a queue whose format or alignment was changed is read completely.
-// The columns are those of docs/reference/formats.md section 7, and dt and hour from the path.
+// DDL prints the statements that make each queue of a lake a view or a table of the engine. The
+// statements are derived from the manifests, so they cover all objects of a queue even if its
+// format or alignment has changed. The columns are listed in docs/reference/formats.md section 7;
+// dt and hour come from the path.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -78,17 +79,17 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 	return a.summary, nil
 }
 
-// table is a queue that gets its statements.
+// table describes a queue for which DDL writes statements.
 type table struct {
 	location Location
 	path     string             // key prefix, without a slash at its end
 	name     string             // a plain identifier
 	first    string             // day of the first window
-	shapes   map[shape][]string // the extensions of each, sorted
+	shapes   map[shape][]string // the sorted file extensions of each shape
 }
 
-// identifier turns a queue's name into one that every engine takes without quotes, unless it is an
-// SQL keyword. Because of those, statements quote it.
+// identifier turns a queue's name into an SQL identifier that every engine accepts: "Web-Clicks"
+// becomes web_clicks. The result may be an SQL keyword, so statements still quote it.
 func identifier(name string) string {
 	out := strings.Map(func(r rune) rune {
 		switch {
@@ -108,7 +109,8 @@ func identifier(name string) string {
 // quoted returns a text as an SQL string.
 func quoted(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }
 
-// url returns the path with a scheme of S3 (s3, s3a), or in the directory.
+// url returns the table's location: a URL with the given scheme (s3 or s3a) for a bucket, or a file
+// path for a directory.
 func (t *table) url(scheme string) string {
 	if t.location.Bucket == "" {
 		return strings.TrimSuffix(t.location.Dir, "/") + "/" + t.path
@@ -116,8 +118,8 @@ func (t *table) url(scheme string) string {
 	return scheme + "://" + t.location.Bucket + "/" + t.path
 }
 
-// glob matches the objects of a shape with an extension, and nothing under _queen. It needs the
-// whole extension, since a partition's name in a key may end like one.
+// glob matches the data objects that have this shape and extension, and nothing under _queen. ext
+// must be the whole extension, because a key may contain a partition name such as "a.jsonl".
 func (s shape) glob(ext string) string {
 	if s.hour {
 		return "/dt=*/hour=*/w-*." + ext
@@ -125,7 +127,7 @@ func (s shape) glob(ext string) string {
 	return "/dt=*/w-*." + ext
 }
 
-// globAll is glob for all extensions of a shape, where an engine takes a list in braces.
+// globAll is like glob, but matches all extensions of a shape, as in {jsonl.gz,jsonl.zst}.
 func (t *table) globAll(s shape) string {
 	if exts := t.shapes[s]; len(exts) > 1 {
 		return s.glob("{" + strings.Join(exts, ",") + "}")
@@ -133,8 +135,9 @@ func (t *table) globAll(s shape) string {
 	return s.glob(t.shapes[s][0])
 }
 
-// sourceName names the table over the objects of one shape, where an engine needs one below the
-// view. It is unique, since no identifier begins with an underscore.
+// sourceName names the helper table over the objects of one shape, which some engines need
+// underneath the view. The name cannot collide with a view's name, because identifier never returns
+// a leading underscore.
 func (t *table) sourceName(s shape) string {
 	if s.hour {
 		return "_" + t.name + "_" + s.format
@@ -170,7 +173,8 @@ func (s shape) partitions() []string {
 	return []string{"dt"}
 }
 
-// hourOr returns the column hour, or what stands in for it if the path has none.
+// hourOr returns the SQL for the column hour. If the path has no hour=, the column is the
+// expression null.
 func (s shape) hourOr(null string) string {
 	if s.hour {
 		return "hour"
@@ -178,10 +182,11 @@ func (s shape) hourOr(null string) string {
 	return null + " AS hour"
 }
 
-// No engine gets to parse a whole line of JSONL. Their parsers reject or drop valid payloads (an
-// unpaired surrogate, deep nesting, a long string or number) and change others. So a view reads
-// lines as text and cuts each at the first payloadKey: the head before it is parsed, and the payload
-// after it stays text, as in Parquet. No string can contain payloadKey, as its quotes are escaped.
+// The views never let an engine parse a whole line of JSONL. The engines' JSON parsers reject or
+// drop some valid payloads (an unpaired surrogate, deep nesting, a long string or number) and alter
+// others. So a view reads each line as text and cuts the line at the first payloadKey. Only the
+// head, before the cut, is parsed; the payload stays text, as in Parquet. payloadKey cannot occur
+// inside a string of the head, because quotes in a string are escaped.
 const payloadKey = `,"payload":`
 
 // cutLine returns the columns head and payload of the column line. find is the engine's function
@@ -197,8 +202,9 @@ func view(name string, selects []string) string {
 }
 
 // duckDBPayload casts the text in the column payload to JSON. DuckDB rejects unpaired surrogates,
-// so they become U+FFFD. Its regular expressions cannot look around: the pattern also matches
-// escaped backslashes and pairs, which it keeps, and chr(1) marks the end of each match.
+// so the expression replaces them with U+FFFD. DuckDB's regular expressions have no lookaround. The
+// pattern therefore also matches escaped backslashes and valid surrogate pairs, which are kept
+// unchanged, and chr(1) marks the end of each match.
 const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFFD for each unpaired surrogate:
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload`
@@ -238,7 +244,7 @@ func clickHouse(t *table) string {
 	return view(`VIEW "`+t.name+`"`, t.eachShape(func(s shape) string {
 		source := "file(" + quoted(t.url("")+t.globAll(s))
 		if t.location.Bucket != "" {
-			// a key is part of a URL there
+			// s3() takes a URL, so the percent signs in a key must be escaped.
 			source = "s3(" + quoted(t.location.address()+"/"+strings.ReplaceAll(t.path, "%", "%25")+t.globAll(s))
 		}
 		const path = "extract(_path, 'dt=([0-9-]+)') AS dt, extract(_path, 'hour=([0-9]+)') AS hour"

@@ -2,13 +2,13 @@ package lake
 
 import "github.com/klauspost/compress/zstd"
 
-// frameScanner follows the first zstd frame of what is written to it, block by block, and counts
-// the bytes after it: a decoder reads frames one after another, but an object of the lake has only
-// one.
+// frameScanner counts the bytes that follow the first zstd frame of a stream. A data object must
+// have exactly one frame, but a zstd decoder silently continues with the next frame. So the scanner
+// follows the block headers to find where the first frame ends.
 type frameScanner struct {
-	head     []byte // of the frame, or of a block, as far as it has come
+	head     []byte // the bytes of a frame header or block header that have arrived so far
 	inBlocks bool   // the frame's header is read
-	last     bool   // the block that is skipped is the last one
+	last     bool   // the current block is the last block of the frame
 	checksum bool
 	skip     int64 // bytes of a block, and of the checksum, still to come
 	done     bool
@@ -37,7 +37,7 @@ func (f *frameScanner) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// parseHeader reads the header that head holds, once it is whole.
+// parseHeader parses the frame header or block header in f.head, once all its bytes have arrived.
 func (f *frameScanner) parseHeader() {
 	if !f.inBlocks {
 		var h zstd.Header

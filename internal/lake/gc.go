@@ -13,7 +13,7 @@ import (
 // maxConcurrentDeletes limits the requests of GC.
 const maxConcurrentDeletes = 32
 
-// Deleter is a store that can remove objects. A missing one is not an error.
+// Deleter is a store that can remove objects. Deleting a missing object is not an error.
 type Deleter interface {
 	Delete(ctx context.Context, key string) error
 }
@@ -37,13 +37,14 @@ type Garbage struct {
 	Bytes     int64  `json:"bytes"`
 	KeptFiles int    `json:"keptFiles"`
 	KeptBytes int64  `json:"keptBytes"`
-	// Error describes damage to the table, of which nothing is removed then.
+	// Error describes damage to the table. GC removes nothing from a damaged table.
 	Error string `json:"error,omitempty"`
 }
 
-// GC finds the files of Iceberg tables that neither the sink nor a reader needs any more, and
-// removes them. It touches no data object and no manifest of a window. It may run while the sink
-// publishes, and can be interrupted and repeated. With an error, it returns the finished tables.
+// GC removes the files of Iceberg tables that neither the sink nor a reader needs any more. It
+// never touches a data object or a window's manifest. GC may run while the sink publishes, and can
+// be interrupted and repeated. On an error, it also returns the results of the tables that it has
+// finished.
 func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, error) {
 	tables, err := listTables(ctx, store, o)
 	if err != nil {
@@ -74,11 +75,14 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 
 // superseded returns the files that may be removed.
 //
-// Take the version that was the newest at the cutoff. It may never have been published, but its
-// parent, the base, was. So the catalog serves the base or a later version, and every later version
-// is built from the base, from one after it, or from nothing. Thus what was written before the base
-// is needed only if the base leads to it, or the version in the hint does, which may be older.
-// The versions after the hint stay too: by them, a restored broker notices that it is out of date.
+// The version that was the newest at the cutoff may have been written but never published. Its
+// parent certainly was published; call that parent the base. The catalog serves the base or a later
+// version, and a later version never builds on anything older than the base. So a file that is
+// older than the base is kept only if:
+//   - the base refers to the file;
+//   - the version in version-hint.text, which may be older than the base, refers to the file; or
+//   - the file is newer than the hinted version. A broker that was restored from a backup finds out
+//     from these versions that its state is out of date.
 func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableFile, error) {
 	atCutoff := r.newestVersion(func(f tableFile) bool { return !f.Modified.After(cutoff) })
 	if atCutoff == 0 {
@@ -90,14 +94,15 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 	}
 	base := m.current().Parent
 	if r.newestVersion(func(f tableFile) bool { return f.version == base }) == 0 {
-		return nil, nil // there is none, or a run with a later cutoff has removed it
+		return nil, nil // there is no base, or a run with a later cutoff has removed the base
 	}
 	hint, err := r.readHint(ctx)
 	if err != nil {
 		return nil, err
 	}
 	needed := map[string]bool{hintName: true} // by file name
-	// The newest version adds nothing, unless another program has written it. Reading it tells.
+	// The newest version needs no further old files, unless another program wrote that version. In
+	// that case reading the version fails, and nothing is removed.
 	for _, version := range []int64{base, hint, r.newestVersion(anyFile)} {
 		if err := r.addReachable(ctx, version, needed); err != nil {
 			return nil, err
@@ -131,7 +136,8 @@ func (r tableReader) addReachable(ctx context.Context, version int64, names map[
 	return nil
 }
 
-// deleteFiles removes one kind of file after the other, so that none names a removed one.
+// deleteFiles removes metadata files first, then manifest lists, then manifest files. In that
+// order, an interrupted run leaves no file that refers to a removed file.
 func deleteFiles(ctx context.Context, files []tableFile, remove func(context.Context, string) error) error {
 	for _, kind := range []tableFileKind{metadataFile, listFile, manifestFile} {
 		group, failed := errgroup.WithContext(ctx)

@@ -13,15 +13,16 @@ type partitionProgress struct {
 	ts   record.Micros
 }
 
-// history is what the windows of a queue say together, as far as they were read.
+// history is the state that an audit carries from one window of a queue to the next.
 type history struct {
 	end, begin record.Micros // end of the last window; start of the first
 	partitions map[string]*partitionProgress
-	// lost has the ranges, by partition, after which no record has come yet. A range is in the
-	// manifest of the window of its first record, which may have no other records.
+	// lost holds, by partition, the lost ranges that no record has followed yet. They must be
+	// remembered across windows: a range is listed in the window of its first lost record, and the
+	// partition's next record may come many windows later.
 	lost map[string][]LostRange
-	// lateStarts has the first record of each partition whose earlier offsets are not listed as
-	// lost.
+	// lateStarts holds the first record of each partition that begins above offset 0 without the
+	// earlier offsets being listed as lost.
 	lateStarts map[string]Row
 	compare    *comparison // nil without a log
 }
@@ -64,8 +65,9 @@ func (h *history) skipLost(partition string, from, limit int64) int64 {
 	return furthest
 }
 
-// dropPassedLosses forgets the lost ranges that come before a record of the window that was just
-// read. Those are all ranges of earlier windows, and this window's own with lower offsets.
+// dropPassedLosses forgets the lost ranges that can no longer explain a gap, because the window m
+// has a later record of their partition. For each partition with records in m, that leaves only m's
+// own ranges after the partition's last record.
 func (h *history) dropPassedLosses(m *Manifest) {
 	hasRecords := func(partition string) bool {
 		at := h.partitions[partition]

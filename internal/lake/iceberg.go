@@ -21,10 +21,11 @@ import (
 	"queen/upload/s3client"
 )
 
-// This file reads the Iceberg tables of a lake (docs/iceberg.md). Iceberg has manifests too; here
-// they are "manifest files", and a "manifest" is always that of a window.
+// This file reads the Iceberg tables of a lake (docs/iceberg.md). Both Iceberg and the sink use the
+// word "manifest". Here, a "manifest file" is Iceberg's, and a plain "manifest" describes a window.
 
-// tableFileKind is the kind of a file of a table. A file names only files of later kinds.
+// tableFileKind is the kind of a table's file. Each kind refers only to kinds further down this
+// list.
 type tableFileKind uint8
 
 const (
@@ -36,7 +37,8 @@ const (
 
 const hintName = "version-hint.text"
 
-// The groups after the table's name are the version, in the order of tableFileKind.
+// tableFilePattern captures the tenant, the table's name and the version. The version is in one of
+// three groups, which are in the order of tableFileKind: metadataFile, listFile, manifestFile.
 var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z0-9_]+)/metadata/(?:` +
 	`version-hint\.text|v([1-9]\d{0,17})\.metadata\.json|snap-([1-9]\d{0,17})\.avro|m-([1-9]\d{0,17})-\d+\.avro)$`)
 
@@ -44,23 +46,24 @@ var tableFilePattern = regexp.MustCompile(`^_queen/iceberg/([0-9a-f_]{36})/([a-z
 type tableFile struct {
 	Object
 	kind    tableFileKind
-	version int64 // that wrote it; 0 for the hint
+	version int64 // the version that wrote the file; 0 for the hint
 }
 
 // tableKeys is what was listed of one table.
 type tableKeys struct {
-	root         string // the key below which it is, without a final slash
+	root         string // key prefix of the table, without a final slash
 	tenant, name string
 	files        []tableFile
-	// The keys of its queue, including those of windows that have partly expired.
+	// The listed keys of the table's queue, including the keys of windows that have partly expired.
 	manifests map[uint64]string
 	data      map[string]Object
 }
 
-// tableSet has tables by their root.
+// tableSet maps the root key of a table to the table's files.
 type tableSet map[string]*tableKeys
 
-// add reports whether an object is a file of a table, and keeps it if o selects that table.
+// add reports whether an object is a file of a table. If the options select that table, add also
+// records the object in the set.
 func (s tableSet) add(o Options, object Object) bool {
 	m := tableFilePattern.FindStringSubmatch(strings.TrimPrefix(object.Key, o.Prefix+"/"))
 	if m == nil {
@@ -89,7 +92,8 @@ func (s tableSet) sorted() []*tableKeys {
 	return slices.SortedFunc(maps.Values(s), func(a, b *tableKeys) int { return strings.Compare(a.root, b.root) })
 }
 
-// listTables lists only the tables of a lake. It fails if there is none.
+// listTables lists the Iceberg tables of a lake, without listing data objects. It fails if the lake
+// has no table.
 func listTables(ctx context.Context, store Store, o Options) ([]*tableKeys, error) {
 	tables := tableSet{}
 	for object, err := range store.List(ctx, o.Prefix+"/_queen/iceberg/") {
@@ -203,7 +207,8 @@ type bound struct {
 	Value  []byte `avro:"value"`
 }
 
-// damage is an error in a file of a table, as opposed to one in reading the store.
+// damage is an error in the content of a table, such as a corrupt or missing file. A failure to
+// read from the store is not damage.
 type damage struct {
 	Problem
 	missing bool
@@ -220,8 +225,8 @@ func isMissing(err error) bool {
 	return ok && d.missing
 }
 
-// tableReader reads the files of one table. It does not consult the listing, which may have passed
-// a file before it was written.
+// tableReader reads the files of one table. It opens files directly instead of looking them up in
+// the listing, because the listing may lack a file that was written while the listing ran.
 type tableReader struct {
 	*tableKeys
 	store Store
@@ -259,8 +264,8 @@ func (r tableReader) readHint(ctx context.Context) (int64, error) {
 	return version, nil
 }
 
-// readMetadata returns a metadata file that has at least one snapshot, the last of which is current
-// and is that of the version.
+// readMetadata reads the metadata file of a version. It fails unless the file's last snapshot is
+// the current snapshot and has the version as its ID.
 func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMetadata, error) {
 	key := r.metadataKey(version)
 	file, err := r.read(ctx, key)
@@ -283,7 +288,7 @@ func (r tableReader) readMetadata(ctx context.Context, version int64) (*tableMet
 	return m, nil
 }
 
-// readAvro returns the records and the size of the Avro file of a table that has this URL.
+// readAvro reads the table's Avro file at url, and returns the file's records and size.
 func readAvro[T any](ctx context.Context, r tableReader, m *tableMetadata, url string) ([]T, int64, error) {
 	name, ok := strings.CutPrefix(url, m.Location+"/metadata/")
 	if !ok || strings.Contains(name, "/") {

@@ -28,16 +28,20 @@ const (
 
 // tableAudit compares a table with the manifests of its queue.
 //
-// A snapshot must list, once each, the objects with records of all windows up to its queen.k,
-// except those of windows that cannot be in a table or whose day was dropped. Snapshots are audited
-// from the newest to the oldest, up to the first with a problem: they share most of their files.
+// A snapshot covers the windows up to the number queen.k in its summary, and must list each of
+// their non-empty objects exactly once. The exceptions are windows that are not Parquet, that span
+// days, or whose day was dropped.
+//
+// Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
+// at the first snapshot with a problem instead of repeating that problem.
 type tableAudit struct {
 	tableReader
 	audit *audit
 
 	windows []*Manifest             // the valid manifests, in order
-	objects map[string]windowObject // those with records, by key
-	// checked has the manifest files that were audited, by URL, because snapshots share them.
+	objects map[string]windowObject // the objects that have records, by key
+	// checked holds the manifest files that were already audited, by URL. Snapshots share manifest
+	// files, and this avoids reading a file again.
 	checked  map[string]*checkedFile
 	problems int
 }
@@ -49,12 +53,12 @@ type windowObject struct {
 
 // checkedFile is the content of a manifest file.
 type checkedFile struct {
-	entry listEntry // by which it was audited
+	entry listEntry // the manifest list entry that the file was checked against
 	keys  []string
 	bytes int64 // of the data objects
 }
 
-// checkTable audits the newest version of a table, and the one that its hint names.
+// checkTable audits the newest version of a table, and the version that version-hint.text names.
 func (a *audit) checkTable(ctx context.Context, keys *tableKeys) error {
 	t := &tableAudit{
 		tableReader: tableReader{tableKeys: keys, store: a.store},
@@ -137,7 +141,7 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 	return nil
 }
 
-// warnIfIncomplete warns of records that readers of the lake see, and readers of the table do not.
+// warnIfIncomplete warns of records that are in the lake but not in the table.
 func (t *tableAudit) warnIfIncomplete(s snapshot) {
 	if n := len(t.windows); n > 0 && int64(t.windows[n-1].K) > s.number("queen.k") {
 		t.audit.warnf(t.root, "has windows up to %d of %d; the sink has not published the rest yet",
@@ -151,7 +155,8 @@ func (t *tableAudit) warnIfIncomplete(s snapshot) {
 	}
 }
 
-// number returns a number of the summary, or -1.
+// number returns a numeric property of the snapshot's summary, or -1 if the property is missing or
+// invalid.
 func (s snapshot) number(name string) int64 {
 	n, err := strconv.ParseInt(s.Summary[name], 10, 64)
 	if err != nil {
@@ -233,8 +238,9 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 	return nil
 }
 
-// checkWindows checks that a snapshot lists the objects that belong in it, and none of its other
-// windows. If all of its manifests are left, it adds the records that it leaves out to totals.
+// checkWindows checks that a snapshot lists every object that belongs in the table, and no object
+// of an excluded or dropped window. It also counts the records that are left out, and adds those
+// counts to totals, unless some of the snapshot's windows have no manifest any more.
 func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bool, totals map[string]int64) {
 	leftOut := map[string]int64{"queen.excluded-records": 0, "queen.dropped-records": 0}
 	last := s.number("queen.k")
@@ -305,7 +311,8 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 	return file, nil
 }
 
-// hasDay reports whether readers open the manifest file if they look for a day.
+// hasDay reports whether day is within the entry's bounds. A query for a day skips every manifest
+// file whose bounds exclude that day.
 func (l listEntry) hasDay(day int32) bool {
 	if len(l.Days) != 1 || len(l.Days[0].Lower) != 4 || len(l.Days[0].Upper) != 4 {
 		return false

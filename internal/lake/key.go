@@ -29,15 +29,15 @@ type parsedKey struct {
 	kind          keyKind
 	tenant, queue string // as in the key, percent-encoded
 	k             uint64
-	start, end    record.Micros // data
-	part          string        // data, per-partition: what is between -p- and .ext; "" when merged
-	ext           string        // data
-	hour          bool          // data: the path has hour=
-	day           string        // data: YYYY-MM-DD, with /HH when hour is set
+	start, end    record.Micros // data keys only
+	part          string        // data keys only: the text between -p- and .ext; "" in a merged window
+	ext           string        // data keys only
+	hour          bool          // data keys only: the path has hour=
+	day           string        // data keys only: YYYY-MM-DD, with /HH when hour is set
 }
 
-// Names are compared encoded; the patterns hold the whole alphabet of keys
-// (docs/reference/formats.md 7.1).
+// These patterns match the keys that the sink writes (docs/reference/formats.md 7.1). Names stay
+// percent-encoded, and are compared in that form.
 var (
 	namePattern = `((?:[A-Za-z0-9._-]|%[0-9A-F]{2})+)`
 	dataPattern = regexp.MustCompile(`^tenant=` + namePattern + `/queue=` + namePattern +
@@ -54,9 +54,9 @@ var (
 	}
 )
 
-// parseKey reads a key below prefix (which ends in a slash). A key that the sink does not write is
-// of kind unknownKey. So is one whose names are spelled differently, such as %41 for A: it would be
-// a second queue of one name.
+// parseKey parses a key below prefix, which ends in a slash. A key that the sink would not write
+// has the kind unknownKey. That includes a name in another encoding, such as %41 for A, which would
+// otherwise appear as a second queue with the same name.
 func parseKey(prefix, key string) parsedKey {
 	p := splitKey(strings.TrimPrefix(key, prefix))
 	if record.EscapeName(unescapeName(p.tenant)) != p.tenant || record.EscapeName(unescapeName(p.queue)) != p.queue {
@@ -65,7 +65,7 @@ func parseKey(prefix, key string) parsedKey {
 	return p
 }
 
-// splitKey takes a key without its prefix apart.
+// splitKey splits a key, without its prefix, into its parts.
 func splitKey(rest string) parsedKey {
 	if m := dataPattern.FindStringSubmatch(rest); m != nil {
 		p := parsedKey{kind: dataKey, tenant: m[1], queue: m[2], day: m[3], hour: m[4] != "", part: m[8], ext: m[9]}
@@ -74,7 +74,7 @@ func splitKey(rest string) parsedKey {
 		}
 		k, err := strconv.ParseUint(m[5], 10, 64)
 		if err != nil {
-			return parsedKey{} // more than any window has
+			return parsedKey{} // the window number overflows
 		}
 		p.k, p.start, p.end = k, micros(m[6]), micros(m[7])
 		return p
@@ -96,8 +96,8 @@ func queuePath(tenant, queue string) string {
 // maxSearchedKeys is how many keys FindPrefix looks at.
 const maxSearchedKeys = 1000
 
-// FindPrefix looks for a lake among the first keys of a store, and returns its prefix. It is only
-// good for a hint, and finds nothing if the store cannot be listed.
+// FindPrefix looks for a lake among the first 1000 keys of a store, and returns the lake's prefix.
+// Use the result only as a hint: a lake may be missed, and listing errors are ignored.
 func FindPrefix(ctx context.Context, store Store) (prefix string, found bool) {
 	n := 0
 	for object, err := range store.List(ctx, "") {
@@ -113,7 +113,7 @@ func FindPrefix(ctx context.Context, store Store) (prefix string, found bool) {
 	return "", false
 }
 
-// partOf returns how a key names the object of a partition, after -p- (docs/reference/formats.md
+// partOf returns the text after -p- in the key of a per-partition object (docs/reference/formats.md
 // 7.1).
 func partOf(partition string, first, last int64) string {
 	name := record.EscapeName(partition)
@@ -147,7 +147,7 @@ func dayEnd(t record.Micros, hour bool) record.Micros {
 	return t - t%unit + unit
 }
 
-// unescapeName undoes record.EscapeName; the patterns above let nothing else through.
+// unescapeName undoes record.EscapeName. The patterns above admit only valid escapes.
 func unescapeName(text string) string {
 	plain, err := url.PathUnescape(text)
 	if err != nil {

@@ -1,11 +1,12 @@
 // Package lake reads a lake: the data objects and manifests that the sink writes, in a bucket or in
-// a directory (docs/reference/formats.md section 7). List says what is there; Verify audits all of
-// it, and can compare each record with the broker's log (contract B12).
+// a directory (docs/reference/formats.md section 7). List shows what the lake holds. Verify audits
+// the whole lake, and can compare each record with the broker's log (contract B12). Only GC changes
+// a lake.
 //
-// Only GC changes a lake. On purpose, the package shares no code with the writer but the names of
-// queues and tables (record.EscapeName, sinkapi.TableName): it has its own rules for keys,
-// manifests, lines and Iceberg metadata, so that a mistake of the writer cannot hide itself. Read
-// verify.go for the order of an audit.
+// The package deliberately has its own code for keys, manifests, lines and Iceberg metadata. If it
+// shared that code with the writer, a bug in the writer would pass the audit. Only the naming of
+// queues and tables is shared (record.EscapeName, sinkapi.TableName). Start with verify.go, which
+// describes the order of an audit.
 package lake
 
 import (
@@ -47,24 +48,26 @@ type Summary struct {
 	Checkpoints int `json:"checkpoints"`
 	Resumes     int `json:"resumes"`
 	Tables      int `json:"icebergTables"` // counted only by Verify
-	// Expired counts the windows before the first complete one: expired, or under another prefix.
+	// Expired counts the windows before the first complete window. They have expired, or are stored
+	// under another prefix.
 	Expired int64 `json:"expired"`
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // stored, after compression
 	Lost    int64 `json:"lost"`
-	// Compared counts the records that were compared with the log. The others are of a queue that
-	// was deleted since, or were written before the last resume.
+	// Compared counts the records that were compared with the log. FromDeleted and BeforeResume
+	// count records that could not be compared, because their queue has been deleted or because
+	// they were written before the last resume.
 	Compared     int64 `json:"compared"`
 	FromDeleted  int64 `json:"fromDeletedQueue"`
 	BeforeResume int64 `json:"beforeResume"`
 	OtherTenants int   `json:"otherTenants"` // skipped because of Options.Tenant
-	OtherQueues  bool  `json:"-"`            // some were skipped because of Options.Queue
+	OtherQueues  bool  `json:"-"`            // Options.Queue excluded some queues
 	Problems     int   `json:"problems"`
 	// Broker is nil unless the lake was compared with a log.
 	Broker *BrokerSummary `json:"broker,omitempty"`
 }
 
-// BrokerSummary counts what a broker has, and the lake has not.
+// BrokerSummary counts what the broker has but the lake lacks.
 type BrokerSummary struct {
 	NotMirrored []Backlog `json:"notMirrored"`
 	// EarlierPartitions counts the partitions whose first offsets are not in the lake because they

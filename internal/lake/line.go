@@ -10,8 +10,8 @@ import (
 	"queen/stages/record"
 )
 
-// Row is one record of a data object: a line, or a row of a Parquet file, where a NULL payload is
-// nil. Payload is valid until the next one is read.
+// Row is one record of a data object: a line of JSONL or a row of a Parquet file. A NULL payload in
+// Parquet is nil. Payload is valid only until the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -20,9 +20,9 @@ type Row struct {
 	Payload   []byte
 }
 
-// parseLine reads one line, without its LF. The envelope must be what the sink would write for
-// these values, byte for byte: no space, no other escape, no other order (docs/reference/formats.md
-// 7.2). The payload must be one JSON value without CR.
+// parseLine parses one line, without its LF. The fields around the payload must be exactly what the
+// sink writes for these values: no spaces, no alternative escapes, no other field order
+// (docs/reference/formats.md 7.2). The payload must be one JSON value without CR.
 func parseLine(line []byte) (Row, error) {
 	if !utf8.Valid(line) {
 		return Row{}, errors.New("is not UTF-8")
@@ -59,7 +59,7 @@ func parseLine(line []byte) (Row, error) {
 	return r, nil
 }
 
-// cursor reads a text from its front. After the first error it does nothing more.
+// cursor consumes a line from left to right. After the first error, its methods do nothing.
 type cursor struct {
 	rest []byte
 	err  error
@@ -128,7 +128,8 @@ func (c *cursor) text() string {
 	return ""
 }
 
-// unescape reads one escape and its length; 0 where the lake would have written something else.
+// unescape returns the byte that the escape at the start of text stands for, and the escape's
+// length. The length is 0 if the sink would not write that escape, such as \u000a for \n.
 func unescape(text []byte) (byte, int) {
 	const named, means = `"\bfnrt`, "\"\\\b\f\n\r\t"
 	if len(text) < 2 {

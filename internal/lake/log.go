@@ -17,23 +17,24 @@ type Log interface {
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
 	Sinks(ctx context.Context) (sinkapi.SinksResponse, error)
-	// Start returns from when a sink mirrors a queue; found is false until the sink has decided it.
+	// Start returns the time from which a sink mirrors a queue. found is false until the sink has
+	// chosen that time.
 	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)
 	// Partitions returns all partitions of a queue, or none if there is no such queue.
 	Partitions(ctx context.Context, queue string) ([]Partition, error)
 	// FirstWrites returns the timestamp of offset 0 in each partition of a queue, even if retention
 	// has removed that record.
 	FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error)
-	// SafeTime returns up to when the broker has applied its log: records timestamped at or before
-	// it can be read.
+	// SafeTime returns the time up to which the broker has applied its log. Every record with that
+	// timestamp or an earlier timestamp can be read.
 	SafeTime(ctx context.Context) (record.Micros, error)
-	// CreatedAt returns when the queue was created, on the clock of the timestamps: earlier
-	// timestamps belong to a deleted queue of that name. If there is no such queue, all do, and
-	// the result is the largest timestamp.
+	// CreatedAt returns when the queue was created, on the clock that stamps records. A record with
+	// an earlier timestamp belongs to a deleted queue of the same name. If the queue does not
+	// exist, the result is the largest timestamp, so that every record counts as deleted.
 	CreatedAt(ctx context.Context, queue string) (record.Micros, error)
-	// Fetch returns records from offset on, about maxBytes bytes of them and at least one, and the
-	// bounds of what the log has: low <= offset < high can be read. A partition that does not exist
-	// is empty.
+	// Fetch returns about maxBytes bytes of records, and at least one record, starting at offset.
+	// It also returns the partition's bounds: the log has the offsets low <= offset < high. A
+	// partition that does not exist is treated as empty.
 	Fetch(ctx context.Context, queue, partition string, offset, maxBytes int64) (rows []Row, low, high int64, err error)
 }
 

@@ -9,8 +9,13 @@ import (
 
 // Entry is one line of a listing. Which fields are set depends on its kind.
 type Entry struct {
-	// Kind is queue, which precedes the entries of each queue; object; window, for one without
-	// objects; checkpoint; resume; gap, for the windows from Window to LastWindow; or invalid.
+	// Kind is one of:
+	//   - queue: the heading before the entries of a queue;
+	//   - object: a data object;
+	//   - window: a window without objects;
+	//   - checkpoint or resume: a checkpoint or resume marker of Window;
+	//   - gap: the windows from Window to LastWindow have no manifest;
+	//   - invalid: a manifest that cannot be parsed.
 	Kind       string `json:"kind"`
 	Tenant     string `json:"tenant"`
 	Queue      string `json:"queue"`
@@ -52,8 +57,9 @@ func (e Entry) String() string {
 	return text
 }
 
-// List calls each for every object, with the number and bounds of its window. The summary counts
-// them, and counts missing windows between others as problems. Only manifests are read.
+// List calls each for every object, with the number and bounds of the object's window. The summary
+// counts the objects, and counts each window that is missing between two others as a problem. Only
+// manifests are read.
 func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

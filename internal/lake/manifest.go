@@ -39,7 +39,7 @@ type DataObject struct {
 	Bytes   int64  `json:"bytes"`
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"`
-	// All three of an object of a per-partition window; all nil in a merged one.
+	// These three fields are all set in a per-partition window, and all nil in a merged window.
 	Partition *string `json:"partition"`
 	First     *int64  `json:"firstOffset"`
 	Last      *int64  `json:"lastOffset"`

@@ -16,15 +16,16 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// maxLineProblems is how many problems of the lines of one object are listed before the rest is
+// maxLineProblems is how many problems are listed for one object or table. Further problems are
 // only counted.
 const maxLineProblems = 10
 
-// maxLine is the limit for one line, in bytes: a record is at most a push (48 MiB). A few KB in a
-// bucket may decompress to an endless line.
+// maxLine limits the length of one line, in bytes, because a few KB in a bucket may decompress to
+// an endless line. A valid record is never larger than a push request (48 MiB).
 const maxLine = 64 << 20
 
-// errStore wraps an error of the store, which says nothing about the lake.
+// errStore wraps a failure to read from the store, so that the failure is not reported as damage to
+// the lake.
 var errStore = errors.New("store")
 
 // objectStats is what reading one data object found.
@@ -200,7 +201,7 @@ type hashingReader struct {
 	from io.Reader
 	sum  hash.Hash
 	n    int64
-	err  error // of the store, other than the end
+	err  error // the store's read error, other than io.EOF
 }
 
 func (m *hashingReader) Read(p []byte) (int, error) {

@@ -7,8 +7,8 @@ import (
 	"queen/internal/lake/parquetfile"
 )
 
-// readParquet copies one data object to a temporary file, since its footer, which says where
-// everything is, comes last. It passes each row to row, counted from 1.
+// readParquet passes each row of a data object to row, with its number counted from 1. The object
+// is first copied to a temporary file, because a Parquet reader starts with the footer.
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
 ) (objectStats, error) {

@@ -21,7 +21,7 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
 		return a.checkPointer(ctx, q, p)
 	}
 	switch {
-	case q.sink == "": // it has no manifest, or none that is valid, which has been reported
+	case q.sink == "": // the queue has no valid manifest; an invalid manifest was reported already
 		return nil
 	case p != nil:
 		a.warnf(q.String(),
@@ -33,7 +33,8 @@ func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
 	return a.checkAllExpired(ctx, q, q.expired, q.expiredEnd, false)
 }
 
-// checkPointer checks that the lake reaches up to a pointer that was read after the listing.
+// checkPointer checks that the lake has every window up to the commit pointer p. The pointer was
+// read after the lake was listed.
 func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) error {
 	next := q.last + 1
 	if q.last == 0 {
@@ -63,11 +64,13 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) erro
 	return nil
 }
 
-// checkAllExpired reports a queue that has no complete window up to k, which ended at end. That is
-// normal for a quiet queue. It is an error if the broker's current lake has lost so young a window.
+// checkAllExpired reports a queue that has no complete window left. k is the last expired window,
+// which ended at end. Normally this is only a warning, because all windows of a quiet queue can
+// expire. It is a problem if the broker still writes to this lake (current) and window k ended less
+// than 24 hours ago, which is too recent for a lifecycle rule.
 func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end record.Micros, current bool) error {
-	// The windows that are left may list only losses. That is suspect only if an earlier manifest
-	// names objects that are gone, which is when end is known.
+	// The remaining windows may list only losses and have no objects. That deserves a report only
+	// if an earlier manifest names objects that are gone. end is nonzero exactly in that case.
 	verified := len(q.manifests) > 0 && (len(q.data) > 0 || end == 0)
 	if k == 0 || verified {
 		return nil

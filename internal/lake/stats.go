@@ -18,10 +18,11 @@ type queueStats struct {
 	windows, gaps, objects int   // gaps: windows that lack a valid manifest or an object
 	records, bytes, lost   int64 // bytes: stored, after compression
 	first, last            record.Micros
-	shapes                 map[shape][]string // the extensions of each, sorted
+	shapes                 map[shape][]string // the sorted file extensions of each shape
 }
 
-// shape is what decides how objects are read.
+// shape is the format and path layout of data objects. Objects of one shape can be read by the same
+// SQL.
 type shape struct {
 	format string // jsonl, parquet
 	hour   bool   // the path has hour=
@@ -37,7 +38,7 @@ type QueueStats struct {
 	Bytes      int64   `json:"bytes"` // stored, after compression
 	Lost       int64   `json:"lost"`
 	LastEnd    string  `json:"lastWindowEnd,omitempty"` // empty without a window
-	LagSeconds float64 `json:"lagSeconds"`              // since then
+	LagSeconds float64 `json:"lagSeconds"`              // time since LastEnd
 }
 
 // StatsTable has a row for each queue.
@@ -90,8 +91,8 @@ func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTab
 	return table, a.summary, nil
 }
 
-// stats reads the manifests of a queue and counts them in the summary. A window without a valid
-// manifest is a problem.
+// stats reads the manifests of a queue and adds them to the summary. A window without a valid
+// manifest counts as a problem.
 func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 	a.summary.Queues++
 	s := queueStats{shapes: map[shape][]string{}}
@@ -104,7 +105,7 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 			return s, err
 		}
 		m, err := parseManifest(text)
-		// its content becomes SQL
+		// Check the manifest strictly, because DDL builds SQL from its fields.
 		if err != nil || !m.hasKnownFormat() || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
 			s.gaps++
 			continue

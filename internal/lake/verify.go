@@ -20,8 +20,9 @@ import (
 // Align is the boundary that the lake's windows must not cross.
 type Align string
 
-// By default the path decides: with hour= a window stays inside its hour, without inside its day. A
-// lake that was written with alignment none has hour= too, so that has to be given.
+// By default the path determines the alignment: a window must stay inside its hour if the path has
+// hour=, and otherwise inside its day. A lake that was written with alignment none has hour= too,
+// so the caller must pass AlignNone for such a lake.
 const (
 	AlignByPath Align = ""
 	AlignNone   Align = "none"
@@ -35,30 +36,36 @@ type Options struct {
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
 	// Wait, if positive, is how long Verify waits for the sink to mirror the records that Log has
-	// at the start. Those that are not in the lake by then are a problem.
+	// when the audit starts. A record that is still not in the lake after the wait is a problem.
 	Wait time.Duration
 	// Warn, which may be nil, receives what an audit could not verify but is no error.
 	Warn func(Problem)
 }
 
-// maxManifest bounds what is read of a manifest: one that is larger is a problem, not an
-// allocation.
+// maxManifest limits how many bytes of a manifest are read. A larger manifest is reported as a
+// problem instead of exhausting memory.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and passes every problem to report, each once. It returns an error only if
-// the lake or the broker's queues cannot be listed. A failure to read one queue or table is a
-// problem of that queue or table, and the audit goes on with the next.
+// Verify audits a lake and passes each problem to report once. It returns an error only if the lake
+// or the broker's queues cannot be listed. A failure to read one queue or table is a problem of
+// that queue or table, and the audit continues with the next.
 //
-// In order, for each queue (contract S2, S8, B12): every key is one that the sink writes; windows
-// have no gap and tile, from the first that has not expired; each manifest parses strictly, fits
-// its key and its sums; its objects are those of its layout, are there, have the sizes and the
-// hashes that it names; every line has the one envelope; lines are in order, inside the window and
-// the path; offsets continue where the window before ended, except over `lost` and after a resume;
-// there is no object that no manifest names; checkpoints can be read and belong to their windows.
-// With a log, the windows reach up to the commit pointer, every record equals the log's, and every
-// offset of the log is accounted for (logAudit), also in queues that have no window yet. Records of
-// a queue that was deleted since, or from before a resume, may be only in the lake, and are
-// counted. Then each Iceberg table is compared with the manifests (tableAudit).
+// For each queue, Verify checks in this order (contract S2, S8, B12):
+//   - Every key has a form that the sink writes.
+//   - From the first window that has not expired, no window is missing and none overlap.
+//   - Each manifest is in canonical form, matches its key, and has correct sums.
+//   - The manifest's objects fit its layout, exist, and have the listed sizes and hashes.
+//   - Records are well-formed, sorted, and inside their window and the path's hour or day.
+//   - Offsets continue from the previous window, except across lost ranges and after a resume.
+//   - Checkpoints can be read and belong to their windows.
+//   - Every data object is named by a manifest.
+//
+// With Options.Log, Verify also checks that the windows reach up to the commit pointer, that every
+// record equals the log's record, and that every offset of the log is accounted for (logAudit),
+// even in queues that have no window yet. Records of a deleted queue, or from before a resume, may
+// exist only in the lake, so they are counted instead of compared.
+//
+// Each Iceberg table is then compared with the manifests (tableAudit).
 //
 // If a window has a format that this package cannot read, Verify checks the keys, sizes and hashes
 // of its objects, and warns that the records were not verified.
@@ -95,8 +102,8 @@ type audit struct {
 	summary Summary
 	tables  tableSet // set by listKeys
 
-	sinks     []sinkapi.Registration // those that write under the prefix
-	sinkNames []string               // of these, and of the sinks that manifests have named so far
+	sinks     []sinkapi.Registration // the sinks that write under the prefix
+	sinkNames []string               // names from sinks, and from the manifests read so far
 	deadline  record.Micros          // records up to this time must be mirrored; see Options.Wait
 }
 
@@ -107,8 +114,8 @@ type queueKeys struct {
 	data          map[string]Object
 	checkpoints   map[uint64]Object
 	resumes       []uint64       // windows after which the lake was resumed
-	expired       uint64         // the last window that has expired, or 0; the maps have only later ones
-	expiredEnd    record.Micros  // its end, if it has a manifest
+	expired       uint64         // the last expired window, or 0; the maps hold only later windows
+	expiredEnd    record.Micros  // end of that window, if it has a manifest
 	last          uint64         // the last window that has a manifest, expired or not
 	sink          string         // named by the last valid manifest that was read
 	unread        map[string]int // by unknown format, the windows whose records Verify could not read
@@ -224,9 +231,10 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	return out, nil
 }
 
-// dropExpired removes the keys of the oldest windows if they are incomplete. A lifecycle rule
-// deletes objects by age, and may cover data, manifests or both. The oldest window that has any
-// data left may be partly deleted. Whatever is missing later is a hole.
+// dropExpired removes the keys of the oldest windows from q if those windows are incomplete. A
+// lifecycle rule deletes objects by age, and may apply to data, to manifests or to both. So windows
+// count as expired until the first window that still has data, and that window counts as expired
+// too if it lacks some objects. Anything missing after that point is damage.
 func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if i == 0 {

@@ -19,10 +19,10 @@ import (
 // Queue is the part of a queue that Windows has selected.
 type Queue struct {
 	Tenant, Name string
-	Windows      []Window // those with records, in order
+	Windows      []Window // the selected windows that have records, in order
 	Lost         int64    // records that retention removed before the sink read them
-	Expired      bool     // the range begins before the oldest window that is left
-	Uncommitted  int      // data objects after the last manifest, if the range goes beyond that
+	Expired      bool     // the range begins before the oldest window that has not expired
+	Uncommitted  int      // data objects after the last manifest, if the range reaches that far
 
 	audit *audit
 	keys  *queueKeys
@@ -41,8 +41,8 @@ type Window struct {
 	manifest     string // its key
 }
 
-// Windows returns the committed windows that overlap the time from from up to, but not including,
-// to. It fails if one of them is missing or has an invalid manifest. Only manifests are read.
+// Windows returns the committed windows that overlap the time range [from, to). It fails if a
+// window in the range is missing or has an invalid manifest. Only manifests are read.
 func Windows(ctx context.Context, store Store, o Options, from, to record.Micros) ([]Queue, Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	listed, err := a.list(ctx)
@@ -121,10 +121,10 @@ func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) 
 	return m, nil
 }
 
-// ReadWindow calls each for the records of a window, in the order of partition and time, which is
-// the same for every format and layout. Each object is first copied to a temporary file and
-// compared with its hash, so no record of a corrupt object is passed on. An error of each is
-// returned as is.
+// ReadWindow calls each for every record of a window, ordered by partition and then by time,
+// whatever the format and layout. Every object is first copied to a temporary file and checked
+// against its hash, so no record of a corrupt object is passed on. An error from the callback is
+// returned unwrapped.
 func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
 	m, err := (&audit{store: store, options: o}).readManifest(ctx, w.manifest)
 	if err != nil {

@@ -260,8 +260,8 @@ func checkChunk(chunk *metadata.ColumnChunkMetaData, index int, codec compress.C
 	return nil
 }
 
-// pagesMatch reports whether all pages of a chunk have one encoding, and whether there is a
-// dictionary exactly if the chunk says so.
+// pagesMatch reports whether all pages of a chunk have the given encoding, and whether the chunk
+// has a dictionary page if and only if its metadata declares a dictionary.
 func pagesMatch(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) bool {
 	dictionaries := 0
 	data := 0

@@ -15,8 +15,8 @@ import (
 	"queen/stages/record"
 )
 
-// Row is one record. Payload is nil when the cell is NULL: no payload was sent; it is valid until
-// the next row is read.
+// Row is one record. Payload is nil if the cell is NULL, which means that the producer sent no
+// payload. Payload is valid only until the next row is read.
 type Row struct {
 	Partition string
 	Offset    int64
@@ -61,8 +61,8 @@ type reader struct {
 	low      [len(columns)]int64
 	high     [len(columns)]int64
 	names    [2]string // lowest and highest of the group
-	// omitNameStats is set after an empty or overlong partition name, which requires a file without
-	// name statistics.
+	// omitNameStats is set once a partition name is empty or longer than maxStatsBytes. A file with
+	// such a name must have no statistics of partition names.
 	omitNameStats   bool
 	groupsWithStats int // row groups that have partition name statistics
 }

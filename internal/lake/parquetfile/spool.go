@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// SpoolFile is a local copy of an object, needed because the footer comes last but is read first.
-// The file is already unlinked, so closing it frees its space.
+// SpoolFile is a local copy of an object. Parquet needs random access, because the footer is at the
+// end and must be read first. The file is already unlinked, so closing it frees its space.
 type SpoolFile struct {
 	*os.File
 	Size int64 // bytes
