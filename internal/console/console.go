@@ -37,7 +37,8 @@ type Broker interface {
 type Sinks interface {
 	// Status returns the status of one tenant's sink, or with "" of all.
 	Status(tenant string) status.Report
-	// Bucket returns the settings and the client of a tenant's sink, or nil.
+	// Bucket returns the settings and the S3 client of a tenant's sink, or nil if this node runs no
+	// sink for the tenant.
 	Bucket(tenant string) (*config.Sink, *s3client.Client)
 }
 
@@ -64,7 +65,8 @@ type Console struct {
 
 var _ api.Console = (*Console)(nil)
 
-// New returns a console that responds to the other nodes. It has no history until Run is called.
+// New returns a console, which at once starts to answer the queries of other nodes. The console has
+// no history until Run is called.
 func New(opts Options) *Console {
 	if opts.Sinks == nil {
 		opts.Sinks = noSinks{}

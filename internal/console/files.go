@@ -25,7 +25,7 @@ type file struct {
 }
 
 func loadFiles() map[string]file {
-	// Package mime would ask the host, where .js may be text/plain.
+	// Package mime reads the host's tables, which may map .js to text/plain.
 	types := map[string]string{
 		".html": "text/html; charset=utf-8",
 		".css":  "text/css; charset=utf-8",

@@ -53,7 +53,8 @@ type causeSpec struct {
 	label, title, advice, docs string
 }
 
-// causes is the complete list, with causes before their usual consequences.
+// causes lists every cause, in the order in which problems of one severity are shown. A root cause
+// comes before its usual consequences.
 var causes = []causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"It serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
@@ -153,16 +154,17 @@ func diagnose(tenant string, err error) *Problem {
 	}
 	p := newProblem(cause, "%v", err)
 	if tenant != record.DefaultTenant && strings.Contains(p.Advice, "QUEEN_S3_") {
-		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant has no variables
+		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant cannot set environment variables
 	}
-	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") { // that one is no advice
+	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") { // such a hint gives no advice
 		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
 		p.Advice = strings.TrimSpace(strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice)
 	}
 	return p
 }
 
-// problemSet merges problems of the same cause and tenant. The first one provides the text.
+// problemSet merges problems that have the same cause and tenant. The first problem added provides
+// the text.
 type problemSet map[problemKey]*Problem
 
 type problemKey struct {
@@ -170,7 +172,7 @@ type problemKey struct {
 	tenant string
 }
 
-// add adds a problem of a node, of a queue, or of both. The other argument is zero.
+// add adds a problem that affects a node, a queue, or both. Pass 0 for no node and "" for no queue.
 func (s problemSet) add(p *Problem, tenant string, node int, queue string) {
 	key := problemKey{cause: p.Cause, tenant: tenant}
 	merged := s[key]

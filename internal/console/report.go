@@ -15,8 +15,9 @@ import (
 // recentError is how long an error that is being retried counts as a problem.
 const recentError = time.Minute
 
-// query is a request of another node, as JSON. The response is a Series if Lag is set, and
-// otherwise a nodeReport. Nodes of different versions exchange both, so fields may only be added.
+// query is a JSON request from another node. The response is a Series if Lag is set, and otherwise
+// a nodeReport. Nodes of different versions exchange these types, so fields may be added but not
+// changed or removed.
 type query struct {
 	Lag *queueKey `json:",omitempty"`
 }
@@ -29,7 +30,7 @@ type nodeReport struct {
 
 type sinkReport struct {
 	Sink     Sink
-	Problems []*Problem // that affect all its queues on this node
+	Problems []*Problem // problems that affect all of the sink's queues on this node
 	Queues   []queueReport
 }
 
@@ -58,7 +59,7 @@ func (c *Console) lagSeries(key queueKey) Series {
 	return c.sampler.series(key, c.nodeID(), func(s sample) float32 { return s.lag })
 }
 
-// report describes this node. It includes the queues that other nodes hold only if all is set.
+// report describes this node. Queues that another node mirrors are included only if all is set.
 func (c *Console) report(all bool) nodeReport {
 	raft := c.opts.Broker.Status()
 	r := nodeReport{Node: Node{
@@ -137,7 +138,7 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 		m.PayloadMBPerSecond = q.PayloadMBPerSecond
 		tenant, _ := uuid.Parse(s.Tenant)
 		key := queueKey{Tenant: tenant, Queue: q.Name}
-		// It may have caught up since the last sample.
+		// Check the backlog again, because the queue may have caught up since the last sample.
 		if b := c.sampler.backfill(key); b != nil && cfg != nil && c.sampler.backlog(key, *q, cfg) > 0 {
 			m.Backfill = b
 		}

@@ -14,15 +14,16 @@ import (
 	"queen/stages/record"
 )
 
-// With many queues, samples are less frequent and fewer, which bounds their CPU time and memory.
-// With 10,000 queues there is one every 33 s, and 9 are kept.
+// The more queues there are, the less often samples are taken and the fewer are kept. That bounds
+// CPU time and memory: with 10,000 queues, a sample is taken every 33 s and 9 are kept.
 const (
 	sampleInterval         = 3 * time.Second
 	sampleIntervalPerQueue = 3 * time.Millisecond
 	maxSamples             = 200 // per queue
 	maxSamplesTotal        = 100_000
-	rateSamples            = 3 // how many make up a current rate
-	// backfillSlack is the lag, beyond that of a filling window, from which a queue is behind.
+	rateSamples            = 3 // samples that are averaged for a current rate
+	// backfillSlack is how much a queue's lake lag may exceed the normal delay of a window before
+	// the queue counts as behind.
 	backfillSlack = 10 * time.Second
 )
 
@@ -43,7 +44,7 @@ type timeline struct {
 	samples          []sample // oldest first
 	pushed, consumed int64    // counters at the last sample
 
-	backfill *Backfill // nil unless it is behind; replaced, never modified
+	backfill *Backfill // nil unless the queue is behind; replaced, never modified
 	peakAt   time.Time // when its backlog was largest
 }
 
@@ -51,7 +52,7 @@ type timeline struct {
 type observation struct {
 	pushed, consumed int64
 	lag              float32
-	backlog          int64 // bytes; 0 unless it is behind
+	backlog          int64 // bytes; 0 unless the queue is behind
 }
 
 // sampler keeps the recent history of this node, in memory.
@@ -64,7 +65,7 @@ type sampler struct {
 	sampledAt time.Time
 }
 
-// sample takes a sample of every queue, and returns the delay until the next one.
+// sample takes a sample of every queue, and returns the delay until the next sample.
 func (s *sampler) sample(now time.Time) time.Duration {
 	observations := s.observe()
 	s.record(now, observations)
@@ -100,7 +101,8 @@ func (s *sampler) observe() map[queueKey]observation {
 	return observations
 }
 
-// backlog returns the bytes that a queue has yet to mirror, or 0 if that is only its open window.
+// backlog returns how many bytes of a queue are not mirrored yet. It returns 0 if the queue is not
+// behind, which means that the lag and the size are normal for an open window.
 func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) (size int64) {
 	through, err := record.ParseISO(string(q.CompleteThrough))
 	if err != nil || q.LagSeconds == nil {
@@ -121,7 +123,7 @@ func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) 
 	return size
 }
 
-// record adds the observations to the timelines, and forgets the queues that have none.
+// record adds the observations to the timelines, and forgets the queues that were not observed.
 func (s *sampler) record(now time.Time, observations map[queueKey]observation) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -221,7 +223,7 @@ func (s *sampler) backfill(key queueKey) *Backfill {
 	return nil
 }
 
-// series returns one value of each sample.
+// series returns a queue's samples as a time series. value selects the field of each sample.
 func (s *sampler) series(key queueKey, node int, value func(sample) float32) Series {
 	s.mu.Lock()
 	defer s.mu.Unlock()

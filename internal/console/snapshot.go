@@ -18,14 +18,15 @@ import (
 )
 
 const (
-	// snapshotTTL bounds the work of the cluster, however many clients ask.
+	// snapshotTTL is how long a snapshot is reused. However many clients ask, this node collects
+	// reports from the other nodes at most once per second.
 	snapshotTTL = time.Second
 	peerTimeout = 2 * time.Second
 )
 
 var errPeerTimeout = fmt.Errorf("no response within %v", peerTimeout)
 
-// Values of Node.Role besides those of raft.
+// Values of Node.Role in addition to raft's roles.
 const (
 	roleUnreachable = "unreachable"
 	roleUnknown     = "unknown"
@@ -53,7 +54,8 @@ func (c *Console) snapshot() *snapshot {
 	return c.latest
 }
 
-// collect returns a report of each member and of this node, by ID.
+// collect returns a report for each member of the cluster, and for this node even if it is not a
+// member.
 func (c *Console) collect(membership raftnode.Membership) []nodeReport {
 	ctx, cancel := withPeerTimeout(context.Background()) // other requests share the result
 	defer cancel()
@@ -99,7 +101,7 @@ func (c *Console) ask(ctx context.Context, node int, q query, response any) erro
 	return json.Unmarshal(body, response)
 }
 
-// merge combines the reports of the nodes. hasLeader is the view of this node.
+// merge combines the reports of the nodes. hasLeader says whether this node knows a leader.
 func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	s := &snapshot{mirrors: map[string]map[string]*Mirror{}}
 	for _, r := range reports {
@@ -118,7 +120,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
 			}
-			var explanation *Problem // a problem of the sink explains those of its queues
+			var explanation *Problem // a problem of the sink explains the problems of its queues
 			for _, p := range sink.Problems {
 				if p.Cause != CauseSinkStalled || noLeader == nil {
 					problems.add(p, tenant, r.Node.ID, "")
@@ -131,7 +133,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 				m := &q.Mirror
 				if noLeader != nil {
 					m.Problem = noLeader
-					m.LagSeconds = nil // it is measured on the log's clock, which stands still
+					m.LagSeconds = nil // lag is measured on the log's clock, which has stopped
 				} else if explanation != nil && m.State != status.Held &&
 					(m.Problem == nil || m.Problem.Cause != CauseLakeAhead) {
 					m.Problem = explanation
@@ -159,7 +161,8 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 	return s
 }
 
-// authority ranks the reports of different nodes on one queue.
+// authority ranks the reports of different nodes about the same queue. The highest rank wins, and
+// the owner's report ranks highest.
 func authority(m *Mirror) int {
 	switch {
 	case m.OwnerNode != 0:
@@ -172,8 +175,8 @@ func authority(m *Mirror) int {
 	return 0
 }
 
-// addClusterProblems adds the problems of the nodes. It returns the one that stops the whole
-// cluster, if there is one.
+// addClusterProblems adds the problems of the nodes. If a problem stops the whole cluster, such as
+// a lost quorum, that problem is also returned.
 func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLeader *Problem) {
 	voters := 0
 	var down []int

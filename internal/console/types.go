@@ -39,8 +39,8 @@ type Problem struct {
 	Docs     string   `json:"docs"`   // a page of the documentation
 
 	Tenant     string   `json:"tenant,omitempty"` // of the sink; empty for a problem of the cluster
-	Nodes      []int    `json:"nodes,omitempty"`  // that have it
-	Queues     []string `json:"queues,omitempty"` // the first few that have it
+	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
+	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`
 }
 
@@ -49,27 +49,28 @@ type Severity string
 
 // The severities.
 const (
-	SeverityError   Severity = "error" // messages are not being stored or mirrored
+	SeverityError   Severity = "error" // records are not being stored or mirrored
 	SeverityWarning Severity = "warning"
 )
 
 // Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
 type Node struct {
 	ID      int    `json:"id"`
-	Self    bool   `json:"self"` // it is the node that responded
+	Self    bool   `json:"self"` // this node served the request
 	Voter   bool   `json:"voter"`
 	Address string `json:"address,omitempty"` // of its raft port; only for administrators
 	Error   string `json:"error,omitempty"`
 
-	// Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an
-	// older version; or nonmember, if the node that responded is not in the cluster.
+	// Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node
+	// did not respond, and unknown if the node runs an older version. It is nonmember if the node
+	// that served the request is not in the cluster.
 	Role          string  `json:"role"`
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptimeSeconds"`
 	Applied       uint64  `json:"applied"` // index in the raft log
 	DiskFull      bool    `json:"diskFull"`
 	Failure       string  `json:"failure,omitempty"` // its fatal error
-	OwnedQueues   int     `json:"ownedQueues"`       // that it mirrors, of all tenants
+	OwnedQueues   int     `json:"ownedQueues"`       // queues that the node mirrors, of all tenants
 }
 
 // Sink is the sink of one tenant, over all nodes.
@@ -104,18 +105,18 @@ type FetchConcurrency struct {
 
 // Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
 type Backfill struct {
-	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since it fell behind
+	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since the sink fell behind
 	RemainingBytes int64 `json:"remainingBytes"`
-	// BytesPerSecond is how fast the backlog has shrunk since it was largest.
+	// BytesPerSecond is how fast the backlog has shrunk since its peak.
 	BytesPerSecond float64  `json:"bytesPerSecond"`
-	ETASeconds     *float64 `json:"etaSeconds"` // null while it does not shrink
+	ETASeconds     *float64 `json:"etaSeconds"` // null while the backlog is not shrinking
 }
 
 // Mirror is the state of a queue in its sink.
 type Mirror struct {
 	State     status.State `json:"state"`
 	Owner     string       `json:"owner"`     // the instance that holds the lease, if any
-	OwnerNode int          `json:"ownerNode"` // its node, or 0 if it did not respond
+	OwnerNode int          `json:"ownerNode"` // the owner's node, or 0 if that node did not respond
 	// LagSeconds is how far CompleteThrough is behind the broker.
 	LagSeconds      *float64   `json:"lagSeconds"`
 	CompleteThrough string     `json:"completeThrough,omitempty"`
@@ -148,21 +149,21 @@ type QueuePage struct {
 type Queue struct {
 	Name        string  `json:"name"`
 	Partitions  int     `json:"partitions"`
-	Messages    int64   `json:"messages"` // that the broker has: its depth
+	Messages    int64   `json:"messages"` // the queue's depth: records that the broker has
 	Bytes       int64   `json:"bytes"`    // of its log
 	PushRate    float64 `json:"pushRate"`
 	ConsumeRate float64 `json:"consumeRate"` // of all groups together
 	DeadLetters int64   `json:"deadLetters"`
 	GroupCount  int     `json:"groupCount"`
 	Slowest     *Group  `json:"slowest"` // the group that is furthest behind; null without groups
-	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors it
+	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors the queue
 }
 
 // Group is a consumer group of a queue.
 type Group struct {
 	Name       string  `json:"name"`
-	Lag        int64   `json:"lag"`        // messages that it has not completed
-	LagSeconds float64 `json:"lagSeconds"` // age of the oldest of them
+	Lag        int64   `json:"lag"`        // messages that the group has not completed
+	LagSeconds float64 `json:"lagSeconds"` // age of the oldest such message
 	Leased     int64   `json:"leased"`
 }
 
@@ -170,9 +171,9 @@ type Group struct {
 type QueueDetail struct {
 	Queue  Queue   `json:"queue"`
 	Groups []Group `json:"groups"` // the first 50 by name
-	SQL    []SQL   `json:"sql"`    // empty if no sink mirrors it
-	// SkippedBefore is set if the sink began at that time, with the start "latest", and so has not
-	// mirrored earlier records.
+	SQL    []SQL   `json:"sql"`    // empty if no sink mirrors the queue
+	// SkippedBefore is the time at which the sink began, if its start was "latest". Records from
+	// before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
 }
 
@@ -182,7 +183,8 @@ type SQL struct {
 	Text   string `json:"text"`
 }
 
-// History is the body of GET history: about ten minutes of one queue, or of all of a tenant.
+// History is the body of GET history: about ten minutes of samples, for one queue or for all queues
+// of a tenant.
 type History struct {
 	Pushed   Series   `json:"pushed"`
 	Consumed Series   `json:"consumed"`
@@ -193,7 +195,7 @@ type History struct {
 type Series struct {
 	Node   int        `json:"node"`
 	Times  []float64  `json:"times"`  // seconds since the epoch, ascending
-	Values []*float32 `json:"values"` // null where there is none
+	Values []*float32 `json:"values"` // null where a sample has no value
 }
 
 // WindowList is the body of GET windows.
@@ -202,7 +204,7 @@ type WindowList struct {
 	Windows []Window `json:"windows"` // newest first
 }
 
-// Window sums up a manifest. If that cannot be read, only K and Error are set.
+// Window summarizes a manifest. If the manifest cannot be read, only K and Error are set.
 type Window struct {
 	K          uint64 `json:"k"`
 	Error      string `json:"error,omitempty"`
@@ -212,7 +214,7 @@ type Window struct {
 	Bytes      int64  `json:"bytes"` // stored, after compression
 	Objects    int    `json:"objects"`
 	Partitions int    `json:"partitions"`
-	Lost       int64  `json:"lost"` // records that retention removed first
+	Lost       int64  `json:"lost"` // records removed before the sink read them
 }
 
 // WindowDetail is the body of GET window.
@@ -222,7 +224,7 @@ type WindowDetail struct {
 	ManifestURL       string               `json:"manifestUrl"`
 	Manifest          string               `json:"manifest"` // its text, indented
 	ManifestTruncated bool                 `json:"manifestTruncated"`
-	Records           []lake.PreviewRecord `json:"records"`                // the first ones
-	FromLog           bool                 `json:"fromLog"`                // they are not from the bucket
-	RecordsError      string               `json:"recordsError,omitempty"` // why there are not more
+	Records           []lake.PreviewRecord `json:"records"`                // the first 20 records
+	FromLog           bool                 `json:"fromLog"`                // Records come from the log, not the bucket
+	RecordsError      string               `json:"recordsError,omitempty"` // why Records is incomplete
 }

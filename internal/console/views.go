@@ -18,7 +18,8 @@ import (
 
 const (
 	maxGroups = 50 // in a QueueDetail
-	// maxHistoryQueries keeps most streams to the other nodes free for forwarded commands.
+	// maxHistoryQueries limits concurrent history queries to other nodes. The queries use the same
+	// streams as forwarded commands, and must leave most of those streams free.
 	maxHistoryQueries = 4
 )
 
@@ -52,13 +53,13 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 				n.Address = ""
 			}
 			if !req.Admin && n.Role == roleUnreachable {
-				n.Error = "no response" // the cause names the address
+				n.Error = "no response" // the original error would reveal the address
 			}
 			out.Nodes = append(out.Nodes, n)
 		}
 	}
 	out.Totals.PushRate, out.Totals.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant})
-	// A failed state is among the problems.
+	// Ignore the error: if the state has failed, Problems already says so.
 	_ = c.opts.Broker.State().ReadInTurn(ctx, req.Tenant, func(rd *state.Reader) error {
 		for _, queue := range rd.Queues(req.Tenant) {
 			out.Totals.Queues++
@@ -69,7 +70,8 @@ func (c *Console) Overview(ctx context.Context, req api.ConsoleRequest) (any, er
 	return out, nil
 }
 
-// forTenant returns a problem, which may be nil, without what it says about the nodes.
+// forTenant returns a copy of p without the details about nodes, which only operators may see. It
+// returns nil if p is nil.
 func forTenant(p *Problem) *Problem {
 	if p == nil {
 		return nil
@@ -85,7 +87,7 @@ func forTenant(p *Problem) *Problem {
 	return p
 }
 
-// listedQueue is what searching and sorting need of a queue.
+// listedQueue holds the fields of a queue that searching and sorting need.
 type listedQueue struct {
 	config   *state.QueueConfig
 	mirror   *Mirror
@@ -134,7 +136,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 	return page, nil
 }
 
-// findQueues returns the queues that match the search of a request, in its order.
+// findQueues returns the queues that match the request's search, in the requested sort order.
 func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror) ([]listedQueue, error) {
 	var configs []*state.QueueConfig
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -169,7 +171,7 @@ func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror)
 	return found, nil
 }
 
-// describeQueue also returns the names of the queue's first groups. m may be nil.
+// describeQueue returns the details of a queue and the names of its first 50 groups. m may be nil.
 func (c *Console) describeQueue(
 	ctx context.Context, req api.ConsoleRequest, config *state.QueueConfig, m *Mirror,
 ) (q Queue, groups []string, err error) {

@@ -26,20 +26,22 @@ import (
 	"queen/upload/s3client"
 )
 
-// Limits of reading a bucket. They bound the memory that a hostile one can take.
+// Limits on reading a bucket. A tenant controls its bucket, so these limits bound the memory that a
+// hostile bucket can consume.
 const (
 	windowsPerPage   = 10
 	previewRecords   = 20
 	maxManifest      = 4 << 20  // bytes that are read: about 12,000 objects
 	maxManifestShown = 64 << 10 // bytes of WindowDetail.Manifest
-	maxBucketViews   = 4        // at the same time, of different tenants
-	manifestReads    = 3        // at the same time, for one view
+	maxBucketViews   = 4        // concurrent requests, each of a different tenant
+	manifestReads    = 3        // concurrent manifest reads within one request
 	bucketTimeout    = 10 * time.Second
 )
 
 var errBucketTimeout = fmt.Errorf("the bucket did not respond within %v", bucketTimeout)
 
-// bucketLimiter admits one view per tenant, so that a hanging bucket occupies only one slot.
+// bucketLimiter lets each tenant read its bucket in only one request at a time. A bucket that hangs
+// then occupies 1 of the 4 slots, and other tenants can use the rest.
 type bucketLimiter struct {
 	slots   *semaphore.Weighted
 	tenants sync.Map // of uuid.UUID to *semaphore.Weighted; only tenants with a sink
@@ -74,7 +76,8 @@ type queueLake struct {
 	last   uint64 // the commit pointer, as applied on this node
 }
 
-// readLake calls read with the lake of the request's queue, within the limits.
+// readLake calls read with the lake of the request's queue. It applies bucketLimiter and
+// bucketTimeout.
 func (c *Console) readLake(
 	ctx context.Context, req api.ConsoleRequest, read func(context.Context, queueLake) (any, error),
 ) (any, error) {
@@ -92,7 +95,7 @@ func (c *Console) readLake(
 		return nil, err
 	}
 	for _, entry := range entries {
-		pointer, _ := sinkapi.ParsePointer(entry.Value) // the sink reports one that is invalid
+		pointer, _ := sinkapi.ParsePointer(entry.Value) // the sink reports an invalid pointer
 		l.last = pointer.K
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, bucketTimeout, errBucketTimeout)
@@ -140,13 +143,15 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 			return out, err
 		}
 		var indented bytes.Buffer
-		_ = json.Indent(&indented, text, "", "  ") // it has been parsed
+		_ = json.Indent(&indented, text, "", "  ") // the text is known to be valid JSON
 		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
 		out.ManifestTruncated = indented.Len() > 0
-		if manifest.Records == 0 { // it lists only losses, and its queue may be gone
+		if manifest.Records == 0 { // the window lists only losses, and its queue may be gone
 			return out, nil
 		}
-		// A tenant controls its bucket, so the broker never parses Parquet from it.
+		// The broker never parses Parquet from a bucket that a tenant controls, because a crafted
+		// file can make the Parquet library allocate gigabytes. The preview comes from the log
+		// instead.
 		read := l.recordsFromBucket
 		out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant
 		if out.FromLog {
@@ -221,8 +226,8 @@ func (l queueLake) manifestKey(k uint64) string {
 	return upload.ManifestKey(l.cfg.Prefix, l.cfg.Tenant, l.queue, k)
 }
 
-// window reads a manifest. If the bucket responds but has no usable one, it returns only a Window
-// with an Error.
+// window reads the manifest of window k. If the bucket responds but the manifest is missing or
+// unusable, the result is a Window with Error set, a nil manifest and a nil error.
 func (l queueLake) window(ctx context.Context, k uint64) (w Window, m *upload.Manifest, text []byte, err error) {
 	body, err := l.client.Open(ctx, l.manifestKey(k))
 	if s3client.IsNotFound(err) {
