@@ -103,8 +103,8 @@ func newRestoreCommand() *cobra.Command {
 	return cmd
 }
 
-// runTransfer runs a backup or a restore of size bytes, or of an unknown size if that is 0. The
-// result in text goes to standard error, because standard output may have the backup.
+// runTransfer runs a backup or a restore with a progress bar. size is in bytes, or 0 if unknown.
+// The text result goes to standard error, because the backup itself may go to standard output.
 func runTransfer(cmd *cobra.Command, size int64, transfer func(progress io.Writer) (*snapshot.Manifest, error)) error {
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), cmd.Name(), size, terminal.Bytes)
 	m, err := transfer(bar)

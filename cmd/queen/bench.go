@@ -73,8 +73,8 @@ func newBenchCommand(environ []string) *cobra.Command {
 }
 
 func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench.Options, limit time.Duration) error {
-	// A terminal that closes must not leave a broker and gigabytes of data behind. Under nohup, the
-	// benchmark continues.
+	// Clean up on SIGHUP too, so that closing the terminal does not leave a broker and gigabytes of
+	// data behind. Under nohup, SIGHUP is ignored and the benchmark continues.
 	if !signal.Ignored(syscall.SIGHUP) {
 		var stop context.CancelFunc
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
@@ -122,7 +122,7 @@ func checkBenchBucket(ctx context.Context, c config.Config) error {
 }
 
 // deleteScratch deletes the objects of a benchmark, even if ctx has ended. A failure is only a
-// warning, because the keys of a sink need no permission to list or delete.
+// warning, because a sink's credentials often lack the permission to list or delete.
 func deleteScratch(ctx context.Context, cmd *cobra.Command, sink *config.Sink) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute)
 	defer cancel()

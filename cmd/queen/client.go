@@ -35,7 +35,8 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
 	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
-	// A blank --broker is an error too: a script with an unset variable would use another broker.
+	// An empty --broker is an error too. Otherwise a script with an unset variable would silently
+	// use the default broker.
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if _, err := client.ParseAddress(f.address); err != nil && flags.Changed("broker") {
 			return fmt.Errorf("--broker is invalid: %w", err)
@@ -72,7 +73,8 @@ func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Co
 // completionTimeout is how long a shell waits for the names of queues or groups.
 const completionTimeout = 2 * time.Second
 
-// completeName offers the broker's queues or groups, if the first argument of cmd is one of them.
+// completeName offers the names of the broker's queues or groups, if the first argument of cmd is
+// QUEUE or GROUP.
 func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ cobra.ShellCompDirective) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
@@ -92,7 +94,8 @@ func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ 
 	for _, g := range groups {
 		names = append(names, string(g.Name))
 	}
-	// Any client can choose a name, and the completion script of a shell may expand it.
+	// Offer only names without special characters. Any client can choose a name, and a shell's
+	// completion script might expand a name such as $(command).
 	names = slices.DeleteFunc(names, func(name string) bool { return record.EscapeName(name) != name })
 	slices.Sort(names)
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp

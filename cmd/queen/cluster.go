@@ -32,7 +32,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Long:    clusterHelp,
 		Example: "  queen cluster list\n  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
 	}
-	// Each command is one request, which depends on the node IDs in its arguments.
+	// add registers a subcommand that sends one request, built from the node IDs in its arguments.
 	add := func(cmd *cobra.Command, request func(ids []int) (method, path string, body any)) {
 		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 			ids, err := parseNodeIDs(args)
@@ -108,7 +108,8 @@ func newClusterCommand(environ []string) *cobra.Command {
 	return parent
 }
 
-// confirmRemoval fails for a node that is not a member, whose removal the broker would accept.
+// confirmRemoval asks for confirmation, and then checks that the node is a member. The broker would
+// report success for an unknown node, which would hide a mistyped ID.
 func confirmRemoval(ctx context.Context, cmd *cobra.Command, c *client.Client, id int) error {
 	if err := confirm(ctx, cmd, fmt.Sprintf("remove node %d from the cluster", id)); err != nil {
 		return err

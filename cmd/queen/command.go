@@ -24,7 +24,7 @@ import (
 
 // This file has what all commands share: exit codes, errors, output, flags and suggestions.
 
-// Exit codes, following sysexits.h where it has a suitable one.
+// Exit codes. They follow sysexits.h where it has a suitable code.
 const (
 	exitOK     = 0
 	exitFailed = 1
@@ -64,9 +64,9 @@ func usagef(format string, args ...any) error {
 	return exitError{code: exitUsage, err: fmt.Errorf(format, args...)}
 }
 
-// action returns the RunE of a command. An error of do ends the process with exitFailed, unless it
-// is an exitError. The first signal cancels the context, so that the command can clean up; the
-// second ends the process.
+// action wraps do as the RunE of a command. An error from do ends the process with exitFailed,
+// unless the error is an exitError. The first signal cancels the context, so that the command can
+// clean up; the second signal ends the process.
 func action(do func(context.Context, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		if err := rejectEmptyFlags(cmd, "queue", "partition", "into"); err != nil {
@@ -86,8 +86,8 @@ func action(do func(context.Context, *cobra.Command, []string) error) func(*cobr
 	}
 }
 
-// rejectEmptyFlags fails for a flag that narrows a command but is empty. A script with an unset
-// variable would otherwise act on all queues.
+// rejectEmptyFlags fails if any of the named flags was given with an empty value. Otherwise a
+// script that passes --queue "$Q" with Q unset would act on all queues.
 func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 	for _, name := range names {
 		if f := cmd.Flag(name); f != nil && f.Changed && f.Value.String() == "" {
@@ -97,8 +97,8 @@ func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
 	return nil
 }
 
-// printError reports the error that ended cmd and returns the exit code. Errors that did not pass
-// through action are cobra's, about arguments.
+// printError reports the error that ended cmd and returns the exit code. An error that is not an
+// exitError comes from cobra's argument parsing, so it is a usage error.
 func printError(cmd *cobra.Command, err error) int {
 	exit, ok := errors.AsType[exitError](err)
 	if !ok {
@@ -124,8 +124,8 @@ func wantsJSON(cmd *cobra.Command) bool {
 	return on
 }
 
-// report prints the result of a command: with --json, value as one document, and otherwise what
-// text writes. Both have their control characters escaped.
+// report prints the result of a command. With --json it prints value as one JSON document;
+// otherwise it prints what text writes. Control characters are escaped in both cases.
 func report(cmd *cobra.Command, value any, text func(w io.Writer)) error {
 	out := terminal.NewWriter(cmd.OutOrStdout())
 	if wantsJSON(cmd) {
@@ -140,7 +140,8 @@ func report(cmd *cobra.Command, value any, text func(w io.Writer)) error {
 	return err
 }
 
-// payloadOutput returns standard output for stored text, which is escaped only for a terminal.
+// payloadOutput returns the writer for payloads. Control characters are escaped if standard output
+// is a terminal; a pipe or a file gets the bytes unchanged.
 func payloadOutput(cmd *cobra.Command) io.Writer {
 	if terminal.Is(cmd.OutOrStdout()) {
 		return terminal.NewWriter(cmd.OutOrStdout())
@@ -161,7 +162,7 @@ func cell[T any](p *T) any {
 	return *p
 }
 
-// orEmpty returns a list that is not null in JSON.
+// orEmpty returns a non-nil copy of list, so that an empty list is [] in JSON instead of null.
 func orEmpty[T any](list []T) []T { return append([]T{}, list...) }
 
 // openInput opens a file, or standard input if path is -. size is 0 if it is not known.
@@ -248,7 +249,8 @@ func (f *timeFlag) or(otherwise record.Micros) record.Micros { return *cmp.Or(f.
 // anyNumber is for exactArgs: there is no limit on the optional arguments.
 const anyNumber = 1 << 20
 
-// exactArgs accepts one non-empty argument for each name, followed by up to optional more.
+// exactArgs requires one non-empty argument for each name. optional is how many more arguments may
+// follow.
 func exactArgs(optional int, names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		for i, name := range names {
@@ -281,7 +283,7 @@ func rejectUnknownCommands(cmd *cobra.Command) {
 	}
 	cmd.SuggestionsMinimumDistance = 2
 	cmd.Args = unknownCommand
-	// In "queen pusj --partition a", the mistake is not the flag.
+	// For "queen pusj --partition a", report the unknown command, not the unknown flag.
 	cmd.SetFlagErrorFunc(func(failed *cobra.Command, err error) error {
 		if args := failed.Flags().Args(); failed.HasSubCommands() && len(args) > 0 {
 			return unknownCommand(failed, args)

@@ -23,10 +23,11 @@ import (
 // logFlushTimeout is how long an exiting process waits for the reader of stderr.
 const logFlushTimeout = 5 * time.Second
 
-// openLog returns the logger of a broker, and its output, which the caller must close. A reader of
-// stderr that stalls or exits does not affect the process.
+// openLog returns the broker's logger and its output, which the caller must close. Logging is
+// asynchronous, so the process keeps running if the reader of stderr stalls or exits.
 func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerolog.Logger, out *logline.AsyncWriter) {
-	// Unlike signal.Ignore, this is not inherited by a credential_process.
+	// Catch SIGPIPE, so that a closed stderr does not end the process. signal.Ignore would do that
+	// too, but a child process such as a credential_process would inherit the ignored signal.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	out = logline.NewAsyncWriter(stderr, func(dropped int64) {
 		logger := logline.Named(log, "queen")
@@ -38,8 +39,8 @@ func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerol
 	return log, out
 }
 
-// ignoreHangups logs and ignores SIGHUP, which log rotation and closing terminals send. After stop,
-// it is ignored silently.
+// ignoreHangups logs and ignores SIGHUP, which is sent by log rotation and by a terminal that
+// closes. After stop is called, SIGHUP is still ignored but no longer logged.
 func ignoreHangups(log zerolog.Logger) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)

@@ -22,7 +22,7 @@ import (
 
 // This file has the commands for Iceberg tables (docs/iceberg.md).
 
-// attachTables is queen lake ddl --iceberg.
+// attachTables implements `queen lake ddl --iceberg`.
 func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	reader := cmd.Flag("for").Value.String()
 	if !slices.Contains(lake.IcebergReaders(), reader) {
@@ -78,7 +78,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		opts := lake.GCOptions{Cutoff: time.Now().Add(-minAge)}
 		bar := terminal.NewProgress(cmd.ErrOrStderr(), "removing", 0, "files")
 		if remove {
-			store := l.store.(lake.Deleter) // both a bucket and a directory are
+			store := l.store.(lake.Deleter) // lake.Bucket and lake.Dir both implement Deleter
 			opts.Delete = func(ctx context.Context, key string) error {
 				defer bar.Add(1)
 				return store.Delete(ctx, key)

@@ -288,7 +288,8 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 	return l, nil
 }
 
-// compareWith sets the log to compare with and its tenant, if a broker is named.
+// compareWith sets Options.Log and Options.Tenant for a comparison with the broker. It does nothing
+// unless --broker or QUEEN_BROKER is set.
 func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
 	if broker.address == "" && config.ClientBroker(environ) == "" {
 		return nil
@@ -353,7 +354,7 @@ func (l *openLake) finish(
 		if cmd.Name() == "verify" {
 			failure = exitWith(exitFailed)
 		}
-	case cmd.Name() == "verify": // the other commands have not checked that
+	case cmd.Name() == "verify": // only verify has checked enough to say ok
 		text = "ok: " + text
 	}
 	document["ok"] = failure == nil
@@ -368,7 +369,8 @@ func (l *openLake) finish(
 // checkEmpty returns an error if no queue was found for a reason other than an empty lake.
 func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
-	// A queue whose first window is still to come is no mistake in the arguments.
+	// A queue that is still waiting for its first window does not mean that the arguments are
+	// wrong.
 	awaited := summary.Broker != nil && len(summary.Broker.NotMirrored) > 0
 	switch other, found := lake.FindPrefix(ctx, l.store); {
 	case awaited && (!found || other == l.options.Prefix):

@@ -33,15 +33,16 @@ const rootExamples = `  queen
   queen lake verify s3://lake --broker 127.0.0.1:6632`
 
 func main() {
-	// Every file that Queen creates holds data of its users, so it gets mode 0600, and a directory
-	// 0700. pebble and raft-wal have no option for that.
+	// Every file that Queen creates holds user data, so files get mode 0600 and directories 0700.
+	// This needs the umask, because pebble and raft-wal have no option for the mode.
 	syscall.Umask(0o077)
 	trimExternalSettings()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
 }
 
-// trimExternalSettings trims the variables that libraries read, as package config does with ours. A
-// secret that was created from a file often ends with a newline.
+// trimExternalSettings trims white space from the environment variables that libraries read, as
+// package config does for Queen's own variables. A secret that was created from a file often ends
+// with a newline.
 func trimExternalSettings() {
 	for _, entry := range os.Environ() {
 		if name, _, _ := strings.Cut(entry, "="); config.IsExternal(name) {

@@ -76,14 +76,14 @@ func newPushCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, do)
 }
 
-// looksLikeFile reports whether name is a file with an extension or a directory. A plain name may
-// well be both a queue and the file that is piped to it.
+// looksLikeFile reports whether name is an existing file and contains a dot or a slash. A plain
+// name does not count, because "queen push orders < orders" is a valid command.
 func looksLikeFile(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && !info.IsDir() && strings.ContainsAny(name, "./")
 }
 
-// push pushes a file of the given size, or a stream if that is 0.
+// push pushes a file of the given size, or a stream if size is 0.
 func push(
 	ctx context.Context, cmd *cobra.Command, to *client.Client, in io.Reader, size int64, opts ingest.Options,
 ) (ingest.Result, error) {
@@ -126,7 +126,8 @@ func reportPush(cmd *cobra.Command, opts ingest.Options, result ingest.Result, f
 	})
 }
 
-// explainPush adds to the error of a push, if any, which lines are stored and how to continue.
+// explainPush extends the error of a failed push: it says which lines are stored and how to
+// continue.
 func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result, err error) error {
 	if err == nil {
 		return nil

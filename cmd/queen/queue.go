@@ -187,8 +187,8 @@ func optionsHelp() string {
 	return text
 }
 
-// parseOptions parses OPTION=VALUE arguments. The broker would ignore a misspelled name, and store
-// a negative number.
+// parseOptions parses and validates OPTION=VALUE arguments. The check is needed here because the
+// broker would ignore a misspelled name and would store a negative number.
 func parseOptions(args []string) (map[string]any, error) {
 	options := map[string]any{}
 	for _, arg := range args {

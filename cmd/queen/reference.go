@@ -64,7 +64,8 @@ func printReference(w io.Writer, root *cobra.Command) {
 	}
 }
 
-// documentedCommands returns the commands below parent, depth first, without those of cobra.
+// documentedCommands returns the commands below parent, depth first, without cobra's built-in
+// commands.
 func documentedCommands(parent *cobra.Command) (all []*cobra.Command) {
 	for _, cmd := range parent.Commands() {
 		if cmd.IsAvailableCommand() && cmd.Name() != "completion" {

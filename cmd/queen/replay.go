@@ -106,8 +106,9 @@ func newReplayCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, do)
 }
 
-// checkNotMirrored fails if the broker would mirror replayed records into the queue of the lake
-// that they come from. Under another name or tenant, they get another path.
+// checkNotMirrored fails if the broker's sink would write the replayed records back into the part
+// of the lake that they came from, which would duplicate them. A replay into another queue name or
+// tenant is safe, because those records get another path.
 func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues []lake.Queue, into string) error {
 	tenant, err := c.ResolveTenant(ctx)
 	if err != nil {
@@ -196,14 +197,14 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 	}))
 }
 
-// explainReplay adds how to continue to an error that may not happen again.
+// explainReplay adds instructions for continuing to an error, if the error may be temporary.
 func explainReplay(ctx context.Context, r *replay.Replayer, err error) error {
 	if ctx.Err() != nil {
 		err = errInterrupted
 	} else if !r.Broker.IsTemporary(ctx, err) && !client.HasStatus(err, http.StatusInsufficientStorage) {
 		return err
 	}
-	var times string // an age would be another time by then
+	var times string // absolute times, because an age such as 6h would differ in the next run
 	if r.From != record.Beginning {
 		times += " --from " + r.From.ISO()
 	}

@@ -120,13 +120,11 @@ func serve(environ []string, stderr io.Writer) int {
 	}
 }
 
-// service manages the lifecycle of a node:
+// service manages the lifecycle of a node, which is first opening, then running, then stopping.
 //
-//	opening -> running -> stopping
-//
-// The first signal starts a graceful shutdown. A second signal, or one after a fatal error, exits
-// immediately. So does a shutdown that times out: an unresponsive disk can block forever, and a
-// hung process neither works nor gets restarted.
+// The first signal starts a graceful shutdown. The process exits immediately on a second signal, on
+// any signal after a fatal error, or when the shutdown times out. The timeout is needed because an
+// unresponsive disk can block forever, and a hung process neither works nor gets restarted.
 type service struct {
 	open    func(context.Context) error // when it fails, nothing stays open
 	close   func(context.Context) error // only called after open has succeeded
@@ -135,8 +133,8 @@ type service struct {
 	fatal   <-chan error    // holds the first error after which only a restart is safe
 	restart <-chan struct{} // receives when the node must be closed and reopened; may be nil
 	grace   time.Duration   // time limit of a shutdown after a signal
-	// onFirstSignal handles the first signal during a close that no signal started. If it is nil,
-	// that signal counts as the second.
+	// onFirstSignal handles a signal that arrives while the node closes for a restart. If
+	// onFirstSignal is nil, a signal during a close forces an exit.
 	onFirstSignal func(os.Signal)
 }
 
@@ -285,8 +283,8 @@ func reportClose(log zerolog.Logger, err error) int {
 	return exitOK
 }
 
-// abort ends the process by SIGABRT, as a crash would: nothing is flushed, no deferred call runs
-// (contract S15).
+// abort ends the process with SIGABRT, so that tests can check recovery from a crash (contract
+// S15). As in a real crash, nothing is flushed and no deferred call runs.
 func abort() {
 	debug.SetTraceback("crash") // or the runtime would turn the signal into exit code 2
 	signal.Reset(syscall.SIGABRT)

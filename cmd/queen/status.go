@@ -85,7 +85,8 @@ func readStatus(ctx context.Context, c *client.Client, query url.Values) (s clus
 	return s, c.Get(ctx, api.ConsolePath+"queues?"+query.Encode(), &s.Queues)
 }
 
-// watchStatus reports until ctx ends. It outlasts a broker that is restarted.
+// watchStatus prints the status repeatedly until ctx ends. It keeps going while the broker
+// restarts.
 func watchStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, query url.Values) error {
 	for {
 		s, err := readStatus(ctx, c, query)
