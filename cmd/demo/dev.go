@@ -40,7 +40,7 @@ Within about ten seconds, the records are in the lake. Print them, or query them
 Press Ctrl-C to stop.
 `
 
-// runDev runs the store and Queen until ctx ends. A port of 0 selects a free one.
+// runDev runs the store and Queen until ctx ends. Port 0 selects a free port.
 func runDev(ctx context.Context, port, s3Port int, verbose bool, out io.Writer) (err error) {
 	if _, err := checkPort(port, "PORT"); err != nil {
 		return err
@@ -76,8 +76,8 @@ func runDev(ctx context.Context, port, s3Port int, verbose bool, out io.Writer) 
 	return n.Close(context.WithoutCancel(ctx))
 }
 
-// checkPort returns the loopback address of a port that is free. If the port is taken, the error
-// names the variable of make dev that changes it.
+// checkPort returns the loopback address of port. If the port is in use, the error says which
+// variable of make dev selects another port.
 func checkPort(port int, variable string) (string, error) {
 	address, err := freeAddress(port)
 	if errors.Is(err, syscall.EADDRINUSE) {
@@ -87,8 +87,8 @@ func checkPort(port int, variable string) (string, error) {
 	return address, err
 }
 
-// freeAddress returns the loopback address of the port if nobody listens on it right now. A port
-// of 0 selects a free one.
+// freeAddress returns the loopback address of port, and fails if the port is in use. Port 0 selects
+// a free port.
 func freeAddress(port int) (string, error) {
 	l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	if err != nil {

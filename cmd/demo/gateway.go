@@ -64,6 +64,6 @@ func (g *gateway) stop() error {
 	case err := <-g.done:
 		return err
 	case <-time.After(5 * time.Second):
-		return nil // it is only waiting for idle connections, and the process is about to exit
+		return nil // the store is only waiting for idle connections, and the process is about to exit
 	}
 }

@@ -1,6 +1,6 @@
-// Command demo is Queen and an S3 store in one process: it pushes three records, waits until they
-// are in the bucket, and shows what is there. Once it is built, it needs no installation and no
-// network. Everything it writes is in one directory, whose name it prints.
+// Command demo runs Queen and an S3 store in one process. It pushes three records, waits until they
+// are in the bucket, and shows the bucket's contents. The built program needs no installation and
+// no network. All its files are in one directory, whose name it prints.
 //
 // With --dev, which is what make dev runs, it pushes nothing and keeps running until it is
 // interrupted.
@@ -52,7 +52,7 @@ func main() {
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	out := os.Stdout
 	if quiet, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0); err == nil {
-		os.Stdout = quiet // the store prints to it as it starts
+		os.Stdout = quiet // the store prints to standard output as it starts
 	}
 	var err error
 	if *dev {
