@@ -31,15 +31,17 @@ const defaultPort = "6632"
 // DefaultAddress is where a broker without settings listens.
 const DefaultAddress = "127.0.0.1:" + defaultPort
 
-// callTimeout limits a Call. It is longer than the broker's own timeouts, which say more.
+// callTimeout limits a Call. It is longer than the broker's own timeouts, so that the user gets the
+// broker's more specific error.
 const callTimeout = 150 * time.Second
 
-// maxUnconfirmedBody is the largest body that is sent without asking first. A broker that rejects a
-// larger one closes the connection, and its response may be lost while the client is still sending.
+// maxUnconfirmedBody is the largest body that is sent without "Expect: 100-continue". When a broker
+// rejects a large body it closes the connection, and the error response can be lost if the client
+// is still sending.
 const maxUnconfirmedBody = 256 << 10
 
-// ParseAddress parses HOST, HOST:PORT, or an http or https URL. Without a scheme it is http, and
-// the port defaults to that of a broker.
+// ParseAddress parses HOST, HOST:PORT, or an http or https URL. An address without a scheme uses
+// http, and its port defaults to 6632.
 func ParseAddress(address string) (*url.URL, error) {
 	address = strings.TrimSpace(address)
 	bare := !strings.Contains(address, "://")
@@ -97,8 +99,8 @@ func New(opts Options) (*Client, error) {
 // URL returns the address of the broker. The caller must not modify it.
 func (c *Client) URL() *url.URL { return c.opts.URL }
 
-// RoundTrip sends a request with the token and the tenant. It fails for a redirect to another
-// server, which must not receive them.
+// RoundTrip sends a request with the token and the tenant header. It refuses to follow a redirect
+// to another server, which must not receive the token.
 func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Response != nil && (req.URL.Scheme != c.opts.URL.Scheme || req.URL.Host != c.opts.URL.Host) {
 		return nil, errors.New("redirected to another server: pass its URL as --broker")
@@ -168,9 +170,9 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	return nil, &Error{Status: resp.StatusCode, Code: failure.Code, Message: message}
 }
 
-// Call sends request as JSON and decodes the response into response. Either may be nil. A request
-// of type []byte is sent unchanged, and a *[]byte receives the response unchanged, as is
-// necessary for payloads.
+// Call sends request as JSON and decodes the response into response. Either may be nil. Payloads
+// must not be re-encoded, so a request of type []byte is sent unchanged, and a response of type
+// *[]byte receives the body unchanged.
 func (c *Client) Call(ctx context.Context, method, target string, request, response any) (err error) {
 	body, ok := request.([]byte)
 	if !ok && request != nil {
@@ -207,8 +209,8 @@ func (c *Client) Get(ctx context.Context, target string, response any) error {
 	return c.Call(ctx, http.MethodGet, target, nil, response)
 }
 
-// ResolveTenant asks the broker which tenant the client acts as. It fails if that is not the
-// requested one.
+// ResolveTenant asks the broker which tenant the client acts as. It fails if Options.Tenant names a
+// different tenant.
 func (c *Client) ResolveTenant(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

@@ -97,7 +97,8 @@ func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []l
 	return partitions, nil
 }
 
-// FirstWrites relies on a partition being created by its first record.
+// FirstWrites uses each partition's creation time, because a partition is created by its first
+// record.
 func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error) {
 	var resp struct {
 		Partitions []struct {

@@ -80,12 +80,12 @@ type Partition struct {
 
 // PartitionPage is a part of the partitions of a queue.
 type PartitionPage struct {
-	SafeTime   string // this page misses no write at or before it
+	SafeTime   string // the page reflects every write up to this time
 	Partitions []Partition
 }
 
-// Partitions yields the partitions of a queue in at least one page: all, or unless since is empty,
-// those that were written at or after that time.
+// Partitions yields the partitions of a queue, in one or more pages. If since is not empty, it
+// yields only the partitions that were written at or after that time.
 func (c *Client) Partitions(ctx context.Context, queue, since string) iter.Seq2[PartitionPage, error] {
 	type entry struct {
 		Queue string `json:"queue"`

@@ -14,9 +14,9 @@ import (
 // RetryTime is how long Retry continues after the first failure.
 const RetryTime = time.Minute
 
-// Retry calls attempt until it succeeds, fails permanently, or has failed for RetryTime. That
-// outlasts an election or a restart. A broker that has never been reached is not waited for,
-// because its address is probably wrong.
+// Retry calls attempt until it succeeds, fails permanently, or has failed for RetryTime, which is
+// long enough for an election or a restart. Retry does not wait for a broker that this client has
+// never reached, because the address is probably wrong.
 func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	err := attempt()
 	if !c.IsTemporary(ctx, err) {

@@ -30,9 +30,9 @@ const pushPath = "/api/v1/push"
 type Options struct {
 	Queue          string
 	Partition      string // of all records; empty means the default partition
-	PartitionField string // or the field that has it; a.b is the field b of the object a
-	ID             string // a record's transaction ID is this, a colon and its line number
-	IDField        string // or the field that has it
+	PartitionField string // if set, the field that holds the partition, such as user.id
+	ID             string // each record gets the transaction ID "ID:LINE"
+	IDField        string // if set, the field that holds the transaction ID instead
 	Skip           int64  // lines to leave out at the start
 }
 
@@ -40,7 +40,8 @@ type Options struct {
 type Result struct {
 	Stored     int64 `json:"stored"`     // new records
 	Duplicates int64 `json:"duplicates"` // records whose transaction ID the partition already had
-	// The lines up to LastLine are done. Those after it, up to UnknownUntil, may have been stored.
+	// LastLine is the last line known to be stored. The lines after it, up to UnknownUntil, were
+	// sent but not confirmed, so they may or may not be stored.
 	LastLine     int64 `json:"lastLine"`
 	UnknownUntil int64 `json:"unknownUntil,omitempty"`
 }
@@ -59,11 +60,12 @@ type line struct {
 	client.Item
 }
 
-// smallRequest is a size, in bytes, that any usable QUEEN_MAX_BODY_BYTES allows.
+// smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. Check does
+// not probe the broker's limit for lines this small.
 const smallRequest = 4 << 10
 
-// Check reads all of in, and returns a *LineError for its first bad line, or for the largest if
-// that is too large for the broker. It stores nothing.
+// Check validates the whole input without storing anything. It returns a *LineError for the first
+// bad line, or for the largest line if that line exceeds the broker's request limit.
 func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Options) error {
 	var largest int64
 	var request []byte
@@ -79,8 +81,8 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 	if err != nil || largest == 0 {
 		return err
 	}
-	// The broker does not publish its limit, so it gets a push of that size without items. Push
-	// reports any other error.
+	// The broker does not publish its limit, so probe it with an empty push that is padded to the
+	// size of the largest line. Other errors are ignored here, because Push will report them.
 	const empty = `{"items":[]}`
 	request = append(bytes.Repeat([]byte(" "), size-len(empty)), empty...)
 	err = broker.Call(ctx, http.MethodPost, pushPath, request, nil)
@@ -90,8 +92,9 @@ func Check(ctx context.Context, broker *client.Client, in io.Reader, opts Option
 	return nil
 }
 
-// Push pushes the lines of in. At a bad line, it stores those before it and returns a *LineError.
-// Lines are sent as soon as in has no more to read, so it may be a slow pipe.
+// Push pushes the lines of the input. At a bad line, it stores the earlier lines and returns a
+// *LineError. A partial batch is sent whenever reading would block, so lines from a slow pipe are
+// not delayed.
 func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options) (Result, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -107,7 +110,7 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 	})
 	if ctx.Err() == nil {
 		if flushErr := p.flush(ctx); flushErr != nil {
-			err = flushErr // it is about earlier lines
+			err = flushErr // this error concerns earlier lines, so it takes precedence
 		}
 	}
 	return p.result, err
@@ -160,7 +163,8 @@ func (o *Options) parse(text []byte, number int64) (client.Item, error) {
 	return item, cmp.Or(err, api.CheckNames(o.Queue, item.Partition))
 }
 
-// field returns the string, or the text of the number, at a path in a value.
+// field returns the string or number at a dotted path in value, such as user.id. A number is
+// returned as its text.
 func field(value jsontext.Value, path string) (string, error) {
 	for name := range strings.SplitSeq(path, ".") {
 		c := jsontext.NewCursor(value.Text)
@@ -202,8 +206,9 @@ func (p *pusher) flush(ctx context.Context) error {
 	return p.store(ctx, batch)
 }
 
-// store sends lines. If the broker rejects them, it sends each half, down to the line at fault.
-// That also fits a batch into a low QUEEN_MAX_BODY_BYTES.
+// store sends lines as one batch. If the broker rejects the batch as invalid or too large, store
+// splits it in half and recurses. That finds the line at fault, and also makes batches fit a low
+// QUEEN_MAX_BODY_BYTES.
 func (p *pusher) store(ctx context.Context, lines []line) error {
 	if len(lines) == 0 {
 		return nil
@@ -265,11 +270,13 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 	return nil
 }
 
-// minDedupWindow outlasts a request that times out, and its retries.
+// minDedupWindow is the shortest deduplication window with which a batch can safely be sent again.
+// It is longer than a request that times out (150 s) plus its retries (1 minute).
 const minDedupWindow = 5 * time.Minute
 
-// checkDeduplication fails if the queue may have forgotten the transaction IDs of a batch by the
-// time that it is sent again. A write-only token cannot find out, and relies on the default.
+// checkDeduplication fails if the queue may forget a batch's transaction IDs before the batch is
+// sent again. A write-only token cannot read the queue's options, so the check then assumes the
+// default window and passes.
 func (p *pusher) checkDeduplication(ctx context.Context) error {
 	window, known, err := DedupWindow(ctx, p.broker, p.queue)
 	if known && window < minDedupWindow.Seconds() {
@@ -279,8 +286,8 @@ func (p *pusher) checkDeduplication(ctx context.Context) error {
 	return err
 }
 
-// DedupWindow returns the dedupWindowSeconds of a queue. It is not known if the queue does not
-// exist, or the token may not read it.
+// DedupWindow returns the dedupWindowSeconds of a queue. known is false if the queue does not exist
+// or the token may not read it.
 func DedupWindow(ctx context.Context, broker *client.Client, name string) (seconds float64, known bool, _ error) {
 	queue, err := broker.Queue(ctx, name)
 	if client.HasStatus(err, http.StatusForbidden) {

@@ -10,8 +10,8 @@ const (
 	chunksAhead = 32
 )
 
-// readAhead reads its input in the background, so that it can tell when a Read would block, and so
-// that such a Read can be cancelled.
+// readAhead reads its input in the background. That lets it detect when a Read would block, and
+// lets a blocked Read be cancelled.
 type readAhead struct {
 	ctx    context.Context
 	idle   func() error // called before a Read blocks

@@ -12,11 +12,11 @@ import (
 	"queen/stages/record"
 )
 
-// namespace has the progress documents (docs/reference/formats.md).
+// namespace is the KV namespace of the progress documents (docs/reference/formats.md).
 const namespace = "queen-replay"
 
-// span is the records with From <= ts < To among the first Rows records of a window. A run pushes
-// one span, which grows with each batch.
+// span describes a set of a window's records: of the first Rows records, all that have From <= ts <
+// To. A replay pushes one span per window, and Rows grows with each batch.
 type span struct {
 	From record.Micros `json:"from"`
 	To   record.Micros `json:"to"`
@@ -36,8 +36,9 @@ type progress struct {
 	version uint64 // 0 if there is no document
 }
 
-// progressKey identifies a window by what it holds, so a copy of the lake has the same keys, and
-// the lake of another broker has different ones.
+// progressKey returns the key of a window's progress document. The key depends on the window's time
+// range and record count, not on the lake's location. So a copy of the lake has the same keys,
+// while the lake of another broker has different keys.
 func progressKey(queueID string, q lake.Queue, w lake.Window) string {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%s/%s/%d/%d/%d", q.Tenant, q.Name, w.MinTS, w.MaxTS, w.Records))
 	return fmt.Sprintf("%s:%x", queueID, sum[:16])
@@ -73,8 +74,8 @@ func (p *progress) put(spans []span) map[string]any {
 	}
 }
 
-// lastProgress returns the span with the newest records that any replay has pushed to a queue, and
-// the key of its document, which is empty if there is none.
+// lastProgress returns the newest span that any replay has pushed to a queue, and the key of that
+// span's document. The key is empty if nothing has been replayed into the queue.
 func lastProgress(ctx context.Context, broker *client.Client, queueID string) (key string, last span, _ error) {
 	op := map[string]any{"op": "getPrefix", "ns": namespace, "prefix": queueID + ":", "limit": 1000}
 	for {

@@ -1,17 +1,18 @@
 // Package replay pushes the records of a lake into a broker, each exactly once.
 //
-// The progress is in the broker: one KV document for each window and target queue, which says which
-// of the window's records the queue has (progress.go). Invariants:
-//
-//   - Records are pushed only in a transaction that also writes the document, on condition that its
-//     version is the one from which they were selected. So neither a crash, nor a repeated request,
-//     nor a concurrent replay can push a record twice, however much time has passed.
-//   - Batches and windows are sent one at a time, in the lake's order, which keeps that of each
-//     partition.
-//   - No batch has a transaction ID twice in a partition, because the broker would drop the second
-//     record. An ID that it already has rolls the transaction back instead.
-//   - Unless Append is set, a replay only continues what its target has: from the same source,
-//     without a gap, and with no older record (target.go).
+// A replay may crash, repeat a request, or run concurrently with another replay. So its progress is
+// stored in the broker: for each window and target queue, a KV document says which of the window's
+// records the queue has (progress.go). The invariants are:
+//   - Records are pushed only in a transaction that also updates the document. The transaction
+//     fails if the document has changed since the records were selected. So no record is pushed
+//     twice, however much time has passed.
+//   - Batches and windows are sent one at a time, in the lake's order, which preserves the order of
+//     each partition.
+//   - A batch never has the same transaction ID twice in one partition, because the broker would
+//     drop the second record. If the partition already has an ID, the broker rolls the transaction
+//     back, so no record is dropped silently.
+//   - Unless Append is set, a replay may only continue what the target queue has: from the same
+//     source, without a gap, and without going back in time (target.go).
 package replay
 
 import (
@@ -37,7 +38,7 @@ type Replayer struct {
 	From, To record.Micros // records with From <= ts < To
 	Into     string        // the target queue; empty means the name in the lake
 	Append   bool          // allow records from elsewhere in the target, a gap, and another order
-	Advance  func(n int64) // called for each n records of the windows that are done
+	Advance  func(n int64) // reports that n more records of the windows have been processed
 }
 
 // Result is the outcome for one queue.
@@ -46,7 +47,7 @@ type Result struct {
 	Into    string `json:"into"`
 	Pushed  int64  `json:"pushed"`
 	Skipped int64  `json:"skipped"` // already pushed, by another run or a request that got no response
-	NewIDs  int64  `json:"newIds"`  // pushed with a new transaction ID, because the partition had theirs
+	NewIDs  int64  `json:"newIds"`  // pushed with a new transaction ID, because the original was taken
 	Lost    int64  `json:"lost"`    // listed as lost in the lake
 }
 
@@ -145,8 +146,9 @@ func (c *windowCopy) run(ctx context.Context) error {
 	return flush()
 }
 
-// store pushes those of rows that the target lacks, and records that the window is done up to the
-// row end. If they are too large, or have a transaction ID that is taken, it stores each half.
+// store pushes the rows that the target lacks, and records that the window is done up to row number
+// end. If the request is too large or a transaction ID is already taken, store splits the rows in
+// half and recurses. A single row whose ID is taken gets a new ID.
 func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 	for {
 		before := len(rows)
@@ -185,7 +187,7 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 			}
 		}
 		if len(rows) == 1 {
-			rows[0].TxID = "" // the broker assigns one
+			rows[0].TxID = "" // the broker assigns a new ID
 			continue
 		}
 		half := len(rows) / 2
@@ -196,8 +198,8 @@ func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 	}
 }
 
-// commit sends one transaction. It is rolled back if the progress has changed, or the partition of
-// a record already has its transaction ID.
+// commit sends one transaction. The broker rolls the transaction back if the progress document has
+// changed, or if a record's transaction ID already exists in its partition.
 func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollback bool, err error) {
 	spans := c.progress.with(c.want.upTo(end))
 	put, err := json.Marshal(c.progress.put(spans))
@@ -211,7 +213,7 @@ func (c *windowCopy) commit(ctx context.Context, rows []row, end int64) (rollbac
 	body = append(body[:len(body)-1], "]}]}"...)
 	var resp struct {
 		Success bool
-		Results []struct{ Version uint64 } // that of the KV operation is last
+		Results []struct{ Version uint64 } // the KV operation's result is last
 	}
 	if err := c.Broker.CallWithRetry(ctx, http.MethodPost, "/api/v1/transaction", body, &resp); err != nil {
 		return false, err

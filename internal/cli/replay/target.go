@@ -16,13 +16,14 @@ const pushLeaseTime = 60
 // target is the queue that a replay pushes to.
 type target struct {
 	name string
-	id   string // progress is stored under it, so it does not apply to a later queue of the same name
-	// newest is a time in the newest window that the queue had received when the replay began.
+	id   string // part of the progress keys, so a recreated queue starts without progress
+	// newest is a timestamp inside the newest window that earlier replays had pushed to the queue.
 	newest record.Micros
 }
 
-// openTarget creates the target of q if necessary. Unless r.Append is set, it fails if the replay
-// would not continue what the queue has. It returns nil if there is nothing to replay.
+// openTarget returns the target queue, and creates the queue if necessary. Unless r.Append is set,
+// it fails if the replay would not continue what the queue already has. It returns nil if there is
+// nothing to replay.
 func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*target, error) {
 	t := &target{name: name, newest: record.Beginning}
 	err := r.Broker.Retry(ctx, func() error {
@@ -48,11 +49,13 @@ func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 	return t, nil
 }
 
-// checkTarget sets t.newest. It fails if the queue has records, unless the newest that were
-// replayed are from a window of q, and q has none between those and the range. So a source is
-// recognized by its content, wherever it is stored.
+// checkTarget checks that the replay continues what the target queue already has, and sets
+// t.newest. An empty target always passes. Otherwise the newest replayed records must come from a
+// window of q, and q must have no records between them and r.From. Windows are matched by content,
+// so the lake may have been copied or moved.
 func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) error {
-	// In this order: a concurrent replay may add both records and progress at any time.
+	// Look for records before reading the progress. In the other order, a concurrent replay could
+	// add both in between, and its records would seem to come from elsewhere.
 	used, err := hasRecords(ctx, r.Broker, t.name)
 	if err != nil {
 		return err
@@ -94,7 +97,8 @@ func hasRecords(ctx context.Context, broker *client.Client, queue string) (bool,
 	return false, nil
 }
 
-// checkOrder fails if the target may already have a record that belongs after r, which it lacks.
+// checkOrder fails if pushing r could break the order, because the target may already have a later
+// record.
 func (c *windowCopy) checkOrder(r row) error {
 	later := func(s span) bool { return s.From > r.ts && s.Rows > r.index }
 	if c.Append || (c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later)) {

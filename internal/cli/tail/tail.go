@@ -1,5 +1,5 @@
-// Package tail reads the records of a queue by offset, for queen tail. That leaves no state in the
-// broker, and does not affect consumers.
+// Package tail reads the records of a queue by offset, for queen tail. Reading by offset leaves no
+// state in the broker and does not affect consumers.
 package tail
 
 import (
@@ -77,7 +77,8 @@ type reader struct {
 	next   map[string]int64 // by partition ID, the first offset that no poll has returned
 }
 
-// cursor is a range of records to read, and an entry of a request.
+// cursor is a range of a partition's records that remain to be read. It also serves as an entry in
+// a request.
 type cursor struct {
 	client.FetchEntry
 	Timestamp string `json:"timestamp,omitempty"`
@@ -85,7 +86,7 @@ type cursor struct {
 	lastWrite string
 }
 
-// poll returns the records that were written since the last poll.
+// poll returns a cursor for each partition that has new records since the last poll.
 func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	safeTime := ""
 	for page, err := range r.broker.Partitions(ctx, r.opts.Queue, r.since) {
@@ -111,8 +112,8 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	return cursors, nil
 }
 
-// readLast emits the newest records. Each of them is among the last of one of the partitions that
-// were written last.
+// readLast emits the newest n records, where n is Options.Last. It is enough to read the last n
+// records of each of the n most recently written partitions.
 func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	n := r.opts.Last
 	slices.SortFunc(cursors, func(a, b cursor) int {
@@ -163,7 +164,7 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for chunk = slices.DeleteFunc(chunk, isDone); len(chunk) > 0; chunk = slices.DeleteFunc(chunk, isDone) {
 			records, err := r.fetch(ctx, chunk)
-			if err == nil && len(records) == 0 { // behind a load balancer, this node may be behind the last one
+			if err == nil && len(records) == 0 { // a load balancer may have picked a node that lags
 				err = retry.Sleep(ctx, pollInterval)
 			}
 			if err != nil {

@@ -41,7 +41,7 @@ func startProgress(w io.Writer, label string, total int64, unit string) Progress
 		progressbar.OptionShowCount(),
 		progressbar.OptionShowTotalBytes(total > 0),
 		progressbar.OptionThrottle(100*time.Millisecond),
-		progressbar.OptionSetSpinnerChangeInterval(0), // or it starts a goroutine
+		progressbar.OptionSetSpinnerChangeInterval(0), // otherwise the bar starts a goroutine
 		progressbar.OptionClearOnFinish(),
 	)}
 	p.Add(0) // starts the clock of the rate, or the first units would seem to take no time
@@ -51,7 +51,7 @@ func startProgress(w io.Writer, label string, total int64, unit string) Progress
 // Add counts n more units.
 func (p Progress) Add(n int64) {
 	if p.bar != nil {
-		_ = p.bar.Add64(n) // a command does not fail for its bar
+		_ = p.bar.Add64(n) // a broken progress bar must not fail the command
 	}
 }
 
@@ -61,7 +61,7 @@ func (p Progress) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// Close erases the bar for good.
+// Close stops and erases the bar.
 func (p Progress) Close() {
 	if p.bar != nil {
 		_ = p.bar.Finish()

@@ -1,6 +1,6 @@
-// Package terminal formats output for people: tables, progress bars, and text from which control
-// characters are escaped. Names and payloads come from any client of a broker, and a terminal would
-// execute the escape sequences in them.
+// Package terminal formats output for people: tables, progress bars, and text with its control
+// characters escaped. Escaping matters because any client of a broker can choose names and
+// payloads, and a terminal would execute the escape sequences in them.
 package terminal
 
 import (
@@ -38,8 +38,8 @@ func appendEscaped(dst, text []byte, except string) []byte {
 	return dst
 }
 
-// NewWriter returns a writer that escapes like Escape, but keeps line feeds and tabs. JSON without
-// carriage returns keeps its meaning.
+// NewWriter returns a writer that escapes like Escape, but keeps line feeds and tabs. JSON that
+// passes through the writer keeps its meaning, unless the JSON contains carriage returns.
 func NewWriter(w io.Writer) io.Writer { return &escapingWriter{to: w} }
 
 type escapingWriter struct {
@@ -65,7 +65,7 @@ func (w *escapingWriter) Write(p []byte) (int, error) {
 // Table aligns rows in columns. Nothing is written before Flush.
 type Table struct{ w *tabwriter.Writer }
 
-// NewTable starts a table with a row of column names, or without one if there are none.
+// NewTable starts a table. If columns are given, they form the header row.
 func NewTable(w io.Writer, columns ...any) Table {
 	t := Table{w: tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)}
 	if len(columns) > 0 {
