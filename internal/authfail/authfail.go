@@ -1,10 +1,11 @@
 // Package authfail counts, logs and throttles the failed authentications of a port
 // (docs/security.md).
 //
-// Many clients can share an address, for example behind a load balancer, so locking an address out
-// would let one of them lock out the others. Credentials are therefore always verified at once, and
-// only the rejection is delayed. That slows down a client that waits for its responses. It cannot
-// stop one that opens connections in parallel: only a long secret does.
+// Many clients can share an address, for example behind a load balancer. Locking an address out
+// would let one bad client lock out all the others. So credentials are always verified at once, and
+// only the rejection is delayed. The delay slows down a client that waits for each response. It
+// does not stop a client that opens connections in parallel; only a long secret protects against
+// that.
 package authfail
 
 import (
@@ -22,25 +23,26 @@ import (
 )
 
 const (
-	// An address may fail failureBurst times, and then once per failureInterval, without a delay.
+	// An address may fail 20 times in a burst, and then once per second, without being delayed.
 	failureBurst    = 20
 	failureInterval = time.Second
 	defaultDelay    = time.Second
 
-	// A port logs logBurst failures, and then one per logInterval.
+	// A port logs 5 failures in a burst, and then one failure every 10 seconds.
 	logBurst    = 5
 	logInterval = 10 * time.Second
 
-	// buckets is the number of rate limiters. Addresses are hashed to them, so memory is fixed
-	// however many there are. A collision can only delay a rejection.
+	// buckets is the number of rate limiters. Addresses are hashed to the limiters, so memory does
+	// not grow with the number of addresses. At worst, a collision delays a rejection.
 	buckets = 1024
 )
 
 // Options configures a Guard. Now is required.
 type Options struct {
 	Port string // the name of the port in the log
-	// MaxDelayed is how many rejections may wait at once. Each occupies a connection, so this must
-	// be a small part of the port's limit. Further ones are not delayed.
+	// MaxDelayed is how many rejections may be delayed at the same time; further rejections are
+	// sent at once. Each delayed rejection occupies a connection, so MaxDelayed must be a small
+	// part of the port's connection limit.
 	MaxDelayed int
 	Delay      time.Duration // of a throttled rejection; 0 means a second
 	Now        func() time.Time
@@ -79,9 +81,9 @@ func (g *Guard) Failures() int64 { return g.failures.Load() }
 func (g *Guard) Throttled() int64 { return g.throttled.Load() }
 
 // Fail records that the client at address, a host:port, failed to authenticate. reason is logged,
-// so it must not contain the credentials. Call Fail before sending the rejection: if the address
-// has failed too often, it waits for the delay or until ctx ends, and returns true. The caller then
-// closes the connection.
+// so it must not contain the credentials. Call Fail before sending the rejection. If the address
+// has failed too often, Fail waits for the delay or until ctx ends, and returns true. The caller
+// then closes the connection.
 func (g *Guard) Fail(ctx context.Context, address, reason string) (throttled bool) {
 	if g == nil {
 		return false
@@ -101,7 +103,8 @@ func (g *Guard) Fail(ctx context.Context, address, reason string) (throttled boo
 	return true
 }
 
-// record logs a failure if a line is due, and reports whether its address is within its rate.
+// record logs a failure, unless too many were logged recently, and reports whether the address is
+// within its allowed rate of failures.
 func (g *Guard) record(address, reason string) (allowed bool) {
 	bucket := maphash.Comparable(g.seed, network(address)) % buckets
 	g.mu.Lock()
