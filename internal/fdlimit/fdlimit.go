@@ -5,8 +5,8 @@ package fdlimit
 
 import "syscall"
 
-// Min is the lowest limit for which the shares leave enough for everything else: the raft log,
-// snapshots, listeners, raft streams and 64 handshakes on the raft port.
+// Min is the lowest supported limit. Below it, the shares leave too few descriptors for everything
+// else: the raft log, snapshots, listeners, raft streams and 64 handshakes on the raft port.
 const Min = 1024
 
 // Shares holds the maximum for each component. In a cluster of five nodes they add up to 13/16 of
@@ -38,7 +38,8 @@ func Current() Shares {
 	return divide(int(min(limit.Cur, 1<<30)))
 }
 
-// divide returns the shares of a limit. Each is at least 1, because libraries take 0 as unlimited.
+// divide returns the shares of a limit. Every share is at least 1, because libraries treat 0 as
+// unlimited.
 func divide(limit int) Shares {
 	share := func(divisor int) int { return max(limit/divisor, 1) }
 	tenantConns := min(max(share(16)/128, 4), 64)
