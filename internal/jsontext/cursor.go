@@ -61,10 +61,10 @@ func Scan(b []byte) (Value, error) {
 	return v, nil
 }
 
-// Cursor reads a text in one pass. Value consumes a whole value. Object and Array descend one level
-// and invoke a callback for each member or element, which must consume it with exactly one call of
-// Value, Object or Array. Everything consumed is validated, so the text is valid if End then
-// succeeds. After an error, the cursor must be reset.
+// Cursor reads a JSON text in one pass. Value consumes a whole value. Object and Array descend one
+// level and invoke a callback for each member or element. The callback must consume that member or
+// element with exactly one call of Value, Object or Array. Everything consumed is validated, so the
+// text is valid if End then succeeds. After an error, the cursor must be reset.
 //
 // MaxDepth applies to each Value separately; levels entered with Object and Array do not count.
 type Cursor struct {
@@ -107,8 +107,8 @@ func (c *Cursor) Value() (Value, error) {
 	return Value{Text: c.b[start:end:end], Offset: start, HasLineBreaks: breaks}, nil
 }
 
-// Peek returns the kind of the next value without consuming it, and its offset. Kind 0 means that
-// none can start there.
+// Peek returns the kind and the offset of the next value, without consuming the value. The kind is
+// 0 if no value can start at that offset.
 func (c *Cursor) Peek() (Kind, int) {
 	c.pos, _ = skipSpace(c.b, c.pos)
 	if c.pos >= len(c.b) {
@@ -121,8 +121,8 @@ func (c *Cursor) Peek() (Kind, int) {
 	return 0, c.pos
 }
 
-// Object enters the object that comes next and calls member for each of its members, with the
-// cursor before the member's value. Name decodes it.
+// Object enters the next value, which must be an object, and calls member for each member. During
+// the call, the cursor is just before the member's value.
 func (c *Cursor) Object(member func(name Name) error) error {
 	return c.walk('{', func(int) error {
 		start := c.pos
@@ -146,8 +146,8 @@ func (c *Cursor) Object(member func(name Name) error) error {
 	})
 }
 
-// Array enters the array that comes next and calls element for each element, with the cursor
-// before it.
+// Array enters the next value, which must be an array, and calls element for each element. During
+// the call, the cursor is just before the element.
 func (c *Cursor) Array(element func(i int) error) error { return c.walk('[', element) }
 
 func (c *Cursor) walk(open byte, item func(i int) error) error {

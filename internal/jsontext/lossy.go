@@ -2,7 +2,7 @@ package jsontext
 
 import "unicode/utf8"
 
-// AppendLossy appends any bytes as a JSON string, with U+FFFD for what is not UTF-8.
+// AppendLossy appends arbitrary bytes as a JSON string. Invalid UTF-8 becomes U+FFFD.
 func AppendLossy(dst, b []byte) []byte {
 	dst = append(dst, '"')
 	for len(b) > 0 {
@@ -25,7 +25,7 @@ func LossyLen(b []byte) int {
 	return length
 }
 
-// appendLossyRune appends the first rune of b, and returns how many bytes of it that was.
+// appendLossyRune appends the first rune of b, and returns how many bytes of b it consumed.
 func appendLossyRune(dst, b []byte) ([]byte, int) {
 	r, n := utf8.DecodeRune(b)
 	if r == utf8.RuneError && n == 1 {

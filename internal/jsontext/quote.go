@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// Unquote decodes a string value. If it has no escapes, the result aliases v.Text. Unquote fails if
-// the value is not a string or has an unpaired surrogate escape, which has no UTF-8 form; replacing
-// it could make two distinct names equal.
+// Unquote decodes a string value. If the string has no escapes, the result aliases v.Text. Unquote
+// fails if the value is not a string, or has an unpaired surrogate escape. Such an escape has no
+// UTF-8 form, and replacing it with U+FFFD could make two distinct names equal.
 func (v Value) Unquote() ([]byte, error) {
 	if v.Kind() != String {
 		return nil, &Error{Offset: v.Offset, Reason: "a string was expected"}
@@ -24,8 +24,8 @@ func (v Value) Unquote() ([]byte, error) {
 	return out, nil
 }
 
-// appendUnescaped appends the decoded form of the inside of a checked string; ok is false at half a
-// surrogate pair.
+// appendUnescaped appends the decoded form of s, which is a validated string without its quotes. ok
+// is false if s has an unpaired surrogate.
 func appendUnescaped(dst, s []byte) (out []byte, ok bool) {
 	for i := 0; i < len(s); {
 		c := s[i]
@@ -77,8 +77,8 @@ func hex4(s []byte) rune {
 	return rune(hexValue(s[0])<<12 | hexValue(s[1])<<8 | hexValue(s[2])<<4 | hexValue(s[3]))
 }
 
-// AppendQuoted appends s as a JSON string, escaped as AppendEscaped does; bytes of s that are not
-// UTF-8 become U+FFFD, so that the result is JSON whatever s holds.
+// AppendQuoted appends s as a JSON string, escaped as by AppendEscaped. Invalid UTF-8 becomes
+// U+FFFD, so the result is always valid JSON.
 func AppendQuoted[T string | []byte](dst []byte, s T) []byte {
 	dst = append(dst, '"')
 	for len(s) > 0 {
@@ -93,7 +93,7 @@ func AppendQuoted[T string | []byte](dst []byte, s T) []byte {
 	return append(dst, '"')
 }
 
-// validPrefix returns how many bytes of s are whole UTF-8 characters.
+// validPrefix returns the length of the longest prefix of s that is valid UTF-8.
 func validPrefix[T string | []byte](s T) int {
 	for i := 0; i < len(s); {
 		if s[i] < utf8.RuneSelf {

@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// MaxDepth is how many arrays and objects may be open at once inside one value; the limit of
-// encoding/json.
+// MaxDepth is how deeply arrays and objects may be nested inside one value. encoding/json has the
+// same limit.
 const MaxDepth = 10_000
 
 // Error reports where and why a text was rejected.
@@ -113,8 +113,9 @@ func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
 	}
 }
 
-// plainStringEnd is the fast path for strings: it returns the index after the string that starts at
-// i if that has no special bytes, and otherwise 0.
+// plainStringEnd is the fast path for strings. If a string without special bytes (see specialMask)
+// starts at i, it returns the index after that string. Otherwise it returns 0, and the caller takes
+// the slow path.
 func plainStringEnd(b []byte, i int) int {
 	if i >= len(b) || b[i] != '"' {
 		return 0
