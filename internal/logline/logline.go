@@ -19,14 +19,15 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Component is the field that names the source of a line: queen-s3 for the sink, boot, broker.
+// Component is the field that names the source of a line, such as boot, broker, or queen-s3 for the
+// sink.
 const Component = "component"
 
 // timeLayout formats timestamps in UTC with milliseconds.
 const timeLayout = "2006-01-02T15:04:05.000Z"
 
-// New returns the logger of a process, at level info. Lines go to w, one Write each; asJSON selects
-// JSON lines.
+// New returns the logger of a process, at level info. Each line is one Write to w. If asJSON is
+// set, the lines are JSON.
 func New(w io.Writer, asJSON bool, now func() time.Time) zerolog.Logger {
 	if !asJSON {
 		w = &textWriter{out: w}
@@ -167,8 +168,8 @@ func escapeJSON(text string) string {
 
 func isUnprintable(r rune) bool { return !strconv.IsPrint(r) }
 
-// escapeMessage escapes non-printable characters of a message: they could begin a second line, or
-// reverse the direction of this one.
+// escapeMessage escapes the non-printable characters of a message. Unescaped, they could start a
+// forged log line or reverse the direction of the text.
 func escapeMessage(text string) string {
 	if !strings.ContainsFunc(text, isUnprintable) {
 		return text
