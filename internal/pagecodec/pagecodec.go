@@ -1,10 +1,12 @@
-// Package pagecodec is the zstd codec of Parquet pages. It replaces arrow-go's own, for the whole
-// process.
+// Package pagecodec is the zstd codec of Parquet pages. It replaces arrow-go's zstd codec for the
+// whole process.
 //
-// arrow-go's encoder uses an 8 MiB window for 1 MiB pages and so holds 18 MB, and its decoder
-// expands up to 64 GB whatever size a page declares. This codec needs a quarter of the memory and
-// stops at the declared size. arrow-go accepts codecs only through a global table that must be set
-// in an init function, so both encode/parquet and internal/lake/parquetfile import this package.
+// arrow-go's codec has two problems. Its encoder uses an 8 MiB window for 1 MiB pages, and so holds
+// 18 MB. Its decoder ignores the size that a page declares, and expands a page to as much as 64 GB.
+// This codec needs a quarter of the memory and stops at the declared size.
+//
+// arrow-go accepts codecs only through a global table that must be set in an init function, so both
+// encode/parquet and internal/lake/parquetfile import this package.
 package pagecodec
 
 import (
@@ -16,7 +18,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// window affects the bytes of a page.
+// window is zstd's window size. Changing it changes the bytes of a page, so ID must change too.
 const window = 1 << 20
 
 // ID identifies the options that affect the bytes of a page at a zstd level.
@@ -28,9 +30,10 @@ const Memory = 7 << 19
 
 func init() { compress.RegisterCodec(compress.Codecs.Zstd, &codec{}) }
 
-// codec reuses encoders; those not used for a while are freed. A kept encoder owns no channel and
-// no goroutine, so that tests in different synctest bubbles can share it. That holds for a stream
-// encoder with a concurrency of 1, but not for EncodeAll and decoders.
+// codec keeps encoders in pools, which free an encoder that is not used for a while. Tests in
+// different synctest bubbles share the pools, so a pooled object must own no channel and no
+// goroutine. A stream encoder with a concurrency of 1 meets that condition. Decoders and encoders
+// that use EncodeAll do not, so they are not pooled.
 type codec struct {
 	encoders [zstd.SpeedBestCompression + 1]sync.Pool // by level
 }
@@ -77,8 +80,8 @@ func (c *codec) Decode(dst, src []byte) []byte {
 	return out
 }
 
-// DecodeWithError decompresses a frame into dst, which has the length that the page header names. A
-// larger frame is an error.
+// DecodeWithError decompresses a frame into dst, whose length is the size that the page header
+// declares. A frame that expands to more than that size is an error.
 func (c *codec) DecodeWithError(dst, src []byte) ([]byte, error) {
 	z, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecodeAllCapLimit(true))
 	if err != nil {
