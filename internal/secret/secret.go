@@ -6,8 +6,8 @@ import (
 	"io"
 )
 
-// String is a string that is never printed: its String, Go, JSON and text forms are stars, whatever
-// the verb. Only Reveal returns the value, so a search for it finds every use.
+// String is a string that is never printed: it appears as stars in every fmt verb, in JSON and in
+// text encodings. Only Reveal returns the value, so a search for Reveal finds every use.
 type String string
 
 // Mask is printed in place of a secret.
@@ -19,7 +19,8 @@ var (
 	_ fmt.GoStringer = String("")
 )
 
-// Reveal returns the value, for the request signer and for nothing else.
+// Reveal returns the value. Call it only where the secret is used, such as to sign a request, and
+// never for output.
 func (s String) Reveal() string { return string(s) }
 
 // Set reports whether there is a value.
