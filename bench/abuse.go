@@ -26,9 +26,10 @@ import (
 const (
 	abuseClients = 40
 	abuseTime    = time.Second // for which each client repeats its request
-	// abusePatience is when a client disconnects. Forty lists of a million partitions take minutes.
+	// abusePatience is how long a client waits before it disconnects. Without a limit, forty
+	// requests that each list a million partitions would take minutes.
 	abusePatience = 8 * time.Second
-	stillRunning  = http.StatusProcessing // stands for the status of such a request
+	stillRunning  = http.StatusProcessing // recorded as the status if the client gave up
 	replayLimit   = 10                    // seconds
 )
 
@@ -41,7 +42,7 @@ type abuseCase struct {
 	// stands for the number of the client.
 	prepare  func(context.Context) ([]string, error)
 	operator bool // sent to the broker's own port, for the default tenant
-	status   int  // that at least one response must have; 0 means any success
+	status   int  // at least one response must have this status; 0 means any 2xx
 }
 
 func (c abuseCase) name() string {
@@ -224,7 +225,8 @@ func (a *abuser) attack(ctx context.Context, c abuseCase) (row, map[int]int, err
 	return r, statuses, err
 }
 
-// checkStatuses fails if the requests were not served, so that the case would prove nothing.
+// checkStatuses fails if no request was served, or if any got a 500. A case whose requests are all
+// rejected would prove nothing.
 func (c abuseCase) checkStatuses(statuses map[int]int) error {
 	served := false
 	for status := range statuses {

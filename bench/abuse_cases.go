@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// cases returns the most expensive legal requests of every route. Those that destroy state come
-// after those that need it, and the last ones leave a log that is expensive to replay.
+// cases returns the most expensive legal requests of every route. The order matters: cases that
+// destroy state run after the cases that need that state, and the final cases leave a log that is
+// expensive to replay.
 func (a *abuser) cases() []abuseCase {
 	return slices.Concat(a.readCases(), a.nodeCases(), a.controlPlaneCases(), a.consumerCases(), a.deleteCases(),
 		a.writeCases())
@@ -93,7 +94,8 @@ func (a *abuser) nodeCases() []abuseCase {
 		{request: "PUT /api/v1/system/s3/fetch-concurrency", body: text(`{"override":4}`)},
 		{request: "DELETE /api/v1/system/s3/fetch-concurrency"},
 		{request: "GET " + members},
-		// A single node rejects these, and there is only one sink to unregister.
+		// These requests are expected to fail. A single node rejects membership changes, and the
+		// only real sink must stay registered.
 		{request: "POST /api/v1/system/s3/unregister", body: text(`{"sink":"unknown"}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/learners", body: text(`{}`), status: http.StatusBadRequest},
 		{request: "POST " + members + "/promote", body: text(`{"ids":[2]}`), status: http.StatusBadRequest},

@@ -61,8 +61,8 @@ func (b *suite) memoryBoundMiB(scale float64) float64 {
 
 func (a *abuser) scaled(n int) int { return max(abuseClients, int(a.scale*float64(n))) }
 
-// list returns the elements of a JSON array. {n} in the element stands for its number, which counts
-// from first.
+// list returns n comma-separated copies of element. In each copy, {n} is replaced by the copy's
+// number, counted from first.
 func list(first, n int, element string) string {
 	var text strings.Builder
 	for i := range n {
@@ -275,8 +275,8 @@ func (a *abuser) lease(ctx context.Context, queue, group, query, status string) 
 	return popped.Messages, nil
 }
 
-// leases returns the prepare function of a case in which each client has its own group and lease.
-// id makes the client's {id}.
+// leases returns the prepare function of a case in which each client has its own group and consumer
+// lease. id derives the client's {id} from the client's pending acks.
 func (a *abuser) leases(
 	queue, group, query, status string, id func(pendingAcks) string,
 ) func(context.Context) ([]string, error) {
@@ -292,7 +292,8 @@ func (a *abuser) leases(
 	}
 }
 
-// lookUp returns the prepare function of a case whose {id} is a member of the objects that a GET lists.
+// lookUp returns a prepare function that sends a GET to path. The values of {id} are taken from the
+// response: the field member of each object in the list named array.
 func (a *abuser) lookUp(path, array, member string) func(context.Context) ([]string, error) {
 	return func(ctx context.Context) (ids []string, err error) {
 		body, err := a.send(ctx, http.MethodGet+" "+path, "")

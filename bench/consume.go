@@ -16,14 +16,14 @@ import (
 	"queen/internal/cli/bench"
 )
 
-// consumers is how many pops run at once: one for each partition of oneQueue.
+// consumers is how many pops run at once: one for each partition of bench.OneQueue.
 const consumers = 10
 
 // liveQueue is the first queue of a producer with the name live.
 const liveQueue = "live-0"
 
-// popURL returns the URL of a pop for a group that starts at the first record. path is a queue, and
-// may go on to name a partition.
+// popURL returns the URL of a pop for a group that starts at the first record. path is "QUEUE" or
+// "QUEUE/partition/NAME".
 func popURL(p *bench.Process, path, group, query string) string {
 	return p.URL + "/api/v1/pop/queue/" + path + "?subscriptionMode=all&consumerGroup=" + group + "&" + query
 }
@@ -38,8 +38,8 @@ func pop(ctx context.Context, p *bench.Process, group string, n int, query strin
 	return resp, err
 }
 
-// ack completes the messages of a pop from one partition. It does not decode them, which would take
-// the cores from the broker.
+// ack completes the messages of a pop from one partition. It searches the response instead of
+// decoding it, because decoding would take CPU time away from the broker.
 func ack(ctx context.Context, p *bench.Process, popped []byte) error {
 	member := func(text []byte, name string) (value, rest []byte) {
 		_, text, _ = bytes.Cut(text, []byte(`"`+name+`":"`))
@@ -64,7 +64,8 @@ func ack(ctx context.Context, p *bench.Process, popped []byte) error {
 	return err
 }
 
-// cpuPerCall calls fn n times, some at once, and returns the broker's CPU time per call in µs.
+// cpuPerCall calls fn n times, at most atOnce concurrently, and returns the broker's CPU time per
+// call in µs.
 func cpuPerCall(
 	ctx context.Context, p *bench.Process, n, atOnce int, fn func(context.Context, int) error,
 ) (float64, error) {
@@ -128,7 +129,7 @@ func (b *suite) costsOf(ctx context.Context, bin bench.Build, s bench.Shape, pop
 	return c, err
 }
 
-// batchesOf returns oneQueue with about this many MB of events, in whole batches.
+// batchesOf returns the shape bench.OneQueue with about mb MB of events, in whole batches.
 func batchesOf(mb float64) (s bench.Shape, batches int) {
 	s = bench.OneQueue
 	batches = max(1, int(mb*1e6)/bench.EventBytes/bench.PushBatch)
@@ -138,7 +139,7 @@ func batchesOf(mb float64) (s bench.Shape, batches int) {
 
 func cpuRow(name string, micros float64) row { return row{Name: name, Value: micros, Unit: "µs CPU"} }
 
-// popCosts has the measurements of consumers that need little time and disk.
+// popCosts runs the consumer measurements that need little time and disk space.
 func (b *suite) popCosts(ctx context.Context, bin bench.Build) ([]row, error) {
 	s, batches := batchesOf(0.3 * float64(b.SizeMB))
 	c, err := b.costsOf(ctx, bin, s, batches)
@@ -201,7 +202,8 @@ func (b *suite) popPartitions(ctx context.Context, bin bench.Build) ([]row, erro
 	}, err
 }
 
-// cursorBytes returns how much the live heap grows per partition when a new group reads them all.
+// cursorBytes returns how much the live heap grows per partition when a new group reads every
+// partition.
 func cursorBytes(ctx context.Context, p *bench.Process, pprof string, s bench.Shape) (float64, error) {
 	const perPop = 50 // partitions
 	liveHeap := func() (heap float64, err error) {
@@ -240,8 +242,8 @@ func scrape(ctx context.Context, url, prefix string) (float64, error) {
 const (
 	idlePollCount = 1000
 	idlePollsName = "1000 idle polls, "
-	// idlePollGap separates the starts of the polls, so that their commands could not share a few
-	// raft entries.
+	// idlePollGap staggers the starts of the polls. If polls did write to the raft log,
+	// simultaneous polls could be batched into a few entries, which would hide their cost.
 	idlePollGap = time.Millisecond
 )
 
@@ -291,8 +293,9 @@ func (b *suite) idlePolls(ctx context.Context, bin bench.Build) (rows []row, err
 	return rows, err
 }
 
-// idleLogRow compares the raft entries while polls begin, wait and time out with those in the same
-// time without polls. An idle broker writes ticks, so the two counts may differ by one.
+// idleLogRow checks that idle polls add nothing to the raft log. It counts the entries while polls
+// begin, wait and time out, and again for the same duration without polls. An idle broker writes
+// ticks, so the two counts may differ by 1.
 func idleLogRow(ctx context.Context, p *bench.Process) (row, error) {
 	entriesDuring := func(fn func() error) (float64, error) {
 		const metric = `queen_raft_index{kind="log"}`
@@ -312,8 +315,8 @@ func idleLogRow(ctx context.Context, p *bench.Process) (row, error) {
 	return r.atMost(1, ticks+1, "ticks without polls + 1"), err
 }
 
-// pollIdly runs idlePollCount pops at once that find nothing: half on queues of their own, and half
-// on other partitions of liveQueue.
+// pollIdly runs idlePollCount concurrent pops that find nothing. Half of the pops each use a
+// separate queue, and the other half each use an empty partition of liveQueue.
 func pollIdly(ctx context.Context, p *bench.Process, query string) error {
 	var group errgroup.Group
 	for i := range idlePollCount {

@@ -23,7 +23,7 @@ func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
 	s := newMetadataStore()
 	defer s.Close()
 	parquet := parquetZstd.With(s.settings())
-	// Without this wait, the result could be that of a backfill whose table has failed.
+	// Wait for the table. Otherwise a backfill whose table has failed would count as a result.
 	published := func(ctx context.Context, p *bench.Process) error {
 		return waitPublished(ctx, p, p.Observed().Windows)
 	}
@@ -71,8 +71,8 @@ type publishCost struct {
 	catchUpSeconds   float64 // for all earlier windows
 }
 
-// windowCost lets a new broker continue a lake that has this many windows, and measures the next
-// ones, each in a version of its own.
+// windowCost measures the cost of publishing a window into a lake that already has history windows.
+// A new broker continues that lake, and publishes each new window as a separate version.
 func (b *suite) windowCost(ctx context.Context, bin bench.Build, history int) (cost publishCost, err error) {
 	b.Logf("publishing after %d windows", history)
 	const queue = "live-0"
@@ -218,8 +218,8 @@ func (s *metadataStore) list(w io.Writer, prefix, after string, limit int) {
 	fmt.Fprint(w, `</ListBucketResult>`)
 }
 
-// addHistory adds the manifests of five-minute windows that end an hour ago. Their data objects are
-// not needed, because publishing reads none.
+// addHistory adds the manifests of five-minute windows that end an hour ago. The data objects are
+// not needed, because publishing does not read them.
 func (s *metadataStore) addHistory(prefix, queue string, windows int) {
 	const tenant = "00000000-0000-0000-0000-000000000001"
 	const length = 5 * time.Minute

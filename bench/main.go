@@ -21,7 +21,7 @@ import (
 	"queen/internal/cli/bench"
 )
 
-// options are the command line. The exported ones are part of the results.
+// options are the command-line flags. The exported fields are saved with the results.
 type options struct {
 	SizeMB   int            `json:"sizeMB"`
 	MemoryMB int            `json:"memoryMB"`
@@ -210,7 +210,7 @@ func newSuite(o options) (*suite, error) {
 func (b *suite) close() {
 	b.Close()
 	if b.bucket != "" {
-		// Queen's keys need no permission to delete, so this is left to the user.
+		// Queen's credentials may lack the permission to delete, so print the command for the user.
 		fmt.Fprintf(os.Stderr, "\nTo delete the benchmark's objects:\n"+
 			"  aws s3 rm --recursive --endpoint-url \"$QUEEN_S3_ENDPOINT\" s3://%s/%s/\n", b.bucket, b.setup.Prefix)
 	}

@@ -181,6 +181,6 @@ func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop fu
 		}
 		return nil
 	}
-	// The first copy waits for the table, and is not timed.
+	// Run the first copy here, untimed, because it also waits for DuckDB to load the table.
 	return []bench.Trial{b.referenceTrial(duckdbName, copyTable)}, stop, copyTable(ctx)
 }

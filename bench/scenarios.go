@@ -108,7 +108,7 @@ func (b *suite) restart(ctx context.Context, bin bench.Build) ([]row, error) {
 	return rows, p.Stop()
 }
 
-// idle measures what a sink costs whose many queues are all mirrored.
+// idle measures the cost of a sink that has 10,000 queues and nothing left to mirror.
 func (b *suite) idle(ctx context.Context, bin bench.Build) ([]row, error) {
 	const queues = 10_000
 	d, err := b.Dataset(ctx, bench.Shape{Queues: queues, Partitions: 1, PerAppend: 1, Records: queues})
@@ -176,8 +176,8 @@ func idleUsage(ctx context.Context, bin bench.Build, dir string, sink bench.Sett
 	return u, p.Stop()
 }
 
-// largestLag returns the largest lag of the queues that go to storeBucket. It fails unless as many
-// queues as expected have one.
+// largestLag returns the largest lake lag among the queues that are mirrored to bench.StoreBucket.
+// It fails unless exactly expected queues report a lag.
 func largestLag(ctx context.Context, p *bench.Process, expected int) (float64, error) {
 	sinks, err := p.Sinks(ctx)
 	if err != nil {

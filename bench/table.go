@@ -31,8 +31,8 @@ const (
 	// noSinkMBPerSecond makes the latency trial without a sink about as long as a backfill on one
 	// core. A shorter trial would miss the broker's periodic flushes.
 	noSinkMBPerSecond = 80
-	// firstWindowRate is the windows per second of commit 5cb5f37, which the target refers to. The
-	// store's latency determines it, not the machine.
+	// firstWindowRate is the windows per second that commit 5cb5f37 reached; the target is relative
+	// to this rate. The rate depends on the store's latency, not on the machine.
 	firstWindowRate = 52
 )
 
@@ -181,7 +181,8 @@ func (b *suite) tableRows(buildName string, cores int) []row {
 			add(r)
 			continue
 		}
-		// A higher value must be faster while cores are left, and must not be slower after that.
+		// A higher concurrency must be 10% faster while there are idle cores. Once all cores are
+		// busy, it may be at most 10% slower.
 		previous := concurrencySteps[i-1]
 		target := 0.9
 		if previous < cores {

@@ -91,7 +91,8 @@ func (b *suite) killNode(ctx context.Context, bin bench.Build, leader bool) (tim
 	return time.Since(killed), err
 }
 
-// startCluster returns the nodes that it started, even with an error.
+// startCluster starts a cluster. Even on an error it returns the nodes that have started, so that
+// the caller can kill them.
 func (b *suite) startCluster(ctx context.Context, bin bench.Build, sink bench.Settings) ([]*bench.Process, error) {
 	addresses, err := freeAddresses(2 * clusterNodes)
 	if err != nil {
@@ -149,7 +150,8 @@ func ownedQueues(ctx context.Context, k int, nodes ...*bench.Process) ([]string,
 	return names, nil
 }
 
-// waitRenewal waits until a node renews one of its leases. It renews all of them together.
+// waitRenewal waits until a node renews its sink leases. Watching one lease is enough, because a
+// node renews all its leases together.
 func waitRenewal(ctx context.Context, p *bench.Process, sink string) error {
 	owned, err := ownedQueues(ctx, 1, p)
 	if len(owned) == 0 {

@@ -23,7 +23,7 @@ import (
 const (
 	tenantCount    = 100
 	tenantQueues   = 20
-	hangingTenants = 10 // the first ones
+	hangingTenants = 10 // tenants 0 to 9
 	tenantWindow   = 10 * time.Second
 	tenantRound    = 2 * time.Second // every queue gets one record per round
 	healthyPhase   = 30 * time.Second
@@ -44,7 +44,7 @@ var proxySettings = bench.Settings{
 	"QUEEN_ENCRYPTION_KEY":     strings.Repeat("ab", 32),
 }
 
-// noise are JSON strings of random bytes in base64.
+// noise generates payloads that barely compress: JSON strings of random bytes in base64.
 type noise struct{}
 
 func (noise) Sizes() (mean, largest int) { return noiseBytes, noiseBytes }
@@ -57,9 +57,10 @@ func (noise) AppendPayload(dst []byte, i int) []byte {
 	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), random), '"')
 }
 
-// hangingStore is a store in which a bucket stops responding to uploads at its first large one. If
-// it stopped earlier, small windows would hang and keep the large one from starting. Probes still
-// succeed, which is the worst case: the sink keeps starting windows, and they hold memory.
+// hangingStore is a store whose buckets stop responding to uploads from their first upload of 1 MiB
+// or more. If a bucket hung earlier, its small windows would block and the large window would never
+// start. Probes still succeed, which is the worst case: the sink keeps starting windows, and those
+// windows hold memory.
 type hangingStore struct {
 	store
 	mu      sync.Mutex
@@ -104,7 +105,7 @@ type tenantLoad struct {
 // the buckets of some tenants hang with large windows in flight.
 func (b *suite) tenants(ctx context.Context, bin bench.Build) ([]row, error) {
 	if bin.Name == baselineBuild {
-		return nil, nil // it may be older than tenants
+		return nil, nil // the baseline may not support tenants
 	}
 	s3 := &hangingStore{hanging: map[string]bool{}}
 	s3.Server = httptest.NewServer(s3)
@@ -128,7 +129,8 @@ func (b *suite) tenants(ctx context.Context, bin bench.Build) ([]row, error) {
 	if err := load.provision(ctx, tenantCount); err != nil {
 		return nil, err
 	}
-	// The sinks start after these records. They keep the memory of large pushes out of the result.
+	// Push large records before the sinks start. The phase without sinks then includes the memory
+	// of large pushes, so that memory is not attributed to the sinks.
 	if err := load.pushLarge(ctx); err != nil {
 		return nil, err
 	}
@@ -241,8 +243,8 @@ func (l *tenantLoad) pushLarge(ctx context.Context) error {
 	return nil
 }
 
-// run pushes in rounds for some time. The memory that it returns is the peak since the process
-// started, and the lag that of the healthy queues.
+// run pushes in rounds for the given duration. It returns the peak memory since the process
+// started, and the largest lake lag of the healthy queues.
 func (l *tenantLoad) run(ctx context.Context, duration time.Duration, healthyQueues int) (usage, error) {
 	var u usage
 	begin := cpuNow(l.PID())
