@@ -12,8 +12,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// aheadQueue gets records only from the faults in this file. They strike while a window is encoded
-// ahead and has no intent yet.
+// aheadQueue gets records only from the faults in this file. These faults strike while the sink has
+// encoded a window ahead of time, before writing the window's intent.
 const aheadQueue = "ahead"
 
 // previewLog reports the previews of aheadQueue.
@@ -32,8 +32,8 @@ func (l previewLog) Preview(
 	return listing, err
 }
 
-// aheadFault returns a fault that holds an upload of aheadQueue until the next window is encoded,
-// and then calls strike. strike may end the hold before it returns.
+// aheadFault returns a fault that holds back an upload of aheadQueue until the sink has encoded the
+// next window, and then calls strike. strike may call release to let the upload continue.
 func aheadFault(name string, strike func(sim *simulation, owner *process, release func())) fault {
 	return fault{name: name, usesBucket: true, inject: func(in injection) {
 		sim := in.sim

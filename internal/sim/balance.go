@@ -14,15 +14,15 @@ import (
 	"queen/stages/record"
 )
 
-// balance compares what was acknowledged in one partition with what the lake has of it.
+// balance compares what was acknowledged in one partition with what the lake has of that partition.
 //
-// Offsets begin again at 0 when a queue is deleted and created again, and a manifest does not say
-// to which of those queues a lost offset belongs. So a record in the lake is recognized by its
-// offset and payload, and lost offsets are counted: if two records were acknowledged at offset 5
-// and neither is in the lake, then offset 5 must be listed as lost twice.
+// Offsets restart at 0 when a queue is deleted and created again, and a manifest does not say which
+// incarnation a lost offset belongs to. So a record in the lake is identified by its offset and
+// payload, and lost offsets are counted: if two records were acknowledged at offset 5 and neither
+// is in the lake, then offset 5 must be listed as lost twice.
 //
-// A record of a push with an unknown outcome may be in the lake once. If it is not, it excuses one
-// lost offset that no acknowledged record explains.
+// A record whose push had an unknown outcome may be in the lake at most once. If the record is not
+// in the lake, it may account for one lost offset that no acknowledged record explains.
 type balance struct {
 	queue, partition    string
 	acked, inLake, lost int

@@ -40,8 +40,9 @@ func (b bucketLake) Open(_ context.Context, key string) (io.ReadCloser, error) {
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
-// settleTime is how long the sinks keep running once everything acknowledged is in the lake. It
-// lets them mirror the pushes with an unknown outcome, and write any window that they should not.
+// settleTime is how long the sinks keep running once every acknowledged record is in the lake. In
+// that time they mirror the pushes with an unknown outcome, and a broken sink gets the chance to
+// write a wrong window.
 const settleTime = 15 * time.Second
 
 // check waits until the nodes agree and everything is in the lake, and reports what is wrong.
@@ -103,7 +104,8 @@ func (sim *simulation) check() {
 	}
 }
 
-// isDeleted reports whether a client has deleted a queue, and the node has none of that name now.
+// isDeleted reports whether a client has deleted a queue, and the node now has no queue of that
+// name.
 func (sim *simulation) isDeleted(proc *process, queue string) bool {
 	code, _ := proc.request(sim.t.Context(), "GET", "/api/v1/resources/queues/"+queue, nil)
 	return code == http.StatusNotFound && sim.history.queues[queue].deleted

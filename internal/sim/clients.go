@@ -19,7 +19,7 @@ const (
 	targetBytes         = 16 << 10 // of a window
 )
 
-// pushedRecord is one message of a push.
+// pushedRecord is one record of a push.
 type pushedRecord struct {
 	Queue         string          `json:"queue"`
 	Partition     string          `json:"partition"`

@@ -19,7 +19,8 @@ func (sim *simulation) startConsumers() *consumetest.Workload {
 	})
 }
 
-// finishConsumers reports their violations, and adds their records to what the lake must have.
+// finishConsumers reports the consumers' violations, and adds the consumers' records to what the
+// lake must have.
 func (sim *simulation) finishConsumers(w *consumetest.Workload) {
 	report := w.Finish()
 	for _, text := range report.Violations {
@@ -57,7 +58,8 @@ func (sim *simulation) requestAnyNode(method, path string, body []byte) (status 
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	status, response = proc.request(ctx, method, path, body)
-	// A real node finishes its requests before it closes the broker; this one does not.
+	// A real node finishes its requests before it closes the broker. A simulated node does not, so
+	// a 5xx from a stopping node counts as no response.
 	stopped := status >= 500 && !proc.ready.Load()
 	if proc.poweredOff.Load() || status == http.StatusServiceUnavailable || stopped {
 		return 0, nil, errNoResponse

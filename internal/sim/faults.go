@@ -128,8 +128,9 @@ func (sim *simulation) injectFaults(ctx context.Context, s stream, chosen []faul
 	}
 }
 
-// runFaults lets the first outage of the bucket last for its time, with the faults that leave the
-// bucket alone. Then it injects all the chosen faults until ctx ends, and resets the clocks.
+// runFaults runs in two phases. During the bucket's first outage, it injects only the faults that
+// do not involve the bucket. Then it injects all chosen faults until ctx ends, and finally resets
+// the clocks.
 func (sim *simulation) runFaults(ctx context.Context, chosen []fault) {
 	outage, cancel := context.WithTimeout(ctx, sim.setup.firstOutage)
 	defer cancel()
@@ -252,9 +253,10 @@ func (in injection) failSomeRequests() {
 	in.sim.count("bucket fault")
 }
 
-// resetBucket ends the faults of the bucket. With an even seed, the sinks never see what it holds:
-// exactly-once delivery must not depend on reads or listings, and the check of the lake's history
-// would otherwise stop a broken sink before the audit can see the damage.
+// resetBucket ends the faults of the bucket. With an even seed, the bucket then still appears empty
+// to the sinks. That has two purposes. It checks that exactly-once delivery does not depend on
+// reads or listings. It also disables the sink's check of the lake's history, which would stop a
+// broken sink before the audit could see the damage.
 func (sim *simulation) resetBucket() {
 	sim.s3.ClearRules()
 	if sim.seed%2 == 0 {

@@ -16,13 +16,13 @@ type history struct {
 	aheadPushes int // see pushAheadWindow
 }
 
-// queueHistory is the history of all queues that have had one name.
+// queueHistory is the history of one queue name, across deletes and recreations of the queue.
 type queueHistory struct {
 	partitions    map[string]*partitionHistory
 	total         int  // acknowledged records that the lake must have or list as lost
 	unknown       int  // records that may have been stored without an acknowledgement
 	mayRemove     bool // records may be gone from the log
-	mayLose       bool // even before they were mirrored, and without a response that says so
+	mayLose       bool // records may be removed before they are mirrored, with no response saying so
 	lostByDeletes int  // records that the responses to deletes have reported as lost
 	deleted       bool // a delete was sent, so the queue may not exist
 	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here
@@ -30,7 +30,7 @@ type queueHistory struct {
 
 type partitionHistory struct {
 	acked   []storedRecord  // in the order of their pushes
-	skipped int             // so many of the first ones are older than the start of the sink
+	skipped int             // how many records at the start of acked are older than the sink
 	unknown map[string]bool // payloads of pushes that have an unknown outcome and were not repeated
 }
 

@@ -58,14 +58,14 @@ func wait[T any](ctx context.Context, done <-chan T) error {
 	}
 }
 
-// ownershipChecker records who wrote the lease entry of each queue, and what was written with it.
-// Versions come from the log, so they give the order of the writes, no matter when the responses
-// came.
+// ownershipChecker checks that only the holder of a queue's sink lease writes the queue's KV
+// entries (contract S4). It records every write of a lease entry, and what else the same batch
+// wrote. Versions come from the log, so they order the writes no matter when the responses arrived.
 //
-// A batch that writes a queue's start, intent or commit pointer also rewrites its lease; a refresh
-// rewrites only leases. Either is valid only if the preceding lease write was by the same owner
-// (contract S4). Writes without a response are not recorded, which causes no false alarms, because
-// an owner has always received the response to its claim.
+// A batch that writes a queue's start, intent or commit pointer also rewrites the lease; a refresh
+// rewrites only leases. Either kind of batch is valid only if the same owner made the preceding
+// write of the lease. Writes without a response are not recorded. That causes no false alarms,
+// because an owner has always received the response to its claim.
 type ownershipChecker struct {
 	mu     sync.Mutex
 	writes map[string][]leaseWrite // by lease key

@@ -25,8 +25,8 @@ type machine struct {
 	hook *diskHook // of wal
 	log  *journal  // of all its processes
 
-	// lifecycle serializes starts and stops. It is not a mutex, because simulated time does not
-	// advance while a goroutine waits for one.
+	// lifecycle serializes starts and stops. It is a semaphore because simulated time does not
+	// advance while a goroutine waits for a mutex.
 	lifecycle *semaphore.Weighted
 
 	mu          sync.Mutex

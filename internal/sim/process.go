@@ -313,8 +313,8 @@ func (proc *process) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// stall delays the sink's batches for a while. After that they are sent, whatever has become of
-// their leases.
+// stall delays the sink's KV batches for the given duration. The batches are then sent, even if the
+// sink has lost its leases meanwhile.
 func (proc *process) stall(duration time.Duration) {
 	done := make(chan struct{})
 	proc.mu.Lock()

@@ -50,8 +50,9 @@ type queueClient struct {
 	pushes  int
 }
 
-// runQueueClients runs one client for each kind of retention, whose queue stays, and the clients
-// that delete their queues. It returns when all have finished, soon after ctx ends at the latest.
+// runQueueClients runs one client for each kind of retention, which keeps its queue, and four
+// clients that delete their queues. It returns when all clients have finished, at the latest soon
+// after ctx ends.
 func (h *history) runQueueClients(ctx context.Context, runTime time.Duration) {
 	var work sync.WaitGroup
 	for n := range len(retentions) + deletedQueues {
@@ -71,8 +72,8 @@ func (h *history) runQueueClients(ctx context.Context, runTime time.Duration) {
 	work.Wait()
 }
 
-// keep creates the queue and pushes for a while. What it loses later has to reach a manifest
-// although no record follows.
+// keep creates the queue and pushes for a while. If retention removes records after the last push,
+// the loss must still be listed in a manifest, although no further record arrives.
 func (c *queueClient) keep(ctx context.Context, g generator, r retention) {
 	c.history.configure(c.queue, r)
 	c.pushFor(ctx, g.split(), r, pick(g, time.Second, 15*time.Second, 80*time.Second))

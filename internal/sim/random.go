@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// generator is a source of random choices for one goroutine. If goroutines shared one, the Go
-// scheduler would decide who gets which number, and a seed would fix nothing.
+// generator is a source of random choices for one goroutine. If goroutines shared a generator, the
+// Go scheduler would decide which goroutine gets which number, and a seed would not determine the
+// choices.
 type generator struct{ *rand.Rand }
 
 // stream is a part of the simulation that has its own generators.

@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// A journal keeps its first and its last lines, and cuts off long ones.
+// A journal keeps its first 200 and last 800 lines, and truncates each line to 1000 bytes.
 const (
 	firstLines   = 200
 	lastLines    = 800

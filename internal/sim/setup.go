@@ -71,8 +71,8 @@ func (sim *simulation) addSinkAfterBacklog() {
 	}
 }
 
-// waitUntilReady waits until all nodes serve requests, at the cluster version from which the
-// registration of a sink counts.
+// waitUntilReady waits until all nodes serve requests and have reached the newest cluster version.
+// The registration of a sink takes effect only at a high enough version.
 func (sim *simulation) waitUntilReady() {
 	notReady := func(m *machine) bool {
 		proc := m.running()

@@ -36,7 +36,8 @@ func (s *stateChecker) watch(ctx context.Context, sim *simulation) {
 	}
 }
 
-// compare compares a node with what was seen at its index before. It skips a node that is stopping.
+// compare compares a node's state with the digest that was recorded earlier for the same raft
+// index. It skips a node that is stopping.
 func (s *stateChecker) compare(sim *simulation, proc *process) {
 	hash := sha256.New()
 	applied, err := proc.broker.State().ScanReplicated(func(key, value []byte) {

@@ -16,14 +16,15 @@ import (
 )
 
 // hintRepairTime is how long a table's hint may name an older version after the bucket has executed
-// a PUT late. The owner checks the hint two minutes after its last version.
+// a delayed PUT. The table's owner checks the hint two minutes after publishing its last version.
 const hintRepairTime = 2*time.Minute + settleTime
 
 // checkTables checks the Iceberg tables, and returns the versions that their hints name.
 //
-// A table has two heads. The catalog and the status follow its KV entry, which must be complete as
-// soon as the status shows no lag. Readers without the catalog follow its hint, which a former
-// owner can set back without the status showing that (docs/DESIGN.md, "Iceberg tables").
+// Two places name a table's current version. The catalog and the status use the table's KV entry,
+// which must be up to date as soon as the status shows no lag. Readers without the catalog use the
+// hint. A former owner can set the hint back, and the status does not show that (docs/DESIGN.md,
+// "Iceberg tables").
 func (sim *simulation) checkTables() map[string]tabletest.Head {
 	if !sim.hasTables() {
 		return nil
@@ -111,7 +112,8 @@ func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
 			}
 		}
 	}
-	// A node shows the holder that it saw last, so all three may show that another has the queue.
+	// A node reports the lease holder that it saw last, so all three nodes may report that another
+	// node holds the queue. Require that some node owns the queue.
 	for _, name := range held {
 		if !owned[name] {
 			return name, true
@@ -135,9 +137,9 @@ func (m *machine) queueReports() []status.QueueReport {
 	return s.Status().Sinks[0].Queues
 }
 
-// recreateDeletedWithLaggingTables creates each deleted queue again whose table lacks records of
-// its lake, and reports whether there was any. A deleted queue has no owner, so what its last owner
-// has left undone waits until the queue exists again (docs/DESIGN.md, "Iceberg tables").
+// recreateDeletedWithLaggingTables recreates every deleted queue whose table lacks records of its
+// lake, and reports whether there was such a queue. A deleted queue has no owner, so its table
+// cannot catch up until the queue exists again (docs/DESIGN.md, "Iceberg tables").
 func (sim *simulation) recreateDeletedWithLaggingTables() (found bool) {
 	heads := sim.readHeads()
 	for _, queue := range sim.history.pushedQueues() {
@@ -160,7 +162,8 @@ func (sim *simulation) lakeRecords(queue string) (records int64) {
 	return records
 }
 
-// publishedRecords returns the records in a table by its KV entry, on the node that is furthest.
+// publishedRecords returns how many records a table has according to its KV entry, on the most
+// up-to-date node.
 func (sim *simulation) publishedRecords(queue string) (records int64) {
 	for _, m := range sim.machines {
 		records = max(records, m.tableEntry(queue).Published.Records)
@@ -197,8 +200,9 @@ func (sim *simulation) hintPuts(queue string) []fakes3.Request {
 
 func wasDelayed(r fakes3.Request) bool { return r.Executed.After(r.Arrived) }
 
-// describeTable returns what tells a stale hint from a table that is not published: each node's
-// status and KV entry, and the last PUTs of the hint. Times are those of the journals.
+// describeTable returns the details needed to tell a stale hint from an unpublished table: each
+// node's status and KV entry, and the last PUTs of the hint. Times are on the same scale as in the
+// journals.
 func (sim *simulation) describeTable(queue string) string {
 	var b strings.Builder
 	start := sim.faultLog.start
