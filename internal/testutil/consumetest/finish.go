@@ -73,7 +73,7 @@ func (w *Workload) pushLastMessages() map[partitionKey][]string {
 			inputs[at] = w.history.pushed[at]
 		}
 	}
-	w.eventually(func() bool { // checkTimers reports those that have not fired
+	w.eventually(func() bool { // checkTimers reports the timers that have not fired
 		var pending struct{ Rows []object }
 		return w.try("GET", "/api/v1/timers/"+JobsQueue, nil, &pending) && len(pending.Rows) == 0
 	})

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// minLeaseTime is how long a lease lasts at least. Each step of a clock may shorten it by a second.
+// minLeaseTime is the shortest time that a consumer lease can last. It is less than leaseTime
+// because each step of a clock may shorten a lease by a second.
 const minLeaseTime = leaseTime / 2
 
 type partitionKey struct{ queue, partition string }
@@ -37,13 +38,13 @@ type delivery struct {
 	ackSent          int // seq of its first ack; 0 if there was none
 }
 
-// mayPrecede reports whether the lease of d may have ended before that of other began.
+// mayPrecede reports whether d's lease may have ended before other's lease began.
 func (d *delivery) mayPrecede(other *delivery) bool {
 	return (d.ackSent != 0 && d.ackSent < other.returned.seq) || other.returned.time.Sub(d.called.time) >= minLeaseTime
 }
 
-// cursor is what clients know about a group's position in a partition. Requests have unknown
-// outcomes, so there are two bounds.
+// cursor is what clients know about a group's position in a partition. A request can have an
+// unknown outcome, so the position has an upper bound (attempted) and a lower bound (confirmed).
 type cursor struct {
 	attempted  int64       // no ack was sent that could complete this offset or a higher one
 	confirmed  []confirmed // increasing in both fields
@@ -190,7 +191,8 @@ func (h *history) confirm(key cursorKey, end int64) {
 	})
 }
 
-// addNack records that a message may have become a dead letter, or that it is known to be one.
+// addNack records that a message may have become a dead letter or, if known is set, that it
+// certainly has.
 func (h *history) addNack(key letterKey, known bool) {
 	h.locked(func() { h.letters[key] = h.letters[key] || known })
 }
@@ -226,8 +228,8 @@ func (h *history) checkLetters(letters []letterKey) {
 	checkAtMostOnce(h, "dead letter", h.letters, letters)
 }
 
-// checkAtMostOnce checks that found has only keys of requested, none of them twice, and all those
-// that are true.
+// checkAtMostOnce checks that every key in found was requested and occurs only once, and that found
+// has every key whose request was acknowledged (true in requested).
 func checkAtMostOnce[K comparable](h *history, kind string, requested map[K]bool, found []K) {
 	rest := maps.Clone(requested)
 	for _, key := range found {

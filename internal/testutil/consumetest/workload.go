@@ -274,13 +274,14 @@ func (w *Workload) acknowledge(r *rand.Rand, d *delivery) {
 	}
 }
 
-// resultsOf returns the partition that gets the copies of another.
+// resultsOf returns the partition that receives the copies of at's messages.
 func resultsOf(at partitionKey) partitionKey {
 	return partitionKey{queue: ResultsQueue, partition: at.queue + "-" + at.partition}
 }
 
-// forward completes a delivery and pushes its copies in one transaction. They have no transaction
-// IDs and no lease is required, so only the acks keep a repeated transaction from pushing again.
+// forward acks a delivery and pushes copies of its messages, in one transaction. The copies have no
+// transaction IDs and the transaction requires no lease, so only the acks prevent a repeated
+// transaction from pushing the copies again.
 func (w *Workload) forward(r *rand.Rand, d *delivery) {
 	to := resultsOf(d.cursor.partitionKey)
 	var operations []object

@@ -184,7 +184,7 @@ func (d *FS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	return &writer{reader: reader{d: d, f: f}, name: name, created: true}, nil
 }
 
-// Delete implements types.VFS. Like the real one it syncs the directory.
+// Delete implements types.VFS. Like raft-wal's own Delete, it syncs the directory.
 func (d *FS) Delete(dir, name string) error {
 	if err := checkDir("remove", dir); err != nil {
 		return err

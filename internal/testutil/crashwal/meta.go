@@ -32,8 +32,8 @@ func cloneState(s types.PersistentState) types.PersistentState {
 	return s
 }
 
-// Meta returns the meta store of the disk. It stays with the disk: closing it keeps what was
-// committed.
+// Meta returns the disk's meta store. Its content belongs to the disk, so closing the store keeps
+// what was committed.
 func (d *FS) Meta() types.MetaStore { return &metaStore{d: d} }
 
 type metaStore struct{ d *FS }

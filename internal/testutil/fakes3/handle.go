@@ -162,8 +162,8 @@ func (s *Server) writeResponse(w http.ResponseWriter, r *http.Request, rec *Requ
 }
 
 func (s *Server) trickle(w http.ResponseWriter, r *http.Request, body []byte, interval time.Duration) {
-	// Wait a moment, so that the client finishes sending its request: if the response begins before
-	// that, it may lose the connection.
+	// Give the client a moment to finish sending its request. If the response begins earlier, the
+	// client may lose the connection.
 	if !s.sleep(r, time.Millisecond) {
 		disconnect()
 	}

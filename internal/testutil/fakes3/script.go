@@ -116,8 +116,8 @@ func matches(pattern, key string) bool {
 	return whole || last
 }
 
-// wait blocks until the channel, the request's connection or the server ends. It reports whether to
-// continue.
+// wait blocks until c is ready, the request's connection ends, or the server closes. It returns
+// true only in the first case.
 func (s *Server) wait(r *http.Request, c <-chan struct{}) bool {
 	select {
 	case <-c:

@@ -59,8 +59,8 @@ func (s *Server) authenticate(r *http.Request, bodyHash string) (resp response, 
 	return resp, true
 }
 
-// checkSignature computes the AWS Signature Version 4 of a request from what arrived and compares
-// it with the one it carries.
+// checkSignature recomputes the AWS Signature Version 4 of a request, and compares it with the
+// signature in the Authorization header.
 func checkSignature(r *http.Request, secret, bodyHash string) error {
 	fields, ok := strings.CutPrefix(r.Header.Get("Authorization"), "AWS4-HMAC-SHA256 ")
 	if !ok {

@@ -23,9 +23,9 @@ func Flip(b []byte, bit uint32) []byte {
 	return out
 }
 
-// Bounded runs a decoder, and fails the test if it allocates more than `times` bytes for each byte
-// of input, plus a constant. Allocations of other goroutines count too, so the least of three runs
-// decides.
+// Bounded runs a decoder, and fails the test if the decoder allocates more than `times` bytes per
+// byte of input, plus 128 KiB. Allocations of other goroutines are counted too, so the best of up
+// to three runs is used.
 func Bounded(t testing.TB, input, times int, decode func()) {
 	t.Helper()
 	limit := uint64(times)*uint64(input) + slack

@@ -129,8 +129,8 @@ func (n *Net) Cut(from, to string, cut bool) {
 	n.changed = nil
 }
 
-// blocked reports whether one of the two directions is cut: a new stream needs both. The caller
-// holds mu.
+// blocked reports whether either direction between two nodes is cut. A new stream needs both
+// directions. The caller holds mu.
 func (n *Net) blocked(from, to string) bool {
 	return n.cut[[2]string{from, to}] || n.cut[[2]string{to, from}]
 }
@@ -231,8 +231,8 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends the stream here immediately. The other end learns of it as soon as the link is not
-// cut.
+// Close closes this end of the stream immediately. If the link is cut, the other end sees the close
+// only when the link heals.
 func (c *conn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package rowstest has in-memory windows, for tests of formats and of what reads their objects
-// back. The real store is in package segment.
+// Package rowstest provides in-memory windows for tests of the formats and of their readers. The
+// real store is in package segment.
 package rowstest
 
 import (
@@ -35,8 +35,8 @@ func (a Append) Records() iter.Seq2[record.Record, error] {
 	}
 }
 
-// Read returns the Read function of encode.Rows for these appends: the Off of an append of the
-// listing is its index here.
+// Read returns a Read function for encode.Rows that serves the given appends. The Off field of each
+// record.Append must be an index into all.
 func Read(all []Append) func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 	return func(ctx context.Context, appends []record.Append, into func(int, record.Body) error) error {
 		for i, a := range appends {

@@ -22,7 +22,7 @@ import (
 	"queen/stages/record"
 )
 
-// Bucket is the objects of a bucket. A *fakes3.Server is one.
+// Bucket gives access to the objects of a bucket. *fakes3.Server implements Bucket.
 type Bucket interface {
 	Keys() []string
 	Object(key string) (data []byte, found bool)
@@ -55,9 +55,9 @@ type Head struct {
 	Records int64
 }
 
-// Check returns the heads of all tables by queue. It returns an error unless every snapshot of
-// every metadata file lists exactly the objects of the windows up to its queen.k, each once, apart
-// from those that cannot be in a table or were dropped.
+// Check checks all tables, and returns their heads by queue. Every snapshot of every metadata file
+// must list exactly the objects of the windows up to its queen.k, each once. Windows that are not
+// Parquet, that span days, or whose day was dropped must be left out.
 func Check(b Bucket) (map[string]Head, error) {
 	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
 	heads := map[string]Head{}
