@@ -17,7 +17,7 @@ linters:
   exclusions:
     presets: [std-error-handling] # unchecked Close, Flush, os.Remove and printing
     rules:
-      - path: ^(cmd|bench|examples|test|internal/sim|internal/cli/bench)/|_test\.go$
+      - path: ^(cmd|bench|examples|test|internal/(sim|cli/bench|testutil/fakes3))/|_test\.go$
         linters: [forbidigo]
       # Tests compare errors by identity to check that they are passed on unchanged.
       - path: _test\.go$

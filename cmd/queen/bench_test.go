@@ -133,7 +133,7 @@ func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) 
 		t.Fatal(err)
 	}
 	close(upload)
-	<-exited
+	_ = <-exited // an interrupt is an error
 	for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
 		if !strings.Contains(output.String(), want) {
 			t.Errorf("missing %q in:\n%s", want, &output)
