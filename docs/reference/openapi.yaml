@@ -3911,12 +3911,12 @@ components:
       required: [totalBytes, remainingBytes, bytesPerSecond, etaSeconds]
       properties:
         bytesPerSecond:
-          description: BytesPerSecond is how fast the backlog has shrunk since it was largest.
+          description: BytesPerSecond is how fast the backlog has shrunk since its peak.
           type: number
-        etaSeconds: {description: null while it does not shrink, type: [number, "null"]}
+        etaSeconds: {description: null while the backlog is not shrinking, type: [number, "null"]}
         remainingBytes: {type: integer, format: int64}
         totalBytes:
-          description: the largest backlog since it fell behind
+          description: the largest backlog since the sink fell behind
           type: integer
           format: int64
     console.Cause:
@@ -3959,12 +3959,15 @@ components:
       type: object
       required: [name, lag, lagSeconds, leased]
       properties:
-        lag: {description: messages that it has not completed, type: integer, format: int64}
-        lagSeconds: {description: age of the oldest of them, type: number}
+        lag:
+          description: messages that the group has not completed
+          type: integer
+          format: int64
+        lagSeconds: {description: age of the oldest such message, type: number}
         leased: {type: integer, format: int64}
         name: {type: string}
     console.History:
-      description: 'History is the body of GET history: about ten minutes of one queue, or of all of a tenant.'
+      description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object
       required: [pushed, consumed, lag]
       properties:
@@ -4010,7 +4013,7 @@ components:
           description: stays after the queue has recovered
           anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
         owner: {description: 'the instance that holds the lease, if any', type: string}
-        ownerNode: {description: 'its node, or 0 if it did not respond', type: integer}
+        ownerNode: {description: 'the owner''s node, or 0 if that node did not respond', type: integer}
         payloadMBPerSecond:
           description: PayloadMBPerSecond is how fast the owner commits payload to the lake, in 10^6 bytes before compression.
           type: number
@@ -4030,11 +4033,11 @@ components:
         error: {type: string}
         failure: {description: its fatal error, type: string}
         id: {type: integer}
-        ownedQueues: {description: 'that it mirrors, of all tenants', type: integer}
+        ownedQueues: {description: 'queues that the node mirrors, of all tenants', type: integer}
         role:
-          description: Role is leader, follower, candidate or shutdown; or unreachable; or unknown, if it runs an older version; or nonmember, if the node that responded is not in the cluster.
+          description: Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node did not respond, and unknown if the node runs an older version. It is nonmember if the node that served the request is not in the cluster.
           type: string
-        self: {description: it is the node that responded, type: boolean}
+        self: {description: this node served the request, type: boolean}
         uptimeSeconds: {type: number}
         version: {type: string}
         voter: {type: boolean}
@@ -4069,9 +4072,9 @@ components:
         detail: {description: 'what was observed, such as an error message', type: string}
         docs: {description: a page of the documentation, type: string}
         label: {description: 'two words, for a table', type: string}
-        nodes: {description: that have it, type: array, items: {type: integer}}
+        nodes: {description: the affected nodes, type: array, items: {type: integer}}
         queueCount: {type: integer}
-        queues: {description: the first few that have it, type: array, items: {type: string}}
+        queues: {description: the first 5 affected queues, type: array, items: {type: string}}
         severity: {$ref: '#/components/schemas/console.Severity'}
         tenant: {description: of the sink; empty for a problem of the cluster, type: string}
         title: {type: string}
@@ -4094,9 +4097,12 @@ components:
         consumeRate: {description: of all groups together, type: number}
         deadLetters: {type: integer, format: int64}
         groupCount: {type: integer}
-        messages: {description: 'that the broker has: its depth', type: integer, format: int64}
+        messages:
+          description: 'the queue''s depth: records that the broker has'
+          type: integer
+          format: int64
         mirror:
-          description: null if no sink mirrors it
+          description: null if no sink mirrors the queue
           anyOf: [{$ref: '#/components/schemas/console.Mirror'}, {type: "null"}]
         name: {type: string}
         partitions: {type: integer}
@@ -4115,10 +4121,10 @@ components:
           items: {$ref: '#/components/schemas/console.Group'}
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
-          description: SkippedBefore is set if the sink began at that time, with the start "latest", and so has not mirrored earlier records.
+          description: SkippedBefore is the time at which the sink began, if its start was "latest". Records from before that time are not mirrored.
           type: string
         sql:
-          description: empty if no sink mirrors it
+          description: empty if no sink mirrors the queue
           type: array
           items: {$ref: '#/components/schemas/console.SQL'}
     console.QueuePage:
@@ -4145,7 +4151,7 @@ components:
           type: array
           items: {type: number}
         values:
-          description: null where there is none
+          description: null where a sample has no value
           type: array
           items: {type: [number, "null"]}
     console.Severity:
@@ -4199,7 +4205,7 @@ components:
         pushRate: {type: number}
         queues: {type: integer}
     console.Window:
-      description: Window sums up a manifest. If that cannot be read, only K and Error are set.
+      description: Window summarizes a manifest. If the manifest cannot be read, only K and Error are set.
       type: object
       required: [k, start, end, records, bytes, objects, partitions, lost]
       properties:
@@ -4207,7 +4213,10 @@ components:
         end: {type: string}
         error: {type: string}
         k: {type: integer, minimum: 0}
-        lost: {description: records that retention removed first, type: integer, format: int64}
+        lost:
+          description: records removed before the sink read them
+          type: integer
+          format: int64
         objects: {type: integer}
         partitions: {type: integer}
         records: {type: integer, format: int64}
@@ -4217,16 +4226,16 @@ components:
       type: object
       required: [window, last, manifestUrl, manifest, manifestTruncated, records, fromLog]
       properties:
-        fromLog: {description: they are not from the bucket, type: boolean}
+        fromLog: {description: 'Records come from the log, not the bucket', type: boolean}
         last: {type: integer, minimum: 0}
         manifest: {description: 'its text, indented', type: string}
         manifestTruncated: {type: boolean}
         manifestUrl: {type: string}
         records:
-          description: the first ones
+          description: the first 20 records
           type: array
           items: {$ref: '#/components/schemas/lake.PreviewRecord'}
-        recordsError: {description: why there are not more, type: string}
+        recordsError: {description: why Records is incomplete, type: string}
         window: {$ref: '#/components/schemas/console.Window'}
     console.WindowList:
       description: WindowList is the body of GET windows.
@@ -4561,7 +4570,7 @@ components:
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
     sinkapi.DeletedQueue:
-      description: DeletedQueue counts records of a deleted queue that no committed window has or lists. They are either lost, including any losses of a new queue of that name, or kept for an open window.
+      description: DeletedQueue counts the records of a deleted queue that no committed window contains or lists as lost. If Kept is set, the records are kept for an open window. Otherwise they are lost, and the count includes any losses of a new queue with the same name.
       type: object
       required: [sink, queue, records, oldest]
       properties:
@@ -4667,7 +4676,7 @@ components:
         lakeK: {description: the last window in the lake, type: integer, minimum: 0}
         queue: {type: string}
         skipped:
-          description: Skipped has the first MaxSkippedRanges ranges of the records that this broker has not committed and that are older than TEnd. Those that are in the lake come last. The counts cover all ranges.
+          description: Skipped has the first MaxSkippedRanges ranges of the records that this broker has not committed and that are older than TEnd. Ranges that are in the lake come last. The counts cover all ranges.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.SkippedRange'}
         skippedRanges: {type: integer}
@@ -4730,7 +4739,7 @@ components:
       required: [error]
       properties: {error: {type: [string, "null"]}}
     status.Health:
-      description: 'Health is the verdict on a sink. If it is OK, it has the number of owned queues. Otherwise it has the reason and the first affected queue, if there is any queue. ReasonMissing is the exception: it comes with an OK verdict, because a queue may be created at any time (contract S1).'
+      description: Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy verdict has the reason and the first affected queue, if the sink has any queue. ReasonMissing is the only reason that comes with a healthy verdict, because the missing queue may be created at any time (contract S1).
       type: object
       required: [ok]
       properties:
@@ -4741,7 +4750,7 @@ components:
         reason: {$ref: '#/components/schemas/status.Reason'}
         staleMs: {type: integer, format: int64}
     status.LastError:
-      description: LastError is the most recent error of a queue. It stays after the queue has recovered, unless a resume has moved its commit pointer.
+      description: LastError is the most recent error of a queue. The error stays visible after the queue has recovered, unless a resume has moved the queue's commit pointer.
       type: object
       required: [at, message]
       properties: {at: {type: string}, message: {type: string}}
@@ -4767,7 +4776,7 @@ components:
         queues: {type: integer}
         share: {type: integer}
     status.QueueReport:
-      description: QueueReport describes one queue. The counts are those of this process.
+      description: QueueReport describes one queue. The counts cover only what this process has done.
       type: object
       required:
         - bufferedBytes
