@@ -54,6 +54,9 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		if err != nil {
 			return a.summary, err
 		}
+		if s.unreadable != nil {
+			return a.summary, fmt.Errorf("%s: %w", q, s.unreadable)
+		}
 		if len(s.shapes) == 0 { // no window, or none with an object: there is nothing to read
 			continue
 		}

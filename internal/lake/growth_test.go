@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"queen/stages/record"
 )
@@ -30,7 +31,8 @@ func TestOnlyVerifyRejectsUnknownManifestFields(t *testing.T) {
 	if err != nil || len(queues[0].Windows) != 3 {
 		t.Errorf("replay: %v, %v", queues, err)
 	}
-	if _, problems := verify(t, m, o); len(problems) == 0 || !strings.Contains(problems[0], `"new`) {
+	if _, problems := verify(t, m, o); len(problems) == 0 || !strings.Contains(problems[0], `"new`) ||
+		!strings.Contains(problems[0], "newer version") {
 		t.Errorf("verify: %q", problems)
 	}
 }
@@ -86,9 +88,19 @@ func TestReadersRejectAnUnknownFormat(t *testing.T) {
 	o := Options{Prefix: "queen"}
 	_, catErr := Cat(t.Context(), m, o, io.Discard)
 	_, _, replayErr := Windows(t.Context(), m, o, record.Beginning, never)
-	for _, err := range []error{catErr, replayErr} {
+	_, ddlErr := DDL(t.Context(), m, o, "duckdb", Location{Dir: "lake"}, io.Discard)
+	for _, err := range []error{catErr, replayErr, ddlErr} {
 		if err == nil || !strings.Contains(err.Error(), `window 2 has the format "csv"`) {
 			t.Errorf("got %v", err)
 		}
+	}
+}
+
+func TestStatsCountsWindowsOfAnUnknownFormat(t *testing.T) {
+	m := validLake(t)
+	convertToCSV(m, 2, key2)
+	_, s, err := Stats(t.Context(), m, Options{Prefix: "queen"}, time.Time{})
+	if err != nil || s.Problems > 0 || s.Windows != 3 {
+		t.Errorf("%s, %d problems, %v", s, s.Problems, err)
 	}
 }

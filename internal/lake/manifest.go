@@ -92,8 +92,8 @@ func parseCanonicalManifest(text []byte) (Manifest, error) {
 		for at < min(len(want), len(text)) && want[at] == text[at] {
 			at++
 		}
-		return m, fmt.Errorf("is not in canonical manifest form: byte %d begins %.30q, not %.30q",
-			at, text[at:], want[at:])
+		return m, fmt.Errorf("is not in canonical manifest form: byte %d begins %.30q, not %.30q; "+
+			"if a newer version of queen wrote it, verify with that version", at, text[at:], want[at:])
 	}
 	return m, nil
 }

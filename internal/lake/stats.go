@@ -19,6 +19,7 @@ type queueStats struct {
 	records, bytes, lost   int64 // bytes: stored, after compression
 	first, last            record.Micros
 	shapes                 map[shape][]string // the sorted file extensions of each shape
+	unreadable             error              // names a window in an unknown format, if there is one
 }
 
 // shape is the format and path layout of data objects. Objects of one shape can be read by the same
@@ -106,13 +107,14 @@ func (a *audit) stats(ctx context.Context, q *queueKeys) (queueStats, error) {
 		}
 		m, err := parseManifest(text)
 		// Check the manifest strictly, because DDL builds SQL from its fields.
-		if err != nil || !m.hasKnownFormat() || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
+		if err != nil || len(m.check(parsedKey{tenant: q.tenant, queue: q.queue, k: k})) > 0 {
 			s.gaps++
 			continue
 		}
 		if q.missingObjects(&m) > 0 {
 			s.gaps++
 		}
+		s.unreadable = cmp.Or(s.unreadable, m.checkReadable())
 		s.add(&m, a.options.Prefix)
 	}
 	a.summary.Windows += s.windows
