@@ -56,7 +56,7 @@ func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostR
 	p.literal(`}`)
 	p.end()
 	if p.err != nil {
-		return nil, fmt.Errorf("manifest is malformed or truncated: %w", p.err)
+		return nil, fmt.Errorf("manifest is malformed, truncated or from a newer version of queen: %w", p.err)
 	}
 	return m, nil
 }
