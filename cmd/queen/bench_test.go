@@ -133,7 +133,9 @@ func TestInterruptedBenchRemovesItsDataAndNamesWhatItCannotDelete(t *testing.T) 
 		t.Fatal(err)
 	}
 	close(upload)
-	_ = <-exited // an interrupt is an error
+	if err := <-exited; err == nil {
+		t.Error("exit code 0 after an interrupt")
+	}
 	for _, want := range []string{"queen: interrupted", "objects are left under s3://lake/queen-bench-"} {
 		if !strings.Contains(output.String(), want) {
 			t.Errorf("missing %q in:\n%s", want, &output)
