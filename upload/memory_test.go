@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/base64"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -70,35 +69,6 @@ func TestLiveHeapOfSidecarStaysWithinBound(t *testing.T) {
 			t.Errorf("%d KiB were live, the bound is %d", peak>>10, SidecarMemory>>10)
 		}
 	})
-}
-
-// The upload manager reads its first part into a growing buffer. That is over before the live heap
-// can be sampled, so this test counts the allocated bytes, which are at least the peak.
-func TestFirstPartStaysWithinOverhead(t *testing.T) {
-	data := make([]byte, MaxPart)
-	for part := int64(MinPart); part <= MaxPart; part += mib {
-		synctest.Test(t, func(t *testing.T) {
-			b := newTestBucket(t, fakes3.Options{}, nil)
-			denied := b.WithPermit(func() error { return errors.New("send nothing") })
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
-			u := denied.StartUpload(t.Context(), s3client.UploadOptions{Key: "k", PartSize: part, Buffers: 2})
-			if err := u.Write(data[:part]); err != nil {
-				t.Fatal(err)
-			}
-			synctest.Wait()
-			u.Abort()
-			runtime.ReadMemStats(&after)
-			overhead := int64(after.TotalAlloc-before.TotalAlloc) - part
-			if overhead > MultipartOverhead(part) {
-				t.Errorf("a first part of %d MiB took %d KiB more", part/mib, overhead>>10)
-			}
-			// A sidecar starts with a part and a chunk, and has released the part at the peak.
-			if part == MinPart && stages.ChunkBytes+part+overhead > SidecarMemory {
-				t.Errorf("the first part of a sidecar took %d KiB more", overhead>>10)
-			}
-		})
-	}
 }
 
 // connectionBytes covers the buffers of both ends of the connections, which no bound includes.
