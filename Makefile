@@ -36,6 +36,9 @@ CONCURRENT := ./internal/sink ./stages ./source ./upload/... ./commit ./internal
 # These tests repeat sequential work many times, which takes minutes under the race detector.
 # `make test` runs them without it, and `make race` with it.
 SEQUENTIAL := TestPowerLossDuring|TestCorruptionIsDetected|TestOpensDataDirs|TestRetentionWaitsForASink
+# These tests encode or check much data, which is ten times slower under the race detector. `make
+# race-core` skips them too, to keep .ci/run within its 20 minutes.
+BULKY      := TestBacklogsTakeTurns|TestEverySetting|TestPartitionedWindowMemory|TestClosingRulesHold
 CORE_E2E   := TestGuide|TestCrashPoints|TestFsyncBefore|TestCluster|TestKillLoop|TestWrongSecretSkipsNothing
 MINIO_E2E  := TestGuide|TestCrashPoints|TestProxyAndCABundle|TestAWSVariables|TestMinIO
 
@@ -94,7 +97,7 @@ test: ## run the unit and integration tests; needs only Go
 	$(GO) test -short -vet=off ./...
 
 race-core: ## run the concurrent packages under the race detector
-	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL))' $(CONCURRENT)
+	$(GO) test -race -short -vet=off -timeout 20m -skip '^($(SEQUENTIAL)|$(BULKY))' $(CONCURRENT)
 
 e2e-core: .venv/ready ## run the core end-to-end tests: the guide, crash points, fsync, a cluster, kill -9
 	cd test && $(GO) test -count=1 -short -vet=off -timeout 20m -run '^($(CORE_E2E))' ./e2e
