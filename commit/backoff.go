@@ -3,7 +3,6 @@ package commit
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"time"
 
 	"queen/internal/retry"
@@ -19,14 +18,14 @@ const maxShutdownDelay = 250 * time.Millisecond
 // use.
 type Backoff struct {
 	First, Max time.Duration   // 0 means one second and one minute
-	Random     func() float64  // returns values in [0, 1), concurrently; nil means rand.Float64
+	Random     func() float64  // returns values in [0, 1), concurrently; nil means no jitter
 	Stopping   <-chan struct{} // closed when the process is stopping; nil = never
 }
 
 // Delay returns the delay before attempt n+1, n counted from 0.
 func (b Backoff) Delay(n int) time.Duration {
 	if b.Random == nil {
-		b.Random = rand.Float64
+		b.Random = func() float64 { return 0.5 }
 	}
 	return retry.Backoff{
 		First:  cmp.Or(b.First, time.Second),
