@@ -189,7 +189,10 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 			for range 600_000_000 / len(deletes) / 16 {
 				// While some batches wait for a snapshot, others may find no memory for their response.
 				status, text, err := n.Do("POST", "/api/v1/kv", deletes)
-				if status != 200 && status != 429 && status != 507 {
+				for tries := 1; status == 429 && tries < 10; tries++ {
+					status, text, err = n.Do("POST", "/api/v1/kv", deletes)
+				}
+				if status != 200 && status != 507 {
 					t.Errorf("%d %.200s %v", status, text, err)
 					return
 				}
