@@ -18,8 +18,9 @@ type Identity struct{ Sink, Tenant, Queue string }
 // bucket and only the commit remains. The result's Job is nil.
 //
 // A missing, unparsable or different manifest counts as not found, and so does 403 AccessDenied;
-// the window is then uploaded again to the same keys. Any other failure is returned, because the
-// manifest may exist.
+// the window is then uploaded again to the same keys. A manifest with extra fields or white space
+// counts as different, because `queen lake verify` would reject it. Any other failure is returned,
+// because the manifest may exist.
 //
 // `at` is compared because an intent that is rewritten for another encoder gets a new `at`. The
 // manifest that the first encoder left must not be taken for the objects of the second encoder.
@@ -31,7 +32,7 @@ func FindUploaded(
 	if err != nil || !found {
 		return nil, false, ignoreAccessDenied(err)
 	}
-	if m == nil || !m.matchesIntent(id, in) {
+	if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {
 		return nil, false, nil // the upload will overwrite the manifest
 	}
 	return &stages.Uploaded{Manifest: key, Records: m.Records, Bytes: m.Bytes, Lost: m.losses}, true, nil
@@ -40,7 +41,8 @@ func FindUploaded(
 // manifestSummary is a manifest without its objects and lost ranges.
 type manifestSummary struct {
 	Manifest
-	losses stages.LossSummary
+	losses       stages.LossSummary
+	hasExtraText bool // the manifest is longer than Append would write it
 }
 
 // fetchManifest reads a manifest of any length in about 200 KiB. m is nil if the object is not a
@@ -48,12 +50,18 @@ type manifestSummary struct {
 func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *manifestSummary, found bool, err error) {
 	found, err = c.Stream(ctx, key, func(body io.Reader) {
 		var losses stages.LossSummary
-		parsed, err := newManifestParser(body).manifest(func(Object) {}, func(l LostRange) {
+		var objectBytes, lostBytes int // the lengths of the two lists, as Append writes them
+		p := newManifestParser(body)
+		parsed, err := p.manifest(func(o Object) {
+			objectBytes += len(o.append(nil, objectBytes == 0))
+		}, func(l LostRange) {
+			lostBytes += len(l.append(nil, lostBytes == 0))
 			losses.Add(record.Range{Partition: l.Partition, From: l.From, To: l.To})
 		})
 		m = nil // an earlier attempt may have set m
 		if err == nil {
-			m = &manifestSummary{Manifest: *parsed, losses: losses}
+			length := int64(len(parsed.Append(nil)) + objectBytes + lostBytes)
+			m = &manifestSummary{Manifest: *parsed, losses: losses, hasExtraText: p.bytesRead() > length}
 		}
 	})
 	return m, found, err

@@ -92,8 +92,8 @@ func (h History) LastAfter(ctx context.Context, k uint64) (*Manifest, error) {
 }
 
 func (h History) invalidManifest(k uint64) error {
-	return fmt.Errorf("%s is not a valid manifest of that window: if a newer version of queen wrote it, "+
-		"run that version; otherwise restore it, or move it out of the prefix", h.manifestKey(k))
+	return fmt.Errorf("%s is not a valid manifest of that window: restore it, or move it out of the prefix",
+		h.manifestKey(k))
 }
 
 // FirstEndingAfter returns the first manifest, without its objects, of a window that ends after ts.

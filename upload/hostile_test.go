@@ -15,7 +15,7 @@ func putManifest(t *testing.T, b *testBucket, lost []LostRange) History {
 		t.Fatal(err)
 	}
 	text, _ := b.s3.Object(testManifestKey)
-	m, err := ParseManifest(text)
+	m, err := parseCanonical(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,8 +52,8 @@ func TestLostRangesOfAManifestAreCountedButNotKept(t *testing.T) {
 
 func TestManifestWithAnOversizedStringIsInvalid(t *testing.T) {
 	for partition, valid := range map[string]bool{
-		strings.Repeat("\x01", 1024): true, // six bytes each
-		strings.Repeat("p", 8<<10):   false,
+		strings.Repeat("\x01", 1024):         true, // six bytes each
+		strings.Repeat("p", 2*maxValueBytes): false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			h := putManifest(t, newTestBucket(t, fakes3.Options{}, nil), []LostRange{{Partition: partition}})

@@ -87,7 +87,7 @@ func (s *partitionedWindow) upload(
 func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.Uploaded) {
 	t.Helper()
 	text, _ := b.s3.Object(testManifestKey)
-	m, err := ParseManifest(text)
+	m, err := parseCanonical(text)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"os"
 	"strings"
@@ -68,42 +69,78 @@ func TestManifestStringsRoundTrip(t *testing.T) {
 	}
 }
 
-// Only the exact bytes that the writer produces are accepted as a manifest.
-func TestManifestIsStrict(t *testing.T) {
+// parseCanonical parses a manifest that must be exactly what Append writes.
+func parseCanonical(text []byte) (*Manifest, error) {
+	m, err := ParseManifest(text)
+	if err == nil && !bytes.Equal(m.Append(nil), text) {
+		return nil, fmt.Errorf("not in canonical form: %.200s", text)
+	}
+	return m, err
+}
+
+// A later version may add a field of any type and length, at any place.
+func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
+	want := goldenManifest()
+	want.Lost = []LostRange{{Partition: "p", From: 1, To: 2}}
+	good := string(want.Append(nil))
+	for _, value := range []string{`1e999`, `null`, `"\"]}"`, `[]`, `{"k":[{"objects":7}],"lost":{}}`} {
+		text := strings.NewReplacer(`{`, `{"first":`+value+`,`, `}`, `,"last":`+value+`}`).Replace(good)
+		got, err := ParseManifest([]byte(text))
+		if d := cmp.Diff(want, got); d != "" {
+			t.Errorf("with %s: %v\n%s", value, err, d)
+		}
+	}
+	long := `{"long":[` + strings.Repeat(`"partition",`, maxValueBytes/4) + `0],` + good[1:]
+	if _, err := ParseManifest([]byte(long)); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestMalformedManifestIsRejected(t *testing.T) {
 	good := string(goldenManifest().Append(nil))
-	for name, bad := range map[string]string{
-		"empty": "", "newline": good + "\n", "cut": good[:len(good)-1],
-		"space":    strings.Replace(good, ":1,", ": 1,", 1),
-		"more":     strings.Replace(good, `"k":1`, `"k":1,"x":2`, 1),
-		"order":    strings.Replace(good, `"k":1,"tStart":1791007200000000`, `"tStart":1791007200000000,"k":1`, 1),
-		"twice":    strings.Replace(good, `"k":1`, `"k":2,"k":1`, 1),
-		"fraction": strings.Replace(good, `"k":1`, `"k":1.0`, 1),
-		"null":     strings.Replace(good, `"lost":[]`, `"lost":null`, 1),
-		"escape":   strings.Replace(good, "orders", `\u006frders`, 1), "array": "[" + good + "]",
-	} {
-		if m, err := ParseManifest([]byte(bad)); err == nil {
-			t.Errorf("%s: accepted as %+v", name, m)
+	with := func(old, new string) string { return strings.Replace(good, old, new, 1) }
+	bad := map[string]string{
+		"an array":              "[" + good + "]",
+		"text after the end":    good + "{}",
+		"a repeated field":      with(`"k":1`, `"k":2,"k":1`),
+		"a fraction":            with(`"k":1`, `"k":1.5`),
+		"null for a list":       with(`"lost":[]`, `"lost":null`),
+		"no lost ranges":        with(`"lost":[],`, ``),
+		"an empty lost range":   with(`"lost":[]`, `"lost":[{}]`),
+		"an object without key": with(`"key"`, `"name"`),
+		"only one timestamp":    with(`"maxTs"`, `"other"`),
+		"an endless string":     with("orders", strings.Repeat("x", 2*maxValueBytes)),
+		"endless nesting":       with(`"k":1`, `"k":1,"x":`+strings.Repeat("[", 40)+strings.Repeat("]", 40)),
+	}
+	for n := range len(good) {
+		bad[fmt.Sprint("cut after byte ", n)] = good[:n]
+	}
+	for name, text := range bad {
+		if _, err := ParseManifest([]byte(text)); err == nil {
+			t.Errorf("%s: accepted", name)
 		}
 	}
 }
 
-// FuzzParseManifest checks that Append writes back exactly what ParseManifest accepts.
+// FuzzParseManifest checks that an accepted manifest is valid JSON, and survives a round trip.
 func FuzzParseManifest(f *testing.F) {
 	f.Add(goldenManifest().Append(nil))
+	f.Add(append([]byte(`{"new":[{"a":1}],`), goldenManifest().Append(nil)[1:]...))
 	f.Add([]byte(`{"sink":""}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		m, err := ParseManifest(text)
 		if err != nil {
 			return
 		}
-		if got := m.Append(nil); string(got) != string(text) {
-			t.Errorf("%q became %q", text, got)
+		again, err := ParseManifest(m.Append(nil))
+		if !json.Valid(text) || !cmp.Equal(m, again) {
+			t.Errorf("%q became %+v, and then %+v: %v", text, m, again, err)
 		}
 	})
 }
 
-// A very long manifest is read without keeping its objects in memory, and as strictly as a short
-// one.
+// A very long manifest is read without keeping its objects in memory, and is checked like a short
+// manifest.
 func TestLongManifestIsRead(t *testing.T) {
 	m := goldenManifest()
 	m.Layout, m.Objects = "per-partition", nil
@@ -127,7 +164,7 @@ func TestLongManifestIsRead(t *testing.T) {
 	}
 	for _, c := range [][2]string{
 		{`"lastOffset":7}`, `"lastOffset":07}`}, {`"lastOffset":7}`, `"lastOffset":7},`}, {`,"firstOffset":0`, ``},
-		{`"partition":"p\"7"`, `"partition":"p\u00227"`}, {`},{`, `}{`},
+		{`},{`, `}{`},
 	} {
 		if !bytes.Contains(text, []byte(c[0])) {
 			t.Fatal(c)

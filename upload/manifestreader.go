@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"strings"
 
 	"queen/upload/s3client"
 )
@@ -15,14 +16,14 @@ const ManifestPageBytes = 256 << 10
 // ManifestReader reads a manifest of any length in bounded memory. No connection stays open between
 // two objects, so the caller may send other requests meanwhile.
 type ManifestReader struct {
-	// Manifest has the first page of the objects, and nothing from `lost` on.
+	// Manifest has the first page of the objects, and no lost ranges.
 	Manifest
-	// PageBytes is the length of the text that Manifest was read from, without the other pages.
+	// PageBytes is the length of the manifest's text up to the end of the first page's last object.
 	PageBytes int64
 
 	client *s3client.Client
 	key    string
-	more   bool // there may be other pages
+	more   bool // there are other pages
 }
 
 // OpenManifest reads the manifest of window k. It returns nil if there is none. Unlike the other
@@ -34,15 +35,20 @@ func (h History) OpenManifest(ctx context.Context, k uint64) (*ManifestReader, e
 	found, err := h.Client.Stream(ctx, key, func(body io.Reader) {
 		r = &ManifestReader{client: h.Client, key: key}
 		p := newManifestParser(body)
-		p.head(&r.Manifest)
-		r.Objects, r.more = p.page()
-		r.PageBytes = p.offset
-		for p.more('{', ']') {
-			p.object()
+		var page []Object
+		var m *Manifest
+		m, parseErr = p.manifest(func(o Object) {
+			if r.PageBytes < ManifestPageBytes {
+				page = append(page, o)
+				r.PageBytes = p.offset()
+			} else {
+				r.more = true
+			}
+		}, func(LostRange) {})
+		if parseErr == nil {
+			r.Manifest = *m
+			r.Objects = page
 		}
-		p.totals(&r.Manifest)
-		p.literal(`,"lost":[`)
-		parseErr = p.err
 	})
 	if !found {
 		return nil, err
@@ -72,31 +78,40 @@ func (r *ManifestReader) All(ctx context.Context) iter.Seq2[Object, error] {
 				yield(Object{}, err)
 				return
 			}
-			p := newManifestParser(body)
-			p.offset = offset
-			p.afterElement = true
-			page, more = p.page()
-			offset = p.offset
+			var length int64
+			page, length, more, err = readPage(body)
 			body.Close()
-			if p.err != nil {
-				yield(Object{}, fmt.Errorf("read %s: malformed or truncated %w", r.key, p.err))
+			if err != nil {
+				yield(Object{}, fmt.Errorf("read %s: malformed or truncated after byte %d: %w", r.key, offset, err))
 				return
 			}
+			offset += length
 		}
 	}
 }
 
-// page reads objects until it has ManifestPageBytes or the list ends, and reports whether the list
-// may continue.
-func (p *manifestParser) page() (objects []Object, more bool) {
-	for begin := p.offset; p.more('{', ']'); {
-		objects = append(objects, p.object())
-		if p.offset-begin >= ManifestPageBytes {
-			return objects, true
-		}
+// readPage reads objects until it has read ManifestPageBytes or the list ends. The body begins just
+// after an object. readPage returns the length of the page in bytes, and whether objects follow.
+func readPage(body io.Reader) (page []Object, length int64, more bool, err error) {
+	// The decoder cannot begin inside a list, so a placeholder stands for the earlier objects.
+	const earlier = "[{}"
+	p := newManifestParser(io.MultiReader(strings.NewReader(earlier), body))
+	if err := p.expect('['); err != nil {
+		return nil, 0, false, err
 	}
-	// more also returns false after a read error, which must not pass for the end of the list.
-	next, err := p.r.Peek(1)
-	p.check(err == nil && next[0] == ']')
-	return objects, false
+	if err := p.skipValue(); err != nil {
+		return nil, 0, false, err
+	}
+	for p.more() {
+		if length >= ManifestPageBytes {
+			return page, length, true, nil
+		}
+		o, err := p.object()
+		if err != nil {
+			return nil, 0, false, err
+		}
+		page = append(page, o)
+		length = p.offset() - int64(len(earlier))
+	}
+	return page, length, false, p.expect(']')
 }

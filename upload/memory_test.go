@@ -270,7 +270,7 @@ func TestLostRangesAreStreamed(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, _ := b.s3.Object(testManifestKey)
-		m, err := ParseManifest(text)
+		m, err := parseCanonical(text)
 		if err != nil || len(m.Lost) != len(job.Listing.Lost) || m.Lost[7] != (LostRange{"partition 7", 7, 14}) {
 			t.Fatalf("a manifest of %d bytes: %v", len(text), err)
 		}

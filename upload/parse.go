@@ -7,24 +7,28 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"maps"
+	"slices"
 
 	"queen/stages"
-	"queen/stages/record"
 )
 
-// maxString limits a string of a manifest that is streamed, in bytes. The longest is a key of 1,024
-// bytes, and an escaped byte takes six.
-const maxString = 8 << 10
+// These limits bound the memory for reading a manifest, which may come from a tenant's bucket.
+const (
+	// maxValueBytes limits one object, one lost range, or any other string or number. The longest
+	// value that Queen writes is an object with a key and a partition name of 1,024 bytes each. An
+	// escaped byte takes six.
+	maxValueBytes = 16 << 10
+	// maxDepth limits the nesting of a field that the parser does not know.
+	maxDepth = 32
+)
 
-// ParseManifest reads a manifest strictly: anything but the exact bytes that Append writes is an
-// error.
+// ParseManifest reads a manifest (docs/reference/formats.md 7.3). It ignores unknown fields, which
+// a later version may add. Invalid JSON, a missing field and a value of the wrong type are errors.
 func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
 	lost := []LostRange{}
-	p := newManifestParser(bytes.NewReader(text))
-	p.maxString = len(text) // the text is in memory already
-	m, err := p.manifest(
+	m, err := newManifestParser(bytes.NewReader(text)).manifest(
 		func(o Object) { objects = append(objects, o) },
 		func(l LostRange) { lost = append(lost, l) })
 	if err != nil {
@@ -35,213 +39,190 @@ func ParseManifest(text []byte) (*Manifest, error) {
 	return m, nil
 }
 
+// manifestParser reads a manifest one value at a time, because a manifest can be of any length.
+type manifestParser struct {
+	decoder *json.Decoder
+	input   io.LimitedReader // its limit is renewed before each value
+}
+
+func newManifestParser(r io.Reader) *manifestParser {
+	p := &manifestParser{input: io.LimitedReader{R: bufio.NewReaderSize(r, 32<<10)}}
+	p.decoder = json.NewDecoder(&p.input)
+	p.decoder.UseNumber() // an unknown field may have a number that fits no float64
+	return p
+}
+
 // manifest is like ParseManifest, but passes each object and each lost range to a callback instead
-// of keeping them, because a manifest from a bucket can be of any length. The totals are not
-// checked.
+// of keeping them. The totals are not checked.
 func (p *manifestParser) manifest(visitObject func(Object), visitLost func(LostRange)) (*Manifest, error) {
 	m := &Manifest{}
-	p.head(m)
-	for p.more('{', ']') {
-		visitObject(p.object())
+	into := func(v any) func() error { return func() error { return p.decode(v) } }
+	missing, err := p.fields(map[string]func() error{
+		"sink":        into(&m.Sink),
+		"tenant":      into(&m.Tenant),
+		"queue":       into(&m.Queue),
+		"k":           into(&m.K),
+		"tStart":      into(&m.Start),
+		"tEnd":        into(&m.End),
+		"format":      into(&m.Format),
+		"compression": into(&m.Compression),
+		"layout":      into(&m.Layout),
+		"objects":     func() error { return readList(p, p.object, visitObject) },
+		"records":     into(&m.Records),
+		"bytes":       into(&m.Bytes),
+		"partitions":  into(&m.Partitions),
+		"minTs":       into(&m.MinTS),
+		"maxTs":       into(&m.MaxTS),
+		"lost":        func() error { return readList(p, p.lostRange, visitLost) },
+		"writer":      into(&m.Writer),
+		"committedAt": into(&m.CommittedAt),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("manifest is malformed or truncated at byte %d: %w", p.offset(), err)
 	}
-	p.totals(m)
-	p.literal(`,"lost":[`)
-	for p.more('{', ']') {
-		visitLost(p.lost())
+	if _, err := p.token(); !errors.Is(err, io.EOF) {
+		return nil, errors.New("manifest is malformed: more text follows its end")
 	}
-	p.literal(`],"writer":`)
-	m.Writer = p.text()
-	p.literal(`,"committedAt":`)
-	m.CommittedAt = p.text()
-	p.literal(`}`)
-	p.end()
-	if p.err != nil {
-		return nil, fmt.Errorf("manifest is malformed, truncated or from a newer version of queen: %w", p.err)
+	// A window without records has neither timestamp.
+	missing = slices.DeleteFunc(missing, func(name string) bool { return name == "minTs" || name == "maxTs" })
+	if len(missing) > 0 {
+		return nil, fmt.Errorf("manifest is malformed: it has no field %q", missing[0])
+	}
+	if (m.MinTS == nil) != (m.MaxTS == nil) {
+		return nil, errors.New(`manifest is malformed: it has only one of "minTs" and "maxTs"`)
 	}
 	return m, nil
 }
 
-// manifestParser is a streaming parser with a sticky error: after a failure, its methods return
-// zero values.
-type manifestParser struct {
-	r            *bufio.Reader
-	offset       int64 // bytes
-	maxString    int
-	raw          []byte
-	afterElement bool // in a list, after an element
-	err          error
-}
-
-func newManifestParser(r io.Reader) *manifestParser {
-	return &manifestParser{r: bufio.NewReaderSize(r, 32<<10), maxString: maxString}
-}
-
-func (p *manifestParser) head(m *Manifest) {
-	for _, f := range []struct {
-		before string
-		into   *string
-	}{{`{"sink":`, &m.Sink}, {`,"tenant":`, &m.Tenant}, {`,"queue":`, &m.Queue}} {
-		p.literal(f.before)
-		*f.into = p.text()
+// fields reads a JSON object. It calls the reader of each known field, and skips the other fields.
+// It returns the sorted names of the known fields that were missing.
+func (p *manifestParser) fields(readers map[string]func() error) (missing []string, err error) {
+	if err := p.expect('{'); err != nil {
+		return nil, err
 	}
-	p.literal(`,"k":`)
-	k, err := strconv.ParseUint(string(p.digits()), 10, 64)
-	p.check(err == nil && strconv.FormatUint(k, 10) == string(p.raw))
-	m.K = k
-	p.literal(`,"tStart":`)
-	m.Start = record.Micros(p.integer())
-	p.literal(`,"tEnd":`)
-	m.End = record.Micros(p.integer())
-	for _, f := range []struct {
-		before string
-		into   *string
-	}{{`,"format":`, &m.Format}, {`,"compression":`, &m.Compression}, {`,"layout":`, &m.Layout}} {
-		p.literal(f.before)
-		*f.into = p.text()
-	}
-	p.literal(`,"objects":[`)
-}
-
-// totals reads what comes between the objects and `lost`.
-func (p *manifestParser) totals(m *Manifest) {
-	p.literal(`],"records":`)
-	m.Records = p.integer()
-	p.literal(`,"bytes":`)
-	m.Bytes = p.integer()
-	p.literal(`,"partitions":`)
-	m.Partitions = int(p.integer())
-	if p.accept(`,"minTs":`) {
-		m.MinTS = new(record.Micros(p.integer()))
-		p.literal(`,"maxTs":`)
-		m.MaxTS = new(record.Micros(p.integer()))
-	}
-}
-
-func (p *manifestParser) object() (o Object) {
-	p.literal(`{"key":`)
-	o.Key = p.text()
-	p.literal(`,"bytes":`)
-	o.Bytes = p.integer()
-	p.literal(`,"records":`)
-	o.Records = p.integer()
-	p.literal(`,"sha256":`)
-	o.SHA256 = p.text()
-	if p.accept(`,"partition":`) {
-		o.Range = &stages.Object{Partition: p.text()}
-		p.literal(`,"firstOffset":`)
-		o.Range.First = p.integer()
-		p.literal(`,"lastOffset":`)
-		o.Range.Last = p.integer()
-	}
-	p.literal(`}`)
-	return o
-}
-
-func (p *manifestParser) lost() (l LostRange) {
-	p.literal(`{"partition":`)
-	l.Partition = p.text()
-	p.literal(`,"from":`)
-	l.From = p.integer()
-	p.literal(`,"to":`)
-	l.To = p.integer()
-	p.literal(`}`)
-	return l
-}
-
-// more reports whether another element of a list begins here, and skips the comma before it. An
-// element begins with opening; closing ends the list.
-func (p *manifestParser) more(opening, closing byte) bool {
-	b, err := p.r.Peek(1)
-	if p.err != nil || err != nil || b[0] == closing {
-		p.afterElement = false
-		return false // the caller's next call of literal reports unexpected input
-	}
-	if p.afterElement {
-		p.literal(`,`)
-	}
-	p.afterElement = true
-	b, err = p.r.Peek(1)
-	p.check(err == nil && b[0] == opening)
-	return p.err == nil
-}
-
-// accept consumes text if it is next in the input, and reports whether it was.
-func (p *manifestParser) accept(text string) bool {
-	if b, err := p.r.Peek(len(text)); p.err != nil || err != nil || string(b) != text {
-		return false
-	}
-	p.literal(text)
-	return p.err == nil
-}
-
-func (p *manifestParser) literal(text string) {
-	if p.err != nil {
-		return
-	}
-	b, err := p.r.Peek(len(text))
-	p.check(err == nil && string(b) == text)
-	p.skip(len(text))
-}
-
-// integer reads a whole number, which must be in canonical form.
-func (p *manifestParser) integer() int64 {
-	n, err := strconv.ParseInt(string(p.digits()), 10, 64)
-	p.check(err == nil && strconv.FormatInt(n, 10) == string(p.raw))
-	return n
-}
-
-// digits reads the characters of a number into raw.
-func (p *manifestParser) digits() []byte {
-	p.raw = p.raw[:0]
-	for p.err == nil && len(p.raw) < 21 {
-		b, err := p.r.Peek(1)
-		if err != nil || (b[0] != '-' && (b[0] < '0' || b[0] > '9')) {
-			break
+	unread := maps.Clone(readers)
+	for p.more() {
+		token, err := p.token()
+		if err != nil {
+			return nil, err
 		}
-		p.raw = append(p.raw, b[0])
-		p.skip(1)
-	}
-	return p.raw
-}
-
-// text reads a string, which must be in canonical form.
-func (p *manifestParser) text() (s string) {
-	p.literal(`"`)
-	p.raw = append(p.raw[:0], '"')
-	for escaped := false; p.err == nil; {
-		b, err := p.r.ReadByte()
-		p.offset++
-		p.raw = append(p.raw, b)
-		p.check(err == nil && len(p.raw) < p.maxString)
-		if b == '"' && !escaped {
-			break
+		name, _ := token.(string) // the decoder allows only a string here
+		switch {
+		case readers[name] == nil:
+			err = p.skipValue()
+		case unread[name] == nil:
+			err = fmt.Errorf("the field %q is repeated", name)
+		default:
+			err = readers[name]()
+			delete(unread, name)
 		}
-		escaped = b == '\\' && !escaped
+		if err != nil {
+			return nil, err
+		}
 	}
-	if p.err == nil {
-		err := json.Unmarshal(p.raw, &s)
-		p.check(err == nil && bytes.Equal(appendString(nil, s), p.raw))
-	}
-	return s
+	return slices.Sorted(maps.Keys(unread)), p.expect('}')
 }
 
-func (p *manifestParser) skip(n int) {
-	if p.err == nil {
-		_, p.err = p.r.Discard(n)
-		p.offset += int64(n)
+// readList reads a JSON array, and passes each element to visit.
+func readList[T any](p *manifestParser, read func() (T, error), visit func(T)) error {
+	if err := p.expect('['); err != nil {
+		return err
 	}
+	for p.more() {
+		element, err := read()
+		if err != nil {
+			return err
+		}
+		visit(element)
+	}
+	return p.expect(']')
 }
 
-// end checks that nothing follows.
-func (p *manifestParser) end() {
-	if p.err == nil {
-		_, err := p.r.ReadByte()
-		p.check(errors.Is(err, io.EOF))
+func (p *manifestParser) object() (Object, error) {
+	var v struct {
+		Key, SHA256, Partition                  *string
+		Bytes, Records, FirstOffset, LastOffset *int64
 	}
+	if err := p.decode(&v); err != nil {
+		return Object{}, err
+	}
+	if v.Key == nil || v.Bytes == nil || v.Records == nil || v.SHA256 == nil {
+		return Object{}, errors.New("an object needs key, bytes, records and sha256")
+	}
+	o := Object{Key: *v.Key, Bytes: *v.Bytes, Records: *v.Records, SHA256: *v.SHA256}
+	if v.Partition != nil {
+		if v.FirstOffset == nil || v.LastOffset == nil {
+			return Object{}, errors.New("the object of a partition needs firstOffset and lastOffset")
+		}
+		o.Range = &stages.Object{Partition: *v.Partition, First: *v.FirstOffset, Last: *v.LastOffset}
+	}
+	return o, nil
 }
 
-func (p *manifestParser) check(ok bool) {
-	if !ok && p.err == nil {
-		p.err = fmt.Errorf("at byte %d", p.offset)
+func (p *manifestParser) lostRange() (LostRange, error) {
+	var v struct {
+		Partition *string
+		From, To  *int64
 	}
+	if err := p.decode(&v); err != nil {
+		return LostRange{}, err
+	}
+	if v.Partition == nil || v.From == nil || v.To == nil {
+		return LostRange{}, errors.New("a lost range needs partition, from and to")
+	}
+	return LostRange{Partition: *v.Partition, From: *v.From, To: *v.To}, nil
+}
+
+// skipValue reads past a value token by token, so the value may be of any length.
+func (p *manifestParser) skipValue() error {
+	for depth := 0; depth <= maxDepth; {
+		token, err := p.token()
+		switch token {
+		case json.Delim('{'), json.Delim('['):
+			depth++
+		case json.Delim('}'), json.Delim(']'):
+			depth--
+		}
+		if err != nil || depth == 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("a field is nested more than %d levels deep", maxDepth)
+}
+
+func (p *manifestParser) expect(delimiter json.Delim) error {
+	token, err := p.token()
+	if errors.Is(err, io.EOF) {
+		return io.ErrUnexpectedEOF
+	}
+	if err == nil && token != delimiter {
+		return fmt.Errorf("expected %v", delimiter)
+	}
+	return err
+}
+
+// more reports whether the current array or object has another element. It also returns false after
+// a read error, so the caller must go on to expect the closing bracket.
+func (p *manifestParser) more() bool {
+	p.input.N = maxValueBytes
+	return p.decoder.More()
+}
+
+func (p *manifestParser) token() (json.Token, error) {
+	p.input.N = maxValueBytes
+	return p.decoder.Token()
+}
+
+func (p *manifestParser) decode(v any) error {
+	p.input.N = maxValueBytes
+	return p.decoder.Decode(v)
+}
+
+// offset returns the number of bytes up to the end of the last token or value that was read.
+func (p *manifestParser) offset() int64 { return p.decoder.InputOffset() }
+
+// bytesRead returns the length of the input so far, including white space after the last token.
+func (p *manifestParser) bytesRead() int64 {
+	buffered, _ := io.Copy(io.Discard, p.decoder.Buffered()) // reading memory cannot fail
+	return p.offset() + buffered
 }

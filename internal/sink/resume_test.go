@@ -362,13 +362,10 @@ func TestUnsafeResumeIsRejected(t *testing.T) {
 	for want, prepare := range map[string]func(*fixture){
 		"never finished":       func(w *fixture) { w.crashAt("mid_upload") },
 		"not a valid manifest": func(w *fixture) { w.s3.Put(key, []byte("{}")) },
-		"if a newer version of queen wrote it": func(w *fixture) {
-			text := (&upload.Manifest{Tenant: record.DefaultTenant, Queue: "orders", K: 2}).Append(nil)
-			w.s3.Put(key, append([]byte(`{"new":1,`), text[1:]...))
-		},
 		"ahead of the broker's clock": func(w *fixture) {
 			end := w.broker.SafeTime().Add(time.Hour)
-			w.s3.Put(key, (&upload.Manifest{Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: end}).Append(nil))
+			text := (&upload.Manifest{Tenant: record.DefaultTenant, Queue: "orders", K: 2, End: end}).Append(nil)
+			w.s3.Put(key, append([]byte(`{"new":1,`), text[1:]...)) // an unknown field is ignored
 		},
 	} {
 		withFixture(t, func(w *fixture) {
