@@ -10,8 +10,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// Each new queue has a record, and so a window of its own. The test counts how many of those are
-// committed between two windows of the running queue.
+// Many queues are created at once, and each needs a window for its one record. The test counts how
+// many of those windows are committed between two windows of a queue that was already running.
 func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 	const newQueues = 160
 	for _, c := range []struct {
@@ -21,10 +21,10 @@ func TestNewQueuesDoNotDelayARunningOne(t *testing.T) {
 		busy       bool // the running queue's next window is due before its last one is committed
 		wantAtMost int
 	}{
-		// The window of a new queue takes 3 s, and 16 are written at a time.
+		// The window of a new queue takes 3 s, and 16 such windows are written at a time.
 		{bottleneck: "connections", memory: 1 << 30, conns: 20, wantAtMost: 48},
 		{bottleneck: "connections, never idle", memory: 1 << 30, conns: 20, busy: true, wantAtMost: 64},
-		// Only one window fits.
+		// Only one window fits into the memory.
 		{bottleneck: "memory", memory: 1 << 20, wantAtMost: maxNewWaiters + 2},
 	} {
 		t.Run(c.bottleneck, func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// startHeldBacklog starts a sink on a backlog of four windows of one append each, and holds the
-// upload of the first until release is called.
+// startHeldBacklog starts a sink on a backlog of four windows, each with one append. The upload of
+// the first window blocks until release is called.
 func (w *fixture) startHeldBacklog(memory int64) (l *process, release func()) {
 	for range 4 {
 		w.broker.push("orders", "p", 50)
@@ -33,7 +33,8 @@ func (w *fixture) intentNumber() uint64 {
 }
 
 func TestNextWindowIsEncodedButNotSentDuringAnUpload(t *testing.T) {
-	for memory, encoded := range map[int64]int64{512 << 20: 2, 8 << 20: 1} { // only from free memory
+	// The next window is encoded early only if there is free memory for it.
+	for memory, encoded := range map[int64]int64{512 << 20: 2, 8 << 20: 1} {
 		withFixture(t, func(w *fixture) {
 			l, release := w.startHeldBacklog(memory)
 			elapse(20 * time.Second)
@@ -74,8 +75,9 @@ func TestWindowEncodedAheadWaitsForItsIntent(t *testing.T) {
 	})
 }
 
-// Records that retention removes after they were encoded are lost: their bytes are never sent,
-// because a redo could not reproduce them.
+// Window 2 is encoded while window 1 is uploaded, and then retention removes its records. The
+// records count as lost. Their encoded bytes are never sent, because a retry could not reproduce
+// them.
 func TestBytesEncodedAheadAreDiscardedIfTheListingChanges(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l, release := w.startHeldBacklog(512 << 20)
@@ -114,7 +116,7 @@ func TestWindowEncodedAheadIsNotSentWithoutTheLease(t *testing.T) {
 		l, release := w.startHeldBacklog(512 << 20)
 		l.stall.begin(true)
 		release()
-		other := w.start(func(c *config.Sink) { c.Instance = "node-2@h" }) // it cuts other windows
+		other := w.start(func(c *config.Sink) { c.Instance = "node-2@h" }) // this node cuts the windows at other points
 		w.waitFor(5*time.Minute, "the takeover", func() bool { return other.k("orders") == 2 })
 		l.stall.end()
 		w.waitFor(time.Minute, "the fence", func() bool { return !l.queue("orders").OwnedHere })

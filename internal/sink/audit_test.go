@@ -19,10 +19,10 @@ import (
 // checkExactlyOnce is the audit at the end of the invariant tests. It reads the bucket by its keys,
 // as any reader of the lake does, and checks:
 //
-//   - every pushed record is in one object, once, byte for byte, and nothing else is there;
+//   - the objects hold every pushed record exactly once, byte for byte, and nothing else;
 //   - every manifest gives the hashes of the objects under its keys, and every object is in a
 //     manifest;
-//   - the pointer names a manifest that exists, and every window below it has one too;
+//   - the commit pointer names a manifest that exists, and every earlier window has a manifest;
 //   - no data object and no manifest was ever sent twice with different bytes.
 //
 // Call it when all pushed records should be committed. Retention must not have removed any.
@@ -53,7 +53,7 @@ func firstFew(problems []string, what string) []string {
 	return problems
 }
 
-// pointerProblems returns windows up to the pointer that have no manifest.
+// pointerProblems reports each committed window that has no manifest.
 func (w *fixture) pointerProblems(queue string) []string {
 	entry := w.broker.kv.Get(commit.NewKeys("default", record.EscapeName(queue)).Committed())
 	if entry.Version == 0 {
@@ -167,8 +167,8 @@ func (w *fixture) recordProblems(queue string, keys []string) []string {
 	return firstFew(problems, fmt.Sprintf("of %d records", pushed))
 }
 
-// uploadProblems returns keys that were put with more than one content. The client signs the hash
-// of every body.
+// uploadProblems reports keys that were uploaded with more than one content. It compares the hash
+// of the body, which the client sends in a header of each request.
 func (w *fixture) uploadProblems() []string {
 	sent := map[string]map[string]bool{}
 	for _, r := range w.s3.Requests() {

@@ -29,14 +29,15 @@ type fakeBroker struct {
 	nextID record.QueueID
 	parts  record.PartitionID
 	behind bool // this node has not applied the intents yet
-	// all queues are deleted: their appends are only visible to the listing of an open window
+	// hidden makes all queues look deleted: Headers returns nothing, and only the listing of an
+	// open window still has the appends.
 	hidden   bool
 	readErr  error                  // error of every read of bodies
 	panics   bool                   // reading bodies panics
 	pollErr  error                  // error of ChangedQueues
-	hooks    hooks                  // at "poll" and "list"
+	hooks    hooks                  // called with "poll" by ChangedQueues, and with "list" by List
 	polls    int                    // number of calls of ChangedQueues
-	stuck    chan struct{}          // reads of bodies wait until it is closed
+	stuck    chan struct{}          // if not nil, reads of bodies wait until it is closed
 	reads    map[record.QueueID]int // number of reads that had to wait, by queue
 	failFrom int64                  // if not 0, the appends from this offset on are corrupt
 	pad      int                    // minimum length of the text field in payloads
@@ -86,8 +87,8 @@ func (m *fakeBroker) safe() record.Micros {
 	return m.clock
 }
 
-// advanceClock moves the log clock forward, as a leader does after its wall clock was set. Nothing
-// else in this broker uses that clock.
+// advanceClock moves the log clock forward, as happens when the leader's wall clock is set forward.
+// The TTLs in the KV store are not affected.
 func (m *fakeBroker) advanceClock(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,7 +144,7 @@ func (m *fakeBroker) trim(queue string) {
 	q.appends = nil
 }
 
-// encrypt marks a queue as one whose payloads are encrypted with a key.
+// encrypt marks a queue's payloads as encrypted with a key.
 func (m *fakeBroker) encrypt(queue, key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -193,7 +194,7 @@ func (m *fakeBroker) List() (all []sinkapi.QueueInfo) {
 	return all
 }
 
-// register gives the sink's settings the effect that they have in a node.
+// register registers a sink with the broker, as a node does at startup.
 func (m *fakeBroker) register(cfg *config.Sink) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -353,7 +354,7 @@ func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.M
 		l.MaxTS = a.h.TS
 		l.Records += int64(a.h.Count)
 		l.Weight += int64(a.h.Weight)
-		// An append is located by its timestamp.
+		// The fake has no segment files, so Seg and Off hold the two halves of the timestamp.
 		l.Appends = append(l.Appends, record.Append{
 			Partition: part, Seg: uint32(uint64(a.h.TS) >> 32), Off: uint32(a.h.TS), Len: uint32(a.h.Weight),
 		})
@@ -366,7 +367,7 @@ func (m *fakeBroker) listLocked(id record.QueueID, k uint64, start, end record.M
 	return l
 }
 
-// waitUntilReadable blocks while reads of bodies are stuck, and counts those that had to wait.
+// waitUntilReadable blocks while reads of bodies are stuck, and counts each read that has to wait.
 func (m *fakeBroker) waitUntilReadable(ctx context.Context, id record.QueueID) error {
 	m.mu.Lock()
 	stuck := m.stuck

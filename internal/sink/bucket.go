@@ -66,7 +66,8 @@ func (m *bucketMonitor) run(ctx context.Context) {
 	}
 }
 
-// requestProbe asks for a probe soon, because an error of one queue may affect all of them.
+// requestProbe asks for a probe soon. A queue calls it after an error, because the cause may be the
+// bucket, which all queues share.
 func (m *bucketMonitor) requestProbe() { notify(m.requested) }
 
 func (m *bucketMonitor) probe(ctx context.Context) (reachable bool) {

@@ -12,13 +12,13 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestBucketFaults breaks the bucket for two minutes while a queue is written to, with the real
-// client. During the fault the lag grows, status explains the cause, and failed windows release
-// their memory. Afterwards every record arrives once, and no memory is charged. test/e2e does the
-// same with processes.
+// TestBucketFaults breaks the bucket for two minutes while records are pushed. It uses the real S3
+// client. During the fault, the lake lag grows, the status explains the cause, and failed windows
+// release their memory. Afterwards every record arrives once, and no memory stays reserved.
+// test/e2e has the same test with real processes.
 func TestBucketFaults(t *testing.T) {
 	const data = "queen/tenant=*/*/*/*/*"
-	// two hours ahead: a synctest bubble starts at midnight
+	// The simulated clock starts at midnight, so this date is two hours ahead of it.
 	ahead := time.Date(2000, 1, 1, 2, 0, 0, 0, time.UTC).Format(http.TimeFormat)
 	for _, f := range []struct {
 		name, wantText string
@@ -71,8 +71,9 @@ func TestBucketFaults(t *testing.T) {
 					lag, _ := lagOf(l.queue("orders"))
 					worst = max(worst, lag)
 					message = message || strings.Contains(statusErrors(l), f.wantText)
-					// A hanging request keeps its memory for a second attempt, since nobody waits
-					// for it here. TestHungBucketDoesNotDelayOtherSinks covers the other case.
+					// A window whose request hangs keeps its memory for a second attempt, because
+					// nobody else needs the memory here. TestHungBucketDoesNotDelayOtherSinks
+					// covers the other case.
 					released = released || (message && (w.shared.budget.Used() == 0 || f.name == "hangs"))
 				}
 				if worst < f.lag || !message || !released {

@@ -37,7 +37,7 @@ func (w *fixture) pushSteadily(queues ...string) (stop func()) {
 	return func() { close(done); <-ended }
 }
 
-// complete reports whether status shows each queue as complete beyond its last record.
+// complete reports whether the status shows that the lake has all records of the given queues.
 func (w *fixture) complete(l *process, queues ...string) bool {
 	for _, q := range l.report().Queues {
 		if slices.Contains(queues, q.Name) && string(q.CompleteThrough) <= w.broker.last(q.Name).ISO() {
@@ -47,9 +47,9 @@ func (w *fixture) complete(l *process, queues ...string) bool {
 	return true
 }
 
-// A bucket that never responds does not hold up a healthy one, although they share memory for only
-// one window. For ten minutes the healthy bucket's queue stays less than two windows behind, and in
-// the end no memory is charged.
+// A bucket that never responds does not hold up a healthy bucket, although their sinks share memory
+// for only one window. For ten minutes, the healthy bucket's queue stays less than two windows
+// behind. In the end, no memory stays reserved.
 func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 	for name, hole := range map[string]fakes3.Rule{
 		"everything":           {},
@@ -59,7 +59,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(good *fixture) {
 				const span = 90 * time.Second // longer than the time limit of a request
-				t := good.t                   // the t of the bubble
+				t := good.t                   // the t of synctest.Test
 				dead := &fixture{
 					t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret}),
 					shared: NewShared(SharedOptions{Memory: 32 << 20, Threads: 1}), rand: good.rand,
@@ -92,7 +92,7 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 				if worst > 2*span.Seconds() {
 					t.Errorf("the healthy queue was %.0f s behind", worst)
 				}
-				if n := h.k("orders") - healthy; n < 3 { // one in each two spans
+				if n := h.k("orders") - healthy; n < 3 { // at least one window per two spans
 					t.Errorf("the healthy queue committed %d windows in ten minutes", n)
 				}
 				if lag, _ := lagOf(d.queue("q0")); lag < 500 || d.k("q0") > k+1 {
@@ -119,8 +119,8 @@ func TestHungBucketDoesNotDelayOtherSinks(t *testing.T) {
 	}
 }
 
-// Hundreds of queues with work at once need no goroutine while they fill, and only a few are
-// written at a time.
+// Hundreds of queues get records at once. They need no goroutine while their windows fill, and only
+// a limited number of windows is written at a time.
 func TestManyQueuesAtOnce(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		const n = 400
@@ -165,7 +165,7 @@ func TestManyQueuesAtOnce(t *testing.T) {
 func TestBacklogsTakeTurns(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		const n = maxWorkers + 10
-		backlog := rounds.Of(22, 8) // pushes per queue; nearly each makes a window
+		backlog := rounds.Of(22, 8) // pushes per queue; nearly every push becomes a window
 		var names []string
 		for i := range n {
 			names = append(names, fmt.Sprintf("q%03d", i))
@@ -174,7 +174,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 			}
 		}
 		hold := make(chan struct{})
-		// until every queue is running or queued: a queue that is alone need not yield
+		// Hold the uploads until every queue is running or waits for a worker. A queue yields its
+		// worker only if another queue is waiting.
 		w.s3.Script(fakes3.Rule{Op: "put", Hold: hold})
 		l := w.start(func(c *config.Sink) { c.Queues, c.TargetBytes = names, 1 })
 		w.waitFor(30*time.Second, "a line", func() bool {
@@ -184,9 +185,9 @@ func TestBacklogsTakeTurns(t *testing.T) {
 		w.s3.ClearRules()
 		close(hold)
 		w.waitFor(5*time.Minute, "all", func() bool { return w.complete(l, names...) })
-		// A turn is two windows at most: the committed one, and the next one if it was cut already.
-		// A runner that has just recovered gives up one turn, so the others have two before its
-		// first.
+		// In one turn, a queue writes at most two windows: the current window, and the next if that
+		// was already cut. A queue that has just been claimed skips one turn. So other queues can
+		// have two turns before that queue writes its first window.
 		const ahead = 2 * 2
 		firsts, peak := 0, map[string]int{}
 		for line := range strings.Lines(w.logs.String()) {
@@ -213,7 +214,8 @@ func TestBacklogsTakeTurns(t *testing.T) {
 	})
 }
 
-// A drain asks a bucket again that did not respond when the drain began.
+// The bucket does not respond when the drain begins. The drain keeps probing, and finishes the
+// window once the bucket is back.
 func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -244,8 +246,8 @@ func TestDrainWaitsForUnresponsiveBucket(t *testing.T) {
 	})
 }
 
-// A runner that loses its lease between two pipeline runs does not go idle as if it still held it,
-// and a sink that has ended starts no runner.
+// A runner that loses its sink lease between two pipeline runs must notice the loss instead of
+// going idle. The test also checks that a stopped sink starts no runner.
 func TestLeaseLostBetweenPasses(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -253,7 +255,7 @@ func TestLeaseLostBetweenPasses(t *testing.T) {
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 && w.runningPipelines(l) == 0 })
 		q := l.s.queues.all()[0]
 		q.mu.Lock()
-		q.task.Begin() // as between the end of a pipeline run and the next attempt
+		q.task.Begin() // simulate the moment between a pipeline run and the next attempt
 		a := q.cursor
 		q.mu.Unlock()
 		q.onLeaseLost(errors.New("lost"))

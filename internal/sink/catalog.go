@@ -13,8 +13,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file implements sinkapi.Tables. Any node that runs the tenant's sink can answer, even if
-// another node owns the queue. A table is left out if its bucket or prefix is not the sink's.
+// This file implements sinkapi.Tables, which serves the Iceberg catalog. Any node that runs the
+// tenant's sink can answer, even if another node owns the queue. The answers leave out tables that
+// are in another bucket or under another prefix than the sink now uses.
 
 var _ sinkapi.Tables = (*Manager)(nil)
 
@@ -116,8 +117,8 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	return table, metadata, nil
 }
 
-// DropDays removes old days from one table or from all. It fails with sinkapi.ErrNoTable if req
-// names a queue without a table; the failures of single tables are in the response.
+// DropDays removes old days from one table or from all tables. It fails with sinkapi.ErrNoTable if
+// req names a queue without a table. If a single table fails, its error is in the response.
 func (s *Sink) DropDays(ctx context.Context, req sinkapi.DropRequest) (sinkapi.DropResponse, error) {
 	tables, err := s.Tables(ctx)
 	if req.Queue != "" {

@@ -17,9 +17,9 @@ import (
 // checkpointAttempts is how often a checkpoint is tried before it is skipped.
 const checkpointAttempts = 3
 
-// checkpointer writes checkpoints: objects next to the manifests that give the next offset of each
-// partition after a window. Queen never reads them. They are for migrating to another mirror, and
-// for programs that continue in the log where the lake ends.
+// checkpointer writes checkpoints. A checkpoint is an object next to the manifests, and holds the
+// next offset of each partition after a window. Queen never reads checkpoints. They help users to
+// migrate to another mirroring tool, or to read the log from the point where the lake ends.
 type checkpointer struct {
 	out    *queueOutput
 	queue  record.QueueID

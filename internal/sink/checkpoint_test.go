@@ -17,7 +17,7 @@ import (
 	"queen/upload"
 )
 
-// checkpointEvery sets the number of windows from one checkpoint to the next.
+// checkpointEvery makes the sink write a checkpoint after every n windows.
 func checkpointEvery(n int) func(*config.Sink) { return func(c *config.Sink) { c.CheckpointEvery = n } }
 
 // checkpoint returns the checkpoint of a window, or "" if there is none.
@@ -39,7 +39,7 @@ func (w *fixture) checkpoint(queue string, k uint64) string {
 	return string(text)
 }
 
-// windows pushes one record per window and waits for each window, up to k.
+// windows pushes one record at a time and waits for its window, until window k is committed.
 func (w *fixture) windows(l *process, k uint64) {
 	w.t.Helper()
 	for l.k("orders") < k {
@@ -59,9 +59,9 @@ func (w *fixture) age(l *process) string {
 	return ""
 }
 
-// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each gives the end of its window and
-// the positions of all partitions. After a restart the log says that this process has written none
-// yet.
+// With CheckpointEvery at 2, windows 2 and 4 have checkpoints. Each checkpoint holds the end of its
+// window and the positions of all partitions. After a restart, the sink logs that the new process
+// has written no checkpoint yet.
 func TestCheckpoints(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "q", 3)
@@ -121,8 +121,8 @@ func TestCheckpoints(t *testing.T) {
 	})
 }
 
-// A checkpoint that the store rejects is tried three times and logged as one warning. Its window
-// stays committed, and the age metric shows the gap.
+// A checkpoint that the bucket rejects is tried three times, and causes one warning. Its window
+// stays committed, and queen_s3_checkpoint_age_windows shows that the checkpoint is missing.
 func TestCheckpointNotWritten(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)
@@ -154,8 +154,8 @@ func TestCheckpointNotWritten(t *testing.T) {
 	})
 }
 
-// A foreign object under the key of a checkpoint does no harm: the sink never reads it, and
-// overwrites it.
+// A foreign object under the key of a checkpoint does no harm: the sink overwrites the object
+// without reading it.
 func TestForeignCheckpoint(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for k := range uint64(3) {
@@ -177,8 +177,8 @@ func TestForeignCheckpoint(t *testing.T) {
 	})
 }
 
-// A redo writes the checkpoint of its window with the same bytes. After a crash between the commit
-// and the checkpoint, there is none.
+// A window that is redone after a crash gets the same checkpoint, byte for byte. If the crash comes
+// between the commit and the checkpoint, the window gets no checkpoint.
 func TestCheckpointOfARedo(t *testing.T) {
 	content := map[string]bool{}
 	for _, crash := range []string{"never", "before_commit", "after_commit"} {

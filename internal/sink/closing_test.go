@@ -23,7 +23,7 @@ type scenario struct {
 	change     func(*config.Sink)
 	cfg        *config.Sink
 	maxAppends int64         // maximum number of appends in a window
-	backlogEnd record.Micros // the watermark when the first sink started: what lies below is backlog
+	backlogEnd record.Micros // records before this time were the backlog of the first sink
 
 	mu       sync.Mutex
 	wrote    map[uint64]record.Micros // ends of the intents, by window
@@ -53,8 +53,8 @@ func newScenario(w *fixture, seed uint64) *scenario {
 	return s
 }
 
-// intent checks an intent when it is written. A burst of pushes puts the log clock ahead of the
-// test's by a few microseconds per push.
+// intent checks an intent when it is written. The check allows some slack, because each push of a
+// burst moves the log clock a few microseconds ahead of the test's clock.
 func (s *scenario) intent(value []byte) {
 	in, err := sinkapi.ParseIntent(value)
 	s.mu.Lock()
@@ -86,8 +86,8 @@ func (s *scenario) pause() {
 	elapse(time.Millisecond + time.Duration(s.rng.Int64N(int64(peak))))
 }
 
-// run runs sinks one after another, some of which drain and some of which die, and returns when
-// all records are in the bucket.
+// run runs sinks one after another. Some of the sinks are drained and some are killed. run returns
+// when all records are in the bucket.
 func (s *scenario) run() {
 	for range s.rng.IntN(12) {
 		s.push()
@@ -179,9 +179,11 @@ func unitOf(align string, ts record.Micros) record.Micros {
 	return 0
 }
 
-// The rules for closing windows hold in random histories (contract S5, B7): no window ends above
-// safeTime - guard or crosses an hour or a day, windows tile over whole timestamps, none is empty,
-// each record is in one, and age never cuts a backlog.
+// The rules for closing windows hold in random histories (contract S5, B7):
+//   - No window ends after safeTime minus the guard, or crosses an aligned hour or day.
+//   - Windows do not overlap, and never split the records of one timestamp.
+//   - No window is empty, and each record is in exactly one window.
+//   - The age limit never closes a window in the middle of a backlog.
 func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	windows, seasons := 0, rounds.Of(16, 3)
 	for seed := range uint64(seasons) {
@@ -203,8 +205,8 @@ func TestClosingRulesHoldInRandomHistories(t *testing.T) {
 	}
 }
 
-// B7: an old backlog becomes one window up to the watermark, even when it is longer than one read.
-// Otherwise each read would make a tiny window.
+// An old backlog becomes a single window, even if it takes several reads of the log (contract B7).
+// If the age limit applied after each read, the backlog would become many tiny windows.
 func TestBacklogIsOneWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for range 130 {
@@ -222,8 +224,8 @@ func TestBacklogIsOneWindow(t *testing.T) {
 	})
 }
 
-// Memory pressure closes only the window whose list would take half of the memory, at a whole
-// timestamp. Closing another queue's window would free nothing.
+// Memory pressure closes only a window whose list of appends would take half of the memory. Closing
+// the window of another queue would free nothing.
 func TestPressureClosesOneQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		small := func(c *config.Sink) {
@@ -252,8 +254,8 @@ func TestPressureClosesOneQueue(t *testing.T) {
 	})
 }
 
-// The list of a window fits the memory even when the queue got its partitions after it was
-// recovered.
+// A window's list of appends and partitions must fit into memory, even if the queue gets thousands
+// of new partitions after the sink has claimed it.
 func TestPressureOfNewPartitions(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)

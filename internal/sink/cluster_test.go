@@ -15,17 +15,17 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The tests in this file run several nodes: whole sinks over one store and one bucket. Package
-// placement tests its rules separately.
+// The tests in this file run several nodes: whole sinks that share one KV store and one bucket.
+// Package placement tests its rules separately.
 
-// ttl is the TTL of leases in a cluster.
+// ttl is the TTL of the sink leases in these tests.
 const ttl = 6 * time.Second
 
-// node starts a sink of a cluster.
+// node starts the sink of node n.
 func (w *fixture) node(n int, queues []string, change func(*config.Sink)) *process {
 	w.t.Helper()
 	return w.start(func(c *config.Sink) {
-		// a window that hangs holds up no other
+		// With this much memory, a window that hangs holds up no other window.
 		c.Instance, c.Queues, c.LeaseTTL, c.MemoryBytes = fmt.Sprintf("node-%d@h", n), queues, ttl, 512<<20
 		if change != nil {
 			change(c)
@@ -106,8 +106,8 @@ func (w *fixture) stopAndAudit(queues []string, procs ...*process) {
 	}
 }
 
-// Three nodes share six queues under traffic. When one is killed, restarted or stopped, the queues
-// move to their new owners in time, and every record is in the lake once.
+// Three nodes share six queues while records are pushed. When a node is killed, restarted or
+// stopped, the queues move to their new owners in time, and every record is in the lake once.
 func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(6)
@@ -151,7 +151,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 
 		c.killAndWait()
 		elapse(time.Second)
-		c = w.node(3, queues, nil) // back before its leases expire
+		c = w.node(3, queues, nil) // the node is back before its leases expire
 		w.waitFor(time.Second, "its own", holds(2, 2, 2)(a, b, c))
 
 		b.stop()
@@ -164,7 +164,7 @@ func TestQueuesMoveWhenNodesComeAndGo(t *testing.T) {
 	})
 }
 
-// checkStable lets time pass in which no queue may move.
+// checkStable lets time pass, and fails the test if any queue moves to another node meanwhile.
 func (w *fixture) checkStable(d time.Duration, procs ...*process) {
 	w.t.Helper()
 	claims := w.logged("this node owns the queue")
@@ -174,13 +174,15 @@ func (w *fixture) checkStable(d time.Duration, procs ...*process) {
 	}
 }
 
-// A node that holds more than its share drains one queue, releases its lease and logs it.
-// Afterwards its status shows the queue as held by the other node.
+// A node that holds more than its share of the queues finishes one queue's window, releases the
+// sink lease and logs the handoff. Afterwards its status shows the queue as held by the other node.
 func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(2)
 		change := func(c *config.Sink) { c.MaxWindow, c.TargetBytes = time.Hour, 64<<20 }
-		for range 900 { // over a MiB, which is worth finishing, but less than in q2
+		// q1 gets over 1 MiB, so its window is finished before a handoff. q2 gets even more, so q1
+		// is the queue that is handed off.
+		for range 900 {
 			w.broker.push("q1", "p", 10)
 		}
 		for range 1000 {
@@ -217,8 +219,8 @@ func TestNodeAboveItsShareHandsOffAQueue(t *testing.T) {
 	})
 }
 
-// A queue whose uploads fail is released after the grace anyway, and the next owner redoes
-// its window.
+// A queue is handed off while its uploads fail. After the grace period, the queue is released
+// anyway, and the next owner redoes its window.
 func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(2)
@@ -237,7 +239,7 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 			w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload", "failed"))
 			w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
 			for range 20 {
-				w.broker.push("q2", "p", 3) // more buffered than in q1
+				w.broker.push("q2", "p", 3) // q2 now has more data, so q1 is handed off
 			}
 			elapse(time.Second)
 			b := w.node(2, queues, grace)
@@ -256,9 +258,9 @@ func TestHandoffAbandonsWindowAfterGracePeriod(t *testing.T) {
 	})
 }
 
-// An owner that is paused during an upload, together with its clock, cannot know that its lease has
-// expired. Another node takes the queue and writes this window and the next. When the first
-// continues, its late PUT has the same bytes, and its pointer is rejected.
+// An owner is paused during an upload, and its clock stops too, so it cannot know that its sink
+// lease has expired. Another node takes the queue, and writes this window and the next. When the
+// old owner continues, its late PUT has the same bytes, and its commit is rejected.
 func TestPausedOwnerIsFenced(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := []string{"orders"}
@@ -331,8 +333,8 @@ func TestPausedOwnerSendsNothing(t *testing.T) {
 	})
 }
 
-// failRefreshes makes the lease refreshes of a node fail. Otherwise a refresh could come first when
-// the node continues, and report the lost lease.
+// failRefreshes makes the lease refreshes of a node fail. Otherwise, when the paused node
+// continues, a refresh could detect the lost lease before the code under test does.
 func (w *fixture) failRefreshes(node int) {
 	name := fmt.Sprintf("node-%d@h", node)
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -344,7 +346,7 @@ func (w *fixture) failRefreshes(node int) {
 	})
 }
 
-// Nodes whose first batches fail still end up with their shares.
+// Nodes whose first KV batches fail still end up with equal shares of the queues.
 func TestFirstBatchesFail(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(6)
@@ -364,8 +366,8 @@ func TestFirstBatchesFail(t *testing.T) {
 	})
 }
 
-// Nodes are killed, stopped, paused and restarted at random while records come. No record is lost
-// or duplicated, and no key has two contents.
+// Nodes are killed, stopped, paused and restarted at random while records are pushed. No record is
+// lost or duplicated, and no key has two contents.
 func TestClusterSurvivesRandomFaults(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

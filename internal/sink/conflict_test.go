@@ -15,8 +15,9 @@ import (
 	"queen/upload"
 )
 
-// leaveEarlierIncarnation leaves two windows in the bucket, replaces the broker by one that does
-// not know them, and returns the objects in the bucket.
+// leaveEarlierIncarnation leaves two windows in the bucket, and then replaces the broker with a new
+// broker that does not know them. The tests in this file call such leftover windows an earlier
+// incarnation of the queue. It returns the objects in the bucket.
 func (w *fixture) leaveEarlierIncarnation() map[string]string {
 	w.t.Helper()
 	l := w.start(nil)
@@ -54,8 +55,8 @@ func (w *fixture) checkRejectedAsConflict(l *process, before map[string]string) 
 	}
 }
 
-// A failed request for the manifest of an earlier incarnation does not count as "there is none",
-// whatever the error. Otherwise the sink would overwrite that incarnation.
+// If the request for the manifest of an earlier incarnation fails, the sink must not conclude that
+// no manifest exists, whatever the error. Otherwise it would overwrite that incarnation.
 func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"403 signature": {
@@ -85,8 +86,9 @@ func TestConflictIsDetectedDespiteBucketErrors(t *testing.T) {
 	}
 }
 
-// A redo checks for an earlier incarnation too. Here the store rejected every request, which hid
-// the earlier manifest until the intent of window 1 was written.
+// The sink also checks for an earlier incarnation before it redoes a window. Here the bucket denies
+// access at first, so the sink sees the earlier manifest only after it has written the intent of
+// window 1.
 func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 	for name, change := range map[string]func(in *sinkapi.Intent, m *upload.Manifest){
 		"other bounds": func(*sinkapi.Intent, *upload.Manifest) {},
@@ -135,8 +137,8 @@ func TestConflictIsDetectedBeforeRedo(t *testing.T) {
 	}
 }
 
-// Objects that this queue's own first attempt at window 1 has left are not taken for an earlier
-// incarnation, even if the store at first declines to show them.
+// A crashed attempt at window 1 leaves objects behind. The sink does not mistake them for an
+// earlier incarnation, even if the bucket at first denies access to them.
 func TestOwnFirstAttemptIsNoConflict(t *testing.T) {
 	for _, point := range []string{"after_intent", "mid_upload", "after_upload", "before_commit"} {
 		t.Run(point, func(t *testing.T) {
@@ -172,8 +174,8 @@ func TestConflictIsDetectedBeforeIntent(t *testing.T) {
 	})
 }
 
-// After a change of prefix, a queue does not overwrite the earlier incarnation that it finds there,
-// although it has windows of its own elsewhere.
+// A queue has committed windows under one prefix, and is then moved to a prefix that holds an
+// earlier incarnation. The queue must not overwrite that incarnation.
 func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.leaveEarlierIncarnation()
@@ -200,10 +202,10 @@ func TestConflictIsDetectedAfterPrefixChange(t *testing.T) {
 	})
 }
 
-// An entry with a time in the future, written by hand, stops the queue with an error that names the
-// entry. The queue continues when the entry is gone.
+// A hand-written KV entry with a time in the future stops the queue, with an error that names the
+// entry. The queue continues when the entry is deleted.
 func TestEntryWithFutureTimeStopsQueue(t *testing.T) {
-	const far = "4102444800000000" // 2100
+	const far = "4102444800000000" // the year 2100, in microseconds
 	for key, value := range map[string]string{
 		committedKey:              `{"k":1,"tEnd":"2100-01-01T00:00:00.000000Z","manifest":"m","records":1,"bytes":1,"committedAtMs":1}`,
 		"s3:default:orders:start": `{"start":"latest","t":` + far + `}`,

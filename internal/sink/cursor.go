@@ -22,11 +22,13 @@ type cursor struct {
 	out    *queueOutput
 	queue  sinkapi.QueueInfo
 	ledger *commit.Ledger
-	cutter *window.Cutter // filled by discovery, or by the pipeline while it runs
+	// cutter holds the open window and decides where it ends. While a pipeline runs, the pipeline
+	// passes new appends to the cutter. At other times, feed does.
+	cutter *window.Cutter
 	feed   *source.Feed
 	stale  atomic.Bool
-	// awaitingFirst is set until the first record of a queue without windows is read. Only the
-	// goroutine that fills the cutter uses this field.
+	// awaitingFirst is set while the queue has no window and none of its records has been read.
+	// Only the goroutine that fills the cutter uses this field.
 	awaitingFirst bool
 
 	mu       sync.Mutex
@@ -58,8 +60,8 @@ func (c *cursor) From() record.Micros { return c.cutter.From() }
 func (c *cursor) HasPending() bool { return c.cutter.HasPending() }
 
 // Fill adds a batch to the open window, and tells the cutter about lost records that no committed
-// window lists yet. Fill is called only while no pipeline runs, so no window that already lists
-// those records can be under way.
+// window lists yet. Fill is called only while no pipeline runs. So no uncommitted window can be
+// listing the same losses at that moment.
 func (c *cursor) Fill(b stages.Batch) (due bool, err error) {
 	since := c.out.catalog.UnreportedLosses(c.out.name).Since
 	if since != 0 && !c.isCurrent() {
@@ -102,14 +104,14 @@ func (c *cursor) invalidate() {
 
 func (c *cursor) hasOpenIntent() bool { return c != nil && c.ledger.HasOpenIntent() }
 
-// mustFinish reports whether a shutdown or a handoff has to wait for a window. That is the case if
-// the window has an intent or was forced to close.
+// mustFinish reports whether a shutdown, or a handoff to another node, has to wait for a window.
+// That is the case if the window has an intent or was forced to close.
 func (c *cursor) mustFinish() bool {
 	return c.hasOpenIntent() || (c.valid() && c.cutter.EmitsOnDrain())
 }
 
-// progress returns the size of the open window and, if no record is waiting, the time through which
-// the lake is complete.
+// progress returns the size of the open window. If no record is waiting to be mirrored, it also
+// returns the time through which the lake is complete.
 func (c *cursor) progress() status.Progress {
 	progress := status.Progress{CompleteThrough: record.Beginning}
 	if !c.valid() {

@@ -12,8 +12,8 @@ import (
 // errGraceExpired cancels the pipelines that a drain or a handoff cannot wait for.
 var errGraceExpired = errors.New("the shutdown grace period expired")
 
-// Drain shuts the sink down in order. It stops reading, finishes the windows that have an intent or
-// are large enough, releases the sink leases and waits for Run to return.
+// Drain shuts the sink down gracefully. It stops reading, finishes the windows that have an intent
+// or are large enough, releases the sink leases and waits for Run to return.
 //
 // Windows get nine tenths of the grace period, for example 27 s of 30 s. A window that is
 // unfinished by then is cancelled, and the next owner of its queue redoes it.
@@ -68,8 +68,8 @@ func (s *Sink) drainQueues() {
 	s.pool.Close()
 }
 
-// drainResult lists the owned queues that did not drain, because they were cancelled with the given
-// cause or failed in an open window. Call it after drainQueues.
+// drainResult lists the owned queues that did not drain. Such a queue was cancelled with the given
+// cause, or failed while it wrote a window. Call drainResult after drainQueues.
 func (s *Sink) drainResult(cause error) status.DrainResult {
 	var result status.DrainResult
 	for _, q := range s.queues.all() {

@@ -13,8 +13,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A drain finishes a window of a MiB and leaves a small young one to the next process. Nothing is
-// lost either way.
+// A drain finishes a window of over 1 MiB, but leaves a small, recent window to the next process.
+// Nothing is lost either way.
 func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -50,7 +50,7 @@ func TestDrainFinishesOnlyLargeWindows(t *testing.T) {
 	}
 }
 
-// A drain finishes a window whose upload has begun, even when the PUT hangs for 2 s and the log
+// A drain finishes a window whose upload has begun, even if the PUT hangs for 2 s and the cluster
 // then has no leader for a moment.
 func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
@@ -82,8 +82,8 @@ func TestDrainFinishesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// A hanging PUT cannot hold the drain longer than the grace. The lease is still released, and the
-// next process redoes the window.
+// A hanging PUT cannot delay the drain beyond the grace period. The sink lease is still released,
+// and the next process redoes the window.
 func TestDrainEndsAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -111,8 +111,8 @@ func TestDrainEndsAfterGracePeriod(t *testing.T) {
 	})
 }
 
-// A queue that failed in an open window does not count as drained. The warning names this queue
-// only, not those that did drain.
+// A queue that failed while it wrote a window does not count as drained. The warning names only
+// this queue, and not the queues that did drain.
 func TestFailedQueueIsNotDrained(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -131,7 +131,7 @@ func TestFailedQueueIsNotDrained(t *testing.T) {
 	})
 }
 
-// A second signal ends the drain at once.
+// Ending the context of Drain, as a second signal does, ends the drain at once.
 func TestDrainIsAborted(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Script(fakes3.Rule{Op: "put", Times: 1, Hold: make(chan struct{})})
@@ -166,8 +166,8 @@ func TestDrainBeforeTheBucketResponds(t *testing.T) {
 	})
 }
 
-// With `*` every queue is mirrored, also one created later. A deleted queue disappears from status,
-// and its k continues if it comes back.
+// With QUEEN_S3_QUEUES=*, every queue is mirrored, including a queue that is created later. A
+// deleted queue disappears from the status. If it is created again, its window numbers continue.
 func TestAllQueues(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("a", "p", 1)
@@ -182,14 +182,14 @@ func TestAllQueues(t *testing.T) {
 		if entry := w.broker.kv.Get("s3:default:b:committed"); entry.Version == 0 {
 			t.Error("the pointer of a deleted queue is gone")
 		}
-		w.broker.push("b", "p", 4) // recreated: k continues
+		w.broker.push("b", "p", 4) // creates the queue again
 		w.waitFor(2*time.Minute, "it is back", func() bool { return l.k("b") == 2 })
 		l.stop()
 	})
 }
 
-// An idle queue has no pipeline, stays healthy and keeps a small lag. It costs the log only
-// refreshes and presence entries.
+// An idle queue has no pipeline, stays healthy and keeps a small lake lag. The sink writes nothing
+// to the raft log but renewals of the sink lease and of its presence entry.
 func TestIdleQueueRunsNoPipeline(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)
@@ -238,8 +238,8 @@ func TestStatusAndMetrics(t *testing.T) {
 	})
 }
 
-// The grace also limits a drain during an upload in parts, even when the store does not respond to
-// the abort either.
+// The grace period also limits a drain during a multipart upload, even if the request that aborts
+// the upload hangs too.
 func TestDrainOfMultipartUploadEndsAfterGracePeriod(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.pad = 500_000

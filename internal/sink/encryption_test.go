@@ -25,9 +25,9 @@ func failedFor(l *process, queue, wantText string) func() bool {
 	}
 }
 
-// C8a, contract B1: only a node with the key mirrors a queue with encrypted payloads, and its
-// intent names the key. Another node leaves such a queue alone, even when a window has to be
-// redone, and mirrors the others.
+// Only a node with the key mirrors a queue with encrypted payloads, and the intent names that key
+// (contract B1). A node without the key leaves such a queue alone, even if a window has to be
+// redone, but still mirrors the other queues.
 func TestOnlyNodeWithKeyMirrorsEncryptedQueue(t *testing.T) {
 	for _, c := range []struct{ key, wantText string }{
 		{"", "this node has none"}, {otherKey, "this node has " + otherKey},

@@ -31,7 +31,8 @@ type env struct {
 	lifecycle *lifecycle
 }
 
-// leaseTTL is the TTL of leases and presence entries as the KV store applies it.
+// leaseTTL is the TTL of sink leases and presence entries, rounded as the KV store rounds it. A
+// presence entry tells the other nodes that this node runs the sink.
 func (e *env) leaseTTL() time.Duration { return commit.RoundTTL(e.cfg.LeaseTTL) }
 
 // renewInterval is how often leases and the presence entry are rewritten.

@@ -12,8 +12,8 @@ import (
 )
 
 // created returns the events that a bucket would send for data objects: one for each successful
-// upload, as "<key> <sha256 of the body>". For an upload in parts, the hash is not that of the
-// object.
+// upload, as "<key> <sha256 of the request body>". For a multipart upload, the hash covers only the
+// request that completes the upload.
 func (w *fixture) created() (events []string) {
 	for _, r := range w.s3.Requests() {
 		if (r.Op == "put" || r.Op == "multipart_complete") && r.Status == 200 && strings.Contains(r.Key, "/dt=") {
@@ -23,9 +23,9 @@ func (w *fixture) created() (events []string) {
 	return events
 }
 
-// A loader that follows the bucket's events gets at most two for an object of a redone window, with
-// the same key and bytes, so it can deduplicate by key. An object that was uploaded completely
-// before the crash is not sent again.
+// A loader may follow the bucket's events. For each object of a redone window, it gets at most two
+// events. Both have the same key and bytes, so the loader can deduplicate by key. A window that was
+// uploaded completely before the crash is not sent again.
 func TestRedoCausesAtMostTwoEqualBucketEvents(t *testing.T) {
 	for _, c := range []struct {
 		point     string

@@ -93,8 +93,8 @@ func TestRejectedPutStopsOnlyItsQueue(t *testing.T) {
 	})
 }
 
-// A second process leaves a queue alone until the lease of the first has expired. The first is
-// fenced when it reaches the log again, and every record is in the lake once.
+// A second process leaves a queue alone until the first process's sink lease has expired. When the
+// first process reaches the cluster again, it is fenced. Every record is in the lake once.
 func TestFencedByAnotherInstance(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -106,7 +106,7 @@ func TestFencedByAnotherInstance(t *testing.T) {
 			st.LagSeconds != nil {
 			t.Errorf("status %+v", st)
 		}
-		// The first process cannot reach the log for a while.
+		// The first process cannot reach the cluster for a while.
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
 			if strings.Contains(string(ops[0].Value), "node-1@h") {
 				return committest.NotLeader
@@ -131,8 +131,8 @@ func TestFencedByAnotherInstance(t *testing.T) {
 	})
 }
 
-// Unknown outcomes of batches that write an intent or a pointer, applied or not, neither skip a
-// window nor fence the queue.
+// A KV batch that writes an intent or a commit pointer may end with an unknown outcome. Whether or
+// not the batch was applied, no window is skipped and the queue is not fenced.
 func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		n := 0
@@ -164,8 +164,8 @@ func TestUnknownOutcomesSkipNoWindow(t *testing.T) {
 	})
 }
 
-// A node that has not applied its own intent yet puts nothing: it could not list the window
-// completely.
+// A node uploads nothing until it has applied its own intent. Before that, its list of the window's
+// records could be incomplete.
 func TestWaitsForItsOwnIntent(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.behind = true
@@ -205,7 +205,7 @@ func TestCorruptDataReleasesQueue(t *testing.T) {
 	})
 }
 
-// A queue name that is too long for the store fails only that queue.
+// A queue whose name is too long for the bucket's keys fails, and other queues are not affected.
 func TestOverlongNameStopsOnlyItsQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		long := strings.Repeat("é", 60)
@@ -221,8 +221,8 @@ func TestOverlongNameStopsOnlyItsQueue(t *testing.T) {
 	})
 }
 
-// An intent of a newer binary is left to a node that understands it. This node releases the lease,
-// says why, and sends nothing.
+// A node that does not understand an intent, because a newer build wrote it, leaves the window to
+// another node. It releases the sink lease, reports why, and uploads nothing.
 func TestUnknownIntent(t *testing.T) {
 	const start = `{"k":1,"tStart":0,"tEnd":946684900000000,"at":"x",`
 	for _, c := range []struct{ intent, wantText string }{
@@ -251,8 +251,8 @@ func TestUnknownIntent(t *testing.T) {
 	}
 }
 
-// A redo uses the settings of its intent, even if they have changed since. The next window uses the
-// new ones.
+// A redone window uses the settings in its intent, even if the sink's settings have changed since.
+// The next window uses the new settings.
 func TestChangedSettings(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -289,7 +289,8 @@ func TestLostIsNeverSilent(t *testing.T) {
 		if w.logged("records went away before the sink read them") != 1 {
 			t.Error(w.logs.String())
 		}
-		for n := range 25 { // the log names some ranges, the manifest all
+		// With 25 lost ranges, the log lines name only the first 10. The manifest has all of them.
+		for n := range 25 {
 			w.broker.push("orders", fmt.Sprint("p", n), 1)
 		}
 		w.broker.trim("orders")

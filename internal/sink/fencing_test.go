@@ -14,8 +14,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A node that cannot refresh its lease stops sending when the lease may have expired by its own
-// clock.
+// A node that cannot refresh its sink lease stops uploading once its own clock says that the lease
+// may have expired.
 func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -37,8 +37,8 @@ func TestNothingIsSentAfterTheDeadline(t *testing.T) {
 	})
 }
 
-// A node that is cut off from the log stops reporting queues as its own when their leases may have
-// expired. It does so again when the log responds.
+// A node that is cut off from the cluster stops reporting queues as its own once their sink leases
+// may have expired. It reports them as its own again when the cluster responds.
 func TestPartitionedNodeReportsNoOwnership(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -60,8 +60,8 @@ func TestPartitionedNodeReportsNoOwnership(t *testing.T) {
 	})
 }
 
-// While a window is being written, completeThrough stays at the last pointer, not at the end of the
-// cut window.
+// While a window is being written, completeThrough stays where it was. It moves to the end of that
+// window only with the commit.
 func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -86,7 +86,8 @@ func TestCompleteThroughWaitsForThePointer(t *testing.T) {
 	})
 }
 
-// pushMultipartWindow makes windows that are uploaded in five parts, or three with -short.
+// pushMultipartWindow pushes enough data for an upload in five parts (three with -short). It
+// returns the settings that the sink needs for that upload.
 func pushMultipartWindow(w *fixture) func(*config.Sink) {
 	w.broker.pad = 500_000
 	w.broker.push("orders", "p", rounds.Of(45, 22))
@@ -131,8 +132,8 @@ func TestLostLeaseAbortsTheUpload(t *testing.T) {
 	})
 }
 
-// A redo by a binary with another encoder first records that in the intent, and waits one request
-// deadline before it uploads anything.
+// A build with another encoder first writes its encoder into the intent. It then waits for
+// requestDeadline, so that the old owner's requests have ended, before it redoes the window.
 func TestAnotherEncoder(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -168,8 +169,9 @@ func TestAnotherEncoder(t *testing.T) {
 	})
 }
 
-// An owner that stalled between two tries of a PUT, for longer than the TTL, sends nothing more. It
-// checks its own clock before each try, since no timer may have fired yet.
+// An owner stalls between two tries of a PUT, for longer than the TTL of its sink lease. It must
+// send nothing more. The timer that watches the lease may not have fired yet, so the owner checks
+// its own clock before each try.
 func TestStalledOwnerSendsNothing(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		var stood atomic.Int64
@@ -182,7 +184,7 @@ func TestStalledOwnerSendsNothing(t *testing.T) {
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		stood.Store(int64(time.Minute))
 		close(hold)
-		elapse(5 * time.Second) // the second try is due after at most a second, the timer of the lease is not
+		elapse(5 * time.Second) // long enough for a second try, but too short for the lease's timer
 		if n := w.requests("put"); n != 1 {
 			t.Errorf("%d requests, the second after the lease's TTL", n)
 		}
@@ -195,7 +197,8 @@ func TestStalledOwnerSendsNothing(t *testing.T) {
 }
 
 // rewrittenIntent is a fixture in which a node with another encoder has just rewritten the intent
-// of a window. It sends nothing until the old owner's requests must have ended.
+// of a window. That node must send nothing until the old owner's requests are certain to have
+// ended.
 type rewrittenIntent struct {
 	*fixture
 	startedAt time.Time
@@ -230,8 +233,8 @@ func (r rewrittenIntent) waits(l *process) {
 	r.drainAndAuditContent(l)
 }
 
-// Neither a drain nor a restart shortens the wait for the requests of an owner with another
-// encoder.
+// After a change of encoder, a node waits for the old owner's requests to end. Neither a drain nor
+// a restart shortens that wait.
 func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		r, l := w.rewritten()
@@ -241,14 +244,14 @@ func TestStopDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	})
 }
 
-// A jump of the log clock does not shorten the wait for the requests of an owner with another
-// encoder, since those take real time. This holds even if the pipeline run that began the wait has
-// failed.
+// After a change of encoder, a node waits for the old owner's requests to end. Requests take real
+// time, so a jump of the log clock must not shorten that wait. This holds even if the pipeline run
+// that began the wait has failed.
 func TestClockJumpDoesNotShortenTheWaitForAnotherEncoder(t *testing.T) {
 	for _, failing := range []bool{false, true} {
 		withFixture(t, func(w *fixture) {
 			r, l := w.rewritten()
-			if failing { // its lease expires, and it claims the queue again
+			if failing { // let the sink lease expire, so that the node claims the queue again
 				w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 				elapse(40 * time.Second)
 				w.broker.kv.Script(nil)

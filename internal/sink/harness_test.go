@@ -43,10 +43,10 @@ type fixture struct {
 	broker *fakeBroker
 	s3     *fakes3.Server
 	logs   lockedBuffer
-	now    stages.Now // clock of the sinks; nil = the test's
+	now    stages.Now // clock of the sinks; nil means the test's clock
 	rand   io.Reader  // randomness of the sinks
 
-	shared *Shared // shared by all processes; nil = each has its own
+	shared *Shared // shared by all processes; if nil, each process gets its own
 	key    string  // fingerprint of the encryption key of the next process
 
 	maxConns int // see Options.MaxConns
@@ -58,7 +58,7 @@ func withFixture(t *testing.T, test func(w *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &fixture{t: t, broker: newFakeBroker(), s3: fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})}
 		w.rand = &seededReader{source: rand.NewChaCha8([32]byte{})}
-		defer func() { w.s3.Close() }() // a test may have put another one in its place
+		defer func() { w.s3.Close() }() // a test may have replaced w.s3
 		test(w)
 		if strings.Contains(w.logs.String(), testSecret) {
 			t.Error("the log shows the secret")
@@ -167,7 +167,7 @@ func (l *process) stop() {
 	l.cancel()
 }
 
-// processKV is the connection of a process to the KV store. A dead process has none.
+// processKV is the connection of a process to the KV store. It fails once the process is dead.
 type processKV struct {
 	sinkapi.KV
 	l *process
@@ -184,7 +184,7 @@ func (g processKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resul
 	return g.KV.Batch(ctx, ops)
 }
 
-// processLocalKV is the applied state of the node.
+// processLocalKV is a process's view of its node's copy of the KV store.
 type processLocalKV struct {
 	kv *committest.KV
 	l  *process
@@ -286,8 +286,9 @@ func (w *fixture) objects() map[string]string {
 	return all
 }
 
-// audit decodes all objects. It checks that no record is there twice or unknown, and that every
-// object is in a manifest with its hash. It returns the number of records.
+// audit decodes all objects of a queue, and returns the number of records. It checks that every
+// record was pushed and occurs only once, and that a manifest lists every object with the right
+// hash.
 func (w *fixture) audit(queue string) int {
 	w.t.Helper()
 	seen := map[string]int{}
@@ -363,7 +364,7 @@ func (w *fixture) compare(queue string, seen map[string]int, lost int) {
 type lockedBuffer struct {
 	mu    sync.Mutex
 	b     bytes.Buffer
-	hooks hooks // at "the bucket cannot be reached"
+	hooks hooks // called when "the bucket cannot be reached" is logged
 }
 
 func (b *lockedBuffer) Write(p []byte) (int, error) {

@@ -22,7 +22,7 @@ func TestQueueThatIsNotMirroredIsUnhealthy(t *testing.T) {
 		},
 		status.ReasonStalled: func(w *fixture) {
 			w.broker.push("orders", "p", 5)
-			w.broker.advanceClock(3 * time.Minute) // it stands still until the wall clock has caught up
+			w.broker.advanceClock(3 * time.Minute) // safeTime then stands still until the wall clock catches up
 		},
 	} {
 		t.Run(string(reason), func(t *testing.T) {

@@ -28,8 +28,8 @@ func (o *output) history(client *s3client.Client, queue string) upload.History {
 	return upload.History{Client: client, Identity: o.identity(queue), Prefix: o.cfg.Prefix}
 }
 
-// findUnexplained returns the key of an object that belongs neither to a committed window nor to
-// the open intent, or "" if it finds none.
+// findUnexplained looks in the bucket for an object that belongs neither to a committed window nor
+// to the open intent. It returns the object's key, or "" if there is no such object.
 func findUnexplained(ctx context.Context, history upload.History, p commit.Position) (key string, err error) {
 	if p.Redo == nil {
 		return history.AnyAfter(ctx, p.K, p.At)
@@ -49,9 +49,9 @@ func (o *queueOutput) checkHistory(ctx context.Context, p commit.Position) error
 	return cmp.Or(err, o.blockOn(key, p.K))
 }
 
-// checkUnwritten blocks the queue if window k already has a manifest. That catches two cases that
-// checkHistory cannot: another broker writes to the same prefix, or the probes of checkHistory
-// missed an old window.
+// checkUnwritten blocks the queue if window k already has a manifest. This catches two cases that
+// checkHistory misses: another broker has begun to write to the same prefix, or the bucket has an
+// old window that checkHistory did not probe.
 func (o *queueOutput) checkUnwritten(ctx context.Context, k uint64) error {
 	key, err := o.history(o.leasedClient(), o.name).Conflict(ctx, k, nil)
 	return cmp.Or(err, o.blockOn(key, k-1))
@@ -82,11 +82,11 @@ func (o *queueOutput) blockOn(key string, committed uint64) error {
 		o.name, key, position, resume, o.cfg.Name, setting)}
 }
 
-// Resume moves the commit pointer of each queue whose lake is ahead of the broker to the lake's
-// last window. Resume works on any node, leaves all other queues alone, and can be repeated.
+// Resume finds the queues whose lake is ahead of the broker, and moves their commit pointers to the
+// lake's last window. Resume works on any node, leaves all other queues alone, and can be repeated.
 //
-// Resume returns an error only if req names a queue that the sink does not mirror. The failure of a
-// single queue is in the response.
+// Resume returns an error only if req names a queue that the sink does not mirror. If a single
+// queue fails, its error is in the response.
 func (s *Sink) Resume(ctx context.Context, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error) {
 	names := slices.Clone(s.cfg.Queues)
 	switch {
@@ -170,8 +170,8 @@ func (s *Sink) resumeQueue(
 	if req.DryRun {
 		return nil
 	}
-	// Write the marker before moving the pointer, so that a crash between the two cannot leave a
-	// resumed lake without a marker.
+	// MarkResumed writes an object that warns readers that offsets may repeat. Write it before
+	// moving the pointer, so that a crash in between cannot leave a resumed lake without a warning.
 	if err := history.MarkResumed(ctx, last); err != nil {
 		return err
 	}
@@ -180,13 +180,15 @@ func (s *Sink) resumeQueue(
 	}
 	s.reporter.Resumed(*result)
 	if q := s.queues.get(name); q != nil {
-		q.onResumed() // on another node, the owner notices when it renews its lease
+		// An owner on another node is not told. It notices the resume when it renews its lease.
+		q.onResumed()
 	}
 	return nil
 }
 
-// findResumePoint returns the lake's last manifest, if the queue can safely continue after it.
-// unexplained is the key of an object after window k.
+// findResumePoint returns the lake's last manifest, or an error if the queue cannot safely continue
+// after that manifest. The argument unexplained is the key of an object that was found after window
+// k, the broker's last committed window.
 func (s *Sink) findResumePoint(
 	ctx context.Context, history upload.History, k uint64, unexplained string,
 ) (*upload.Manifest, error) {

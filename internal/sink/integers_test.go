@@ -15,8 +15,8 @@ import (
 // neighbour.
 const aboveFloat53 = 1<<53 + 1
 
-// No integer of a sink is rounded: window numbers and offsets above 2^53 are exact in status, the
-// log, the manifest and the object, and so are numbers in payloads.
+// The sink rounds no integer. Window numbers and offsets above 2^53 stay exact in the status, the
+// log lines, the manifest and the object. So do numbers in payloads.
 func TestNoIntegerIsRounded(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.kv.Put(committedKey,

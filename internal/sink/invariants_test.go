@@ -19,9 +19,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Each test in this file takes one step of the argument for exactly once
-// (docs/internals/guarantees.md), injects a failure that the step makes harmless, and audits the
-// bucket. test/mutation removes the step and expects the audit to fail.
+// docs/internals/guarantees.md lists the safeguards that give exactly-once delivery. Each test in
+// this file injects a failure that one safeguard makes harmless, and audits the bucket.
+// test/mutation removes that safeguard and expects the audit to fail.
 
 const (
 	intentKey    = "s3:default:orders:intent"
@@ -32,8 +32,8 @@ const (
 // shortWindows makes a sink cut a window at every poll.
 func shortWindows(c *config.Sink) { c.MaxWindow = time.Second }
 
-// drainAndAudit waits until the pointer is past all pushed records and no pipeline runs, then
-// drains the sink and audits the bucket. After 10 minutes it audits what is there.
+// drainAndAudit waits until all pushed records are committed and no pipeline runs, but for 10
+// minutes at most. It then drains the sink and audits the bucket.
 func (w *fixture) drainAndAudit(l *process) {
 	w.t.Helper()
 	w.waitAndDrain(l)
@@ -51,8 +51,8 @@ func (w *fixture) waitAndDrain(l *process) {
 	l.stop()
 }
 
-// drainAndAuditContent is drainAndAudit for tests in which the encoder changes: there, one key may
-// have had two contents.
+// drainAndAuditContent is like drainAndAudit, but allows a key to have had two contents. That
+// happens in tests that change the encoder.
 func (w *fixture) drainAndAuditContent(l *process) {
 	w.t.Helper()
 	w.waitAndDrain(l)
@@ -66,8 +66,9 @@ func (m *fakeBroker) last(queue string) record.Micros {
 	return appends[len(appends)-1].h.TS
 }
 
-// No record is timestamped into a window that is already listed, even while several partitions
-// receive records. This holds without the guard too, which is only a margin.
+// Once the records of a window are listed, no new record gets a timestamp in that window, even
+// while several partitions receive pushes. This holds with a guard of 0 too, because the guard is
+// only a safety margin.
 func TestNothingJoinsAListedWindow(t *testing.T) {
 	for _, guard := range []time.Duration{2 * time.Second, 0} {
 		withFixture(t, func(w *fixture) {
@@ -77,8 +78,8 @@ func TestNothingJoinsAListedWindow(t *testing.T) {
 				elapse(70 * time.Millisecond)
 			}
 			w.drainAndAudit(l)
-			// The pushes span 21 s. A window takes up to three polls: one to see its first record,
-			// and one or two until that is a second old.
+			// The pushes span 21 s, which gives at least 7 windows. A window takes up to three
+			// polls: one to see its first record, and one or two until that record is a second old.
 			if k := l.k("orders"); k < 7 {
 				t.Errorf("guard %v: only %d windows", guard, k)
 			}
@@ -100,8 +101,8 @@ func TestRedoKeepsTheIntent(t *testing.T) {
 	})
 }
 
-// A redo writes the same bytes under every key, even on a node with other numbers of cores and
-// readers, and at a later time.
+// A redone window has the same bytes under every key, even if it is written later, and on a node
+// with a different number of cores and workers.
 func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
 	for _, point := range []string{"mid_upload", "after_upload"} {
@@ -123,8 +124,8 @@ func TestRedoIsTheSameOnAnyNode(t *testing.T) {
 	}
 }
 
-// The start of a queue is decided once: a process with another setting keeps the decision of the
-// one before, which ended before its first window.
+// Where mirroring of a queue starts is decided once. The first process decides, and is killed
+// before its first window. The next process keeps that start, although its QUEEN_S3_START differs.
 func TestStartIsDecidedOnce(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -132,7 +133,7 @@ func TestStartIsDecidedOnce(t *testing.T) {
 		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		l.killAndWait()
 		elapse(time.Minute)
-		w.broker.unregisterAll() // a registration keeps the start too, and would hide a fault
+		w.broker.unregisterAll() // the registration also remembers the start, which would hide a bug
 		l = w.start(func(c *config.Sink) { c.Start = "latest" })
 		w.waitFor(time.Minute, "owned", func() bool { return l.queue("orders").OwnedHere })
 		elapse(time.Second)
@@ -184,11 +185,11 @@ func TestShortReadFailsTheWindow(t *testing.T) {
 	})
 }
 
-// After an unknown outcome of the batch that moves the pointer, the node reads the entry back. Here
-// the batch was not applied, so going on would skip a window.
+// If the outcome of a commit's KV batch is unknown, the node reads the commit pointer back. Here
+// the batch was not applied, so assuming success would skip a window.
 func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		// Exactly once must not depend on the check of the lake's history, so hide that history.
+		// Deny reads, so that the check in history.go cannot hide a bug in the code under test.
 		w.s3.Script(fakes3.Rule{Op: "list", Status: 403}, fakes3.Rule{Op: "get", Status: 403, Code: "AccessDenied"})
 		pointers := 0
 		w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -213,8 +214,8 @@ func TestPointerWithUnknownOutcomeIsReadBack(t *testing.T) {
 	})
 }
 
-// killWithDelayedBatch runs a sink until it sends the batch that writes the given entry, and kills
-// it there. The batch arrives later, with ApplyDelayed.
+// killWithDelayedBatch runs a sink until it sends the KV batch that writes the given key, and then
+// kills the sink. The batch is applied only when the test calls ApplyDelayed.
 func (w *fixture) killWithDelayedBatch(key string) {
 	var sent atomic.Bool
 	w.broker.kv.Script(func(ops []sinkapi.Op) committest.Fault {
@@ -230,9 +231,9 @@ func (w *fixture) killWithDelayedBatch(key string) {
 	w.broker.kv.Script(nil)
 }
 
-// The delayed pointer batch of an old owner must fail once the next owner has rewritten the intent.
-// That owner has another encoder, and died between its object and its manifest, so the pointer
-// would commit a manifest with the hash of other bytes.
+// An old owner's commit is delayed, and must fail once the next owner has rewritten the intent. The
+// next owner has another encoder, and dies after it has overwritten the object but not the
+// manifest. If the late commit succeeded, it would commit a manifest whose hash does not match.
 func TestLatePointerOfAnOldOwner(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -246,8 +247,8 @@ func TestLatePointerOfAnOldOwner(t *testing.T) {
 	})
 }
 
-// redoWithOtherEncoder rewrites the open intent for another encoder, puts that encoder's object,
-// and dies.
+// redoWithOtherEncoder simulates a node with another encoder. That node rewrites the open intent,
+// overwrites the window's object, and dies.
 func (w *fixture) redoWithOtherEncoder() {
 	w.t.Helper()
 	elapse(time.Second)
@@ -268,8 +269,8 @@ func (w *fixture) redoWithOtherEncoder() {
 	}
 }
 
-// The delayed intent batch of an old owner fails too: without the lease, a node writes nothing
-// (contract S4).
+// An old owner's delayed write of an intent must fail, because a node without the sink lease may
+// write nothing (contract S4).
 func TestLateIntentOfAnOldOwner(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -288,7 +289,8 @@ func TestLateIntentOfAnOldOwner(t *testing.T) {
 	})
 }
 
-// A redo does not accept a manifest that belongs to another owner's intent of the same window.
+// A node that redoes a window does not reuse a manifest that was written for an earlier version of
+// the intent.
 func TestForeignManifestIsNotTaken(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -321,7 +323,8 @@ func TestLatePutOfAnotherEncoder(t *testing.T) {
 	})
 }
 
-// The pointer does not move before the manifest is in the bucket, here after two rejected PUTs.
+// The commit pointer does not move before the manifest is in the bucket. Here the first two PUTs of
+// the manifest are rejected.
 func TestPointerWaitsForTheManifest(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -333,8 +336,8 @@ func TestPointerWaitsForTheManifest(t *testing.T) {
 	})
 }
 
-// While the pointer of window 1 cannot move, nothing of window 2 is sent, neither to the log nor to
-// the bucket, even with a backlog.
+// While window 1 cannot be committed, window 2 gets neither an intent nor an upload, even with a
+// backlog.
 func TestNextWindowWaitsForThePointer(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for range 40 {
@@ -348,7 +351,7 @@ func TestNextWindowWaitsForThePointer(t *testing.T) {
 			}
 			return committest.None
 		})
-		// memory for many windows, so that they do not wait for memory
+		// Give the sink memory for many windows, so that window 2 is not waiting for memory.
 		l := w.start(func(c *config.Sink) { c.TargetBytes, c.MemoryBytes = 16<<10, 1<<30 })
 		elapse(time.Minute)
 		if n := w.requests("put"); n != 2 {

@@ -8,8 +8,9 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// addSink starts a sink with its own broker and bucket, which shares the memory of w. Its windows
-// are not compressed, so one of 6 MB keeps its memory during the upload.
+// addSink starts another sink, with its own broker and bucket. The new sink shares w's memory
+// budget. Each further record is 1 MB and compression is off, so a window of six records holds its
+// memory until the upload ends.
 func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 	other := &fixture{t: w.t, broker: newFakeBroker(), shared: w.shared, rand: w.rand}
 	other.s3 = fakes3.New(fakes3.Options{Bucket: "lake", Secret: testSecret})
@@ -25,7 +26,7 @@ func (w *fixture) addSink(rules ...fakes3.Rule) (*fixture, *process) {
 
 func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1}) // for four such windows
+		w.shared = NewShared(SharedOptions{Memory: 160 << 20, Threads: 1}) // enough for four of the ten hanging windows
 		for range 10 {
 			hanging, _ := w.addSink(fakes3.Rule{Op: "put", Key: "w-*", Hold: make(chan struct{})})
 			hanging.broker.push("orders", "p", 6)
@@ -34,7 +35,7 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 		stop := w.pushSteadily("orders")
 		w.waitFor(time.Minute, "the first record", func() bool { _, known := lagOf(l.queue("orders")); return known })
 		worst := 0.0
-		for range 150 { // past the first timeout and retry
+		for range 150 { // long enough for the first timeout and retry
 			elapse(time.Second)
 			lag, _ := lagOf(l.queue("orders"))
 			worst = max(worst, lag)
@@ -43,7 +44,8 @@ func TestHangingUploadsOfLargeWindowsDoNotDelayAnotherSink(t *testing.T) {
 			w.t.Error("the hanging windows do not compete for memory")
 		}
 		if limit := 2*10.0 + 2; worst > limit {
-			w.t.Errorf("the lag was %.1f s, want at most two windows and the guard, %.0f s", worst, limit)
+			w.t.Errorf("the lag was %.1f s, want at most %.0f s (two windows of 10 s, plus the guard of 2 s)",
+				worst, limit)
 		}
 		stop()
 		l.stop()
@@ -63,7 +65,8 @@ func TestBucketThatStalledOnceDoesNotWaitForHangingOnes(t *testing.T) {
 			addHanging()
 		}
 		stalling, s := addHanging()
-		for range 3 { // their windows need its memory
+		// These three sinks wait for the stalling sink's memory, so its upload is cancelled.
+		for range 3 {
 			addHanging()
 		}
 		stalling.waitFor(time.Minute, "the stall", func() bool { return s.s.output.Slow() })
@@ -74,11 +77,12 @@ func TestBucketThatStalledOnceDoesNotWaitForHangingOnes(t *testing.T) {
 
 func TestSlowBucketGetsItsWindowsWhileOthersWaitForMemory(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		w.shared = NewShared(SharedOptions{Memory: 16 << 20, Threads: 1}) // for one window
+		w.shared = NewShared(SharedOptions{Memory: 16 << 20, Threads: 1}) // enough for one window
 		slow, s := w.addSink(fakes3.Rule{Op: "put", Key: "queen/*/queue=orders/*/*/*", Delay: 15 * time.Second})
 		slow.broker.push("orders", "p", 6)
 		slow.broker.pad = 0
-		stopQuick := slow.pushSteadily("quick") // its windows do not end the slow state
+		// The sink must still count as slow while the queue "quick" commits windows.
+		stopQuick := slow.pushSteadily("quick")
 		defer stopQuick()
 		l := w.start(nil)
 		stop := w.pushSteadily("orders")

@@ -56,9 +56,9 @@ func TestPerPartition(t *testing.T) {
 	})
 }
 
-// A redo keeps the settings of its intent, whatever changed in between (twelve combinations), so
-// each record is in the bucket once, under one key with one content. The windows after it use the
-// new settings.
+// A redone window keeps the settings of its intent, however the sink's settings have changed. So
+// each record is in the bucket once, and each key has one content. Later windows use the new
+// settings.
 func TestRedoAcrossSettings(t *testing.T) {
 	set := func(format, compression, layout, align, prefix string) func(*config.Sink) {
 		return func(c *config.Sink) {
@@ -143,7 +143,7 @@ func TestRedoAcrossSettings(t *testing.T) {
 }
 
 // After a crash during the upload of any object of a window, the next process puts the same bytes
-// under the same keys, even with other numbers of cores and readers and other memory.
+// under the same keys, even with different cores, workers and memory.
 func TestCrashBetweenObjects(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 17, 38, 39, 40} {
@@ -167,7 +167,7 @@ func TestCrashBetweenObjects(t *testing.T) {
 }
 
 // The objects depend only on the log and the settings in the intent, not on the node's cores,
-// memory or readers.
+// memory or fetch concurrency.
 func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, layout := range []string{"merged", "per-partition"} {
@@ -200,8 +200,8 @@ func TestObjectsDoNotDependOnTheNode(t *testing.T) {
 	}
 }
 
-// A window with very many partitions is written within the memory limit, and its chunks stay within
-// what is charged for them.
+// A window with very many partitions is written within the memory limit, and its encoded chunks
+// take no more memory than is reserved for them.
 func TestManyPartitionsInAWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		partitions := rounds.Of(3000, 500)
@@ -227,7 +227,7 @@ func TestManyPartitionsInAWindow(t *testing.T) {
 }
 
 // Partition names that are too long or unsafe for a key do not stop their queue: the keys stay
-// within the limits of stores.
+// within the limits of object stores.
 func TestLongPartitionNames(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for _, name := range []string{
@@ -247,9 +247,9 @@ func TestLongPartitionNames(t *testing.T) {
 	})
 }
 
-// A window whose records were all removed by retention, between its intent and its redo, is still
-// committed, and its manifest names the lost ranges. It has one empty object when merged, and none
-// per partition.
+// Retention removes all records of a window after its intent is written. The window is still
+// committed, and its manifest names the lost ranges. The window has one empty object in the merged
+// layout, and no object in the per-partition layout.
 func TestWindowEmptiedByRetentionIsCommitted(t *testing.T) {
 	for _, layout := range []string{"merged", "per-partition"} {
 		for _, codec := range []string{"zstd", "gzip", "none"} {

@@ -19,32 +19,33 @@ import (
 	"queen/upload/s3client"
 )
 
-// reconcileInterval is how often a Manager reads the tenants' settings. The guide promises that a
-// change takes effect within five seconds.
+// reconcileInterval is how often a Manager reads the tenants' settings. The documentation promises
+// that a change takes effect within five seconds.
 const reconcileInterval = time.Second
 
 // ManagerOptions configure a Manager.
 type ManagerOptions struct {
-	// Config has the node-wide settings. If it selects queues, it is also the default tenant's
-	// sink.
+	// Config has the node-wide settings. If Config selects any queues, it also describes the
+	// default tenant's sink.
 	Config *config.Sink
-	// Connect returns the options of the sink with these settings. Every result must have the same
-	// Shared.
+	// Connect returns the Options for a sink with the given settings. Options.Shared must be the
+	// same in every result.
 	Connect func(*config.Sink) Options
-	// Tenants returns the other sinks that should run now, at most one per tenant.
+	// Tenants returns the settings of the sinks that should run now, at most one per tenant. The
+	// default tenant's sink is not among them.
 	Tenants func(context.Context) ([]TenantSettings, error)
-	// Started, if set, is called when a tenant's sink has reached its bucket, and again until
-	// Started returns nil. updatedAt identifies the TenantSettings that cfg was made from.
+	// Started, if set, is called when a tenant's sink has reached its bucket. The call is repeated
+	// until it returns nil. updatedAt identifies the TenantSettings that cfg was made from.
 	Started func(ctx context.Context, cfg *config.Sink, updatedAt int64) error
-	// MaxTenants limits how many of the sinks that Tenants returns may run, and TenantConns limits
-	// the connections of each. Without these limits, the broker could run out of file descriptors
-	// and exit.
+	// MaxTenants limits how many sinks from Tenants may run, and TenantConns limits the connections
+	// of each such sink. Without these limits, the broker could run out of file descriptors and
+	// exit.
 	MaxTenants, TenantConns int
 	Logger                  zerolog.Logger
 }
 
-// Manager runs all sinks of a node, one per tenant (the guide, "A bucket per tenant"). Each tenant
-// has its own goroutine, so a slow probe or drain delays no other tenant.
+// Manager runs all sinks of a node, one per tenant. Each tenant has its own goroutine, so a slow
+// probe or drain delays no other tenant.
 type Manager struct {
 	opts     ManagerOptions
 	stopping <-chan struct{}
@@ -107,8 +108,9 @@ func (m *Manager) Run(ctx context.Context) error {
 // Stop begins to drain all sinks (see Sink.Drain). Run returns when that is done.
 func (m *Manager) Stop() { m.stop() }
 
-// reconcile passes the current settings to each tenant, and returns the new tenants. A tenant that
-// is still draining is started again by a later call. A failed read changes nothing.
+// reconcile reads the current settings, passes them to each tenant's sink, and returns the sinks
+// that are new. If a removed tenant comes back while its sink still drains, a later call starts the
+// new sink. If the read fails, nothing changes.
 func (m *Manager) reconcile(ctx context.Context) (added []*tenantSink) {
 	wanted, err := m.opts.Tenants(ctx)
 	m.mu.Lock()
@@ -144,7 +146,7 @@ func (m *Manager) setPhase(phase status.Phase) {
 	m.phase = phase
 }
 
-// list returns the sink of a tenant, or with "" those of all tenants, sorted by tenant.
+// list returns the sink of a tenant. If tenant is "", it returns all sinks, sorted by tenant.
 func (m *Manager) list(tenant string) (list []*tenantSink) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -194,7 +196,8 @@ func (m *Manager) Resume(
 	return supervisor.current().Resume(ctx, req)
 }
 
-// Status returns the `s3` object of GET /status for one tenant, or with "" for the operator.
+// Status returns the `s3` object of GET /status for one tenant. If tenant is "", it returns the
+// operator's view, which has all sinks.
 func (m *Manager) Status(tenant string) status.Report {
 	m.mu.Lock()
 	report := status.Report{

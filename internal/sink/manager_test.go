@@ -30,7 +30,7 @@ type managedNode struct {
 	mu       sync.Mutex
 	settings map[string]TenantSettings
 	readErr  error
-	started  []int64 // the arguments of ManagerOptions.Started
+	started  []int64 // the updatedAt of each call of ManagerOptions.Started
 }
 
 const maxTestTenants = 11
@@ -89,7 +89,7 @@ func (n *managedNode) change(fn func()) {
 	fn()
 }
 
-// put writes the settings of a tenant. fields are added to the document.
+// put writes the settings of a tenant. fields is appended to the JSON object of the settings.
 func (n *managedNode) put(tenant string, key secret.String, fields string) {
 	n.change(func() {
 		n.settings[tenant] = TenantSettings{
@@ -104,7 +104,8 @@ func (n *managedNode) put(tenant string, key secret.String, fields string) {
 	})
 }
 
-// after returns the status of a tenant after some time, or the zero value.
+// after lets d pass and returns the status of a tenant's sink, or the zero value if there is no
+// sink.
 func (n *managedNode) after(d time.Duration, tenant string) status.SinkReport {
 	elapse(d)
 	synctest.Wait()
@@ -274,7 +275,8 @@ func TestTenantAboveTheLimitWaitsForASlot(t *testing.T) {
 	})
 }
 
-// Starting ends the coverage of the earlier settings, which other nodes may still need.
+// Once Started is called, the broker stops keeping records for the earlier settings. Other nodes
+// may still run with those settings, so Started must wait until the new settings are known to work.
 func TestSinkCountsAsStartedOnlyWhenItHasReachedItsBucket(t *testing.T) {
 	withManager(t, 1, func(n *managedNode) {
 		n.change(func() { delete(n.settings, "t0") })

@@ -30,7 +30,7 @@ type Shared struct {
 	formats  encode.Registry
 	load     atomic.Int64 // queues held by all sinks
 	cores    int
-	threads  int // the size of encoders
+	threads  int // the number of permits in encoders
 	pushing  func() bool
 	override func() int
 }
@@ -39,8 +39,8 @@ type Shared struct {
 type SharedOptions struct {
 	Memory  int64 // bytes (QUEEN_S3_MEMORY_MB)
 	Threads int   // windows encoded at once (QUEEN_S3_THREADS)
-	// Held, if set, is called in order with the reserved bytes whenever they change. It must not
-	// block.
+	// Held, if set, is called with the number of reserved bytes whenever that number changes. The
+	// calls are made in the order of the changes. Held must not block.
 	Held func(bytes int64)
 	// Cores, if set, limits QUEEN_S3_FETCH_CONCURRENCY.
 	Cores int
@@ -78,17 +78,18 @@ func NewShared(opts SharedOptions) *Shared {
 }
 
 const (
-	// maxQueuedChunks limits the chunks that wait between the encoder and the upload. That is
-	// enough for a whole window of the default size, if it compresses to a quarter.
+	// maxQueuedChunks limits how many chunks of encoded bytes wait between the encoder and the
+	// upload. The limit fits a whole window of the default size that compresses to a quarter.
 	maxQueuedChunks = 32
 	// minLimitForQueue is the smallest memory limit at which more than one chunk may wait for the
-	// upload. From this limit on, two windows fit together with their waiting chunks.
+	// upload. With this much memory, two windows and their waiting chunks fit at the same time.
 	minLimitForQueue = 256 << 20
-	// smallWindowBytes is the weight below which one worker is as fast as several.
+	// smallWindowBytes is the weight below which one worker is as fast as several. The weight of a
+	// window is the approximate size of its records before compression.
 	smallWindowBytes = 1 << 20
-	// maxBytesPerAppend backs a promise to users (contract B3): memory pressure never closes a
-	// window whose listing fits into half of the budget, at 40 bytes per append plus the
-	// partitions.
+	// maxBytesPerAppend is part of a promise to users (contract B3). A window's listing is the
+	// in-memory list of its appends and partitions. Memory pressure never closes a window while its
+	// listing fits into half of the budget, counting 40 bytes per append.
 	maxBytesPerAppend = 40
 	// maxExpansion is how many times larger than its weight an object can be. In the worst case,
 	// JSON escapes each byte as six bytes, such as \u0001.
@@ -152,9 +153,9 @@ func (p memoryPlan) outputBytes() int64 {
 	return int64(1+p.queued)*stages.ChunkBytes + upload.Memory(p.part)
 }
 
-// fixedBytes returns what a window needs apart from its listing. The merged layout builds the
-// manifest after its only object is sent, so the manifest needs no extra memory. The other layouts
-// hold an object and the manifest at the same time.
+// fixedBytes returns the memory that a window needs apart from its listing. The merged layout
+// builds the manifest after its only object is sent, so the manifest needs no extra memory. The
+// other layouts hold an object and the manifest at the same time.
 func (p memoryPlan) fixedBytes(layout string) int64 {
 	if layout == "merged" {
 		return p.encoder + p.outputBytes()
@@ -163,8 +164,8 @@ func (p memoryPlan) fixedBytes(layout string) int64 {
 }
 
 // maxAppends returns how many appends a window may hold. The window's listing gets half of the
-// limit, or what fixedBytes leaves if that is less. The listing never gets less than users are
-// promised (see maxBytesPerAppend).
+// memory limit, or less if fixedBytes takes more than the other half. But the listing always gets
+// what users are promised (see maxBytesPerAppend).
 func (p memoryPlan) maxAppends(partitions int64, layout string) int64 {
 	capacity := max(min(p.limit/2, p.limit-p.fixedBytes(layout)), p.limit/2/maxBytesPerAppend*record.AppendBytes)
 	appends := (capacity - partitions*record.PartitionBytes) / record.AppendBytes
@@ -193,12 +194,13 @@ func (p memoryPlan) unusedOutputBytes(weight, objects int64) int64 {
 	return max(0, p.outputBytes()-used)
 }
 
-// reservation is a pipeline's part of the memory budget: the memory of the window that is being
-// written, and of the next window if that is encoded ahead.
+// reservation is a pipeline's part of the memory budget. It covers the window that is being
+// written. It also covers the next window if that window is encoded ahead, which means during the
+// upload of the previous window.
 //
-// Two windows that each held some memory and waited for more could deadlock. So a window acquires
-// all that it needs at once, before it is listed, and never waits for memory while its pipeline
-// holds any.
+// Two windows could deadlock if each held some memory and waited for more. So a window acquires all
+// its memory at once, before its appends are listed. A window never waits for memory while its
+// pipeline holds any.
 //
 // Once a small window is encoded, it keeps little more than its encoded bytes (see shrink). A large
 // window keeps all its memory until it is committed or fails.
@@ -208,9 +210,9 @@ type reservation struct {
 
 	mu      sync.Mutex
 	windows map[uint64]*windowMemory // by window number
-	// exclusive keeps the next window from being encoded ahead. It is set if the latest window is a
-	// redo or gets a checkpoint. Such a window may release its memory and wait for it again, and a
-	// pipeline must hold no memory while it waits.
+	// exclusive keeps the next window from being encoded ahead. It is set if the latest window
+	// repeats an earlier attempt (a redo) or gets a checkpoint. Such a window may release its
+	// memory and wait for it again, and a pipeline must hold no memory while it waits.
 	exclusive bool
 }
 
@@ -219,7 +221,7 @@ type windowMemory struct {
 	needed, held int64
 	listings     int64 // 2 if the window is encoded ahead, otherwise 1
 	workers      int
-	slow         bool // the memory was granted while the sink was slow
+	slow         bool // the memory was granted while the sink counted as slow (see stallWatch)
 }
 
 func newReservation(out *queueOutput, cursor *cursor) *reservation {
@@ -230,7 +232,7 @@ func newReservation(out *queueOutput, cursor *cursor) *reservation {
 func (r *reservation) Acquire(ctx context.Context, w stages.Window) error {
 	format := r.out.format
 	layout := r.out.spec.Layout
-	if w.Reason == stages.Redo { // cut earlier, possibly with other settings
+	if w.Reason == stages.Redo { // an earlier attempt cut the window, possibly with other settings
 		var err error
 		if w.Appends, w.Weight, err = r.measure(ctx, w); err != nil {
 			return err
@@ -269,9 +271,9 @@ func (r *reservation) add(w stages.Window, m *windowMemory) {
 
 // estimate chooses the number of workers for a window, and returns what the window then needs.
 //
-// An override of the fetch concurrency must not move the end of a window, so the limit on a
-// window's listing leaves room only for the workers of the setting. A window gets more workers than
-// that only if they fit into the budget next to its listing.
+// An administrator can override QUEEN_S3_FETCH_CONCURRENCY, but that must not change where a window
+// ends. So maxAppends leaves room only for the configured number of workers. A window gets
+// additional workers only if they fit into the budget together with its listing.
 func (r *reservation) estimate(w stages.Window, format encode.Format, layout string, listings int64) *windowMemory {
 	shared := r.out.shared
 	configured := r.out.cfg.FetchConcurrency
@@ -331,8 +333,8 @@ func (r *reservation) reacquire(ctx context.Context, k uint64) error {
 const maxNewWaiters = 4
 
 // acquireMemory waits for bytes of the budget. The budget is fair between sinks, but serves the
-// queues of one sink in order of arrival. So that thousands of new queues cannot delay an
-// established queue, only maxNewWaiters new queues wait for the budget at a time.
+// queues of one sink in order of arrival. Thousands of new queues could then delay an established
+// queue. To prevent that, only maxNewWaiters new queues wait for the budget at a time.
 func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted int64, err error) {
 	if !o.established.Load() {
 		if err := acquire(ctx, o.newWindows); err != nil {
@@ -343,7 +345,7 @@ func (o *queueOutput) acquireMemory(ctx context.Context, bytes int64) (granted i
 	return o.account.Acquire(ctx, bytes)
 }
 
-// keep returns all but the given bytes of window k to the budget.
+// keep reduces the memory of window k to the given bytes, and returns the rest to the budget.
 func (r *reservation) keep(k uint64, bytes int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -378,8 +380,8 @@ func (r *reservation) window(k uint64) windowMemory {
 	return windowMemory{}
 }
 
-// revocable reports whether the pipeline holds memory that stallWatch may take away, which is any
-// memory outside the share of slow sinks.
+// revocable reports whether the pipeline holds memory that stallWatch may take away. stallWatch may
+// take any memory that does not come from the part of the budget for slow sinks.
 func (r *reservation) revocable() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -434,7 +436,8 @@ type limitedEncoder struct {
 	encoded func(job *stages.Job, chunks int64) // if set, called before the last chunk is emitted
 }
 
-// Do relies on the encoder to emit from one goroutine at a time, and not after it has returned.
+// Do runs the wrapped encoder. That encoder must call emit from one goroutine at a time, and never
+// after it has returned.
 func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk) error) error {
 	if err := acquire(ctx, e.permits); err != nil {
 		return err
@@ -464,8 +467,9 @@ func (e limitedEncoder) Do(ctx context.Context, job *stages.Job, emit func(stage
 	if err == nil {
 		return nil
 	}
-	// A job that is encoded ahead may have failed only because retention removed its records, and
-	// must not abort the previous window.
+	// A job that is encoded ahead has no intent yet, so retention may have removed its records.
+	// Such a failure must not abort the previous window. Wait until the job is confirmed or
+	// rejected.
 	release()
 	return cmp.Or(job.WaitConfirmed(ctx), err)
 }

@@ -19,8 +19,8 @@ import (
 	"queen/upload"
 )
 
-// Memory is divided so that a window whose list takes half of it fits, whatever the other settings
-// are.
+// The memory plan must fit a window whose list of appends takes half of the memory limit, whatever
+// the other settings are.
 func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 	for _, c := range []struct{ memory, threshold, part, limit int64 }{ // MiB
 		{1, 64, 5, 7}, {64, 64, 5, 7}, {64, 5, 5, 5}, {128, 64, 10, 15}, {256, 64, 16, 24}, {512, 64, 16, 24},
@@ -40,8 +40,8 @@ func TestMemoryPlanFitsLargestWindow(t *testing.T) {
 						t.Errorf("%d MiB, %d readers, %d partitions, %s: a window may have %d appends only",
 							c.memory, readers, partitions, l.Name, appends)
 					}
-					// With 64 MiB, the largest window can need a little more than the limit, if the
-					// encoder is at its worst while a manifest is sent.
+					// With 64 MiB, the largest window can need a little more than the limit. That
+					// happens if the encoder's memory peaks while a manifest is sent.
 					over, little := n.windowBytes(appends, partitions, l.Name)-c.memory<<20, int64(9<<20)
 					if l.Name != "merged" {
 						little += 6 << 20
@@ -72,8 +72,8 @@ func TestSmallWindowReservesForMultipartUpload(t *testing.T) {
 	}
 }
 
-// An object larger than the threshold is uploaded in parts of 16 MiB, of which the last or only one
-// may be smaller.
+// An object above the multipart threshold gets a multipart upload, even if the object is smaller
+// than the part size of 16 MiB. The upload then has a single part.
 func TestThresholdBelowAPart(t *testing.T) {
 	for _, c := range []struct {
 		threshold int64 // MiB
@@ -101,8 +101,8 @@ func TestThresholdBelowAPart(t *testing.T) {
 
 const three = 3
 
-// hungQueue starts three queues. The store never responds to uploads of q0; once q0 hangs, records
-// are pushed to the others.
+// hungQueue starts a sink with three queues. The bucket never responds to uploads of q0. Once q0
+// hangs, records are pushed to the other two queues.
 func (w *fixture) hungQueue(memory int64) *process {
 	w.broker.push("q0", "p", 5)
 	w.s3.Script(fakes3.Rule{Op: "put", Key: "queen/tenant=*/queue=q0/*/*/*", Hold: make(chan struct{})})
@@ -132,8 +132,8 @@ func TestHungQueueDoesNotDelayOthers(t *testing.T) {
 	})
 }
 
-// With memory for only one window, the others proceed between the attempts of the hanging queue,
-// and status shows that they wait.
+// With memory for only one window, the other queues proceed between the attempts of the hanging
+// queue. Meanwhile, the status shows that they are waiting.
 func TestHungQueueSharesTheOnlySlot(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.hungQueue(8 << 20)
@@ -192,8 +192,8 @@ func (c fakeEncoder) Do(ctx context.Context, job *stages.Job, emit func(stages.C
 
 func (fakeEncoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// One permit is enough for any number of windows, even when one waits for its upload forever, fails
-// halfway or is cancelled.
+// One encoder permit is enough for any number of windows, even if a window waits for its upload
+// forever, fails halfway or is cancelled.
 func TestEncoderLimitCannotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := semaphore.NewWeighted(1)
@@ -232,8 +232,8 @@ func TestEncoderLimitCannotDeadlock(t *testing.T) {
 	})
 }
 
-// When a queue meets a fault of the whole bucket, status reports it for the bucket within seconds,
-// not at the next regular probe.
+// When a queue gets an error that affects the whole bucket, the bucket's status shows the error
+// within seconds, without waiting for the next regular probe.
 func TestBucketErrorIsReportedSoon(t *testing.T) {
 	for _, c := range []struct {
 		code   string
@@ -270,8 +270,8 @@ func TestBucketErrorIsReportedSoon(t *testing.T) {
 	}
 }
 
-// A queue that waits for the requests of an owner with another encoder does not hold up other
-// queues.
+// After a change of encoder, a queue waits for the old owner's requests to end. That wait does not
+// hold up other queues.
 func TestWaitForAnotherEncoderReleasesMemory(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -294,8 +294,8 @@ func TestWaitForAnotherEncoderReleasesMemory(t *testing.T) {
 	})
 }
 
-// The redo of a deleted queue's window is charged enough memory for its list, although its records
-// can no longer be counted beforehand.
+// A window of a deleted queue is redone. Its appends can no longer be counted in advance, but the
+// window must still reserve enough memory to list them.
 func TestMemoryOfADeletedQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		const appends = 50_000

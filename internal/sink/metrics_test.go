@@ -16,8 +16,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The counters of a queue come from its status: bytes are counted by format and calls by result. A
-// counter that never counted has no sample.
+// A queue's counters come from its status. Bytes are counted by format, and reads by result. A
+// counter that is still 0 has no sample, except for the counter of lost records.
 func TestQueueCountersByFormatAndResult(t *testing.T) {
 	s, err := New((&fixture{broker: newFakeBroker()}).options(&process{}, settings("http://fakes3.test")))
 	if err != nil {

@@ -54,8 +54,8 @@ var (
 )
 
 // inferredType returns the type that query engines guess for a queue name in a Hive path: "a
-// number" for queue=123, for example. It returns "" if they correctly read the name as text. Each
-// case applies to at least one of DuckDB, Polars, Spark and pandas.
+// number" for queue=123, for example. It returns "" if the engines correctly read the name as text.
+// Each case below applies to at least one of DuckDB, Polars, Spark and pandas.
 func inferredType(name string) string {
 	switch {
 	case strings.EqualFold(name, "null"), name == "__HIVE_DEFAULT_PARTITION__":

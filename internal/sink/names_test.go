@@ -8,8 +8,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// TestInferredTypeOfQueueNames checks which names some readers convert to another type when they
-// are part of a path, and that similar names are not reported.
+// TestInferredTypeOfQueueNames checks the names that some query engines read as another type than
+// text when the name is part of a path. It also checks similar names that stay text.
 func TestInferredTypeOfQueueNames(t *testing.T) {
 	for as, list := range map[string][]string{
 		"NULL":      {"null", "NULL", "__HIVE_DEFAULT_PARTITION__"},
@@ -27,9 +27,9 @@ func TestInferredTypeOfQueueNames(t *testing.T) {
 	}
 }
 
-// TestAmbiguousNamesAreLoggedOnce checks that a name is logged as one warning if readers take it
-// for another type, or if it equals another queue's except for case. A deleted queue does not
-// count.
+// TestAmbiguousNamesAreLoggedOnce checks that a queue name causes one warning if query engines
+// mistake it for another type, or if it differs from another queue's name only in case. The names
+// of deleted queues are not compared.
 func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for _, name := range []string{"2024-01-01", "Orders", "orders", "plain", "ÄRGER"} {
@@ -58,7 +58,7 @@ func TestAmbiguousNamesAreLoggedOnce(t *testing.T) {
 		w.broker.push("PLAIN", "p", 1)
 		w.waitFor(time.Minute, "new ones", func() bool { return l.k("ärger") == 1 && l.k("PLAIN") == 1 })
 		warned(map[string]int{`"level":"warn"`: 4, `"queue":"PLAIN","other":"plain"`: 1})
-		// a queue that fails is recovered again
+		// A failure makes the queue recover its position again. That must not repeat the warning.
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 403, Code: "AccessDenied", Times: 1})
 		w.broker.push("2024-01-01", "p", 1)
 		w.waitFor(5*time.Minute, "window 2", func() bool { return l.k("2024-01-01") == 2 })

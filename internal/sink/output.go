@@ -38,7 +38,7 @@ type output struct {
 	reporter *status.Reporter
 	spec     commit.OutputSpec
 	format   encode.Format
-	plan     memoryPlan // of a large window in that format, without an override
+	plan     memoryPlan // for a large window in format, at the configured fetch concurrency
 	key      string     // see Options.Key
 	abort    func()     // see Options.Abort
 
@@ -50,8 +50,9 @@ type output struct {
 	newWindows  *semaphore.Weighted // see acquireMemory
 }
 
-// newOutput creates the S3 client. While contended returns true, a request that times out is not
-// retried, so that its queue gives up its worker and memory.
+// newOutput returns the output of a sink, with a new S3 client. While contended returns true, the
+// client does not retry a request that times out. The request's queue then gives up its worker and
+// its memory, which other queues are waiting for.
 func newOutput(
 	env *env, opts Options, format encode.Format, reporter *status.Reporter, contended func() bool,
 ) (*output, error) {
@@ -114,9 +115,9 @@ func newOutput(
 
 // abortTimeout limits the request that aborts a failed multipart upload.
 //
-// A drain leaves the last tenth of the grace period for cleaning up: 3 s of 30 s. Half of that is
-// for releasing the sink leases. The other half must cover two aborts, of an object and of its
-// manifest, so each abort gets a fortieth.
+// A drain leaves the last tenth of the grace period for cleaning up: 3 s of 30 s. Half of that time
+// is for releasing the sink leases. The other half must cover two aborts: one for an object and one
+// for the manifest. So each abort gets a fortieth of the grace period.
 func (o *output) abortTimeout() time.Duration {
 	timeout := s3client.MaxAbortTimeout
 	if o.Slow() { // others may be waiting for the window's memory
@@ -132,18 +133,18 @@ func (o *output) abortTimeout() time.Duration {
 func (o *output) rules(partitions int) window.Rules {
 	return window.Rules{
 		Target: max(1, o.cfg.TargetBytes),
-		// A window's age is measured on the log clock (contract S5). The cutter sees only the
-		// watermark, which trails that clock by SafeGuard, so subtract SafeGuard.
+		// A window's age is measured on the log's clock (contract S5). But the code that cuts
+		// windows sees a time that trails the log's clock by SafeGuard, so subtract SafeGuard.
 		MaxAge:     o.cfg.MaxWindow - o.cfg.SafeGuard,
 		Align:      window.Align(o.cfg.Align),
 		MaxAppends: o.plan.maxAppends(int64(partitions), o.cfg.Layout),
 	}
 }
 
-// adaptIntent checks that this node can redo the window of an intent: it needs the same encryption
-// key, format and layout (contract B1). If a build with another encoder began the window,
-// adaptIntent returns the intent with this build's encoder. Otherwise it returns the intent
-// unchanged.
+// adaptIntent checks that this node can redo the window of an intent. The node must have the
+// intent's encryption key, and support its format and layout (contract B1). If a build with another
+// encoder began the window, adaptIntent returns the intent with this build's encoder. Otherwise it
+// returns the intent unchanged.
 func (o *output) adaptIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 	if err := o.canDecrypt(in.Key); err != nil {
 		return in, err
@@ -192,12 +193,14 @@ type queueOutput struct {
 	name       string
 	lease      *commit.Lease
 	status     *status.Queue
-	partitions atomic.Int64 // at the last count
+	partitions atomic.Int64 // the number of partitions when they were last counted
 	slow       atomic.Bool  // see stallWatch
-	stalls     atomic.Int32 // cancellations since the last window without a slow request
-	// established is set once the queue has a committed window, and this node owns the queue and
-	// has caught up with the log. Until then the queue counts as new, and established queues go
-	// ahead of its claim, its first window and its backlog.
+	// stalls counts how often stallWatch has cancelled the pipeline. It is reset when a window is
+	// committed without a slow request.
+	stalls atomic.Int32
+	// established is set once this node owns the queue, has caught up with the log, and the queue
+	// has a committed window. Until then, the queue counts as new. Established queues get workers
+	// and memory before new queues do.
 	established atomic.Bool
 }
 
@@ -282,7 +285,7 @@ func (o *queueOutput) commitOptions(cur *cursor, memory *reservation, stalls *st
 func (o *queueOutput) FindUpload(ctx context.Context, job *stages.Job) (*stages.Uploaded, bool, error) {
 	in := job.Intent
 	if in.Bucket != o.spec.Bucket || in.Endpoint != o.spec.Endpoint {
-		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has validated it
+		keys, _ := upload.DataPattern(in, o.cfg.Tenant, o.name) // adaptIntent has already checked for this error
 		o.status.BucketChanged(in.K, in.Endpoint+"/"+in.Bucket, keys)
 	}
 	up, ok, err := upload.FindUploaded(ctx, o.leasedClient(), o.identity(o.name), in)
@@ -319,8 +322,9 @@ func (o *queueOutput) checkEncryptionKey(info sinkapi.QueueInfo) error {
 // start returns where mirroring of the queue starts.
 //
 // It fails if the sink has been renamed on another node. The old and the new name have separate
-// sink leases, so both could write the first window. Later windows need no such check: the new name
-// finds the earlier windows in the bucket, and stops until an operator resumes the queue.
+// sink leases, so two nodes could write the first window at once. Later windows need no such check.
+// The renamed sink finds the earlier windows in the bucket, and stops the queue until an operator
+// resumes it.
 func (o *queueOutput) start() (record.Micros, error) {
 	at, err := o.catalog.Start(o.name)
 	if errors.Is(err, sinkapi.ErrRenamed) {
@@ -331,9 +335,9 @@ func (o *queueOutput) start() (record.Micros, error) {
 	return at, err
 }
 
-// beforeWindow checks that the bucket does not have the window yet, unless the window is a redo. If
-// the bucket is not responding, a window without memory first waits for a response. A window that
-// holds memory does not wait, because that would delay other sinks.
+// beforeWindow checks that the bucket does not have the window yet, unless the window repeats an
+// earlier attempt. If the bucket is not responding, beforeWindow first waits for a response. It
+// does not wait if the window already holds memory, because that would delay other sinks.
 func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMemory bool) error {
 	o.status.Enter(status.Intent)
 	if w.K == 1 && w.Reason != stages.Redo {
@@ -349,12 +353,13 @@ func (o *queueOutput) beforeWindow(ctx context.Context, w stages.Window, holdsMe
 	return o.checkUnwritten(ctx, w.K)
 }
 
-// checkBeforeIntent checks the encryption key again, because the window may have waited long for
-// records or memory. It returns the queue's current info, which has the key if any record of the
-// window is encrypted.
+// checkBeforeIntent checks the encryption key again, because the window may have waited a long time
+// for records or memory. It returns the queue's current info. If any record of the window is
+// encrypted, that info has the fingerprint of the key.
 func (o *queueOutput) checkBeforeIntent(cur *cursor) (sinkapi.QueueInfo, error) {
 	info := cur.queue
-	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID { // otherwise the listing reports the delete
+	// If the queue was deleted, keep the old info. Listing the window will report the delete.
+	if current, ok := o.catalog.Find(o.name); ok && current.ID == info.ID {
 		info = current
 	}
 	return info, o.checkEncryptionKey(info)

@@ -4,7 +4,9 @@ package sink
 // exactly-once guarantee does not depend on this state. If a node wrongly believes that it owns a
 // queue, the broker rejects the node's commit (see the fence in package commit).
 //
-// The usual cycle is unowned, claimable, owned, handingOff, unowned.
+// The usual cycle is unowned, claimable, owned, handingOff, unowned. To claim a queue is to acquire
+// its sink lease. The placer (placer.go) decides when this node claims a queue, and when it hands a
+// queue off to another node.
 type ownership uint8
 
 const (
@@ -25,7 +27,7 @@ const (
 	claimPostponed                       // the queue cannot run here for a while
 	leaseAcquired
 	leaseGone        // released, or held by another process
-	handoffRequested // this node holds more than its share
+	handoffRequested // this node holds more than its share of the queues
 	handoffForced    // the open window cannot be finished in time
 	handoffCancelled // the lease was lost, so there is nothing to hand off
 	handoffFinished
@@ -68,7 +70,7 @@ var transitions = map[ownership]map[ownershipEvent]ownership{
 		leaseGone: stopped,
 	},
 	stopped: {
-		leaseAcquired: draining, // by a claim that was in flight
+		leaseAcquired: draining, // a claim was still in flight when the shutdown began
 	},
 }
 

@@ -2,7 +2,8 @@ package sink
 
 import "testing"
 
-// The tests of whole sinks cover the usual cycle. These orders of events need a race to occur.
+// The tests of whole sinks cover the usual order of events. This test covers the orders that occur
+// only in a race.
 func TestOwnershipHandlesRacingEvents(t *testing.T) {
 	type events = []ownershipEvent
 	for _, tt := range []struct {

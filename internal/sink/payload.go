@@ -26,7 +26,7 @@ func (c *payloadCounter) take(list *record.Listing) int64 {
 	return int64(float64(bytes) / passes)
 }
 
-// count returns a function that reads like read, and counts the payloads that its caller visits.
+// count wraps read. The returned function also counts each payload that its caller iterates over.
 func (c *payloadCounter) count(read encode.ReadFunc) encode.ReadFunc {
 	return func(
 		ctx context.Context, list *record.Listing, appends []record.Append, into func(int, record.Body) error,
@@ -42,8 +42,8 @@ func (c *payloadCounter) count(read encode.ReadFunc) encode.ReadFunc {
 	}
 }
 
-// countedBody counts the payload bytes of one body after another. A window can have millions of
-// bodies, so the closures are allocated once and not for each body.
+// countedBody wraps a record.Body and counts its payload bytes. A window can have millions of
+// bodies, so one countedBody and its closures are reused for body after body.
 type countedBody struct {
 	record.Body
 	bytes, records int64

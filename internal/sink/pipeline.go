@@ -12,10 +12,10 @@ import (
 	"queen/window"
 )
 
-// pipeline is one run of a queue's stages. It reads the log from the cursor up to the watermark,
-// and writes and commits every window that is due. While one window is uploaded, the next may be
-// encoded ahead into the upload's input channel (see commit.IntentStage). Publishing the Iceberg
-// table follows each commit, but is not part of the pipeline (table.go).
+// pipeline is one run of a queue's stages. It reads the log from the cursor up to the watermark
+// (safeTime minus the guard), and writes and commits every window that is due. While one window is
+// uploaded, the next window may already be encoded (see commit.IntentStage). The Iceberg table is
+// published after each commit, outside the pipeline (table.go).
 type pipeline struct {
 	*queueOutput
 	cursor *cursor

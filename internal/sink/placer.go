@@ -16,8 +16,9 @@ import (
 // placementInterval is the longest time between two polls of the local KV state.
 const placementInterval = 250 * time.Millisecond
 
-// placer balances a sink's queues over the nodes. It passes presence and lease entries to a
-// placement.Planner, and the planner's decisions to the runners.
+// placer balances a sink's queues over the nodes. It reads the sink leases, and the presence
+// entries with which nodes show that they are alive. It passes both to a placement.Planner, and
+// passes the planner's decisions to the runners of the queues.
 type placer struct {
 	*env
 	presence *commit.Presence
@@ -54,7 +55,8 @@ func newPlacer(
 
 func (p *placer) instant() placement.Instant { return p.now().Sub(p.epoch) }
 
-// requestClaim asks for queueRunner.onClaimGranted when it is this node's turn.
+// requestClaim asks the placer to call queueRunner.onClaimGranted when it is this node's turn to
+// claim the queue.
 func (p *placer) requestClaim(queue string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -62,7 +64,8 @@ func (p *placer) requestClaim(queue string) {
 	notify(p.wakeup)
 }
 
-// withdrawClaim forgets a queue that is held here now, or cannot run here.
+// withdrawClaim stops trying to claim a queue, because this node now holds the queue or cannot run
+// it.
 func (p *placer) withdrawClaim(queue string) {
 	p.queues.changed.Store(true)
 	p.mu.Lock()

@@ -15,8 +15,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A presence entry that cannot be written is retried after 1 s, with waits that double up to a
-// third of the TTL. Meanwhile the node keeps the nodes that it read last.
+// If a node cannot write its presence entry, it retries after 1 s. The wait then doubles, up to a
+// third of the TTL. Meanwhile the node uses the last list of nodes that it has read.
 func TestHeartbeatBacksOff(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(4)
@@ -37,7 +37,7 @@ func TestHeartbeatBacksOff(t *testing.T) {
 			return committest.None
 		})
 		fewest := 2
-		// a poll of the applied entries follows soon
+		// Check often: the next poll of the local KV state would soon hide a wrong count.
 		for start := time.Now(); time.Since(start) < 70*time.Second; elapse(50 * time.Millisecond) {
 			fewest = min(fewest, placementOf(a).Nodes)
 		}
@@ -56,8 +56,8 @@ func TestHeartbeatBacksOff(t *testing.T) {
 	})
 }
 
-// Nodes watch each other's leases in the entries that they have applied: nothing is read through
-// the log.
+// Each node watches the other nodes' sink leases in its own copy of the KV store. It reads nothing
+// through the raft log.
 func TestWatchingReadsNoLog(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(4)
@@ -77,8 +77,9 @@ func TestWatchingReadsNoLog(t *testing.T) {
 	})
 }
 
-// A single node only writes its own entries to the log: every 10 s, 300 idle queues cost two
-// batches, since one holds 256 leases, and one presence entry.
+// An idle node writes only its sink leases and its presence entry. With 300 queues, that takes
+// three KV batches every 10 s: two for the leases (a batch holds 256), and one for the presence
+// entry.
 func TestIdleNodeOnlyRefreshesLeasesAndPresence(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(300)
@@ -120,8 +121,8 @@ func TestLoadOfAProcess(t *testing.T) {
 	})
 }
 
-// A sink that stops keeps its presence entry until it has finished and released its queues, and
-// deletes it last.
+// A sink that stops keeps its presence entry until it has finished and released its queues. The
+// presence entry is the last entry that the sink deletes.
 func TestPresenceGoesLast(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})
@@ -150,7 +151,7 @@ func TestPresenceGoesLast(t *testing.T) {
 	})
 }
 
-// A queue that is being released when the sink stops is drained like the others.
+// A queue that is being handed off when the sink stops is drained like any other queue.
 func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		queues := names(2)
@@ -163,7 +164,7 @@ func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 		w.waitFor(time.Minute, "the upload", hasState(a, "q1", "upload"))
 		w.waitFor(time.Minute, "the other's window", hasState(a, "q2", "filling"))
 		for range 20 {
-			w.broker.push("q2", "p", 3) // more buffered than in q1
+			w.broker.push("q2", "p", 3) // q2 now has more data, so q1 is handed off
 		}
 		b := w.node(2, queues, nil)
 		w.waitFor(ttl+2*time.Second, "giving back", func() bool { return placementOf(a).GivingBack == "q1" })
@@ -180,7 +181,7 @@ func TestShutdownDuringHandoffDrainsQueue(t *testing.T) {
 	})
 }
 
-// unreadable is an applied state that cannot be read, and counts the attempts.
+// unreadable is a local KV state that cannot be read. It counts the attempts to read it.
 type unreadable struct {
 	sinkapi.LocalKV
 	asked atomic.Int64
@@ -191,8 +192,8 @@ func (u *unreadable) Prefix(context.Context, string) ([]sinkapi.LiveEntry, error
 	return nil, errors.New("the state cannot be read")
 }
 
-// A node that cannot read its applied state retries at its usual pace, not a thousand times a
-// second, although all entries are overdue.
+// If a node cannot read its local KV state, all its polls stay overdue. It must still retry at its
+// usual pace, and not a thousand times a second.
 func TestFailedPollKeepsItsInterval(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)

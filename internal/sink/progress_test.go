@@ -8,8 +8,8 @@ import (
 	"queen/internal/config"
 )
 
-// Status never shows a queue as complete beyond a record that only the open window holds, even
-// while discovery fills that window.
+// completeThrough never passes a record that is in the open window and not yet in the lake. That
+// holds even while discovery is adding records to the window.
 func TestCompleteThroughDuringDiscovery(t *testing.T) {
 	w := &fixture{t: t, broker: newFakeBroker()}
 	cfg := settings("http://fakes3.test")
@@ -57,8 +57,8 @@ func TestCompleteThroughDuringDiscovery(t *testing.T) {
 	}
 }
 
-// A recreated queue does not inherit completeThrough from the deleted one: its records are not in
-// the lake yet.
+// A queue that is deleted and created again does not inherit completeThrough from the old queue,
+// because the new records are not in the lake yet.
 func TestCompleteThroughOfRecreatedQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)

@@ -20,7 +20,7 @@ type queueSet struct {
 
 	mu     sync.Mutex
 	byName map[string]*queueRunner
-	sorted []*queueRunner // cache for all; replaced, never modified
+	sorted []*queueRunner // caches the result of the method all; replaced, never modified
 }
 
 func (s *queueSet) add(q *queueRunner) {
@@ -69,7 +69,7 @@ func (s *queueSet) statuses(yield func(*status.Queue) bool) {
 	}
 }
 
-// count returns the number of queues, and of those whose lease this node holds.
+// count returns the number of queues, and how many of their sink leases this node holds.
 func (s *queueSet) count() (queues, held int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

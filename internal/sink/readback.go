@@ -27,7 +27,7 @@ import (
 const (
 	maxReadbacks    = 2                // windows that one resume reads at the same time
 	readbackTimeout = 10 * time.Minute // for all windows of one resume
-	lineBuffer      = 64 << 10         // must hold a line up to its payload
+	lineBuffer      = 64 << 10         // must fit the part of a JSONL line before the payload
 )
 
 var errReadbackTimeout = fmt.Errorf("reading the lake took more than %v: resume this queue alone, with --queue",
@@ -138,7 +138,8 @@ func scanJSONL(ctx context.Context, object io.Reader, compression string, visit 
 }
 
 func scanLine(line []byte, visit recordVisitor) error {
-	// No string before the payload can contain this text, because its quotes would be escaped.
+	// The first match is the real payload field. An earlier string cannot contain this text,
+	// because quotes inside a string are escaped.
 	end := bytes.Index(line, []byte(`,"payload":`))
 	var envelope struct {
 		Offset int64

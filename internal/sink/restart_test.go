@@ -15,8 +15,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Two processes with the same name do not keep taking the queue from each other: the one that
-// started last keeps it, and the other asks for its own QUEEN_S3_INSTANCE.
+// Two processes with the same instance name do not keep taking the queue from each other. The
+// process that started last keeps the queue, and the other process logs that each needs its own
+// QUEEN_S3_INSTANCE.
 func TestDuplicateInstanceNameDoesNotMoveQueueBackAndForth(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -73,7 +74,7 @@ func TestIdleQueueIsFenced(t *testing.T) {
 		if w.logged("queue fenced") != 1 {
 			t.Error(w.logs.String())
 		}
-		// The entries of a refresh are independent of each other, so nothing was rolled back.
+		// A refresh renews each lease independently, so the lost lease did not roll back a batch.
 		if text := metricsText(t, l.s); !strings.Contains(text, "queen_s3_commit_precondition_lost_total 0") {
 			t.Error(text)
 		}
@@ -85,7 +86,7 @@ func TestIdleQueueIsFenced(t *testing.T) {
 // A drain keeps retrying the open window while the bucket fails, and finishes it.
 func TestDrainRetriesTheOpenWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
-		for range 40 { // enough for several windows, of which only the open one is finished
+		for range 40 { // enough for several windows; the drain finishes only the first
 			w.broker.push("orders", "p", 10)
 		}
 		w.s3.Script(fakes3.Rule{Op: "put", Status: 500, Times: 9})
@@ -99,8 +100,8 @@ func TestDrainRetriesTheOpenWindow(t *testing.T) {
 	})
 }
 
-// When a queue is deleted and recreated under its name, k continues and the new records are
-// shipped.
+// When a queue is deleted and created again with the same name, its window numbers continue and the
+// new records are mirrored.
 func TestRecreatedQueueContinuesWindowNumbers(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -123,8 +124,8 @@ func TestRecreatedQueueContinuesWindowNumbers(t *testing.T) {
 	})
 }
 
-// A queue without KV entries does not write to a prefix that already has windows: it would count
-// from 1 again and overwrite them.
+// A queue without KV entries does not write to a prefix that already has windows. It would number
+// its windows from 1 again, and overwrite the existing windows.
 func TestNewBrokerDoesNotWriteToUsedPrefix(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -143,7 +144,8 @@ func TestNewBrokerDoesNotWriteToUsedPrefix(t *testing.T) {
 	})
 }
 
-// A redo in another bucket than the one in its intent logs once where objects are left behind.
+// If a window is redone after the bucket has changed, one log line says which bucket has the
+// objects of the first attempt.
 func TestBucketChanged(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -199,7 +201,7 @@ func TestBacklogsStayWithinMemoryLimit(t *testing.T) {
 	})
 }
 
-// The start line has every setting of the sink, but no secrets.
+// The log line at startup has every setting of the sink, but no secrets.
 func TestStartLine(t *testing.T) {
 	var b bytes.Buffer
 	cfg := settings("http://s3.example")
@@ -219,8 +221,8 @@ func TestStartLine(t *testing.T) {
 	}
 }
 
-// A repeated line is logged about once in five seconds, however many queues fail, with the number
-// of lines left out.
+// However many queues fail, the same warning is logged about once in five seconds. Each line says
+// how many similar lines were left out.
 func TestThrottledLines(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 1)

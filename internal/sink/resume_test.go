@@ -26,7 +26,7 @@ func (l *process) resume(dryRun bool) []sinkapi.ResumedQueue {
 	return resp.Queues
 }
 
-// backupEntries returns a function that restores the commit pointer and the intent.
+// backupEntries saves the commit pointer and the intent, and returns a function that restores them.
 func (w *fixture) backupEntries() (restore func()) {
 	pointer, intent := w.broker.kv.Get(committedKey), w.broker.kv.Get(intentKey)
 	return func() {
@@ -93,7 +93,8 @@ func TestRestoredQueueStopsUntilItIsResumed(t *testing.T) {
 	}
 }
 
-// backupLog returns a function that restores the records of orders and the sink's entries.
+// backupLog saves the records of the queue "orders" and the sink's KV entries, and returns a
+// function that restores them.
 func (w *fixture) backupLog() (restore func()) {
 	restoreEntries := w.backupEntries()
 	q := w.broker.queue("orders")
@@ -104,10 +105,13 @@ func (w *fixture) backupLog() (restore func()) {
 	}
 }
 
-// The lake is continued from an older backup, and then a newer one with a backlog is restored.
+// The broker is restored from an older backup, and continues the lake. Then it is restored from a
+// newer backup, which has records that were never mirrored.
 func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 	for name, c := range map[string]struct {
-		shared, later int // records of the backlog in both backups; pushed after the first restore
+		// shared is the number of unmirrored records that both backups have. later is the number of
+		// records that are pushed after the first restore.
+		shared, later int
 		want          []sinkapi.SkippedRange
 	}{
 		"same offsets, other records": {0, 3, []sinkapi.SkippedRange{
@@ -160,9 +164,9 @@ func TestResumeSkipsRecordsThatTheLakeMayLackOnlyIfAccepted(t *testing.T) {
 	}
 }
 
-// restoreMidWindow restores a backup that was taken while window 2 was filling. The backup has
-// offsets 5 to 7 of p, and 0 to 1 of q, in several pushes. It returns the key of an object of that
-// window.
+// restoreMidWindow restores a backup that was taken while window 2 was filling. Of that window, the
+// backup has offsets 5 to 7 of partition p and 0 to 1 of partition q, from several pushes.
+// restoreMidWindow returns the key of one of the window's objects.
 func (w *fixture) restoreMidWindow(change func(*config.Sink)) (key string) {
 	w.broker.push("orders", "p", 5)
 	w.waitAndDrain(w.start(change))
@@ -244,7 +248,7 @@ func TestResumeStaysUndecidedIfTheWindowCannotBeReadSafely(t *testing.T) {
 			replace(w, upload.ManifestKey("queen", record.DefaultTenant, "orders", 2), `"key":"queen/`, `"key":"other/`)
 		}},
 		"window size exceeded": {nil, func(w *fixture, key string) {
-			w.s3.Put(key, []byte("\x28\xb5\x2f\xfd\x00\x98\x01\x00\x00")) // asks for a window of 512 MiB
+			w.s3.Put(key, []byte("\x28\xb5\x2f\xfd\x00\x98\x01\x00\x00")) // a zstd header that needs 512 MiB
 		}},
 		"does not parse Parquet": {
 			func(c *config.Sink) { c.Tenant, c.Format, c.ParquetCodec = otherTenant, "parquet", "zstd" },
@@ -287,7 +291,7 @@ func (slowZeros) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// The original broker lost the records of window 2, and the restored one still has them.
+// The original broker lost the records of window 2, but the restored broker still has them.
 func TestResumeAfterAWindowWithOnlyLosses(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.crashAt("after_commit")

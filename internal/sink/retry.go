@@ -41,15 +41,15 @@ func (e *blockedError) Unwrap() error { return e.err }
 
 // retryCounts counts consecutive failed attempts. A success resets both counts.
 type retryCounts struct {
-	failures    int // also reset by starting over
+	failures    int // also reset by a retryDecision with startOver
 	corruptions int
 }
 
 // retryDecision says when and how to continue after a failed attempt.
 type retryDecision struct {
 	delay time.Duration
-	// startOver means that the error is not transient: the backoff is reset, a granted claim is
-	// given up, and neither a shutdown nor a handoff waits for the open window.
+	// startOver means that the error is not transient. The runner resets its backoff, and gives up
+	// its turn to claim the queue. Neither a shutdown nor a handoff waits for the open window.
 	startOver bool
 }
 
@@ -151,8 +151,9 @@ func (q *queueRunner) failAndRelease(ctx context.Context, err error, delay time.
 	return suspend(delay)
 }
 
-// nextCorruptionDelay returns how long to leave a queue with corrupt data to other nodes: two TTLs
-// of the sink lease at first, doubling with each failure up to an hour.
+// nextCorruptionDelay returns how long this node stays away from a queue with corrupt data, so that
+// other nodes can try. The delay starts at two TTLs of the sink lease, and doubles with each
+// failure up to an hour.
 func (q *queueRunner) nextCorruptionDelay() time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -162,8 +163,8 @@ func (q *queueRunner) nextCorruptionDelay() time.Duration {
 	return delay
 }
 
-// capHandoffDelay retries quickly during a handoff, and abandons the open window if the error is
-// not transient.
+// capHandoffDelay shortens the retry delay while the queue is being handed off to another node. If
+// the error is not transient, it also abandons the open window.
 func (q *queueRunner) capHandoffDelay(decision retryDecision) retryDecision {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -178,9 +179,9 @@ func (q *queueRunner) capHandoffDelay(decision retryDecision) retryDecision {
 
 // sleep gives up the worker until the next attempt is due, and returns true.
 //
-// A drain waits for workers but not for timers, so it would miss a sleeping queue. After a
-// transient error during shutdown, sleep therefore returns false, and the caller retries on the
-// same worker.
+// There is one exception. A drain waits for workers but not for timers, so it would miss a sleeping
+// queue. After a transient error during shutdown, sleep therefore returns false, and the caller
+// retries on the same worker.
 func (q *queueRunner) sleep(decision retryDecision) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -200,7 +201,7 @@ func (q *queueRunner) sleep(decision retryDecision) bool {
 	case stopping:
 		delay = scheduler.Forever
 	case delay == scheduler.Forever && (q.ownership == claimable || q.ownership.inHandoff()):
-		delay = 0 // the placer's event has already arrived
+		delay = 0 // the placer has already granted a claim or requested a handoff
 	}
 	q.task.Sleep(delay)
 	return true

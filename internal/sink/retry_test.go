@@ -28,7 +28,7 @@ func TestManifestsAndStatusShowOneVersion(t *testing.T) {
 	}
 }
 
-// breakReads makes reads of bodies fail until mend is called.
+// breakReads makes reads of bodies fail until repair is called.
 func (w *fixture) breakReads(err error) (repair func()) {
 	set := func(err error) {
 		w.broker.mu.Lock()
@@ -39,14 +39,14 @@ func (w *fixture) breakReads(err error) (repair func()) {
 	return func() { set(nil) }
 }
 
-// A committed window resets the count of failures. Otherwise rare faults would lengthen the wait
-// more and more in a queue so busy that its pipeline run never ends by itself.
+// A committed window resets the count of failures. The pipeline of a busy queue never ends by
+// itself, so without that reset, each rare fault would make the next retry delay longer.
 func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		err   error
 		blips int
-		most  time.Duration // from the blip to the next window
+		most  time.Duration // the longest allowed time from the end of a fault to the next windows
 	}{
 		{"a blip", errors.New("blip"), 10, 10 * time.Second},
 		{"corruption", record.ErrCorrupt, 3, 75 * time.Second}, // two TTLs, and the time that a window takes
@@ -87,8 +87,9 @@ func TestCommittedWindowEndsTheFailures(t *testing.T) {
 	}
 }
 
-// A window is counted, shown and logged once, even when its pipeline run ends before the response
-// to the pointer batch. If the response is lost, the next recovery finds the entry.
+// A committed window is counted, shown and logged once, even if its pipeline is cancelled before
+// the response to the commit arrives. If the response is lost, the next recovery finds the new
+// commit pointer.
 func TestCommittedWindowIsReportedOnce(t *testing.T) {
 	for name, fault := range map[string]committest.Fault{
 		"response received": committest.None, "response lost": committest.UnknownApplied,
@@ -130,8 +131,8 @@ func TestCommittedWindowIsReportedOnce(t *testing.T) {
 	}
 }
 
-// A pointer that is rejected because another process holds the queue counts as one lost
-// precondition. Later polls of the lease do not count.
+// A commit is rejected because another process holds the sink lease. That adds 1 to
+// queen_s3_commit_precondition_lost_total. Later polls of the lease add nothing.
 func TestRejectedPointerIsCounted(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		hold := make(chan struct{})
@@ -152,8 +153,8 @@ func TestRejectedPointerIsCounted(t *testing.T) {
 	})
 }
 
-// Each wait after a failure has its full length. The timer of an earlier wait, which something else
-// has ended, does not cut it short.
+// A retry delay can end early, for example when the sink lease is lost. The timer of that delay
+// must not cut the next delay short.
 func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -161,7 +162,7 @@ func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 		l := w.start(nil)
 		w.waitFor(time.Minute, "the first rejection", func() bool { return w.requests("put") == 1 })
 		elapse(5 * time.Second)
-		// ends the wait of a minute
+		// Taking the lease away ends the retry delay of one minute early.
 		w.broker.kv.Put(leaseKey, `{"instance":"node-2@h","incarnation":"b","sinceMs":1}`, 20*time.Second)
 		w.waitFor(50*time.Second, "the second rejection", func() bool { return w.requests("put") == 2 })
 		elapse(55 * time.Second)
@@ -174,7 +175,7 @@ func TestOldTimerDoesNotCutTheWait(t *testing.T) {
 }
 
 // A drain reports only the queues that this process owned. A queue of another node and a missing
-// one keep their states.
+// queue keep their states.
 func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -186,7 +187,7 @@ func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
 		})
 		w.waitFor(time.Minute, "window 1", func() bool { return second.k("mine") == 1 })
 		w.waitFor(time.Minute, "held", hasState(second, "orders", "held"))
-		// a claim that fails while the sink stops
+		// Make the KV batches fail for a while before the sink stops.
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault { return committest.NotLeader })
 		elapse(11 * time.Second)
 		w.broker.kv.Script(nil)
@@ -207,8 +208,8 @@ func TestDrainReportsOnlyOwnedQueues(t *testing.T) {
 	})
 }
 
-// A panic in the pipeline stops only its queue, for a minute. Its gauges disappear, status still
-// shows its lag, and the log has the stack.
+// A panic in the pipeline stops only its queue, for a minute. The gauge of its partitions
+// disappears, its lake lag is still reported, and the log has the stack.
 func TestCrashedQueue(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(nil)

@@ -15,9 +15,10 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// queueRunner drives one queue: it claims the lease, recovers the committed position, and runs the
-// pipeline whenever a window is due. An idle queue has no goroutine. Discovery adds new appends to
-// the queue's open window, and wakes the runner when that window is due.
+// queueRunner drives one queue: it claims the sink lease, recovers the committed position, and runs
+// the pipeline whenever a window is due. An idle queue has no goroutine. Instead, source.Discovery
+// polls the log for all idle queues. Discovery adds new appends to the queue's open window, and
+// wakes the runner when that window is due.
 //
 // Locking: never wait for a request or a goroutine while holding mu. The locks of the cursor, the
 // placer, the scheduler, the status and the broker's state may be taken under mu, so those
@@ -35,8 +36,8 @@ type queueRunner struct {
 	table     *tableRunner // nil without Iceberg
 
 	// Used only by Run.
-	claimedBefore  bool // a claim has had a response
-	historyChecked bool // since the last claim, and since the last error that was not transient
+	claimedBefore  bool // an earlier attempt to acquire the lease got a response
+	historyChecked bool // checkHistory has passed; reset by a claim or a non-transient error
 
 	mu        sync.Mutex
 	task      *scheduler.Task
@@ -83,7 +84,7 @@ func (q *queueRunner) Run(ctx context.Context) {
 		}
 		decision := q.handleError(ctx, err)
 		if decision.startOver {
-			q.historyChecked = false // a bucket that denied access may have hidden its objects too
+			q.historyChecked = false // a bucket that denied access may have hidden objects from the check
 		}
 		decision = q.capHandoffDelay(decision)
 		if q.sleep(decision) {
@@ -120,7 +121,7 @@ func (q *queueRunner) attempt(ctx context.Context) (done bool, err error) {
 			return err
 		}
 		if q.lifecycle.isStopping() || q.state().inHandoff() {
-			due = cur.cutter.EmitsOnDrain() // only a redo, or a window that was forced to close
+			due = cur.cutter.EmitsOnDrain() // true only if the window has an intent or was forced to close
 			if !due {
 				return nil
 			}
@@ -189,8 +190,8 @@ func (q *queueRunner) prepare(ctx context.Context) (cur *cursor, recovered bool,
 	return cur, true, err
 }
 
-// claim acquires the lease unless it is held. An owner whose lease has merely expired reacquires it
-// at once; any other node waits for the placer.
+// claim acquires the sink lease, unless this node already holds it. An owner whose lease has merely
+// expired reacquires the lease at once. Any other node waits until the placer grants it a turn.
 func (q *queueRunner) claim(ctx context.Context) error {
 	if q.lease.Held() && q.lease.Check() == nil {
 		return nil
@@ -293,7 +294,7 @@ func (q *queueRunner) runPipeline(ctx context.Context, cur *cursor) error {
 	}
 	select {
 	case <-p.readingDone: // some of the backlog may be left
-	default: // a busy queue has caught up too, although its next window is already due
+	default: // the queue has caught up, even if its next window is already due
 		q.mu.Lock()
 		q.markEstablishedLocked(cur)
 		q.mu.Unlock()
@@ -308,7 +309,8 @@ func (q *queueRunner) markEstablishedLocked(cur *cursor) {
 	}
 }
 
-// markIdle returns the queue to discovery. It returns false if there is new work.
+// markIdle gives up the worker, and lets discovery watch the queue again. If there is new work, it
+// does nothing and returns false.
 func (q *queueRunner) markIdle(cur *cursor) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -394,8 +396,9 @@ func (q *queueRunner) invalidateLocked() {
 	q.task.Notify()
 }
 
-// stopReadingLocked prepares a shutdown or a handoff. The open window is closed and finished if it
-// has at least 1 MiB or the queue lags by 10 s. Any other window is left to the next owner.
+// stopReadingLocked prepares for a shutdown or a handoff. This node closes and finishes the open
+// window if it has at least 1 MiB, or if the lake lag is at least 10 s. Any other window is left to
+// the next owner.
 func (q *queueRunner) stopReadingLocked() {
 	if cur := q.cursor; cur.valid() && (q.pipeline != nil || cur.HasPending()) {
 		progress := cur.progress()
@@ -427,8 +430,8 @@ func (q *queueRunner) wake() {
 	q.task.Wake()
 }
 
-// onCommitted advances the cursor after a commit. It also resets the retry counts, which cannot
-// wait for the end of the pipeline: the pipeline of a busy queue may never end.
+// onCommitted advances the cursor after a commit. It also resets the retry counts, because the
+// reset at the end of the pipeline may never happen for a busy queue.
 func (q *queueRunner) onCommitted(c commit.CommittedWindow) {
 	q.mu.Lock()
 	q.cursor.advance(commit.Position{K: c.Pointer.K, At: c.Pointer.End})
@@ -449,8 +452,9 @@ func (q *queueRunner) onClaimGranted() {
 	q.task.Start()
 }
 
-// onHolderChanged reports who holds a queue that is waiting for the placer; "" means nobody. It
-// returns false, and reports nothing, if the runner is doing something else.
+// onHolderChanged updates the status of a queue that is waiting for its turn to claim. holder is
+// the node that holds the lease, or "" if no node does. If the runner is not waiting for its turn,
+// onHolderChanged does nothing and returns false.
 func (q *queueRunner) onHolderChanged(holder string) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -534,8 +538,9 @@ func (q *queueRunner) onQueueInfo(info sinkapi.QueueInfo, exists bool) {
 	q.task.Start()
 }
 
-// onFlushRequested closes the window with the records up to a timestamp. A queue without a cursor
-// can ignore the request, because the sink polls for requests and repeats this call.
+// onFlushRequested makes the queue close a window once the window has all records up to the given
+// timestamp. A queue without a cursor can ignore the request, because the sink polls for requests
+// and repeats this call.
 func (q *queueRunner) onFlushRequested(through record.Micros) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -552,7 +557,7 @@ func (q *queueRunner) onShutdown() {
 		q.stopReadingLocked()
 	}
 	q.transitionLocked(shutdownBegun)
-	q.task.Start() // only if there is a window to finish
+	q.task.Start() // does nothing unless there is a window to finish
 	if !q.task.Active() {
 		q.reportDrainedLocked()
 	}
@@ -585,8 +590,8 @@ func (q *queueRunner) undrained() (undrained bool, openWindow uint64) {
 
 // Progress implements status.Source.
 func (q *queueRunner) Progress() status.Progress {
-	// Ask the lease and not the ownership. A node that is cut off from the cluster is never told
-	// that its lease has expired.
+	// Check the lease instead of q.ownership. A node that is cut off from the cluster is never told
+	// that its lease has expired, so q.ownership can be out of date.
 	leaseValid := q.lease.Check() == nil
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -19,13 +19,13 @@ import (
 	"queen/upload"
 )
 
-// observer returns what can be seen of a running sink with the settings of r.
+// observer runs a sink with the settings of r, and describes the effect of one setting as text.
 type observer func(r *settingsFixture) string
 
-// settingCase is one value of a setting, and what can be seen of a sink that runs with it.
+// settingCase is one value of a setting, and the effect that the value must have.
 type settingCase struct {
-	with    []string // other settings that it needs
-	env     string   // value of the setting; "" = its default
+	with    []string // other settings that the case needs
+	env     string   // the value of the setting; "" means its default
 	want    string
 	observe observer
 }
@@ -36,8 +36,8 @@ type settingsFixture struct {
 	cfg *config.Sink
 }
 
-// environment returns the fewest settings that a sink needs, plus more. All others are at their
-// defaults.
+// environment returns the settings of a sink, parsed from the required environment variables and
+// those in more. All other settings have their defaults.
 func (w *fixture) environment(more ...string) *config.Sink {
 	w.t.Helper()
 	got, err := config.FromEnv(append(more, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders",
@@ -62,8 +62,8 @@ func (r *settingsFixture) first() *process {
 }
 
 // TestEverySetting checks contract S11: each setting has a visible effect on a running sink, at its
-// default and at another value. A setting of the sink without a case fails. Those of the broker are
-// tested in cmd/queen.
+// default and at another value. The test fails if a sink setting has no case. The broker's settings
+// are tested in cmd/queen.
 func TestEverySetting(t *testing.T) {
 	cases := map[string][]settingCase{}
 	for _, group := range []map[string][]settingCase{requestCases(), objectCases(), windowCases(), nodeCases()} {
@@ -106,7 +106,8 @@ func TestEverySetting(t *testing.T) {
 	}
 }
 
-// sent shows the request that carries the first data object, whose records have 50 KB each.
+// sent returns an observer that mirrors records of 50 KB each, and passes the request with the
+// first data object to inspect.
 func sent(records int, inspect func(data fakes3.Request, all []fakes3.Request) string) observer {
 	return func(r *settingsFixture) string {
 		r.s3.SetCredentials(fakes3.Credentials{
@@ -151,7 +152,7 @@ func parts(_ fakes3.Request, all []fakes3.Request) string {
 	return fmt.Sprint(n)
 }
 
-// requestCases returns the settings that show in requests to the bucket.
+// requestCases returns the cases for settings that affect the requests to the bucket.
 func requestCases() map[string][]settingCase {
 	const (
 		token = "X-Amz-Security-Token"
@@ -191,7 +192,8 @@ func requestCases() map[string][]settingCase {
 	}
 }
 
-// stored shows the bucket after window 1, which has two partitions.
+// stored returns an observer that mirrors one window with two partitions, and passes its manifest
+// and first object to inspect.
 func stored(inspect func(r *settingsFixture, m upload.Manifest, data []byte) string) observer {
 	return func(r *settingsFixture) string {
 		r.broker.push("orders", "p1", 3)
@@ -219,7 +221,7 @@ func datePath(_ *settingsFixture, m upload.Manifest, _ []byte) string {
 	return strings.Join(levels[:len(levels)-1], "/")
 }
 
-// objectCases returns the settings that show in keys and objects.
+// objectCases returns the cases for settings that affect keys and objects.
 func objectCases() map[string][]settingCase {
 	parquet := []string{"QUEEN_S3_FORMAT=parquet"}
 	objects := stored(func(_ *settingsFixture, m upload.Manifest, _ []byte) string {
@@ -248,7 +250,8 @@ func objectCases() map[string][]settingCase {
 	}
 }
 
-// level returns the compression level of the intent, and its name in the encoder's id.
+// level returns the compression level in the intent, and the level's name in the intent's encoder
+// id.
 func level(r *settingsFixture, _ upload.Manifest, _ []byte) string {
 	in, _ := sinkapi.ParseIntent(r.broker.kv.Get(intentKey).Value)
 	_, options, _ := strings.Cut(in.Encoder, " zstd ")
@@ -265,7 +268,7 @@ func sinkName(r *settingsFixture, m upload.Manifest, _ []byte) string {
 	return "no entry"
 }
 
-// windowCases returns the settings that show in when windows begin and end.
+// windowCases returns the cases for settings that affect when windows begin and end.
 func windowCases() map[string][]settingCase {
 	records := func(r *settingsFixture) string {
 		r.broker.push("orders", "p", 5)
@@ -309,7 +312,7 @@ func windowCases() map[string][]settingCase {
 	}
 }
 
-// nodeCases returns the settings that show in status, in KV entries, or in what runs concurrently.
+// nodeCases returns the cases for settings that affect the status, KV entries or concurrency.
 func nodeCases() map[string][]settingCase {
 	names := func(r *settingsFixture) string {
 		for _, q := range []string{"a", "b", "orders"} {

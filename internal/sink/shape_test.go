@@ -12,8 +12,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// shape gives the type of each field of an object in the `s3` block, by name. A type that ends with
-// "|null" may be null.
+// shape gives the type of each field of a JSON object in the `s3` part of GET /status. A type that
+// ends with "|null" may be null.
 type shape map[string]string
 
 var timestampPattern = regexp.MustCompile(`^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}Z$`)
@@ -85,8 +85,8 @@ func shapes() (block, sink, bucket, placement, memory, st shape) {
 	return block, sink, bucket, placement, memory, st
 }
 
-// checkReport checks a whole block: the names and types of its fields, and which values go
-// together.
+// checkReport checks the whole `s3` object: the names and types of its fields, and that their
+// values are consistent with each other.
 func checkReport(t *testing.T, status any) {
 	t.Helper()
 	text, err := json.Marshal(status)
@@ -153,7 +153,7 @@ func checkShape(t *testing.T, what string, want shape, got any) {
 	}
 }
 
-// checkQueueReport checks a queue's status, and which of its values go together.
+// checkQueueReport checks the fields of a queue's status, and that their values are consistent.
 func checkQueueReport(t *testing.T, want shape, st map[string]any) {
 	t.Helper()
 	checkShape(t, "queue", want, st)

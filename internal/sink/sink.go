@@ -34,10 +34,10 @@ const Version = "2.0.0"
 // the bucket, and holds about 2 MiB meanwhile.
 const maxWorkers = 128
 
-// queueLimits returns the size of the pool of queues. New queues (see queueOutput.established) may
-// use three quarters of the workers, which is 96 of 128, or three quarters of maxConns if that is
-// lower. This also limits how many KV batches, bucket requests and encodings of new queues can be
-// ahead of an established queue.
+// queueLimits returns the size of the worker pool that runs the queues. New queues (see
+// queueOutput.established) may use three quarters of the workers, which is 96 of 128. If maxConns
+// is below 128, they get three quarters of maxConns. This also limits how much work of new queues
+// an established queue has to wait for, in the KV store, the bucket and the encoders.
 func queueLimits(maxConns int) scheduler.Limits {
 	usable := min(maxWorkers, cmp.Or(maxConns, maxWorkers))
 	return scheduler.Limits{Workers: maxWorkers, NewWorkers: max(usable*3/4, maxConcurrentClaims)}
@@ -52,19 +52,21 @@ type Options struct {
 	Log    sinkapi.Log
 	KV     sinkapi.KV
 	Queues sinkapi.Queues
-	// Applied lets the sink watch the leases of other nodes without writing to the raft log.
+	// Applied reads this node's copy of the KV store. It lets the sink watch the leases of other
+	// nodes without writing to the raft log.
 	Applied sinkapi.LocalKV
 	Now     stages.Now
 	// Key is the fingerprint of the key that Log decrypts payloads with, or "" if it has none.
 	Key    string
 	Logger zerolog.Logger
-	// Rand is the source of incarnation ids and jitter. The default is crypto/rand.
+	// Rand is the source of jitter, and of the ids that tell processes apart. The default is
+	// crypto/rand.
 	Rand io.Reader
 	// Dial, if set, opens the connections to the bucket.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// MaxConns, if set, limits the number of connections to the bucket.
 	MaxConns int
-	// TenantPolicy restricts where the sink may connect, unless the sink is the operator's.
+	// TenantPolicy restricts where the sink may connect. It does not apply to the default tenant.
 	TenantPolicy s3client.EndpointPolicy
 	// Abort, if set, ends the process at the crash point QUEEN_S3_CRASH_AT.
 	Abort func()
@@ -84,10 +86,10 @@ type Sink struct {
 	placer    *placer
 
 	tableWorkers int
-	catalogReads *semaphore.Weighted // keeps readers of the catalog from taking the connections of uploads
+	catalogReads *semaphore.Weighted // limits Iceberg catalog reads, which leaves connections for uploads
 	tablePool    *scheduler.Pool
 
-	cancelWork    context.CancelCauseFunc // cancels the queues only; set before running
+	cancelWork    context.CancelCauseFunc // cancels the queues but keeps their leases; set before running is true
 	running       atomic.Bool
 	reachedBucket atomic.Bool
 	done          chan struct{} // closed when Run returns
@@ -229,7 +231,8 @@ func (s *Sink) Run(ctx context.Context) error {
 	defer stop()
 	var reachable bool
 	s.lifecycle.abortOnPanic("probe", func() {
-		// Meanwhile, the status and the metrics show the queues that are waiting.
+		// While the bucket is unreachable, keep adding queues, so that the status and the metrics
+		// show them as waiting.
 		reachable = s.output.bucket.waitForBucket(serving, func() { s.addNewQueues() })
 	})
 	var result status.DrainResult
@@ -373,7 +376,8 @@ func (s *Sink) syncUrgentQueues() {
 	}
 }
 
-// tryAddQueue is addQueue for a caller that tries again later.
+// tryAddQueue calls addQueue, and logs an error instead of returning it. The caller tries again
+// later.
 func (s *Sink) tryAddQueue(name string) *queueRunner {
 	q, err := s.addQueue(name)
 	if err != nil {

@@ -54,13 +54,13 @@ func (w *fixture) runningPipelines(l *process) (n int) {
 func TestLatestSkipsTheBacklog(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p1", 12)
-		elapse(time.Second) // a record timestamped exactly at the safeTime of the recovery would belong to window 1
+		elapse(time.Second) // so that the 12 records are clearly older than the sink's start
 		latest := func(c *config.Sink) { c.Start = "latest" }
 		l := w.start(latest)
 		w.waitFor(time.Minute, "claimed", hasState(l, "orders", "filling"))
 		w.broker.push("orders", "p1", 6)
 		elapse(time.Second)
-		l.killAndWait() // before any commit: the next process must not skip these six
+		l.killAndWait() // nothing is committed yet, and the next process must not skip these six records
 		elapse(time.Minute)
 		l = w.start(latest)
 		w.waitFor(time.Minute, "window 1", func() bool { return l.k("orders") == 1 })
@@ -72,7 +72,7 @@ func TestLatestSkipsTheBacklog(t *testing.T) {
 }
 
 // With QUEEN_S3_START=latest, a queue that is created while the sink runs is mirrored from its
-// first record, which always comes before the sink finds the queue.
+// first record, although that record is pushed before the sink finds the queue.
 func TestLatestMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		for _, all := range []bool{false, true} {
@@ -89,8 +89,8 @@ func TestLatestMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	})
 }
 
-// A queue is created while the sink runs on one node. Another node that starts right after that, as
-// in a rolling restart, finds it first.
+// A queue is created while the sink runs on one node. Another node starts right after that, as in a
+// rolling restart, and finds the queue first. That node must not skip the queue's records.
 func TestLatestOnANodeThatBegins(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		latest := func(c *config.Sink) { c.Start, c.All = "latest", true }
@@ -108,8 +108,8 @@ func TestLatestOnANodeThatBegins(t *testing.T) {
 	})
 }
 
-// An access key that may put and get, but not list, gets 403 for every object that is not there.
-// The sink needs no more than that, also after a crash with an open window.
+// An access key that may put and get, but not list, gets 403 for every missing object. The sink
+// works with such a key, even after a crash in the middle of a window.
 func TestWorksWithoutListPermission(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.s3.Close()
@@ -125,7 +125,8 @@ func TestWorksWithoutListPermission(t *testing.T) {
 	})
 }
 
-// Windows close by size during a backlog, by age otherwise, and always at a boundary.
+// Windows close by size during a backlog, and by age otherwise. They also close at each full hour
+// if they are aligned to hours.
 func TestClosingRules(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		elapse(59*time.Minute + 30*time.Second)
@@ -193,7 +194,7 @@ func TestCrashPoints(t *testing.T) {
 			for key, sum := range clean {
 				if strings.Contains(key, "/w-0000000004-") || (strings.Contains(key, "windows/") &&
 					!strings.HasSuffix(key, "0001.json")) {
-					continue // the last window closes by age, and `at` is the time of its intent
+					continue // these depend on when they are written, which a crash changes
 				}
 				if got[key] != sum {
 					t.Errorf("%s: %s, a clean run has %s", key, got[key], sum)
@@ -217,7 +218,9 @@ func TestMissingQueueAppearsLater(t *testing.T) {
 		}
 		w.broker.push("orders", "p", 5)
 		start := time.Now()
-		blips := 0 // the polls before this failure do not count as failures
+		// Fail one KV batch. Its retry must be quick, because the earlier polls for the missing
+		// queue do not count as failures.
+		blips := 0
 		w.broker.kv.Script(func([]sinkapi.Op) committest.Fault {
 			blips++
 			if blips > 1 {

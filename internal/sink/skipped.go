@@ -15,23 +15,25 @@ import (
 	"queen/upload"
 )
 
-// A resume skips the records that are older than the end of the lake. This file finds out which of
-// those records the lake has.
+// When an operator resumes a queue, the sink continues at the end of the lake, and skips all older
+// records. This file finds out which of the skipped records the lake has.
 //
-// A record's age proves nothing, because the lake may have been continued from another backup that
-// lacked the record. Its offset proves nothing either, because offsets repeat after a restore. So
-// the records are compared with the count and the timestamps in each manifest.
+// An old record is not necessarily in the lake: the lake may have been continued from another
+// backup that lacked the record. Offsets prove nothing either, because they repeat after a restore.
+// So the records are compared with the count and the timestamps in each manifest.
 //
-// The manifests settle all windows but one: the window during which the backup was taken. The
-// broker has only a part of that window, so the resume reads its objects and compares their offsets
-// and timestamps with the log.
+// The manifests are enough for every window except the one during which the backup was taken. The
+// broker has only a part of that window. So the resume reads the window's objects, and compares
+// their offsets and timestamps with the log.
 
 const (
-	// maxPieces limits the memory of that comparison to about 4 MiB. If a window has more pushes
-	// than this, each piece covers several pushes.
+	// maxPieces limits the memory of that comparison to about 4 MiB. The comparison divides a
+	// window into pieces of one push each. If a window has more than maxPieces pushes, each piece
+	// covers several pushes.
 	maxPieces = 1 << 16
-	// maxSpansPerWindow limits the work of listing ranges. Two logs that have diverged give two
-	// spans.
+	// maxSpansPerWindow limits how many skippedSpans the comparison may find in a window, because
+	// each span takes work to report. Usually there are two spans: the records before the log and
+	// the lake diverged, and the records after.
 	maxSpansPerWindow = 16
 )
 
@@ -152,7 +154,8 @@ func (s *Sink) decideSpan(
 	return parts
 }
 
-// piece is the records of one or more consecutive pushes, in the log and in the lake.
+// piece covers one or more consecutive pushes. It has the fingerprints of their records in the log
+// and in the lake.
 type piece struct {
 	first, last record.Micros
 	log, lake   fingerprint
@@ -218,7 +221,8 @@ func (s *Sink) compareWithObjects(
 	return spans, nil
 }
 
-// firstTimestamp returns the first timestamp of a record in [from, before), or else before.
+// firstTimestamp returns the timestamp of the first record in [from, before). If there is no such
+// record, it returns the argument before.
 func (s *Sink) firstTimestamp(
 	ctx context.Context, queue record.QueueID, from, before record.Micros,
 ) (record.Micros, error) {
@@ -290,7 +294,7 @@ func (s *Sink) addSkipped(
 	if err != nil {
 		return err
 	}
-	for _, end := range ends { // both are sorted by name, and ends has every partition of starts
+	for _, end := range ends { // both slices are sorted by name, and ends has every partition of starts
 		skipped := sinkapi.SkippedRange{Partition: end.Name, To: end.Offset - 1, InLake: span.inLake}
 		if len(starts) > 0 && starts[0].Name == end.Name {
 			skipped.From = starts[0].Offset

@@ -10,9 +10,9 @@ import (
 // stallTimeout is how long a request may keep a window's memory from other sinks.
 const stallTimeout = 2 * time.Second
 
-// minSlowWait is how long a queue waits for memory from the share of slow sinks after its first
-// stall. The queue then stops counting as slow. The wait doubles with each stall, up to
-// maxSlowDoublings times: 10 s, 20 s, and so on up to 320 s.
+// A slow queue waits for memory from the half of the budget that slow sinks may use (see
+// stallWatch). If the queue has waited for minSlowWait, it stops counting as slow. That time
+// doubles with each further stall, up to maxSlowDoublings times: 10 s, 20 s, and so on up to 320 s.
 const (
 	minSlowWait      = 10 * time.Second
 	maxSlowDoublings = 5
@@ -26,8 +26,8 @@ var errStalled = fmt.Errorf("the bucket took more than %v for a request while ot
 //
 // If a request of a pipeline has taken longer than stallTimeout while another sink waits for
 // memory, the pipeline is cancelled and its sink counts as slow. All slow sinks together may hold
-// half of the budget. Their pipelines are not cancelled within that half, so a bucket that is
-// merely slow still gets its windows.
+// half of the budget. A pipeline whose memory comes from that half is not cancelled, so a bucket
+// that is merely slow still gets its windows.
 //
 // A cancelled queue recovers when it commits a window without a slow request, or leaves this node.
 // The sink stops being slow when all its queues have recovered.
@@ -70,8 +70,8 @@ func (s *stallWatch) committed() {
 }
 
 // limitSlowWait limits how long a slow queue waits for memory (see minSlowWait). Buckets that hang
-// can occupy the share of slow sinks for minutes, and a queue whose bucket has recovered must not
-// wait that long. Call limitSlowWait before waiting for memory, and done afterwards.
+// can occupy all the memory for slow sinks for minutes, and a queue whose bucket has recovered must
+// not wait that long. Call limitSlowWait before waiting for memory, and call done afterwards.
 func (o *queueOutput) limitSlowWait() (done func() bool) {
 	if !o.slow.Load() {
 		return func() bool { return false }

@@ -6,12 +6,11 @@ import (
 	"time"
 )
 
-// stall is a process that can be paused: meanwhile nothing that it sends leaves, and nothing that
-// is sent to it arrives.
+// stall pauses a process. During the pause, the process can neither send nor receive.
 type stall struct {
 	mu     sync.Mutex
-	over   chan struct{} // closed when the process continues; nil = not paused
-	frozen bool          // its own clock stops too, as that of a virtual machine during a migration
+	over   chan struct{} // closed when the process continues; nil unless it is paused
+	frozen bool          // the process's clock stops too, as when a virtual machine is migrated
 	start  time.Time
 	lost   time.Duration // how far its clock is behind
 }

@@ -17,19 +17,21 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// stateCase is a sink in one state, as somebody on call finds it.
+// stateCase is a sink in one state, as an operator would find it.
 type stateCase struct {
-	name     string
-	state    string                   // state of the queue
-	ok       bool                     // whether the sink is ok
-	wantText string                   // part of the text that says what is wrong and what to do; "" = nothing is wrong
-	change   func(*config.Sink)       // settings
-	prepare  func(w *fixture)         // runs before the sink starts; nil = push five records
-	then     func(*fixture, *process) // runs after the start; nil = nothing
+	name  string
+	state string // state of the queue
+	ok    bool   // whether the sink is ok
+	// wantText is a part of the message that says what is wrong and what to do. It is "" if nothing
+	// is wrong.
+	wantText string
+	change   func(*config.Sink)       // changes the settings
+	prepare  func(w *fixture)         // runs before the sink starts; the default pushes five records
+	then     func(*fixture, *process) // if set, runs after the start
 	until    func(*fixture, *process) bool
 }
 
-// rejecting makes the store reject one kind of request with an error.
+// rejecting makes the bucket reject one kind of request with an error.
 func rejecting(op string, status int, code string, more ...fakes3.Rule) func(w *fixture) {
 	return func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -37,7 +39,7 @@ func rejecting(op string, status int, code string, more ...fakes3.Rule) func(w *
 	}
 }
 
-// leaderless makes the batches fail for which pick returns true.
+// leaderless makes a KV batch fail with "no leader" if pick returns true for it.
 func leaderless(pick func(ops []sinkapi.Op) bool) func(w *fixture) {
 	return func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -119,7 +121,7 @@ func healthyStates() []stateCase {
 	}
 }
 
-// kvStates returns the states for entries and leases.
+// kvStates returns the states that are caused by the broker: by its KV entries, sink leases or log.
 func kvStates() []stateCase {
 	return []stateCase{
 		{
@@ -203,7 +205,7 @@ func kvStates() []stateCase {
 
 var longName = strings.Repeat("é", 60)
 
-// bucketStates returns the states for the store.
+// bucketStates returns the states that are caused by the bucket.
 func bucketStates() []stateCase {
 	return []stateCase{
 		{
@@ -261,9 +263,9 @@ func failingBucket(_ *fixture, l *process) bool {
 	return reachableIs(l.report().Bucket, false)
 }
 
-// TestEveryStateIsReported writes each state as status and the log show it into one file, which is
-// easy to review. Values that differ from run to run are replaced. For each state it also checks
-// the types of all fields, and which may be null.
+// TestEveryStateIsReported renders the status and the log lines of each state into one golden file,
+// which is easy to review. Values that differ from run to run are replaced with placeholders. For
+// each state, the test also checks the types of all fields, and which fields may be null.
 func TestEveryStateIsReported(t *testing.T) {
 	var all strings.Builder
 	for _, p := range append(append(healthyStates(), kvStates()...), bucketStates()...) {
@@ -336,7 +338,7 @@ func (w *fixture) renderLog(from int) (text string) {
 
 var volatileValues = regexp.MustCompile(`"(at|tEnd|completeThrough|safeTime|checkedAt)":"2[^"]*"|"(lagSeconds|payloadMBPerSecond|staleMs|left_out)":[0-9][0-9.e-]*|number [0-9]+`)
 
-// asJSON returns a value as text, without what differs from run to run.
+// asJSON returns a value as JSON, with placeholders for the values that differ from run to run.
 func asJSON(t *testing.T, v any) string {
 	t.Helper()
 	text, err := json.Marshal(v)

@@ -16,7 +16,7 @@ import (
 const (
 	firstRestartDelay = time.Second
 	maxRestartDelay   = 30 * time.Second
-	stableUptime      = time.Hour // resets the restart delay
+	stableUptime      = time.Hour // a sink that runs this long resets the restart delay
 	// crashStopTimeout is how long a sink may take to stop after a panic.
 	crashStopTimeout = 30 * time.Second
 )

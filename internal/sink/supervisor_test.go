@@ -50,13 +50,13 @@ func (s supervised) committed() uint64 {
 	return s.k("orders")
 }
 
-// hooks holds functions that are called at named places in the fakes.
+// hooks holds functions that the fakes call at named points.
 type hooks struct {
 	mu sync.Mutex
 	by map[string]func()
 }
 
-// set sets the function for a place; nil removes it.
+// set sets the function for a point; nil removes the function.
 func (f *hooks) set(point string, fault func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,8 +77,7 @@ func (f *hooks) at(point string) {
 
 func panicInPoll() { panic("in a poll") }
 
-// A queue that is created while the sink waits to restart is mirrored from its first record,
-// too.
+// A queue that is created while the sink waits to restart is mirrored from its first record.
 func TestRestartedSinkMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.hooks.set("poll", panicInPoll)
@@ -94,8 +93,8 @@ func TestRestartedSinkMirrorsNewQueueFromFirstRecord(t *testing.T) {
 	})
 }
 
-// A panic in a part that serves all queues ends the sink, not the process. After a second a new
-// sink continues from the entries and keeps the counters, and every record is in the lake once.
+// A panic in a component that serves all queues ends the sink, not the process. After a second, a
+// new sink continues from the KV entries and keeps the counters. Every record is in the lake once.
 func TestSinkRestartsAfterPanic(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		w.broker.push("orders", "p", 5)
@@ -161,8 +160,8 @@ func (s supervised) drain() {
 	s.cancel()
 }
 
-// The wait before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a
-// fault. A drain does not wait for it.
+// The delay before a restart doubles from 1 s to 30 s, and is 1 s again after an hour without a
+// panic. A drain does not wait for the end of the delay.
 func TestRestartsBackOff(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.supervise(nil)
@@ -208,7 +207,8 @@ func TestRestartsBackOff(t *testing.T) {
 	})
 }
 
-// A panic in any part that serves all queues ends only the sink, and status names the part.
+// A panic in any component that serves all queues ends only the sink, and the status names the
+// component.
 func TestPanicInAnyComponentRestartsSink(t *testing.T) {
 	for part, point := range map[string]string{
 		"discovery": "poll", "list": "list", "placement": "applied", "bucket": "the bucket cannot be reached",

@@ -24,9 +24,10 @@ const (
 	// publishInterval is the least time between two versions of a table that keeps up. Windows that
 	// are committed faster share a version.
 	publishInterval = time.Second
-	// idleCheckInterval is how often the version hint of an idle table is checked, because a late
-	// PUT can set the hint back. The first check comes earlier, after requestDeadline, when the
-	// late PUTs of an ordinary failure have arrived.
+	// idleCheckInterval is how often an idle table's version hint is checked. The hint is the
+	// object that names the latest version, and a delayed PUT can set it back to an older version.
+	// The first check comes sooner, after requestDeadline, when any delayed PUT has normally
+	// arrived.
 	idleCheckInterval = time.Hour
 	// tableDrainTimeout limits publishing at shutdown. The next owner does the rest.
 	tableDrainTimeout = 2 * time.Second
@@ -43,8 +44,8 @@ var errPublishStalled = errors.New("the bucket was slow while others waited for 
 // tableShare returns how much of the memory budget the tables of one sink may hold.
 func tableShare(memory int64) int64 { return max(memory/4, 16<<20) }
 
-// tableWorkers returns how many tables of a sink are published at once. Each needs about 8 MiB and
-// one connection; together they get a quarter of the memory and of the connections.
+// tableWorkers returns how many tables of a sink are published at once. Each table needs about 8
+// MiB and one connection. All tables together get a quarter of the memory and of the connections.
 func tableWorkers(memory int64, maxConns int) int {
 	workers := min(int(memory/4/(8<<20)), 32)
 	if maxConns > 0 {
@@ -65,7 +66,8 @@ type tableRunner struct {
 	lastRun  time.Time
 	failures int
 	err      error // of the last step
-	// established is set once the table has caught up with a queue that is established.
+	// established is set once the queue is established (see queueOutput.established) and the table
+	// has caught up with it.
 	established bool
 }
 
@@ -98,7 +100,8 @@ func (t *tableRunner) sleepLocked(d time.Duration) {
 // Runnable implements scheduler.Job.
 func (t *tableRunner) Runnable() bool { return !t.pending.IsZero() || !t.out.lifecycle.isStopping() }
 
-// Established implements scheduler.Job. The check of an idle table can wait.
+// Established implements scheduler.Job. It returns false for an idle table, whose periodic check
+// can wait.
 func (t *tableRunner) Established() bool { return t.established && !t.pending.IsZero() }
 
 // Run implements scheduler.Job.
@@ -170,16 +173,16 @@ func (t *tableRunner) step(ctx context.Context) (again bool) {
 			t.task.Idle()
 		case wasPending:
 			t.sleepLocked(requestDeadline)
-		default: // at a random time, because thousands of queues may have been claimed at once
+		default: // check at a random time, because thousands of queues may have been claimed at once
 			t.sleepLocked(time.Duration((1 - out.random()/2) * float64(idleCheckInterval)))
 		}
 	}
 	return false
 }
 
-// checkLease returns an error unless this node may send a request for the table. Without that check
-// before each attempt, a former owner could retry the PUT of an old hint for many minutes, and set
-// the hint back after the new owner has checked it.
+// checkLease returns an error unless this node may send a request for the table. It is called
+// before each attempt at a request. Otherwise a former owner could retry the PUT of an old version
+// hint for many minutes, and overwrite the hint after the new owner has checked it.
 func (t *tableRunner) checkLease() error {
 	_, exists := t.out.catalog.Find(t.out.name)
 	if !exists {
@@ -213,8 +216,8 @@ func (t *tableRunner) tryRemove() bool {
 	return true
 }
 
-// progress reads the table's entry and the commit pointer in this node's state, because any node
-// may have changed them.
+// progress returns the state of the table. It reads the table's KV entry and the commit pointer
+// from this node's copy of the KV store, because another node may have changed them.
 func (t *tableRunner) progress() *status.TableProgress {
 	if t == nil {
 		return nil
@@ -249,7 +252,7 @@ func (o *output) table(queue string) iceberg.Table {
 	return iceberg.Table{Bucket: o.cfg.Bucket, Prefix: o.cfg.Prefix, Tenant: o.cfg.Tenant, Queue: queue}
 }
 
-// findTable returns a table's entry in this node's state, or sinkapi.ErrNoTable.
+// findTable returns a table's entry from this node's copy of the KV store, or sinkapi.ErrNoTable.
 func (o *output) findTable(ctx context.Context, key string) (sinkapi.Table, error) {
 	entries, err := o.applied.Entries(ctx, []string{key})
 	switch {
@@ -273,9 +276,9 @@ func (o *output) publisher(client *s3client.Client, queue string) *iceberg.Publi
 	}
 }
 
-// withTableMemory calls fn while it holds memory of the budget. Windows come before tables, so fn
-// is cancelled if others wait for memory and fn is slow: a request has taken longer than
-// stallTimeout (2 s), or fn as a whole longer than maxTableHold (10 s).
+// withTableMemory reserves bytes of the memory budget and calls fn. Windows have priority over
+// tables, so a slow fn is cancelled if anyone is waiting for memory. fn is slow if one request
+// takes longer than stallTimeout (2 s), or the whole call takes longer than maxTableHold (10 s).
 func (o *output) withTableMemory(ctx context.Context, bytes int64, fn func(context.Context) error) error {
 	if err := o.bucket.waitUntilResponsive(ctx); err != nil {
 		return err

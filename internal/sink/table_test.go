@@ -24,7 +24,7 @@ func withIceberg(c *config.Sink) {
 	c.Format, c.ParquetCodec, c.Align, c.Iceberg = "parquet", "snappy", "hour", true
 }
 
-// table returns the status of the table of orders.
+// table returns the status of the Iceberg table of the queue "orders".
 func (l *process) table() status.TableReport {
 	if table := l.queue("orders").Iceberg; table != nil {
 		return *table
@@ -32,7 +32,7 @@ func (l *process) table() status.TableReport {
 	return status.TableReport{}
 }
 
-// mirror pushes records to orders, and waits until they are committed in one more window.
+// mirror pushes records to the queue "orders", and waits until one more window is committed.
 func (l *process) mirror(records int) {
 	l.w.t.Helper()
 	windows := l.queue("orders").WindowsCommitted
@@ -40,7 +40,7 @@ func (l *process) mirror(records int) {
 	l.w.waitFor(time.Minute, "a window", func() bool { return l.queue("orders").WindowsCommitted > windows })
 }
 
-// waitForTable waits until the status shows these records in the table, and checks the bucket.
+// waitForTable waits until the status shows this many records in the table, and checks the bucket.
 func (l *process) waitForTable(records int64) {
 	l.w.t.Helper()
 	l.w.waitFor(5*time.Minute, fmt.Sprint(records, " records in the table"), func() bool {
@@ -96,7 +96,7 @@ func TestWindowWithThousandsOfObjectsIsPublishedWithinTheBudget(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for m.Records < 10_000 { // publishing reads no data object
+		for m.Records < 10_000 { // the objects need not exist, because publishing does not read them
 			object := m.Objects[0]
 			object.Key += fmt.Sprint(m.Records)
 			m.Objects = append(m.Objects, object)
@@ -124,7 +124,8 @@ func TestPublishingNeverBlocksMirroring(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withFixture(t, func(w *fixture) {
 				w.s3.Script(rule)
-				// A window needs all the memory, and so waits for the publisher's.
+				// A window needs all the memory, so it has to wait while the table's publisher
+				// holds any.
 				l := w.start(func(c *config.Sink) { withIceberg(c); c.MemoryBytes = 16 << 20 })
 				defer l.stop()
 				began := time.Now()
@@ -232,7 +233,7 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 		l.mirror(1)
 		l.waitForTable(2)
 		for _, wait := range []time.Duration{requestDeadline + time.Second, idleCheckInterval} {
-			w.s3.Put(hintKey, []byte("1")) // a late PUT
+			w.s3.Put(hintKey, []byte("1")) // a delayed PUT sets the hint back to version 1
 			elapse(wait)
 			w.checkTable(2)
 		}
@@ -243,8 +244,9 @@ func TestIdleTableHasNoGoroutineAndRepairsItsHint(t *testing.T) {
 	})
 }
 
-// takeOverDuringHintPut stalls the owner of orders during the PUT of its first hint, to which rule
-// applies. It returns when another node has taken over and has published a second version.
+// takeOverDuringHintPut pauses the owner of the queue "orders" while it uploads the table's first
+// version hint. rule applies to that PUT. The function returns when another node has taken over and
+// has published a second version.
 func (w *fixture) takeOverDuringHintPut(rule fakes3.Rule) (former, owner *process) {
 	w.t.Helper()
 	rule.Op = "put"
@@ -402,7 +404,8 @@ func TestResumedLakeContinuesItsTable(t *testing.T) {
 	})
 }
 
-// No request is slow enough to count as stalled, but together they take a minute.
+// Publishing a version takes a minute, although no single request is slow enough to count as
+// stalled.
 func TestSlowVersionGivesItsMemoryToAWindow(t *testing.T) {
 	withFixture(t, func(w *fixture) {
 		l := w.start(func(c *config.Sink) { withIceberg(c); c.Iceberg = false })

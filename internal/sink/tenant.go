@@ -17,8 +17,9 @@ import (
 	"queen/internal/sink/status"
 )
 
-// New settings get trialTimeout to write a probe to their bucket. A trial that fails is repeated
-// with a backoff, because a new key or bucket may take a while to become valid.
+// Before new settings replace working settings, they must pass a trial: writing a probe object to
+// their bucket within trialTimeout. A trial that fails is repeated with a backoff, because a new
+// key or bucket may take a while to become valid.
 const (
 	trialTimeout    = 10 * time.Second
 	firstTrialDelay = time.Second
@@ -41,14 +42,16 @@ type TenantSettings struct {
 //   - A running sink is replaced only by a sink that has access to its bucket, so a mistake in new
 //     settings does not stop mirroring (contract B10).
 type tenantSink struct {
-	opts  *ManagerOptions // nil for the environment's sink, which never changes and has no run
-	ended atomic.Bool     // run has returned
+	// opts is nil for the default tenant's sink. The settings of that sink come from the
+	// environment and never change, so run is not called for it.
+	opts  *ManagerOptions
+	ended atomic.Bool // the method run has returned
 
 	mu         sync.Mutex
 	settings   TenantSettings // the latest
 	removed    bool
-	supersede  context.CancelFunc // tells run that settings or removed has changed; may be nil
-	supervisor *Supervisor        // nil until some settings were valid
+	supersede  context.CancelFunc // tells run that the field settings or removed has changed; may be nil
+	supervisor *Supervisor        // nil until the first sink starts
 	problem    string             // why the latest settings are not in use
 	uncovered  bool               // the latest settings select a queue that the running sink does not
 }
@@ -71,8 +74,9 @@ func (t *tenantSink) remove() {
 	}
 }
 
-// run applies each version of the settings until the tenant is removed or ctx ends. The tenant
-// takes a slot when its first sink starts, and keeps the slot until run returns.
+// run applies each version of the settings until the tenant is removed or ctx ends. slots limits
+// how many tenants have a sink. The tenant takes a slot when its first sink starts, and keeps the
+// slot until run returns.
 func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slots *semaphore.Weighted) {
 	defer t.ended.Store(true)
 	drain := func() {}
@@ -107,12 +111,12 @@ func (t *tenantSink) run(ctx context.Context, fail context.CancelCauseFunc, slot
 	}
 }
 
-// announce calls ManagerOptions.Started once the sink has reached its bucket, and retries until it
-// succeeds or ctx ends.
+// announce calls ManagerOptions.Started once the sink has reached its bucket. It repeats the call
+// until Started succeeds or ctx ends.
 //
-// Starting the sink is not proof enough that the settings work. A node that has just restarted runs
-// the latest settings without a trial, while the other nodes may still have to use the previous
-// settings.
+// announce waits for the bucket because a running sink does not prove that its settings work. A
+// node that has just restarted runs the latest settings without a trial. If those settings are
+// wrong, the other nodes still need the previous settings.
 func (t *tenantSink) announce(ctx context.Context, sink *Supervisor, updatedAt int64) {
 	for t.opts.Started != nil && retry.Sleep(ctx, reconcileInterval) == nil {
 		if sink.current().reachedBucket.Load() && t.opts.Started(ctx, sink.opts.Config, updatedAt) == nil {
@@ -141,7 +145,7 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 		return nil
 	}
 	if previous == nil || !previous.current().reachedBucket.Load() {
-		return next // nothing is lost by trying
+		return next // there is no working sink to protect, so skip the trial
 	}
 	out := next.current().output
 	defer out.client.Close()
@@ -160,7 +164,8 @@ func (t *tenantSink) prepare(ctx context.Context, settings TenantSettings) *Supe
 			return nil
 		}
 	}
-	// The old secret may be revoked already, and the drain has to finish the windows in flight.
+	// Give the new keys to the old sink. Its own keys may be revoked already, and it still has to
+	// finish its windows during the drain.
 	if old := previous.current().output; old.cfg.Endpoint == out.cfg.Endpoint && old.cfg.Bucket == out.cfg.Bucket {
 		old.client.SetKeys(out.cfg.AccessKey, out.cfg.SecretKey)
 	}

@@ -13,7 +13,8 @@ import (
 	"queen/stages"
 )
 
-// overridable gives the fixture's sinks a budget and a number of cores, and returns their override.
+// overridable gives the fixture's sinks a memory budget and a number of cores. It returns the
+// variable that overrides their fetch concurrency.
 func (w *fixture) overridable(memory int64, cores int, pushing func() bool) *atomic.Int32 {
 	override := &atomic.Int32{}
 	w.shared = NewShared(SharedOptions{
@@ -41,9 +42,9 @@ func TestRunningSinkFollowsTheOverride(t *testing.T) {
 		}{
 			{override: 3, reads: 3},
 			{override: 1, reads: 1},
-			{override: 256, reads: 5},                // the cores
+			{override: 256, reads: 5},                // limited by the five cores
 			{override: 256, pushing: true, reads: 4}, // a core stays free
-			{override: 0, reads: 2},                  // the setting
+			{override: 0, reads: 2},                  // no override, so the setting applies
 		} {
 			override.Store(c.override)
 			pushing.Store(c.pushing)
@@ -96,7 +97,8 @@ func TestObjectsDoNotDependOnTheOverride(t *testing.T) {
 	}
 }
 
-// With the setting at 1 and 64 MiB, the longest listing leaves no room for a second worker.
+// With a configured fetch concurrency of 1 and a budget of 64 MiB, the window with the most appends
+// leaves no room for a second worker.
 func TestOverrideAddsOnlyWorkersThatFitNextToTheListing(t *testing.T) {
 	const limit = 64 << 20
 	w := &fixture{broker: newFakeBroker()}

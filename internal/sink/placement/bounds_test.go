@@ -14,7 +14,7 @@ func (w *testCluster) startThree(between time.Duration) {
 	}
 }
 
-// checkStable runs the nodes for a while in which no queue may move.
+// checkStable runs the nodes for a while, and fails the test if any queue moves meanwhile.
 func (w *testCluster) checkStable(d time.Duration) {
 	w.t.Helper()
 	before, spread := w.moves(), w.assignment()
@@ -28,8 +28,8 @@ func (w *testCluster) hasAssignment(spread string) func() bool {
 	return func() bool { return w.assignment() == spread }
 }
 
-// When three nodes start one after another, the first claims all six queues. It hands off four,
-// one at a time, and the others hand off none.
+// When three nodes start one after another, the first node claims all six queues. It hands off four
+// queues, one at a time, and the other nodes hand off none.
 func TestStaggeredStartRebalancesOneQueueAtATime(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 6)
 	w.startThree(2 * time.Second)
@@ -71,8 +71,8 @@ func TestNodesStartedTogetherShareQueues(t *testing.T) {
 	}
 }
 
-// Nodes whose first batches fail also share from the beginning: none claims a queue before they
-// have counted each other.
+// Nodes whose first heartbeats fail also share the queues from the beginning, because no node
+// claims a queue before it has counted the other nodes.
 func TestStartIntoAFailingStore(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 6)
 	for i, name := range []string{"a", "b", "c"} {
@@ -84,7 +84,8 @@ func TestStartIntoAFailingStore(t *testing.T) {
 	}
 }
 
-// A late node gets its share within 15 s at a TTL of 3 s. Then nothing moves.
+// A node that joins late gets its share of the queues within 15 s, at a TTL of 3 s. After that, no
+// queue moves.
 func TestLateNodeGetsItsShare(t *testing.T) {
 	w := newTestCluster(t, 3*time.Second, 6)
 	w.start("a", 0.7)
@@ -102,16 +103,16 @@ func TestLateNodeGetsItsShare(t *testing.T) {
 	w.checkStable(9 * time.Second)
 }
 
-// The queues of a killed node are claimed within 2 s after their leases expire, whenever it died,
-// even by nodes that already have their share. When it returns, it gets its share back within two
-// TTLs.
+// The queues of a killed node are claimed within 2 s after their leases expire. That holds whenever
+// the node died, and even if the other nodes already have their share. When the node returns, it
+// gets its share back within two TTLs.
 func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 	for died := range 8 {
 		w := newTestCluster(t, 30*time.Second, 6)
 		w.startThree(0)
 		w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 		w.run(time.Duration(died) * 1300 * time.Millisecond)
-		if died%2 == 1 { // its presence entry outlives its leases
+		if died%2 == 1 { // make the node's presence entry outlive its leases
 			w.nodes["c"].heartbeat()
 		}
 		w.nodes["c"].kill()
@@ -119,7 +120,7 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 		if err != nil || len(entries) != 1 {
 			t.Fatal(entries, err)
 		}
-		ends := entries[0].TTL // when its leases expire; they were refreshed at most 10 s ago
+		ends := entries[0].TTL // the time until the leases expire; they were refreshed at most 10 s ago
 		took := w.until(ends+2*time.Second, "three each", w.hasAssignment("a=3 b=3"))
 		if took < ends {
 			t.Errorf("claimed after %v, the lease had %v to live", took, ends)
@@ -134,14 +135,14 @@ func TestQueuesOfKilledNodeAreClaimedAfterExpiry(t *testing.T) {
 	}
 }
 
-// A node that no longer counted, because it could not reach the log for longer than the TTL, counts
-// again with its next presence entry.
+// A node cannot refresh its leases for longer than the TTL, so the other nodes treat it as dead. It
+// counts as live again when it next writes its presence entry.
 func TestSuspectNodeCountsAfterHeartbeat(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 6)
 	w.startThree(0)
 	w.until(5*time.Second, "two each", w.hasAssignment("a=2 b=2 c=2"))
 	c := w.nodes["c"]
-	c.nextHeartbeat = w.now + 32*time.Second // it cannot refresh its leases, and writes its presence entry once
+	c.nextHeartbeat = w.now + 32*time.Second // pause c's heartbeats and refreshes for more than a TTL
 	w.run(12 * time.Second)
 	c.heartbeat()
 	w.until(25*time.Second, "three each", func() bool {
@@ -160,8 +161,8 @@ func TestClaimDelayIsBounded(t *testing.T) {
 	w.until(32*time.Second, "those of the dead one", w.hasAssignment("a=200"))
 }
 
-// When a node stops, the others take over its queues at their next poll. With many queues, that
-// poll does not wait until all entries are due.
+// When a node stops, the other nodes poll its leases at once and take over its queues. They do not
+// wait for the regular poll, whose interval is long with many queues.
 func TestQueuesOfStoppedNodeAreClaimedAtOnce(t *testing.T) {
 	for _, queues := range []int{6, 900} {
 		w := newTestCluster(t, 30*time.Second, queues)
@@ -188,7 +189,7 @@ func TestRestartedNodeKeepsItsQueues(t *testing.T) {
 	w.checkStable(90 * time.Second)
 }
 
-// A node that exists for only 12 s moves nothing, whether it stops or dies.
+// A node that exists for only 12 s causes no queue to move, whether it stops or dies.
 func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 	for _, stops := range []bool{true, false} {
 		w := newTestCluster(t, 30*time.Second, 6)
@@ -210,8 +211,8 @@ func TestShortLivedNodeMovesNoQueue(t *testing.T) {
 	}
 }
 
-// A node does not claim a queue again for two TTLs after it handed it off, unless another node took
-// it and died.
+// After a handoff, a node does not claim the same queue for two TTLs. The exception is a queue
+// whose new owner has died.
 func TestReleasedQueueIsNotReclaimedDuringCoolDown(t *testing.T) {
 	w := newTestCluster(t, 30*time.Second, 2)
 	a := w.start("a", 0.7)

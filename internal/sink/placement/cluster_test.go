@@ -15,7 +15,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// testCluster is one store and the nodes that share its queues. Nothing in it runs by itself.
+// testCluster is one KV store and the nodes that share a sink's queues. It has no goroutines: the
+// test drives every step.
 type testCluster struct {
 	t     *testing.T
 	kv    *committest.KV
@@ -27,7 +28,7 @@ type testCluster struct {
 	gone  map[string]placement.Instant // since when a queue has had no holder
 }
 
-// member is one node: what sink builds around a Planner, without the pipelines.
+// member is one node. It drives a Planner as package sink does, but runs no pipelines.
 type member struct {
 	w             *testCluster
 	name          string
@@ -94,7 +95,7 @@ func (m *member) holds() (held []string) {
 	return held
 }
 
-// heartbeat writes the presence entry and reads those of the others.
+// heartbeat writes the node's presence entry, and reads the entries of the other nodes.
 func (m *member) heartbeat() {
 	entries, err := m.presence.Heartbeat(m.w.t.Context())
 	if err != nil {
@@ -131,7 +132,8 @@ func toEntry(r sinkapi.LiveEntry) placement.Entry {
 	return placement.Entry{Node: commit.HolderOf(r.Entry), Version: r.Version, TTL: r.TTL}
 }
 
-// poll reads the entries that are due from the applied state, which all nodes share here.
+// poll reads the presence entries and the leases that are due. In this test, all nodes read the
+// same copy of the KV store.
 func (m *member) poll() (due []string) {
 	presence, err := m.w.kv.Prefix(m.w.t.Context(), commit.PresencePrefix("s"))
 	if err != nil {
@@ -214,8 +216,8 @@ func (w *testCluster) stop(name string) {
 // kill ends a process without releasing anything.
 func (m *member) kill() { m.planner = nil }
 
-// run lets all nodes run as sink does: heartbeats and refreshes every third of a TTL, polls and
-// decisions every 50 ms.
+// run drives all nodes for d, as package sink would: heartbeats and refreshes every third of a TTL,
+// polls and decisions every 50 ms.
 func (w *testCluster) run(d time.Duration) {
 	for end := w.now + d; w.now < end; w.now += 50 * time.Millisecond {
 		for _, name := range slices.Sorted(maps.Keys(w.nodes)) {

@@ -6,18 +6,19 @@ import (
 	"time"
 )
 
-// Waits before a claim.
+// A node waits before it claims a free queue, so that a node with fewer queues can claim first.
 const (
 	claimDelayPerQueue = 50 * time.Millisecond   // for each queue that this node runs
-	maxClaimDelay      = 1500 * time.Millisecond // for all queues and the jitter together
+	maxClaimDelay      = 1500 * time.Millisecond // the limit for that delay plus the jitter
 )
 
-// Intervals between two polls of a lease. With pollIntervalPerLease, the rate of reads has a limit,
-// however many leases there are.
+// Intervals between two polls of a sink lease. The interval grows by pollIntervalPerLease with each
+// lease, which limits the rate of reads when there are many leases.
 const (
 	minPollInterval      = 500 * time.Millisecond
 	pollIntervalPerLease = 2 * time.Millisecond
-	// for a lease that should have expired by this node's clock; the log's clock may be behind
+	// overduePollInterval applies to a lease that should have expired by this node's clock. Such a
+	// lease can still exist, because the log's clock may be behind.
 	overduePollInterval = 100 * time.Millisecond
 )
 
@@ -29,8 +30,9 @@ func (p *Planner) pollInterval() time.Duration {
 }
 
 // Due returns the queues whose leases have to be polled now, sorted by name. A lease is due after
-// pollInterval, or earlier if the lease may have expired or its queue is being handed off. Leases
-// are read together, so the result also has the leases that are at least halfway to being due.
+// pollInterval, or earlier if the lease may have expired or its queue is being handed off. If any
+// lease is due, the result also has the leases that are at least halfway to being due, so that one
+// read covers them all.
 func (p *Planner) Due(now Instant) []string {
 	var due, soon []string
 	period := p.pollInterval()
@@ -49,7 +51,7 @@ func (p *Planner) Due(now Instant) []string {
 	return due
 }
 
-// nextPoll returns when to poll the entry.
+// nextPoll returns when to poll the queue's lease.
 func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	switch {
 	case w.polledAt == never:
@@ -60,8 +62,8 @@ func (w *wantedQueue) nextPoll(period time.Duration) Instant {
 	return min(w.polledAt+period, max(w.expires, w.polledAt+overduePollInterval))
 }
 
-// Claims returns the queues to claim now, in this order, and marks them as claimed. The caller must
-// report the outcome of each with Drop, ClaimLost or Want.
+// Claims returns the queues to claim now, in the order to claim them, and marks them as claimed.
+// The caller must report the outcome of each claim with Drop, ClaimLost or Want.
 func (p *Planner) Claims(now Instant, counts Counts) []string {
 	if p.announcedAt == never {
 		return nil
@@ -120,7 +122,8 @@ func (p *Planner) claimTime(w *wantedQueue, counts Counts, ahead int) Instant {
 	return max(max(w.freeSince, p.announcedAt)+wait, w.notBefore)
 }
 
-// NextWakeup returns when Claims or Due may have something new, at most limit from now.
+// NextWakeup returns how long to wait until Claims or Due may have something new. The result is at
+// most limit.
 func (p *Planner) NextWakeup(now Instant, counts Counts, limit time.Duration) time.Duration {
 	next := now + limit
 	ahead := p.pendingClaims()
@@ -175,14 +178,14 @@ func (p *Planner) ShouldHandOff(now Instant, counts Counts) bool {
 // one TTL, and doubles after each handoff that no node took, up to an hour.
 //
 // A live node may be unable to take a queue, for example without the encryption key. Presence
-// entries do not show that, so the handoff fails and the queue has no owner during the cool-down.
-// The growing delay makes those gaps rare.
+// entries do not show that, so the handoff fails. The queue then has no owner for two TTLs, until
+// this node may claim it again. The growing delay makes those gaps rare.
 func (p *Planner) rebalanceDelay() Instant {
 	return min(p.opts.TTL<<min(p.failedHandoffs, 16), max(p.opts.TTL, time.Hour))
 }
 
-// allNodesAlive reports whether all live nodes have sent a recent heartbeat. A node that has missed
-// two heartbeats is probably gone, and a queue handed off for that node would have no owner.
+// allNodesAlive reports whether every node that counts as live has sent a recent heartbeat. A node
+// that has missed two heartbeats is probably gone, and could not take a queue that is handed off.
 func (p *Planner) allNodesAlive(now Instant) bool {
 	for _, n := range p.nodes {
 		if !n.suspect && n.expires-now < p.opts.TTL/3 {
@@ -209,8 +212,8 @@ func LeastBuffered(held []HeldQueue) string {
 	}).Queue
 }
 
-// BeginHandoff records that a queue is being handed off. MarkReleased has to follow, or
-// CancelHandoff if the queue is not released after all.
+// BeginHandoff records that a queue is being handed off. The caller must later call MarkReleased,
+// or CancelHandoff if the queue is not released after all.
 func (p *Planner) BeginHandoff(now Instant, queue string) {
 	p.handoff = handoff{queue: queue, started: now, released: never}
 }
@@ -242,8 +245,9 @@ func (p *Planner) Handoff(now Instant) (queue string, elapsed time.Duration) {
 	return p.handoff.queue, 0
 }
 
-// HandoffResult returns the outcome of a handoff, once another node holds the queue or a TTL has
-// passed. holder is "" if no node took the queue. The next handoff may then begin.
+// HandoffResult returns the outcome of a handoff. ok is false until another node holds the queue,
+// or a TTL has passed since the release. holder is "" if no node took the queue. Once the outcome
+// has been returned, the next handoff may begin.
 func (p *Planner) HandoffResult(now Instant) (queue, holder string, ok bool) {
 	g := p.handoff
 	if g.queue == "" || g.released == never {

@@ -7,9 +7,10 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// TestHandoffsBackOffIfNoNodeAccepts checks a live node that never takes a queue, because it lacks
-// the encryption key or is far behind. The others offer it queues less and less often and take them
-// back, so few queues move and hardly any lacks an owner.
+// TestHandoffsBackOffIfNoNodeAccepts has a live node that never takes a queue, as if it lacked the
+// encryption key or were far behind. The other nodes take back each queue that this node ignores,
+// and wait longer before the next offer. The test allows 8 claims per hour, and an average of 0.05
+// queues without an owner.
 func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b"}}[:rounds.Of(2, 1)] {
 		w := newTestCluster(t, 30*time.Second, 6)
@@ -34,9 +35,11 @@ func TestHandoffsBackOffIfNoNodeAccepts(t *testing.T) {
 			}
 		}
 		moves, mean := w.moves()-before, 6*float64(free)/float64(samples)
-		t.Logf("%v: %s; in %d hours %d claims, %.3f of 6 queues free", names, w.assignment(), hours, moves, mean)
+		t.Logf("nodes %v: %s; %d hours, %d claims; on average %.3f queues had no owner",
+			names, w.assignment(), hours, moves, mean)
 		if moves > 8*hours || mean > 0.05 {
-			t.Errorf("%v: %d claims in %d hours, %.3f of 6 queues free", names, moves, hours, mean)
+			t.Errorf("nodes %v: %d claims in %d hours, want at most 8 per hour; "+
+				"on average %.3f queues had no owner, want at most 0.05", names, moves, hours, mean)
 		}
 	}
 }

@@ -3,9 +3,10 @@
 // off.
 //
 // A Planner has no I/O, clock, goroutine or random source of its own. Package sink tells the
-// Planner what the node sees: the presence entries of the nodes, the sink leases of the queues, and
-// the outcome of each claim. A wrong decision costs only time. The raft log decides which claim
-// wins, and the fence (package commit) keeps a node without the lease from committing.
+// Planner what the node sees: the sink leases of the queues, the outcome of each claim, and the
+// presence entries, which the nodes renew in the KV store to show that they are alive. A wrong
+// decision costs only time. The raft log decides which claim wins, and the fence (package commit)
+// keeps a node without the lease from committing.
 //
 //	planner.go  what is known about nodes and leases
 //	decide.go   when to poll, claim and hand off
@@ -35,8 +36,9 @@ const never = Instant(-1)
 type Options struct {
 	Instance string        // name of this node
 	TTL      time.Duration // TTL of lease and presence entries
-	// Jitter is drawn in [0, 1) each time a queue is seen free. The jitter delays a claim by less
-	// than 50 ms, so a node that runs fewer queues still claims first.
+	// Jitter returns a random number in [0, 1), and is called each time a queue becomes free. The
+	// jitter delays a claim by less than 50 ms, so a node that runs fewer queues still claims
+	// first.
 	Jitter func() float64
 	// Standalone means that there can be no other node, so claims need no delay.
 	Standalone bool
@@ -51,7 +53,7 @@ type Planner struct {
 	announcedAt Instant                 // when this node first wrote its presence entry, or never
 
 	overShareSince Instant // since when this node has held more than its share, or never
-	failedHandoffs int     // consecutive queues that were handed off and not taken, with the present nodes
+	failedHandoffs int     // handoffs in a row that no node took; reset when a node joins or leaves
 	handoff        handoff
 }
 
@@ -66,7 +68,7 @@ type node struct {
 type wantedQueue struct {
 	name      string
 	polledAt  Instant // when the lease was last polled, or never
-	holder    string  // as the lease said; "" if the queue is free
+	holder    string  // the node that the lease names; "" if the queue is free
 	version   uint64
 	expires   Instant // when the lease expires, unless the holder renews it
 	freeSince Instant // since when the queue has been seen free, or never
@@ -79,9 +81,9 @@ type wantedQueue struct {
 
 // handoff is the queue that is being handed off.
 type handoff struct {
-	queue    string // "" = none
+	queue    string // "" if there is no handoff
 	started  Instant
-	released Instant // never = not yet
+	released Instant // is never until the lease is released
 }
 
 // New returns an empty planner.
@@ -99,8 +101,8 @@ func New(o Options) *Planner {
 type Entry struct {
 	Node    string // the node that wrote the entry; "" if there is no entry
 	Version uint64
-	// TTL is the time until the entry expires, or negative if that is unknown. The entry is then
-	// assumed to expire Options.TTL after this version was first seen.
+	// TTL is the time until the entry expires, or negative if that time is unknown. With a negative
+	// TTL, the planner assumes that the entry expires Options.TTL after it first saw this version.
 	TTL time.Duration
 }
 
@@ -142,7 +144,8 @@ func (p *Planner) MarkAnnounced(now Instant) {
 	}
 }
 
-// pollLeasesOf polls the leases of a departed node early, because the node may have released them.
+// pollLeasesOf makes the leases of a departed node due for a poll, because the node may have
+// released them.
 func (p *Planner) pollLeasesOf(now Instant, name string) {
 	for _, w := range p.wanted {
 		if w.holder == name {
@@ -203,7 +206,7 @@ func (p *Planner) ObserveLease(now Instant, queue string, r Entry) {
 	if r.Node == "" {
 		if w.holder != "" && now >= w.expires {
 			p.markSuspect(w.holder)
-			w.notBefore = 0 // the cool-down was to leave the queue to that holder
+			w.notBefore = 0 // end the cool-down: the node that took the queue is gone
 		}
 		w.setHolder("")
 		if w.freeSince == never {
@@ -227,9 +230,9 @@ func (p *Planner) markSuspect(name string) {
 
 // Counts holds the counts that claims and shares depend on.
 type Counts struct {
-	Queues int // of the sink, held by anybody or nobody
-	Held   int // by this node
-	Load   int // held by this node over all sinks of the process
+	Queues int // all queues of the sink, with or without an owner
+	Held   int // the queues of the sink that this node holds
+	Load   int // the queues that this node holds, over all its sinks
 }
 
 // NodeCount returns how many nodes share the queues.

@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestTranscripts steps three nodes by hand and compares every batch to the store. Regenerate the
-// transcripts with -rewrite and review them.
+// TestTranscripts drives three nodes step by step, and compares every KV batch with a transcript in
+// testdata. Regenerate the transcripts with -rewrite, and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		w := newTestCluster(t, 30*time.Second, 0)

@@ -7,7 +7,7 @@ import (
 	"sync"
 )
 
-// maxOvertakes is how many established tasks may start before the next new task.
+// maxOvertakes is how many established tasks may start ahead of a waiting new task (see Pool).
 const maxOvertakes = 3
 
 // Limits are the sizes of a Pool.
@@ -19,8 +19,8 @@ type Limits struct {
 // Pool runs tasks on workers that start on demand. It is safe for concurrent use.
 //
 // Thousands of queues can appear at once. In a single line, a queue that is already being mirrored
-// would wait for all the new queues. So established tasks (see Job) and new tasks each have a FIFO
-// line:
+// would wait for all the new queues. So there are two FIFO lines: one for established tasks, whose
+// queues are already being mirrored, and one for new tasks.
 //
 //   - New tasks leave some workers free, so an established task usually starts at once.
 //   - Established tasks go first, but every fourth start goes to a new task, if NewWorkers allows.
@@ -36,11 +36,11 @@ type Pool struct {
 	newWorkers       int
 	establishedTasks []*Task
 	newTasks         []*Task
-	overtakes        int // established tasks that started while the next new task could have
+	overtakes        int // established tasks that have started ahead of a new task that could have started
 }
 
-// NewPool returns a pool that is not open yet. Jobs and timers run inside protect, which must call
-// fn and handle its panics.
+// NewPool returns a pool that is not open yet. The pool runs every job and timer through protect,
+// which must call fn and handle its panics.
 func NewPool(limits Limits, protect func(name string, fn func())) *Pool {
 	return &Pool{limits: limits, protect: protect}
 }
@@ -96,7 +96,7 @@ func (p *Pool) requeue(task *Task) bool {
 	if p.queuedLocked() == 0 || !p.open {
 		return false
 	}
-	p.enqueueLocked(task) // its worker dispatches when it ends
+	p.enqueueLocked(task) // the task's worker starts the next task when the job returns
 	return true
 }
 

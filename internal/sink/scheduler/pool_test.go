@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 )
 
-// recorder starts tasks that each wait for a value from proceed, and notes the order in which they
-// begin: E for an established task, and n for a new one.
+// recorder starts tasks that each block on proceed. It notes the order in which the tasks begin: E
+// for an established task, and n for a new task.
 type recorder struct {
 	pool    *Pool
 	proceed chan struct{}

@@ -64,7 +64,7 @@ func (t *Task) Start() {
 	}
 }
 
-// Wake is Notify, and also starts an idle task. A sleeping task keeps sleeping.
+// Wake calls Notify, and starts the task if it is idle. A sleeping task keeps sleeping.
 func (t *Task) Wake() {
 	t.Notify()
 	if t.state == idle {
@@ -87,7 +87,8 @@ func (t *Task) Notified() bool { return t.notified }
 // Idle is called by the job when it has no work.
 func (t *Task) Idle() { t.state = idle }
 
-// Sleep is called by the job to be run again after d, which may be Forever.
+// Sleep schedules the next run of the job after d, which may be Forever. The job itself calls
+// Sleep.
 func (t *Task) Sleep(d time.Duration) {
 	t.state = sleeping
 	if d == Forever {

@@ -166,8 +166,9 @@ func histogram(name string) prometheus.Histogram {
 // Merge gathers the metrics of all sinks of a node. If a sink fails, Merge returns the metrics of
 // the other sinks together with the error.
 //
-// Every sink reports two gauges that describe the node and have no tenant label. Each must become
-// a single series: the buffered bytes are added up, and the safe lag is the same in every sink.
+// Two gauges describe the whole node and have no tenant label, but every sink reports them. Merge
+// turns each gauge into a single series. It adds up the buffered bytes, and takes the safe lag from
+// the first sink, because all sinks report the same value.
 func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	const buffer, safeLag = "queen_s3_buffer_bytes", "queen_s3_safe_lag_seconds"
 	first := map[string]*dto.Gauge{}
@@ -195,10 +196,10 @@ func Merge(sinks ...prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	return all.Gather()
 }
 
-// TenantMetrics returns the metrics of a sink from the control plane. sink is nil if none could be
-// started. applied says whether the latest settings are usable. covered is false if the latest
-// settings select a queue that the running sink does not mirror; the sink is then reported as
-// unhealthy.
+// TenantMetrics returns the metrics of a tenant's sink, whose settings come from the control plane.
+// sink is nil if no sink could be started. applied says whether the latest settings are usable.
+// covered is false if the latest settings select a queue that the running sink does not mirror. In
+// that case, the sink is reported as unhealthy.
 func TenantMetrics(tenant string, sink prometheus.Gatherer, applied, covered bool) prometheus.Gatherer {
 	gauge := func(name string, value bool) *dto.MetricFamily {
 		f := lookupFamily(name)

@@ -4,8 +4,8 @@ import (
 	"time"
 )
 
-// minLagLimit is the lake lag up to which a queue is always healthy. The limit is three times the
-// maximum age of a window, but at least minLagLimit.
+// minLagLimit is the lowest limit for the lake lag of a healthy queue. The actual limit is three
+// times the maximum age of a window, or minLagLimit if that is more.
 const minLagLimit = 30 * time.Second
 
 // Health is the verdict on a sink. A healthy verdict has the number of owned queues. An unhealthy
@@ -42,10 +42,10 @@ type healthCheck struct {
 	now        time.Time
 	limit      time.Duration
 	sinkReason Reason        // "" unless something affects every queue
-	sincePoll  time.Duration // since the last successful poll of discovery
-	pollSlack  time.Duration
-	allQueues  bool   // the settings name no queues, so a missing one was just deleted
-	verdict    Health // on the queues added so far
+	sincePoll  time.Duration // time since discovery last polled the log successfully
+	pollSlack  time.Duration // the part of sincePoll that is normal, and does not count as lag
+	allQueues  bool          // the sink mirrors all queues, so a missing queue has simply been deleted
+	verdict    Health        // on the queues added so far
 }
 
 func (r *Reporter) newHealthCheck() *healthCheck {

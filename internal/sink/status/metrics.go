@@ -107,7 +107,7 @@ func (g *queueMetrics) Collect(ch chan<- prometheus.Metric) {
 		}
 		if q.owned && q.LagSeconds != nil {
 			gauge(g.lag, *q.LagSeconds, q.Name)
-		} else if !healthy && !q.State.exempt() { // an estimate, so that an alert on the lag still fires
+		} else if !healthy && !q.State.exempt() { // export an estimate, so that an alert on the lag still fires
 			gauge(g.lag, seconds(health.staleness(q)), q.Name)
 		}
 		if table := queue.tableReport(q); table != nil {
@@ -161,7 +161,7 @@ func (g *queueMetrics) collectCounters(ch chan<- prometheus.Metric, queue string
 	}
 }
 
-// nodeGauges are the two gauges of the node.
+// nodeGauges are the two gauges that describe the whole node and have no tenant label (see Merge).
 type nodeGauges struct {
 	opts         Options
 	safe, buffer *prometheus.Desc

@@ -35,11 +35,12 @@ const (
 
 func (s State) writing() bool { return s == Intent || s == Upload || s == Commit }
 
-// exempt reports whether this node is not expected to mirror a queue in this state.
+// exempt reports whether the state is exempt from the limit on the lake lag. This node is not
+// expected to mirror a queue in such a state.
 func (s State) exempt() bool { return s == Held || s == Fenced || s == Missing || s == Drained }
 
-// Source provides the values of a queue that change without an event. It is called with no lock
-// held.
+// Source provides the values of a queue that have to be polled, because no event reports their
+// changes. Its methods are called with no lock held.
 type Source interface {
 	Progress() Progress
 	// UnreportedLosses returns the number of lost records that no committed window lists yet.
@@ -67,14 +68,14 @@ type Queue struct {
 	mu         sync.Mutex
 	state      State
 	heldBy     string
-	owned      bool // counts for health, also while failed or crashed
+	owned      bool // this node owns the queue, even if the queue has failed or crashed
 	redo       bool
-	stopped    bool          // from Failed or Crashed until an attempt succeeds or another node takes over
-	blocked    bool          // from Blocked until the position is recovered again
-	since      time.Time     // when it was claimed, or began to wait for an owner
+	stopped    bool          // set by Failed or Crashed, until an attempt succeeds or the queue leaves this node
+	blocked    bool          // set by Blocked, until Restored is called
+	since      time.Time     // when the queue was claimed, or began to wait for an owner
 	k          uint64        // last committed window
-	end        record.Micros // its end, or record.Beginning
-	through    record.Micros // only grows while owned; record.Beginning if unknown
+	end        record.Micros // the end of window k, or record.Beginning
+	through    record.Micros // the lake is complete up to this time; record.Beginning if unknown
 	stats      *queueStats   // nil until something is counted
 	checkpoint checkpoint
 	lastError  *LastError
@@ -87,7 +88,7 @@ type Queue struct {
 // checkpoint is the last checkpoint of a queue.
 type checkpoint struct {
 	k         uint64 // its window, or 0
-	written   bool   // by this process; otherwise it is only assumed to exist
+	written   bool   // this process wrote the checkpoint; otherwise it is only assumed to exist
 	positions int
 }
 
@@ -145,11 +146,11 @@ func (q *Queue) Restored(position commit.Position) {
 			q.since = q.reporter.opts.Now()
 		}
 		if q.blocked && position.K > q.k {
-			q.lastError = nil // the error is about the lease, which the resume has deleted
+			q.lastError = nil // an operator has resumed the queue, so the error is out of date
 		}
 		q.blocked = false
 		if q.stats != nil && (position.Resumed || q.k == 0) {
-			q.stats.unreportedK = position.K // no window has listed those losses
+			q.stats.unreportedK = position.K // the losses counted so far are still in no window
 		}
 		q.state = Filling
 		q.k = position.K
@@ -165,7 +166,8 @@ func (q *Queue) Restored(position commit.Position) {
 		}
 		last = q.checkpoint
 	})
-	// Nothing is restored from a checkpoint. The fields name the last one that this process wrote.
+	// Nothing is restored from a checkpoint. The checkpoint fields of this log line describe the
+	// last checkpoint that this process wrote.
 	line := q.logInfo().Uint64("committed_k", position.K).Bool("redo", position.Redo != nil)
 	if last.written {
 		line = line.Uint64("checkpoint_k", last.k)
@@ -175,8 +177,9 @@ func (q *Queue) Restored(position commit.Position) {
 	line.Int("positions", last.positions).Msg("queue restored")
 }
 
-// WarnAboutName logs that readers may infer another type than text from the queue's name, or
-// confuse the queue with another of a similar name. Empty arguments log nothing.
+// WarnAboutName logs up to two warnings about the queue's name. inferredType is the type that query
+// engines may mistake the name for, such as "a number". similar is another queue whose name differs
+// only in case. An empty argument logs nothing.
 func (q *Queue) WarnAboutName(inferredType, similar string) {
 	if inferredType != "" {
 		q.logWarn().Str("taken_for", inferredType).
@@ -246,7 +249,7 @@ func (q *Queue) WindowCommitted(c commit.CommittedWindow) {
 		q.redo = false
 		q.stopped = false
 		if q.lastError != nil && !q.lastError.Recovered {
-			q.lastError = new(*q.lastError) // reports share the old one
+			q.lastError = new(*q.lastError) // copy it, because earlier reports point to the old value
 			q.lastError.Recovered = true
 		}
 		q.k = p.K
@@ -354,8 +357,8 @@ func (q *Queue) HeldBy(holder string) {
 // Missing reports that the queue does not exist.
 func (q *Queue) Missing() { q.update(func() { q.disownLocked(Missing, "") }) }
 
-// ReadsStopping logs the start of a shutdown or a handoff: the bytes in the open window, whether
-// the queue lags, and whether that window is closed.
+// ReadsStopping logs the start of a shutdown or a handoff. buffered is the size of the open window,
+// aged means that the lake lag is high, and closing means that this node will finish the window.
 func (q *Queue) ReadsStopping(buffered int64, aged, closing, handoff bool) {
 	message := "shutting down: stopping the reads"
 	if handoff {
@@ -554,7 +557,7 @@ type queueStats struct {
 	fetches, fetchErrors   int64
 	bytes                  []formatBytes // almost always one element
 	throughput             throughput
-	// unreported is the part of lost that no window up to unreportedK lists.
+	// unreported is how many of the records in lost are not listed by any window up to unreportedK.
 	unreported  int64
 	unreportedK uint64
 }
@@ -565,8 +568,8 @@ type formatBytes struct {
 	n      int64
 }
 
-// addUnreported records that n records in all were lost after window k. It adds to s.lost only the
-// part of n that earlier calls have not counted.
+// addUnreported records that a total of n records were lost after window k. It adds to s.lost only
+// the part of n that earlier calls have not counted.
 func (s *queueStats) addUnreported(k uint64, n int64) {
 	if k != s.unreportedK { // another node has committed since
 		s.unreportedK = k

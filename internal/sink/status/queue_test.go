@@ -15,14 +15,14 @@ func (c *caughtUp) Progress() Progress {
 	return Progress{LeaseValid: true, CompleteThrough: c.safeTime}
 }
 
-// A queue is never shown as complete beyond the safeTime next to it, however long the goroutine
-// that builds the status is delayed after it has read safeTime.
+// In a status report, completeThrough is never later than safeTime. That holds even if the
+// goroutine that builds the report is delayed after it has read safeTime.
 func TestCompleteThroughIsBelowTheSafeTime(t *testing.T) {
 	queue := &caughtUp{safeTime: 1}
 	var q *Queue
 	safeTime := func() record.Micros {
 		result := queue.safeTime
-		if q != nil && q.mu.TryLock() { // the caller does not hold the lock, so a scrape can overtake it
+		if q != nil && q.mu.TryLock() { // the caller lacks the lock, so simulate a concurrent scrape
 			q.mu.Unlock()
 			queue.safeTime = result.Add(time.Minute)
 			q.Lag(queue.Progress())

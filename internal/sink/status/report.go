@@ -35,10 +35,10 @@ type SinkReport struct {
 	Compression      string     `json:"compression"`
 	CompressionLevel int        `json:"compressionLevel"` // 0 if the codec has none
 	Error            NullString `json:"error"`
-	FetchConcurrency int        `json:"fetchConcurrency"` // as limited by the cores and the memory
+	FetchConcurrency int        `json:"fetchConcurrency"` // workers per window, as limited by cores and memory
 	// FetchOverride replaces QUEEN_S3_FETCH_CONCURRENCY. It is absent unless an administrator set it.
 	FetchOverride int `json:"fetchConcurrencyOverride,omitempty"`
-	// FetchUnderPushes is what remains of FetchConcurrency while pushes arrive.
+	// FetchUnderPushes is the lower fetch concurrency that applies while pushes arrive.
 	FetchUnderPushes int           `json:"fetchConcurrencyUnderPushes"`
 	Format           string        `json:"format"`
 	Health           Health        `json:"health"`
@@ -69,7 +69,7 @@ type Bucket struct {
 	Reachable *bool      `json:"reachable"` // nil before the first probe
 	Region    string     `json:"region"`
 
-	Err error `json:"-"` // the value of Error
+	Err error `json:"-"` // the Go error whose text is in Error
 }
 
 // Memory describes the budget that all sinks of the process share.
@@ -89,17 +89,19 @@ type Placement struct {
 
 // QueueReport describes one queue. The counts cover only what this process has done.
 type QueueReport struct {
-	BufferedBytes   int64        `json:"bufferedBytes"` // in the open window, uncompressed
-	Bytes           int64        `json:"bytes"`         // in committed objects, compressed
-	CompleteThrough NullString   `json:"completeThrough"`
-	HeldBy          NullString   `json:"heldBy"`            // the owner, if it is another node
-	Iceberg         *TableReport `json:"iceberg,omitempty"` // if published here or behind without an owner
-	K               uint64       `json:"k"`                 // the last committed window
-	LagSeconds      *float64     `json:"lagSeconds"`        // safeTime minus completeThrough
-	LastError       *LastError   `json:"lastError"`
-	Name            string       `json:"name"`
-	OwnedHere       bool         `json:"ownedHere"`
-	Partitions      int          `json:"partitions"`
+	BufferedBytes   int64      `json:"bufferedBytes"` // in the open window, uncompressed
+	Bytes           int64      `json:"bytes"`         // in committed objects, compressed
+	CompleteThrough NullString `json:"completeThrough"`
+	HeldBy          NullString `json:"heldBy"` // the owner, if it is another node
+	// Iceberg describes the queue's table. It is set if this node publishes the table, or if the
+	// table is behind and the queue has no owner.
+	Iceberg    *TableReport `json:"iceberg,omitempty"`
+	K          uint64       `json:"k"`          // the last committed window
+	LagSeconds *float64     `json:"lagSeconds"` // seconds by which the lake trails the log
+	LastError  *LastError   `json:"lastError"`
+	Name       string       `json:"name"`
+	OwnedHere  bool         `json:"ownedHere"`
+	Partitions int          `json:"partitions"`
 	// PayloadMBPerSecond is how fast this node commits payload to the lake, in 10^6 bytes before
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
@@ -112,18 +114,19 @@ type QueueReport struct {
 	TEnd             NullString `json:"tEnd"` // the end of window K
 	WindowsCommitted int64      `json:"windowsCommitted"`
 
-	Reason Reason `json:"-"` // why it is unhealthy, if it is
+	Reason Reason `json:"-"` // why the queue is unhealthy; "" if it is healthy
 }
 
 // LastError is the most recent error of a queue. The error stays visible after the queue has
-// recovered, unless a resume has moved the queue's commit pointer.
+// recovered. It is cleared only when an operator resumes a stopped queue after the lake's last
+// window.
 type LastError struct {
 	At      string `json:"at"`
 	Message string `json:"message"`
 
-	Err       error `json:"-"` // the value of Message
+	Err       error `json:"-"` // the Go error whose text is in Message
 	LakeAhead bool  `json:"-"` // the bucket has windows that the broker has not committed
-	Recovered bool  `json:"-"` // a window was committed since
+	Recovered bool  `json:"-"` // a window was committed after the error
 }
 
 // NullString is a string that is null in JSON when it is empty.

@@ -32,7 +32,7 @@ const (
 	PhaseStarting Phase = "starting"
 	PhaseRunning  Phase = "running"
 	PhaseStopped  Phase = "stopped"
-	PhaseBackoff  Phase = "backoff" // it panicked and will be restarted
+	PhaseBackoff  Phase = "backoff" // the sink has panicked and will be restarted
 	PhaseError    Phase = "error"   // this node cannot use the settings of the tenant
 )
 
@@ -51,10 +51,11 @@ type Options struct {
 	Concurrency func() Concurrency // called with no lock held
 }
 
-// Concurrency is the fetch concurrency of a sink on this node.
+// Concurrency is the fetch concurrency of a sink on this node: how many workers read and encode one
+// window.
 type Concurrency struct {
-	Effective   int // the override or else the setting, as limited by the cores and the memory
-	UnderPushes int // what remains of Effective while pushes arrive
+	Effective   int // Override or the configured value, as limited by the cores and the memory
+	UnderPushes int // the lower value that applies while pushes arrive
 	Override    int // what an administrator has set for the cluster, or 0
 }
 
@@ -82,7 +83,7 @@ type Reporter struct {
 	restartDelay time.Duration
 	probedAt     time.Time
 	probeErr     error
-	polledAt     time.Time     // last successful poll of discovery
+	polledAt     time.Time     // when discovery last polled the log successfully
 	safeTime     record.Micros // as last observed
 	advancedAt   time.Time     // when safeTime was last seen to change
 }
@@ -179,8 +180,8 @@ func (r *Reporter) Starting() {
 // DrainResult lists what a drain left unfinished.
 type DrainResult struct {
 	Undrained   []string // names of queues
-	OpenWindows []string // their windows with an intent, as "<queue> <k>"
-	Cause       error    // why they were cancelled, if they were
+	OpenWindows []string // the windows of those queues that have an intent, as "<queue> <k>"
+	Cause       error    // why the queues were cancelled; nil if they were not
 }
 
 // Stopped logs the result of a drain.
@@ -227,7 +228,7 @@ func (r *Reporter) Probed(err error) {
 	}
 }
 
-// Polled reports the result of a poll of discovery. An error affects every owned queue.
+// Polled reports the result of polling the log for new records. An error affects every owned queue.
 func (r *Reporter) Polled(err error) {
 	if err == nil {
 		r.mu.Lock()

@@ -14,9 +14,9 @@ type TableProgress struct {
 	Err          error           // of the last attempt to publish
 }
 
-// lag returns a lower bound for the table lag of a table that is behind. It is only a bound because
-// a node that has just claimed the queue, or cannot begin to publish, knows only when the last
-// window was committed.
+// lag returns for how long a table has at least been behind the lake. The exact time is not always
+// known. A node that has just claimed the queue, or cannot begin to publish, knows only when the
+// last window was committed.
 func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 	if !p.PendingSince.IsZero() {
 		lag = now.Sub(p.PendingSince)
@@ -29,16 +29,16 @@ func (p *TableProgress) lag(now time.Time) (lag time.Duration) {
 
 // TableReport describes the Iceberg table of a queue. The counts are those of the whole table.
 type TableReport struct {
-	DroppedBefore   NullString `json:"droppedBefore"`   // a UTC date
-	ExcludedRecords int64      `json:"excludedRecords"` // not Parquet, or in a window that spans days
+	DroppedBefore   NullString `json:"droppedBefore"`   // days before this UTC date were dropped
+	ExcludedRecords int64      `json:"excludedRecords"` // records that are not Parquet, or whose window spans days
 	K               uint64     `json:"k"`               // the last window in the table
 	LagSeconds      float64    `json:"lagSeconds"`      // at least how long the table has been behind
-	LagWindows      uint64     `json:"lagWindows"`      // committed, but not published
+	LagWindows      uint64     `json:"lagWindows"`      // windows that are committed but not published
 	LastError       NullString `json:"lastError"`       // null again after a success
-	MissingWindows  int64      `json:"missingWindows"`  // their manifests were not in the bucket
+	MissingWindows  int64      `json:"missingWindows"`  // windows whose manifests were not in the bucket
 	Records         int64      `json:"records"`
 	Table           string     `json:"table"`
-	Version         int64      `json:"version"` // 0 before the first
+	Version         int64      `json:"version"` // 0 until the first version is published
 }
 
 // tableReport describes the table if this node publishes it, or if the table is behind while the

@@ -8,14 +8,14 @@ import (
 	"queen/stages"
 )
 
-// Minimum intervals between log lines of one kind, over all queues. An error usually affects every
-// queue, so one line is enough. GET /status shows the error of each queue.
+// Minimum intervals between two log lines of the same kind, counted across all queues. An error
+// usually affects every queue, so one line is enough. GET /status shows the error of each queue.
 const (
 	shortInterval = 5 * time.Second
 	longInterval  = 30 * time.Second
 )
 
-// sweepThreshold is the number of kinds above which expired kinds are dropped.
+// sweepThreshold is the size of throttle.kinds from which expired entries are dropped.
 const sweepThreshold = 1024
 
 // throttle limits the rate of repeated log lines.
@@ -32,7 +32,8 @@ type throttledKind struct {
 	suppressed int
 }
 
-// allow reports whether a line may be logged, and how many of its kind were suppressed before it.
+// allow reports whether a line may be logged, and how many lines of its kind were suppressed since
+// the last logged line.
 func (t *throttle) allow(kind string, interval time.Duration) (suppressed int, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -13,14 +13,15 @@ const minRateInterval = 3 * time.Second
 type Encoding struct {
 	K            uint64
 	PayloadBytes int64 // before compression
-	Workers      int   // the fetch concurrency that its last object got
+	Workers      int   // the number of workers that encoded the window's last object
 }
 
 // throughput measures how fast the payload of a queue reaches the lake.
 //
 // Payload counts when its window is committed, so failed attempts do not count. Commits come in
 // large steps: 100 MB every ten seconds, say. A rate over a fixed period would jump with the number
-// of commits in the period. So each interval begins and ends with a commit.
+// of commits in the period. So the rate is measured over intervals that begin and end with a
+// commit.
 type throughput struct {
 	// pending has the windows that are encoded but not committed, by K modulo 2. At most one window
 	// is encoded ahead of the window that is being uploaded.
@@ -36,8 +37,9 @@ type throughput struct {
 
 func (t *throughput) encoded(e Encoding) { t.pending[e.K%2] = e }
 
-// committed counts window k. It returns the window's encoding, which is zero if this process has
-// not encoded the window, and the time since the previous commit or the claim of the queue.
+// committed adds window k to the measurement. e is the window's encoding, or zero if this process
+// has not encoded the window. elapsed is the time since the previous commit, or since the claim of
+// the queue if that was later.
 func (t *throughput) committed(k uint64, claimedAt, now time.Time) (e Encoding, elapsed time.Duration) {
 	t.restartIfClaimed(claimedAt)
 	if t.pending[k%2].K == k {
