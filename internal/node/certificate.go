@@ -16,9 +16,9 @@ import (
 const certCheckInterval = time.Second
 
 // certReloader provides the certificate of the HTTP ports. A handshake rereads the certificate and
-// key files, at most once a second, which works however the files are replaced. While the files are
-// unusable, for example when only one of the two has been updated, the previous certificate stays
-// in use.
+// key files, at most once a second. Rereading works no matter how the files are replaced. While the
+// files are unusable, for example when only one of the two has been updated, the previous
+// certificate stays in use.
 type certReloader struct {
 	opts    Options
 	current atomic.Pointer[tls.Certificate]

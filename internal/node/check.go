@@ -29,8 +29,8 @@ type CheckResult struct {
 	Detail string `json:"detail"` // what was checked, or why it failed
 }
 
-// Check tests what a node with valid settings needs from its surroundings. It binds no port and
-// does not open the data directory, so a node may be running.
+// Check tests what a node needs besides valid settings: its data directory, TLS files and bucket.
+// Check binds no port and does not open the data directory, so it is safe while a node is running.
 func Check(ctx context.Context, c config.Config, now func() time.Time) (results []CheckResult) {
 	add := func(name, detail string, err error) {
 		if err != nil {
@@ -66,8 +66,8 @@ func Check(ctx context.Context, c config.Config, now func() time.Time) (results 
 	return results
 }
 
-// checkDir checks that dir, or the directory in which it would be created, is writable, and has
-// the free space that pushes need.
+// checkDir checks that dir is writable and has the free space that pushes need. If dir does not
+// exist, checkDir checks the directory in which dir would be created.
 func checkDir(dir string, reserve int64) error {
 	info, err := os.Stat(dir)
 	switch {

@@ -16,8 +16,8 @@ import (
 	"queen/internal/logline"
 )
 
-// openBroker opens the raft port, in cluster mode, and then the broker, which takes ownership of
-// the listener.
+// openBroker opens the broker. In cluster mode, it first listens on the raft port, and the broker
+// takes ownership of that listener.
 func (n *Node) openBroker(ctx context.Context) error {
 	opts := broker.Options{
 		Dir:         n.opts.Config.Dir,

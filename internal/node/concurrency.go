@@ -28,7 +28,8 @@ func (n *Node) overrideFetchConcurrency(ctx context.Context, value *int) error {
 	return err
 }
 
-// fetchConcurrencyOverride returns the override that this node has applied, or 0 if there is none.
+// fetchConcurrencyOverride returns the override in this node's copy of the KV store, or 0 if none
+// is set.
 // An override that cannot be read counts as none, because mirroring is correct at any concurrency.
 func (n *Node) fetchConcurrencyOverride() int {
 	entries, err := n.broker.LocalKV(record.DefaultTenant).Entries(context.Background(), []string{fetchConcurrencyKey})

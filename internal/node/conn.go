@@ -23,17 +23,17 @@ const (
 	// when a large part of the socket buffer is free, which would hide the progress of a slow
 	// client.
 	writeRetryInterval = 500 * time.Millisecond
-	// promptRate is the bytes per second that a client must send or read in order not to count as
-	// lagging (api.Conn.Lag).
+	// promptRate is in bytes per second. A client that sends or reads more slowly counts as lagging
+	// (see api.Conn.Lag).
 	promptRate = 256 << 10
 
 	// At the connection limit, a connection may be closed when it has had no request for
 	// idleEvictionAge, or has transferred less than minRate bytes in stalledEvictionAge.
 	idleEvictionAge    = 250 * time.Millisecond
 	stalledEvictionAge = time.Second
-	// floodEvictionAge replaces idleEvictionAge for useless connections while they flood the port.
-	// The age is short because a real client has to wait until every earlier connection in the
-	// kernel's queue has been accepted.
+	// floodEvictionAge replaces idleEvictionAge for useless connections (see evictableAt) while
+	// they flood the port. The age is short because a real client has to wait until every earlier
+	// connection in the kernel's queue has been accepted.
 	floodEvictionAge = 25 * time.Millisecond
 )
 
@@ -50,12 +50,11 @@ const (
 	phaseIdle                   // waiting for the header of another request
 	phaseReceiving              // the body has not been read to its end
 	phaseHandling               // the request is complete
-	phaseDraining               // the request was answered, and the rest of it is discarded
+	phaseDraining               // the request was answered, and its unread bytes are being discarded
 )
 
-// clientConn is a connection to the HTTP API. The connection's deadlines are renewed while the
-// client makes progress, and the connection tracks for how long the server has been waiting for the
-// client.
+// clientConn is a connection to the HTTP API. It renews its deadlines while the client makes
+// progress, and tracks how long the server has been waiting for the client.
 type clientConn struct {
 	net.Conn
 	listener *limitListener
@@ -68,7 +67,7 @@ type clientConn struct {
 	transferred      int64         // bytes in both directions since started
 	lastProgress     time.Time     // when a phase or a write began, or another minRate bytes were transferred
 	answered         bool          // something was written
-	lag              time.Duration // in the current phase, up to waitingSince
+	lag              time.Duration // the client's lag in the current phase, up to waitingSince (see addLag)
 	waitingSince     time.Time     // when the read or write in progress began
 }
 
@@ -94,8 +93,9 @@ func (c *clientConn) addProgress(n int) {
 	c.transferred += int64(n)
 }
 
-// addLag records a read or write that has transferred n bytes since waitingSince. A transfer faster
-// than promptRate reduces the lag, but never below 0. The caller holds mu.
+// addLag records a read or write that has transferred n bytes since waitingSince. The lag grows by
+// the time that the transfer took beyond what promptRate allows. A faster transfer reduces the lag,
+// but never below 0. The caller holds mu.
 func (c *clientConn) addLag(n int) {
 	now := socketNow()
 	c.lag = max(c.lag+now.Sub(c.waitingSince)-time.Duration(n)*time.Second/promptRate, 0)
@@ -195,9 +195,9 @@ func (c *clientConn) Write(p []byte) (written int, _ error) {
 	}
 }
 
-// evictableAt returns the time from which the connection may be evicted. ok is false if the server
-// is not waiting for the client. A connection is useless if it has not sent a request or begun a
-// TLS handshake, or if its request was rejected.
+// evictableAt returns the time from which the listener may close the connection to make room. ok is
+// false if the server is not waiting for the client. useless is true if the client has neither sent
+// a request nor begun a TLS handshake, or if its request was rejected.
 func (c *clientConn) evictableAt(flooded bool) (at time.Time, useless, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -86,15 +86,16 @@ func testConsoleOfTenant(t *testing.T, format string) {
 		operator.expect(t, status, "GET", path+"&tenant="+tenant, "")
 	}
 
-	// A changed manifest does not make the node read other objects with the sink's keys.
+	// A forged manifest must not make the node read other objects with the sink's credentials.
 	manifestKey := "queen/_queen/tenant=" + tenant + "/queue=orders/windows/0000000001.json"
 	manifest, _ := store.Object(manifestKey)
 	store.Put(manifestKey, []byte(strings.Replace(string(manifest), `"key":"queen/`, `"key":"private/`, 1)))
 	await("window?queue=orders", "private/")
-	// Parquet that a tenant controls is not read at all, so the records are still those of the log.
+	// The node never parses Parquet from a tenant's bucket, so it still shows the records from the
+	// log.
 	await("window?queue=orders", map[string]string{"jsonl": "outside of its", "parquet": "classified-payload"}[format])
 
-	// A window that lists only losses can be shown without its queue.
+	// A window that lists only lost records can be shown even after its queue is deleted.
 	losses := upload.Manifest{
 		Tenant: tenant, Queue: "orders", K: 1, End: 1, Format: format, Layout: "merged",
 		Lost: []upload.LostRange{{Partition: "p", From: 0, To: 4}, {Partition: "p", From: 0, To: 1}},

@@ -113,7 +113,8 @@ func TestTenantsAndClusters(t *testing.T) {
 	f.control("GET", "clusters/globex/usage", "").expect("200", `"queues":0`)
 }
 
-// The rows are those of the guide's table. Where it can, a request also fails a later check.
+// The test checks each documented error of the control plane's S3 settings. Where possible, a
+// request would also fail a later check, which tests the order of the checks.
 func TestS3ResponseTable(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir, "QUEEN_ENCRYPTION_KEY=")
@@ -219,7 +220,7 @@ func TestPurgeAndDelete(t *testing.T) {
 	f.withKey(key, "PUT", "/api/v1/kv/ns/key", `{"value":1,"forever":true}`).expect("200")
 	f.control("PUT", "clusters/acme/s3", sinkBody(withSecret+`,"enabled":false`)).expect("200")
 	const newKey = `{"cluster_id":"acme","scopes":["read"]}`
-	for range 90 { // more than one batch can delete
+	for range 90 { // more keys than one KV batch can delete
 		f.control("POST", "keys", newKey).expect("201")
 	}
 	f.control("POST", "tenants/acme/purge", "").expect("409 not_deleting")
@@ -270,8 +271,8 @@ func TestForcedDeleteKeepsOnlyTheDefaultTenant(t *testing.T) {
 	}
 }
 
-// Stores share nothing but the log, like those of different nodes. In any order, each slug is
-// created once.
+// Three control plane stores share nothing but the raft log, as they would on different nodes. They
+// all create the same tenants at once, and each tenant must be created only once.
 func TestConcurrentStoresCreateEachTenantOnce(t *testing.T) {
 	const count = 130 // more than one page of a scan
 	f := openProxy(t, t.TempDir())

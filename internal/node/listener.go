@@ -12,7 +12,8 @@ import (
 const (
 	// limitLogInterval is the minimum time between two warnings about the connection limit.
 	limitLogInterval = time.Minute
-	// floodDuration is how long the port counts as flooded after a useless connection was evicted.
+	// floodDuration is how long the port counts as flooded after a useless connection was evicted
+	// (see clientConn.evictableAt).
 	floodDuration = time.Second
 )
 

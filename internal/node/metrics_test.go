@@ -51,8 +51,9 @@ func TestDocMetrics(t *testing.T) {
 	}
 }
 
-// metricsTable returns a row for each of Queen's own families in a scrape, and for each family of
-// the sink. Many of the sink's families are in a scrape only after some event.
+// metricsTable returns a Markdown table with a row for each queen_* metric in a scrape, and for
+// each metric of the sink. The sink's metrics come from status.Families, because many of them
+// appear in a scrape only after some event.
 func metricsTable(t *testing.T, scrape string) string {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.LegacyValidation)

@@ -46,7 +46,7 @@ type Options struct {
 	Config config.Config
 	Now    func() time.Time // wall clock
 	Log    zerolog.Logger
-	Rand   io.Reader // nil: crypto/rand
+	Rand   io.Reader // the default is crypto/rand
 	// Fatal is called once with an error after which only a restart is safe. The function must not
 	// wait for Close.
 	Fatal func(error)
@@ -62,7 +62,8 @@ type Options struct {
 	Tune func(Tuning)
 	// DroppedLogLines, if not nil, returns how many lines of Log could not be written.
 	DroppedLogLines func() int64
-	// AuthFailureDelay is how long a throttled failure to authenticate waits; 0 means a second.
+	// AuthFailureDelay is how long a rejection is delayed if the client has failed to authenticate
+	// too often. The default is one second.
 	AuthFailureDelay time.Duration
 }
 
@@ -89,11 +90,11 @@ type Node struct {
 	opts      Options
 	broker    *broker.Broker
 	key       *encryption.Key // encrypts payloads at rest; nil if not configured
-	sink      *sinkRunner     // nil: the sink is off
+	sink      *sinkRunner     // nil if the sink is off
 	console   *console.Console
-	tls       *tls.Config // of all HTTP ports; nil: TLS is off
-	client    *httpPort   // PORT
-	ports     []*httpPort // all that are bound
+	tls       *tls.Config // shared by all HTTP ports; nil if TLS is off
+	client    *httpPort   // the port for clients, which the setting PORT selects
+	ports     []*httpPort // all HTTP ports that are bound
 	opened    bool
 	ready     chan struct{} // closed once the log is replayed and the sinks are registered
 	stopping  chan struct{} // closed by Close: long polls complete, /health returns 503
@@ -105,7 +106,7 @@ type Node struct {
 	controlPlane *controlplane.Store // nil: the proxy is off
 	quotas       *quota.Limiter
 
-	authMetrics *prometheus.Registry // of the guards of all ports
+	authMetrics *prometheus.Registry // counts the failed authentications on all ports
 }
 
 // New returns a node that is not open yet. It does no I/O.

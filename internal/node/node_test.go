@@ -235,7 +235,7 @@ func TestStalledRequestDoesNotBlockShutdown(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for { // until the handler reads
+	for { // wait until the handler is reading the first request's body
 		if phases := countPhases(n.client.listener); phases[phaseReceiving] == 1 && phases[phaseNew] == 1 {
 			break
 		}

@@ -28,11 +28,11 @@ type httpPort struct {
 	listener *limitListener
 	tls      *tls.Config // nil: plain HTTP
 	server   *http.Server
-	startup  *api.Startup // the handler, until Node.open passes on the real handler
+	startup  *api.Startup // answers probes until Node.open installs the real handler
 }
 
-// listen binds a port for at most maxConns connections, and starts to answer its probes. setting
-// names the port in errors.
+// listen binds a port for at most maxConns connections, and starts to answer health probes on it.
+// setting is the name of the port's environment variable, for error messages.
 func (n *Node) listen(host string, port int, setting string, maxConns int) (*httpPort, error) {
 	address := net.JoinHostPort(host, strconv.Itoa(port))
 	tcp, err := net.Listen("tcp", address)
@@ -49,7 +49,7 @@ func (n *Node) listen(host string, port int, setting string, maxConns int) (*htt
 	n.ports = append(n.ports, p)
 	var l net.Listener = p.listener
 	if p.tls != nil {
-		l = tls.NewListener(l, p.tls) // outside of the limits, so that they cover handshakes
+		l = tls.NewListener(l, p.tls) // TLS wraps the limitListener, so the limits also cover handshakes
 	}
 	n.serving.Go(func() {
 		if err := p.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {

@@ -28,7 +28,8 @@ func (n *Node) newControlPlane() *controlplane.Store {
 	})
 }
 
-// quotasOf returns the quotas of a tenant that a request to the broker's own port names.
+// quotasOf returns the quotas of a tenant, for requests that arrive on the client port instead of
+// the proxy port.
 func (n *Node) quotasOf(tenant [16]byte) (quota.Limits, error) {
 	if n.controlPlane == nil {
 		return quota.Limits(n.opts.Config.Quotas), nil

@@ -15,7 +15,8 @@ import (
 	"queen/internal/proxy"
 )
 
-// keylessRequests are what a client without an API key can send to the proxy before it stalls.
+// keylessRequests are what a client without an API key can send to the proxy before the client
+// stalls.
 var keylessRequests = map[string]string{
 	"nothing":        "",
 	"partial header": "GET / HT",
@@ -25,7 +26,7 @@ var keylessRequests = map[string]string{
 	"public, body":   "GET /livez HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
 }
 
-// startPipeProxy is startPipeServer for the proxy of a node that knows no keys.
+// startPipeProxy is like startPipeServer, but serves a proxy that knows no API keys.
 func startPipeProxy(t *testing.T, limit int) (send func(text string) net.Conn) {
 	return startPipeServerFor(t, limit, proxy.New(proxy.Options{
 		Store:       controlplane.NewStore(controlplane.Options{Log: zerolog.Nop()}),
@@ -36,7 +37,8 @@ func startPipeProxy(t *testing.T, limit int) (send func(text string) net.Conn) {
 	}))
 }
 
-// Connections are accepted in order, so the last client waits for all before it.
+// Connections are accepted in order, so the last client waits until all earlier connections have
+// been accepted.
 func TestKeylessConnectionsDoNotDelayOthers(t *testing.T) {
 	for name, request := range keylessRequests {
 		synctest.Test(t, func(t *testing.T) {

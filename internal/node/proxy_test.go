@@ -30,7 +30,7 @@ type proxyFixture struct {
 	secrets []string
 }
 
-// openProxy starts a node. settings override the fixture's own.
+// openProxy starts a node with the proxy. The given settings override the defaults of the fixture.
 func openProxy(t *testing.T, dir string, settings ...string) *proxyFixture {
 	t.Helper()
 	n, logs := openNode(t, dir, append(settings,
@@ -112,7 +112,7 @@ func (f *proxyFixture) push(key string, headers ...string) proxyResponse {
 	return f.withKey(key, "POST", "/api/v1/push", guidePush, headers...)
 }
 
-// provision creates a tenant, and returns its key with all scopes and its cluster.
+// provision creates a tenant. It returns an API key with all scopes, and the tenant's ClusterInfo.
 func (f *proxyFixture) provision(slug string) (string, *controlplane.ClusterInfo) {
 	f.t.Helper()
 	var resp controlplane.ProvisionResponse
@@ -133,7 +133,8 @@ func (f *proxyFixture) close() {
 	}
 }
 
-// exampleRequest returns a request to a route that names the queue orders or the KV entry ns/key.
+// exampleRequest returns a request for a route. The request names the queue "orders" or the KV
+// entry ns/key.
 func exampleRequest(route api.Route) (path, body string) {
 	const entries = `{"entries":[{"queue":"orders","partition":"private","offset":0,"timestamp":0}]}`
 	bodies := map[string]string{
@@ -179,11 +180,11 @@ func TestEveryRouteThroughTheProxy(t *testing.T) {
 	check := func(key, denial string, levels ...api.Access) {
 		for _, route := range api.Routes() {
 			path, body := exampleRequest(route)
-			// A key may not replace the timer of another one.
+			// An API key may not replace another key's timer, so each key uses its own timer.
 			body = strings.Replace(body, `"timerKey":"k"`, fmt.Sprintf(`"timerKey":"k%d"`, len(f.secrets)), 1)
 			resp := f.withKey(key, route.Method, path, body, "Host", "acme.example.com")
 			allowed := route.Scope == api.ScopeTenant && slices.Contains(levels, route.Access)
-			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // its errors have no code of ours
+			if !allowed && strings.HasPrefix(path, api.IcebergPath) { // Iceberg errors have their own format
 				resp.expect(denial[:3], `"code":`+denial[:3])
 			} else if !allowed && route.Access != api.AccessPublic {
 				resp.expect(denial)
@@ -336,7 +337,7 @@ func TestKVEntriesCountAsUsageAndCanBeBlocked(t *testing.T) {
 }
 
 func TestFloodOfLongPollsLeavesRoomForOthers(t *testing.T) {
-	const share = 12 // half of three quarters of the connections
+	const share = 12 // one tenant gets half of the 24 connections that requests may use
 	f := openProxy(t, t.TempDir(), "QUEEN_MAX_CONNECTIONS=32")
 	flooder, _ := f.provision("acme")
 	other, _ := f.provision("globex")

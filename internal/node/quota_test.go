@@ -81,7 +81,7 @@ func TestStorageQuota(t *testing.T) {
 		burst.Go(func() { f.withKey(key, "PUT", fmt.Sprint("/api/v1/kv/n/", i), kvBody(20_000)) })
 	}
 	burst.Wait()
-	for i := range 4 { // some of the burst may have been told to try again
+	for i := range 4 { // fill the quota, in case some requests of the burst were told to retry
 		f.withKey(key, "PUT", fmt.Sprint("/api/v1/kv/n/", 40+i), kvBody(20_000))
 	}
 	full := f.usage("acme")

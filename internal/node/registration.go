@@ -22,8 +22,9 @@ import (
 // registerTimeout limits one attempt of a cluster member to register its sinks.
 const registerTimeout = 10 * time.Second
 
-// registerSinks registers the sink of this node's settings, and the sinks of the tenants. The node
-// accepts no push before that, so a sink with the start "latest" skips no push.
+// registerSinks tells the broker about the sink in this node's settings, and the sinks of the
+// tenants. A sink that starts at "latest" skips the records from before its registration. The node
+// therefore accepts pushes only after registerSinks has succeeded.
 func (n *Node) registerSinks(ctx context.Context) error {
 	cfg := n.opts.Config.Sink
 	if cfg != nil && cfg.HasQueues() {
@@ -82,9 +83,9 @@ func (n *Node) registerSinksInCluster() {
 	}
 }
 
-// keepSinkRegistered registers this node's sink again if an operator has unregistered the sink
-// through another node, which cannot know this node's settings. The function returns when the node
-// stops.
+// keepSinkRegistered registers this node's sink again whenever an operator has unregistered it.
+// That can happen through another node, which does not know that this node still runs the sink.
+// keepSinkRegistered returns when the node stops.
 func (n *Node) keepSinkRegistered() {
 	cfg := n.opts.Config.Sink
 	if cfg == nil || !cfg.HasQueues() || n.opts.Config.Cluster == nil {
@@ -124,8 +125,8 @@ func (n *Node) untilStopping() (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// selects reports whether this node's settings run the named sink for a selection. queue is a queue
-// name, "*", or "" for any selection.
+// selects reports whether this node is configured to mirror queue with the named sink. The queue
+// "*" asks whether the sink mirrors all queues, and "" asks only whether this node runs the sink.
 func (n *Node) selects(sink, queue string) bool {
 	cfg := n.opts.Config.Sink
 	if cfg == nil || !cfg.HasQueues() || cfg.Name != sink {
@@ -134,8 +135,9 @@ func (n *Node) selects(sink, queue string) bool {
 	return queue == "" || cfg.All || slices.Contains(cfg.Queues, queue)
 }
 
-// warnAboutUnusedRegistrations logs what is registered for the default tenant, but missing from the
-// settings. In a cluster, other nodes may run other sinks, so only this node's sink is checked.
+// warnAboutUnusedRegistrations warns about the default tenant's sinks and queues that are
+// registered but missing from this node's settings. In a cluster, other nodes may run other sinks,
+// so only this node's sink is checked.
 func (n *Node) warnAboutUnusedRegistrations() {
 	log := logline.Named(n.opts.Log, "queen")
 	for _, r := range n.registrations() {

@@ -9,7 +9,7 @@ import (
 )
 
 // If the user has configured the garbage collector or the number of processors, the node does not
-// change it.
+// change that setting.
 func TestTuneRespectsEnvironment(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	for environ, set := range map[string]struct{ collector, scheduler bool }{
@@ -17,7 +17,7 @@ func TestTuneRespectsEnvironment(t *testing.T) {
 		"GOMAXPROCS=2": {true, false}, "GOGCTRACE=1": {true, true},
 	} {
 		before := runtime.GOMAXPROCS(0)
-		set.scheduler = set.scheduler && before >= runtime.NumCPU() // otherwise there is a quota
+		set.scheduler = set.scheduler && before >= runtime.NumCPU() // otherwise the container has a CPU quota
 		Tune([]string{environ})(Tuning{GCPercent: 77, Oversubscribe: true})
 		collector, scheduler := debug.SetGCPercent(100) == 77, runtime.GOMAXPROCS(0) > before
 		if collector != set.collector || scheduler != set.scheduler {

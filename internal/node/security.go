@@ -12,7 +12,7 @@ import (
 	"queen/internal/logline"
 )
 
-// apiSecurity returns the access control of the client port, which must be bound.
+// apiSecurity returns the access control of the client port. Call it after that port is bound.
 func (n *Node) apiSecurity() api.Security {
 	c := n.opts.Config.Security
 	sec := api.Security{
@@ -49,8 +49,9 @@ func (n *Node) apiSecurity() api.Security {
 	return sec
 }
 
-// newAuthGuard returns the guard of a port, and registers its metrics. Delayed rejections may
-// occupy an eighth of the port's connections.
+// newAuthGuard returns the guard that counts and throttles failed authentications on a port, and
+// registers the guard's metrics. The guard delays rejections on at most an eighth of the port's
+// connections.
 func (n *Node) newAuthGuard(port string, connections int) *authfail.Guard {
 	guard := authfail.New(authfail.Options{
 		Port:       port,

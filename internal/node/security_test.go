@@ -74,7 +74,7 @@ func (id identity) expect(t *testing.T, want int, method, path, body string) str
 
 func checkNoSecret(t *testing.T, where, text string) {
 	t.Helper()
-	for _, part := range []string{"hunter2", "eyJhbGci"} { // the latter begins every JWT
+	for _, part := range []string{"hunter2", "eyJhbGci"} { // every JWT begins with eyJhbGci
 		if i := strings.Index(text, part); i >= 0 {
 			t.Errorf("%s contains a secret: %.200q", where, text[max(i-100, 0):])
 		}
@@ -103,14 +103,15 @@ func openSecureNode(t *testing.T, settings ...string) *Node {
 	return n
 }
 
-// routePath returns a path of a route that names queue q or KV entry n/k.
+// routePath returns a path for a route. The path names the queue q or the KV entry n/k.
 func routePath(route api.Route) string {
 	return strings.NewReplacer(":queue", "q", ":ns", "n", "*key", "k", ":id", "x", ":namespace", "queen",
 		":file", "app.js").Replace(route.Pattern)
 }
 
-// rolesFor returns the roles that may use a route, or nil if it is public. It follows
-// docs/security.md and not the route table, so that it detects a wrong level there.
+// rolesFor returns the roles that may use a route, or nil if the route is public. It follows
+// docs/security.md instead of the route table, so that the test detects a wrong access level in
+// that table.
 func rolesFor(route api.Route) []string {
 	switch p := route.Pattern; {
 	case p == "/" || p == "/console/:file" || p == "/health" || p == "/livez":
@@ -195,12 +196,13 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
 	}
-	// call uses the tenant routes of some levels, and returns the responses.
+	// call sends a request to each tenant route with one of the given access levels, and returns
+	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
 		for _, route := range api.Routes() {
 			if route.Scope != api.ScopeTenant || !slices.Contains(levels, route.Access) ||
 				(route.Method == "DELETE" && !deletes) ||
-				strings.HasPrefix(route.Pattern, api.ConsolePath) { // changes with time; see console_test.go
+				strings.HasPrefix(route.Pattern, api.ConsolePath) { // varies over time; see console_test.go
 				continue
 			}
 			path := routePath(route)
@@ -213,7 +215,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 				t.Errorf("%s %s: %d %s", route.Method, path, status, text)
 			}
 			if _, rest, ok := strings.Cut(text, "safeTimeDegraded"); ok {
-				text = rest // safeTime advances
+				text = rest // drop the part with safeTime, which changes between calls
 			}
 			responses += text + "\n"
 		}
@@ -341,7 +343,8 @@ func TestCertificateIsReloaded(t *testing.T) {
 	}
 }
 
-// A rebound page's GET has no Origin header.
+// After DNS rebinding, a web page can send a GET without an Origin header, so the node must check
+// the Host header.
 func TestAllowedHostsAreEnforcedOnAllAddresses(t *testing.T) {
 	for allowed, foreign := range map[string]int{"": 200, "queen.example": 403} {
 		n, _ := openNode(t, t.TempDir(), "QUEEN_BIND_ADDR=0.0.0.0", "QUEEN_ALLOWED_HOSTS="+allowed)

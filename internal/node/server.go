@@ -19,7 +19,7 @@ import (
 const (
 	readHeaderTimeout = 10 * time.Second
 	idleTimeout       = 2 * time.Minute
-	maxHeaderBytes    = 16 << 10 // parsed, tiny header lines take twelve times as much
+	maxHeaderBytes    = 16 << 10 // many tiny header lines take twelve times this memory once parsed
 	// drainTimeout limits how long net/http discards a body that the handler has not read.
 	drainTimeout = time.Second
 )

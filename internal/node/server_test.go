@@ -190,7 +190,7 @@ func TestLagGrowsOnlyForSlowClients(t *testing.T) {
 					"read": func(b []byte) (int, error) { return io.ReadFull(client, b) },
 				}[direction]
 				conn := <-conns
-				_, _ = transfer(make([]byte, size/2)) // earlier speed does not count either
+				_, _ = transfer(make([]byte, size/2)) // a fast start must not make up for later slowness
 				for range 20 {
 					_, _ = transfer(make([]byte, rate/10))
 					time.Sleep(100 * time.Millisecond)

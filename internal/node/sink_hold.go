@@ -26,9 +26,10 @@ func (n *Node) checkAllSinkHolds() {
 	n.checkSinkHolds(queues...)
 }
 
-// checkSinkHolds warns, once per sink name, about queues of one tenant whose retentionSinkHold
-// names no sink that mirrors them. Such a hold keeps records for its maximum time, which can fill
-// the disk.
+// checkSinkHolds checks the option retentionSinkHold of the given queues, which belong to one
+// tenant. The option keeps records until the named sink has mirrored them. If that sink does not
+// mirror the queue, records stay for the maximum time and can fill the disk. checkSinkHolds logs
+// one warning for each such sink name.
 func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
 	unmirrored := map[string][]string{} // queue names by sink name
 	for _, q := range queues {
@@ -46,8 +47,8 @@ func (n *Node) checkSinkHolds(queues ...*state.QueueConfig) {
 	}
 }
 
-// mayMirror reports whether a running sink may mirror a queue. The queues of a sink that runs only
-// on other nodes are not known here.
+// mayMirror reports whether the named sink may be mirroring a queue. If the sink runs only on other
+// nodes, its queues are not known here, and the answer is true.
 func (n *Node) mayMirror(sink string, q *state.QueueConfig) bool {
 	tenant := uuid.UUID(q.Tenant).String()
 	if n.sink != nil {

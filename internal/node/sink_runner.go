@@ -66,7 +66,7 @@ func (n *Node) newSinkRunner() (*sinkRunner, error) {
 		Config:      node,
 		Connect:     connect,
 		Tenants:     n.tenantSinks,
-		Started:     n.controlPlane.SinkStarted, // without a control plane, there are no tenants
+		Started:     n.controlPlane.SinkStarted, // never called if controlPlane is nil: there are no tenants
 		MaxTenants:  files.TenantSinks,
 		TenantConns: files.TenantConns,
 		Logger:      log,

@@ -20,7 +20,7 @@ func (n *Node) tenantPolicy() *s3client.EndpointPolicy {
 	return policy
 }
 
-// ownAddresses returns host:port of this node's ports and of the current members' ports. Members do
+// ownAddresses returns the host:port addresses of this node and of all cluster members. Members do
 // not announce their proxy port, so each member is assumed to use the same proxy port as this node.
 func (n *Node) ownAddresses() (addresses []string) {
 	for _, p := range n.ports {

@@ -26,7 +26,7 @@ func TestTenantsSinkMayNotUseADeniedEndpoint(t *testing.T) {
 	f.control("GET", "clusters/acme/s3", "").expect("404 s3_unset")
 	f.putEndpoint("http://169.254.169.254", `,"enabled":false`).expect("200")
 
-	// A name is checked when the sink connects.
+	// A host name is accepted here. Its address is checked when the sink connects.
 	f.putEndpoint(fmt.Sprint("http://localhost:", f.node.client.addr().Port), `,"pathStyle":true`).expect("200")
 	waitUntil(t, "the status shows the denial", func() bool {
 		return strings.Contains(f.withKey(key, "GET", "/status", "").body, "belongs to Queen")

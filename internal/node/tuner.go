@@ -11,26 +11,28 @@ import (
 
 // tuner adjusts GOGC and GOMAXPROCS to the sinks' memory use and to push activity.
 //
-// QUEEN_S3_MEMORY_MB bounds the sinks' live memory but not the heap growth between collections,
-// which at GOGC=100 would double the total. So GOGC is lowered as the sinks hold more, which keeps
-// that growth within 32 MiB for up to 512 MiB held. That is half of the overhead that the contract
-// (section 4) allows. The other half covers freed memory that Go retains (a tenth of the heap) and
-// garbage created during a collection. The sinks' memory is mostly pointer-free buffers, so the
-// additional collections are cheap.
+// QUEEN_S3_MEMORY_MB limits the sinks' live memory, but not how far the heap grows between
+// collections. At GOGC=100, that growth would double the total. So the tuner lowers GOGC as the
+// sinks hold more memory. The growth then stays within 32 MiB while the sinks hold up to 512 MiB.
+// The extra collections are cheap, because the sinks' memory is mostly buffers without pointers.
 //
-// Many small windows reserve far more than they use, and are not cheap to collect. So the sinks are
-// assumed to use at most the live heap, and the allowed growth is raised by half of their unused
-// budget.
+// Those 32 MiB are half of the overhead that the contract (section 4) allows. The other half covers
+// freed memory that Go retains (a tenth of the heap) and garbage created during a collection.
 //
-// GOGC is halved while the node is idle, which is also cheap because there is little garbage. Ten
-// thousand idle queues must cost less than 50 MB (contract section 4), including heap growth.
+// With many small windows, the sinks reserve far more memory than they use, and collections are
+// expensive. Two rules avoid needless collections. The tuner assumes that the sinks use no more
+// than the live heap, and it lets the heap also grow by half of their unused budget.
+//
+// Ten thousand idle queues must cost less than 50 MB, including heap growth (contract section 4).
+// So GOGC is halved while the node is idle. That is cheap, because there is little garbage.
 //
 // While a window is being written and pushes arrive, GOMAXPROCS exceeds the number of CPUs (see
-// package processors). Without pushes, that would only make a backfill 3% slower.
+// package processors). Without pushes, the extra Ps would gain nothing and make a backfill 3%
+// slower.
 //
-// Changing GOMAXPROCS stops the world and waits for a running collection. So the settings follow
-// the peak memory use, and are only relaxed at the next poll, every two seconds by
-// default.
+// Changing GOMAXPROCS stops the world and waits for a running collection, so changes must be rare.
+// The tuner therefore follows the peak memory use, and relaxes the settings only at the next poll
+// (every two seconds by default).
 type tuner struct {
 	set    func(Tuning)
 	budget int64 // QUEEN_S3_MEMORY_MB, in bytes
@@ -42,7 +44,7 @@ type tuner struct {
 	peak    int64 // maximum of bytes since the last poll
 	live    int64 // the live heap at the last sample
 	pushed  bool  // there was a push between the last two polls
-	idle    bool  // there was none, and no memory has been held since
+	idle    bool  // there was no such push, and the sinks have held no memory since
 	current Tuning
 }
 
@@ -57,13 +59,15 @@ const (
 	idleGCPercent    = 50
 	minGCPercent     = 6        // below this, a loaded broker would collect continuously
 	maxHeapGrowth    = 32 << 20 // bytes
-	// heapSampleInterval limits for how long a growing heap keeps a GOGC that is too high.
+	// heapSampleInterval is how often the live heap is measured. A growing heap keeps a GOGC that
+	// is too high for at most this long.
 	heapSampleInterval = 100 * time.Millisecond
-	// pushingSamples is for how many samples a push counts as recent.
+	// pushingSamples is the number of samples during which a push counts as recent.
 	pushingSamples = 3
 )
 
-// newTuner first restores the defaults, which an earlier node in this process may have changed.
+// newTuner returns a tuner. It restores the runtime's defaults, which an earlier node in this
+// process may have changed.
 func newTuner(set func(Tuning), budget int64) *tuner {
 	t := &tuner{set: set, budget: budget, live: math.MaxInt64, current: Tuning{GCPercent: defaultGCPercent}}
 	set(t.current)
@@ -138,8 +142,9 @@ func (t *tuner) apply() {
 	}
 }
 
-// gcPercent returns the GOGC value for the bytes in use. The value halves each time the use doubles
-// beyond the allowed growth, so that GOGC rarely changes.
+// gcPercent returns the GOGC value for the bytes in use. The value is 100 until the use exceeds the
+// allowed heap growth, and then halves each time the use doubles. Such large steps keep changes of
+// GOGC rare.
 func gcPercent(used, budget int64) int {
 	percent := defaultGCPercent
 	for limit := maxHeapGrowth + max(0, budget-used)/2; used > limit && percent > minGCPercent; limit *= 2 {

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// A full budget makes the heap grow by at most 32 MiB, up to 512 MiB held.
+// When the sinks hold their whole budget, the heap may grow by at most 32 MiB between collections.
+// That holds for budgets of up to 512 MiB.
 func TestGCPercentBoundsHeapGrowth(t *testing.T) {
 	for _, c := range []struct{ held, percent int }{ // MiB
 		{0, 100}, {32, 100}, {33, 50}, {64, 50}, {65, 25}, {128, 25}, {256, 12}, {257, 6}, {512, 6}, {1 << 20, 6},
@@ -19,8 +20,8 @@ func TestGCPercentBoundsHeapGrowth(t *testing.T) {
 	}
 }
 
-// Only changes are applied: immediately when the held memory grows, and at the next poll when it
-// shrinks.
+// The tuner calls its set function only when a setting changes: immediately when the held memory
+// grows, and at the next poll when it shrinks.
 func TestTunerAppliesOnlyChanges(t *testing.T) {
 	var applied []Tuning
 	u := newTuner(func(n Tuning) { applied = append(applied, n) }, 0)
@@ -44,8 +45,8 @@ func TestTunerAppliesOnlyChanges(t *testing.T) {
 	u.onPoll(1)
 	want("poll after the window", Tuning{100, false})
 
-	// GOGC is halved while idle. Writing a window ends the idle state immediately, and only a poll
-	// restores it.
+	// GOGC is halved while the node is idle. Writing a window ends the idle state immediately, and
+	// only a poll can make the node idle again.
 	for _, step := range []func(){
 		func() { u.onPoll(1) }, func() { u.onPoll(0) }, func() { u.onPoll(0) }, func() { u.setHeld(1) },
 		func() { u.setHeld(0) }, func() { u.onPoll(0) },

@@ -6,8 +6,8 @@
 // thread immediately, and the kernel, which has shorter time slices, favors threads that have used
 // little CPU.
 //
-// On an otherwise idle node, spare Ps make a push about 5% slower. So package node only enables
-// them while windows are being written and pushes arrive.
+// On an otherwise idle node, spare Ps make a push about 5% slower. So package node enables spare Ps
+// only while windows are being written and pushes arrive.
 //
 // A process with a container CPU quota is not oversubscribed: more threads would exhaust the quota
 // sooner, and the whole process would be throttled for the rest of the period. (Go rounds a quota

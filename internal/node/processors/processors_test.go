@@ -7,8 +7,8 @@ import (
 	"queen/internal/node/processors"
 )
 
-// TestCPUQuotaDisablesOversubscription checks that a process that may use fewer processors than the
-// machine has gets no extra ones.
+// TestCPUQuotaDisablesOversubscription checks that GOMAXPROCS is not raised if the process may use
+// fewer CPUs than the machine has.
 func TestCPUQuotaDisablesOversubscription(t *testing.T) {
 	if runtime.NumCPU() == 1 {
 		t.Skip("needs at least two CPUs")
@@ -22,12 +22,12 @@ func TestCPUQuotaDisablesOversubscription(t *testing.T) {
 	}
 }
 
-// TestOversubscribeDoesNotChangeCount checks that the scheduler gets extra processors while they
-// are wanted, and that code that counts processors does not see them.
+// TestOversubscribeDoesNotChangeCount checks that Oversubscribe raises and restores GOMAXPROCS, and
+// that Count does not include the extra processors.
 func TestOversubscribeDoesNotChangeCount(t *testing.T) {
 	runtime.SetDefaultGOMAXPROCS()
 	n, extra := runtime.GOMAXPROCS(0), 4
-	if n < runtime.NumCPU() { // a quota
+	if n < runtime.NumCPU() { // the container has a CPU quota
 		extra = 0
 	}
 	for _, on := range []bool{false, true, true, false, false, true, false} {
