@@ -30,7 +30,8 @@ func (n *Node) registerSinks(ctx context.Context) error {
 	if cfg != nil && cfg.HasQueues() {
 		err := n.broker.RegisterSink(ctx, cfg.Tenant, cfg.Spec())
 		if errors.Is(err, state.ErrTooManyNames) {
-			return fmt.Errorf("QUEEN_S3_QUEUES: %w: use *, or drop earlier names with `queen sink unregister`", err)
+			return fmt.Errorf("QUEEN_S3_QUEUES: %w: set it to *, "+
+				"or run `queen sink unregister` for queues that you no longer mirror", err)
 		}
 		if err != nil {
 			return fmt.Errorf("register sink %q: %w", cfg.Name, err)
@@ -158,8 +159,8 @@ func (n *Node) warnAboutUnusedRegistrations() {
 // unregisterSink implements api.Options.Unregister.
 func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest) error {
 	if n.selects(req.Sink, req.Queue) {
-		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: first restart every node "+
-			"without it, or without that queue in QUEEN_S3_QUEUES", req.Sink))
+		return api.RequestError(fmt.Sprintf("sink %q is in the settings of this node: remove the sink from the "+
+			"settings (or the queue from QUEEN_S3_QUEUES), restart every node, and try again", req.Sink))
 	}
 	if req.Queue == "" {
 		nodes, err := n.broker.LocalKV(record.DefaultTenant).Prefix(ctx, commit.PresencePrefix(req.Sink))
@@ -173,7 +174,7 @@ func (n *Node) unregisterSink(ctx context.Context, req sinkapi.UnregisterRequest
 	}
 	found, err := n.broker.UnregisterSink(ctx, record.DefaultTenant, req.Sink, req.Queue)
 	if err == nil && !found {
-		return api.RequestError("no such sink or queue is registered: `queen sink list` shows those that are")
+		return api.RequestError("no such sink or queue is registered: `queen sink list` shows what is registered")
 	}
 	return err
 }

@@ -106,7 +106,7 @@ func readObject(
 		return err
 	}
 	if hex.EncodeToString(sum.Sum(nil)) != object.SHA256 {
-		return errors.New("its SHA-256 is not that of the manifest")
+		return errors.New("its SHA-256 does not match the hash in the manifest")
 	}
 	return nil
 }

@@ -38,8 +38,8 @@ const (
 	tablePageSize = 100
 )
 
-var errPublishStalled = errors.New("the bucket was slow while others waited for memory, so publishing gave way: " +
-	"check the bucket, or raise QUEEN_S3_MEMORY_MB")
+var errPublishStalled = errors.New("the bucket was slow while others waited for memory, so publishing " +
+	"was cancelled: check the bucket, or raise QUEEN_S3_MEMORY_MB")
 
 // tableShare returns how much of the memory budget the tables of one sink may hold.
 func tableShare(memory int64) int64 { return max(memory/4, 16<<20) }
