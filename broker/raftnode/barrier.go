@@ -8,13 +8,13 @@ import (
 	"strconv"
 )
 
-// appliedPath returns the leader's applied index as decimal text (docs/reference/formats.md section
-// 9).
+// appliedPath is the HTTP path that returns the leader's applied index as decimal text
+// (docs/reference/formats.md section 9).
 const appliedPath = "/applied"
 
-// LeaderApplied returns an index that covers every command whose result any node has returned so
-// far. The call adds nothing to the log. A leader that was replaced without knowing it yet may
-// return a lower index. The error matches ErrNoLeader.
+// LeaderApplied returns the leader's applied index. The index covers every command that any node
+// has acknowledged so far. The call adds nothing to the log. A leader that was replaced without
+// knowing it yet may return a lower index. Any error matches ErrNoLeader.
 func (n *Node) LeaderApplied(ctx context.Context) (uint64, error) {
 	if n.forwarder == nil {
 		return n.fsm.state.Applied(), nil

@@ -16,14 +16,14 @@ import (
 // A node with an empty log is either new or has lost its disk, and cannot tell which. After a disk
 // loss it has forgotten its votes and acknowledged entries, so its vote could elect a leader that
 // lacks these entries. Such a node therefore neither votes nor campaigns until it has every entry
-// that was committed at the time of its start. The node stores this restriction (voteGateKey)
-// before anything else.
+// that was committed at the time of its start. The node stores this restriction under voteGateKey,
+// before it stores any vote or entry.
 //
 // A node bootstraps a cluster when it reaches a majority of the initial voters, itself included,
 // and none of them knows of an existing cluster. Members that were added later are not among the
-// initial voters, so the node does not probe them. But such members dial this node at least once
-// per dial timeout, and any such contact prevents a bootstrap. A sole initial voter has no peer to
-// probe, so it first waits soleVoterDelay to be contacted.
+// initial voters, so the node does not probe them. But those members dial this node at least once
+// per dial timeout, and any contact from them prevents a bootstrap. A sole initial voter has no
+// peer to probe, so it first waits soleVoterDelay to be contacted.
 const (
 	voteGateKey    = "Fresh"
 	soleVoterDelay = 6 * time.Second // longer than the peers' dial timeout of 5 s
@@ -46,7 +46,7 @@ type voteGate struct {
 	mu     sync.Mutex
 	closed bool
 	commit uint64 // the latest commit index that a leader sent
-	term   uint64 // of that leader
+	term   uint64 // the term of that leader
 }
 
 func (g *voteGate) isClosed() bool {
@@ -98,10 +98,10 @@ func (n *Node) loadVoteGate(applied uint64) error {
 	return n.undoPartialBootstrap()
 }
 
-// undoPartialBootstrap repairs the result of a power loss between the two writes of
-// raft.BootstrapCluster: term 1 is stored, but entry 1 is not. raft would take that for an existing
-// cluster, and no node would ever lead. Resetting the term is safe because no vote is given in term
-// 1: the first election is for term 2.
+// undoPartialBootstrap repairs the log after a power loss between the two writes of
+// raft.BootstrapCluster. In that case term 1 is stored, but entry 1 is not. raft would mistake such
+// a log for an existing cluster, and no node would ever lead. Resetting the term is safe because no
+// vote is given in term 1: the first election is for term 2.
 func (n *Node) undoPartialBootstrap() error {
 	switch term, err := n.store.GetUint64([]byte(raftlog.CurrentTermKey)); {
 	case err != nil && err.Error() != notFound:
@@ -165,8 +165,8 @@ func (n *Node) enableVoting() error {
 }
 
 // reachedLeaderCommit reports whether this node has everything that was committed when the node
-// started. A leader's commit index counts once it points to an entry of that leader's own term:
-// only then are all earlier commits known to lie below that index.
+// started. A new leader's commit index may be too low at first. The index is sure to cover all
+// earlier commits only once it points to an entry of the leader's own term.
 func (n *Node) reachedLeaderCommit() (bool, error) {
 	commit, term := n.voteGate.leaderCommit()
 	if commit == 0 || n.raft.CommitIndex() < commit {
@@ -174,7 +174,7 @@ func (n *Node) reachedLeaderCommit() (bool, error) {
 	}
 	var e raft.Log
 	switch err := n.raftLog.GetLog(commit, &e); {
-	case errors.Is(err, raft.ErrLogNotFound): // covered by a snapshot, so it is of an earlier term
+	case errors.Is(err, raft.ErrLogNotFound): // a snapshot covers the entry, so it has an earlier term
 		return false, nil
 	case err != nil:
 		return false, err

@@ -6,8 +6,9 @@ import (
 	"queen/stages/record"
 )
 
-// Limits on how the log clock follows the wall clock. The log clock never goes back, so a jump that
-// is followed too early cannot be undone (contract R4, design invariant 1).
+// The log clock is the time that the entries of the log carry. These limits say how it follows the
+// wall clock. The log clock never goes back, so if it follows a wrong jump, that cannot be undone
+// (contract R4, design invariant 1).
 const (
 	jumpThreshold   = 10 * time.Second // a wall clock further ahead than this has jumped
 	jumpAcceptDelay = 60 * time.Second // how long a jump must persist to be accepted
@@ -23,8 +24,8 @@ const confirmationLifetime = 48 * time.Hour
 type JumpLimit struct {
 	Max time.Duration // the largest jump that needs no confirmation; 0 means no limit
 	// Confirmed is the start of the day that the operator has confirmed as today, or zero. It
-	// allows a jump only to that day or the next, so a setting that is left in place allows no
-	// later jumps.
+	// allows a jump only to that day or the next. So a setting that the operator forgets to remove
+	// allows no later jumps.
 	Confirmed time.Time
 }
 
@@ -52,9 +53,9 @@ func (l JumpLimit) confirms(wall record.Micros) bool {
 //     date.
 //
 // Each proposal becomes the new reference point. An applied entry above the floor also becomes the
-// reference point: such an entry came from another leader, or its commands were spread over time.
-// An applied entry below the floor is ignored, because the time from proposal to apply must not
-// slow the clock.
+// reference point: either it came from another leader, or the state machine moved the log clock
+// ahead to give its commands distinct timestamps. An applied entry below the floor is ignored.
+// Otherwise the delay between proposing and applying an entry would slow the clock.
 type Clock struct {
 	Limit JumpLimit
 
@@ -63,15 +64,15 @@ type Clock struct {
 	// baseOffset is the lowest value of log clock minus monotonic clock since the term began or the
 	// date was confirmed. Limit.Max counts from this value.
 	baseOffset  record.Micros
-	seenRunning bool // this process has seen a leader advance the log clock, so steady is current
+	seenRunning bool // this process has seen a leader advance the log clock
 
-	started     bool          // forward jumps wait for jumpAcceptDelay from now on
+	started     bool          // if set, a forward jump has to last for jumpAcceptDelay
 	jumpPending bool          // a jump has not lasted for jumpAcceptDelay yet
 	jumpAt      time.Duration // monotonic moment of the jump
-	jumpOffset  record.Micros // wall minus monotonic at that moment; a different value means another jump
+	jumpOffset  record.Micros // wall minus monotonic clock at jumpAt; changes with another jump
 }
 
-// Applied records that the log clock has the value now, at the monotonic moment mono.
+// Applied records that the log clock had the value now when the monotonic clock read mono.
 func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 	if now > c.floor(mono) {
 		c.last = now
@@ -84,8 +85,9 @@ func (c *Clock) Applied(now record.Micros, mono time.Duration) {
 func (c *Clock) MarkRunning() { c.seenRunning = true }
 
 // BeginTerm prepares the clock of a new leader, which has applied all earlier entries. It returns
-// false if the node must not lead: the wall clock exceeds the limit, and this process has not seen
-// the log clock run. Then only the operator knows whether the date is wrong or the cluster was off.
+// false if the node must not lead. That happens if the wall clock is more than Limit.Max ahead of
+// the log clock, and this process has never seen a leader advance the log clock. Then only the
+// operator knows whether the date is wrong or the cluster was off.
 func (c *Clock) BeginTerm(wall record.Micros, mono time.Duration) bool {
 	c.baseOffset = c.steady(mono) - micros(mono)
 	if c.seenRunning {

@@ -17,8 +17,8 @@ const (
 )
 
 // beginClockTerm fails if this node must not lead until the operator confirms the date. The check
-// waits for an election because only then is the node's log known to be current: a follower that
-// was off for 40 days has an old log, and nothing is wrong with its clock.
+// runs after an election, because only then is the node's log known to be current. A follower that
+// was off for 40 days has an old log, although nothing is wrong with its clock.
 func (n *Node) beginClockTerm() error {
 	wall := record.MicrosOf(n.opts.Now())
 	mono := n.opts.Elapsed()

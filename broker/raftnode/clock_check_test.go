@@ -23,7 +23,7 @@ const (
 
 // machine is the clock, the settings and the output of one node in a synctest bubble.
 type machine struct {
-	ahead     atomic.Int64 // of the wall clock, compared with the bubble's
+	ahead     atomic.Int64 // how far the wall clock is ahead of the bubble's clock
 	confirmed time.Time
 
 	mu    sync.Mutex
@@ -76,7 +76,7 @@ func (m *machine) open(store *memStore, state *fakeState) (*testNode, error) {
 	})
 }
 
-// pushOnce starts a single node, pushes and stops it.
+// pushOnce starts a single node, pushes once and stops the node.
 func (m *machine) pushOnce(t *testing.T, store *memStore, state *fakeState) error {
 	n, err := m.open(store, state)
 	if err != nil {
@@ -99,7 +99,7 @@ func requireLogClock(t *testing.T, state *fakeState, ahead time.Duration) {
 func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
-		ahead     time.Duration // of 2000-01-01T00:00:00Z, when the log was written
+		ahead     time.Duration // time since the log was written, at 2000-01-01T00:00:00Z
 		confirmed string
 		starts    bool
 	}{
@@ -119,7 +119,8 @@ func TestStartFollowsLargeJumpOnlyIfConfirmed(t *testing.T) {
 				}
 				m.setAhead(tt.ahead)
 				m.confirmed, _ = time.Parse(time.DateOnly, tt.confirmed) // zero if empty
-				// Nothing was flushed, so only the log knows the time.
+				// The state starts empty, as if it had never been flushed, so only the log knows
+				// the time.
 				state := &fakeState{}
 				err := m.pushOnce(t, store, state)
 				if tt.starts {
@@ -153,7 +154,7 @@ func TestJumpsOfOneTermAddUp(t *testing.T) {
 	for _, tt := range []struct {
 		name      string
 		confirmed time.Time
-		steps     []step // the first one is the start of the process
+		steps     []step // the first step is the start of the process
 	}{
 		{name: "two jumps of 20 days", steps: []step{{0, 0}, {20 * day, 20 * day}, {40 * day, 20 * day}}},
 		{name: "downtime does not count", steps: []step{{20 * day, 20 * day}, {40 * day, 40 * day}}},
@@ -234,8 +235,8 @@ func pushOnAll(t *testing.T, c *testCluster) {
 	}
 }
 
-// Followers that start with a wrong date neither stop nor move the log clock, whether they forward
-// commands or take over as the leader.
+// Followers that start with a wrong date do not stop, and do not move the log clock. That holds
+// both while they forward commands and after one of them has become the leader.
 func TestFollowersWithWrongDateKeepTheLogClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, machines := newMachines(t)
@@ -296,7 +297,8 @@ func TestNodesThatWereOffRejoinWithoutConfirmation(t *testing.T) {
 	}
 }
 
-// Each node that is elected refuses, also one that has followed another and replayed the log.
+// The whole cluster was off for 40 days. Each node that is elected must refuse to lead until the
+// date is confirmed, even if it has first followed another leader and replayed the log.
 func TestClusterThatWasOffNeedsConfirmation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, machines := newMachines(t)

@@ -10,8 +10,9 @@ import (
 	"queen/stages/record"
 )
 
-// clockStep is one step of a clock test: it applies (if apply is set) and then proposes. Times are
-// milliseconds after T = 1,000,000 s; mono counts from 0.
+// clockStep is one step of a clock test. The step calls Clock.Applied (unless apply is -1) and then
+// Clock.Propose. All times are in milliseconds. mono counts from 0, and the other times count from
+// T = 1,000,000 s.
 type clockStep struct {
 	mono  int64 // ms
 	apply int64 // log clock applied at this moment, ms after T; -1 = nothing
@@ -75,14 +76,14 @@ func TestClockSmoothsWallClockJumps(t *testing.T) {
 	}
 }
 
-// Under load, an entry is applied some time after it was proposed, and others are proposed
-// meanwhile. That slows neither the floor (wall clock far behind) nor the steady line (a jump that
-// is not trusted yet).
+// Under load, an entry is applied some time after it was proposed, and other entries are proposed
+// meanwhile. This delay must not slow the log clock. The log clock must still run at half speed if
+// the wall clock is far behind, and at full speed while a jump is not trusted yet.
 func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 	const start = record.Micros(1 << 50)
 	for _, tt := range []struct {
 		name string
-		step time.Duration // of the wall clock after the first second
+		step time.Duration // how far the wall clock jumps after the first second
 		rate float64
 	}{{"behind", -time.Hour, 0.5}, {"jumped", time.Hour, 1}, {"right", 0, 1}} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -112,8 +113,8 @@ func TestApplyLatencyDoesNotSlowClock(t *testing.T) {
 	}
 }
 
-// FuzzClock checks that a proposed time never falls behind half the monotonic time, whatever the
-// wall clock does and however late entries are applied.
+// FuzzClock checks that the proposed time advances at least half as fast as the monotonic clock,
+// whatever the wall clock does and however late entries are applied.
 func FuzzClock(f *testing.F) {
 	f.Add([]byte{0, 1, 2, 3, 250, 128, 7})
 	f.Fuzz(func(t *testing.T, jumps []byte) {
@@ -135,8 +136,9 @@ func FuzzClock(f *testing.F) {
 	})
 }
 
-// TestNewLeaderDelaysClockJump checks a node whose wall clock jumps ahead by an hour while it
-// follows. When it becomes the leader, its clock is trusted after 60 s, not immediately.
+// TestNewLeaderDelaysClockJump checks a node whose wall clock jumps ahead by an hour while the node
+// is a follower. When the node becomes the leader, its clock is trusted after 60 s, not
+// immediately.
 func TestNewLeaderDelaysClockJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead [4]atomic.Int64

@@ -17,16 +17,18 @@ import (
 const (
 	heartbeatTimeout = time.Second
 	leaseTimeout     = 500 * time.Millisecond // a leader that hears from no majority for this long steps down
-	commitTimeout    = 10 * time.Millisecond  // how late a follower learns of a commit when nothing else is sent
+	commitTimeout    = 10 * time.Millisecond  // an idle leader tells followers of a commit within this time
 	rpcTimeout       = 10 * time.Second       // timeout of one raft RPC
 	transferTimeout  = 3 * time.Second        // how long a stopping leader waits for another node to take over
 )
 
 // Cluster configures a node as a member of a multi-node cluster.
 type Cluster struct {
-	Mux           *peer.Mux
-	Self          peer.Member
-	InitialVoters []peer.Member // used when the log is empty, and includes this node; none: wait to be added
+	Mux  *peer.Mux
+	Self peer.Member
+	// InitialVoters is used only when the log is empty, and must include this node. Without
+	// InitialVoters, the node waits to be added to a cluster.
+	InitialVoters []peer.Member
 }
 
 func (o Options) validateCluster() error {
@@ -145,9 +147,9 @@ func (n *Node) addressOf(id string) (string, bool) {
 	return "", false
 }
 
-// tryUpdateAddress stores this node's address in the raft configuration, where the address is
-// missing after a single-node bootstrap and stale after a move. The call may block, so it runs in
-// its own goroutine at the start of each term.
+// tryUpdateAddress stores this node's address in the raft configuration. The stored address is
+// missing if the node was bootstrapped in single-node mode, and stale if the node has moved. The
+// call may block, so it runs in its own goroutine at the start of each term.
 func (n *Node) tryUpdateAddress() {
 	if n.opts.Cluster == nil || n.opts.Cluster.Self.Raft == "" {
 		return

@@ -32,7 +32,7 @@ type testCluster struct {
 	configure func(id string, p *peer.Options, o *Options)
 }
 
-// noSnapshots implements Snapshots and never has one.
+// noSnapshots implements Snapshots and never has a snapshot.
 type noSnapshots struct{}
 
 func (noSnapshots) Latest() (uint64, SnapshotMeta, int64, bool) { return 0, SnapshotMeta{}, 0, false }
@@ -138,7 +138,7 @@ func (c *testCluster) ids() []string {
 }
 
 // waitForLeader waits until the given nodes agree on a leader and can all vote. Right after
-// bootstrap some cannot, and losing the leader then would prevent a new election.
+// bootstrap, some nodes cannot vote yet, and losing the leader then would prevent a new election.
 func (c *testCluster) waitForLeader(among ...string) string {
 	c.t.Helper()
 	for range 2000 {

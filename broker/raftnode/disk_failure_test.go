@@ -21,8 +21,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A follower truncates its tail and runs out of space before storing the leader's entries. raft's
-// view of the log is then wrong, so the node must stop. After a restart it catches up.
+// A follower removes conflicting entries from the end of its log, and runs out of space before it
+// has stored the leader's entries. raft's view of the log is then wrong, so the node must stop.
+// After a restart it catches up.
 func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
@@ -77,7 +78,7 @@ func TestFullDiskAfterTailTruncationIsFatal(t *testing.T) {
 }
 
 // A leader runs out of space while storing a membership change. raft considers the change made, so
-// the node stops. After a restart the membership is the one in its log.
+// the node stops. After a restart the node uses the membership in its log, which is unchanged.
 func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fatal := make(chan error, 3)
@@ -118,8 +119,8 @@ func TestFullDiskLeavesMembershipUnchanged(t *testing.T) {
 	})
 }
 
-// On a hung disk each proposal fails after exactly 30 s: with an unknown outcome if it reached
-// raft, otherwise with ErrNoLeader.
+// On a hung disk each proposal fails after exactly 30 s: with an unknown outcome if the proposal
+// had reached raft, otherwise with ErrNoLeader.
 func TestProposeTimesOutOnHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newMemStore()
@@ -265,8 +266,9 @@ func TestStableStoreFailureStopsNode(t *testing.T) {
 	}
 }
 
-// The leader steps back by one entry for each append that fails, here to entries that the follower
-// has truncated.
+// Appends fail while a follower's disk is full, and each time the leader retries from one entry
+// earlier. Eventually it sends entries that the follower has truncated. The follower must still
+// catch up once it has space again.
 func TestFollowerWithATruncatedLogCatchesUpAfterAFullDisk(t *testing.T) {
 	for _, fullFor := range []time.Duration{100 * time.Millisecond, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
@@ -306,7 +308,7 @@ func TestRequestIsMovedToTheStartOfATruncatedLog(t *testing.T) {
 	}
 	filter := rpcFilter{log: log}
 	for _, c := range []struct {
-		prev, last           uint64 // of the request
+		prev, last           uint64 // the request has the entries prev+1 to last
 		wantPrev, wantCommit uint64
 		wantEntries          int
 	}{

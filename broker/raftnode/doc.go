@@ -13,7 +13,7 @@
 //   - When Propose succeeds, the command is durable and applied on this node.
 //   - A command is proposed at most once. After [ErrOutcomeUnknown] the command may or may not be
 //     applied. After any other error, the command is not applied.
-//   - Each term begins with a barrier: no command is proposed before this node has applied
+//   - Each term begins with a raft barrier, so no command is proposed before this node has applied
 //     everything that earlier leaders may have committed.
 //   - After the state machine or the log's disk fails, nothing more is applied and no command
 //     succeeds (Options.Fatal).

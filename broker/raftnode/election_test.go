@@ -20,14 +20,15 @@ import (
 	"queen/broker/raftlog"
 )
 
-// withoutAddress makes nodes without an address of their own, like those that wait to be added.
+// withoutAddress configures a node without an address of its own, like a node that waits to be
+// added.
 func withoutAddress(id string, p *peer.Options, o *Options) {
 	p.Self = peer.Member{ID: id}
 	o.Cluster.Self = p.Self
 }
 
-// TestOneVotePerTerm checks that a node votes for only one node per term, even if none of them has
-// an address of its own.
+// TestOneVotePerTerm checks that a node votes for only one node per term, even if the candidates
+// have no addresses of their own.
 func TestOneVotePerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWith(t, 3, withoutAddress)
@@ -89,7 +90,7 @@ type leaderHistory struct {
 	byTerm map[uint64]map[string]bool
 }
 
-// watch records each new leader. raft reports it at that moment.
+// watch records each new leader. raft calls the observer at the moment of the election.
 func (r *leaderHistory) watch(c *testCluster) {
 	for id, n := range c.nodes {
 		n.raft.RegisterObserver(raft.NewObserver(nil, false, func(o *raft.Observation) bool {
@@ -138,9 +139,9 @@ func (c *testCluster) pushAll(ctx context.Context) map[string]bool {
 	return acked
 }
 
-// TestOneLeaderPerTerm checks that a term has at most one leader, when two nodes without addresses
-// of their own repeatedly start elections at the same moment, under load and on a slow network.
-// Acknowledged commands are applied on all nodes, in one order.
+// TestOneLeaderPerTerm checks that a term has at most one leader. Two nodes without addresses of
+// their own repeatedly start elections at the same moment, under load and on a slow network. All
+// nodes must apply the acknowledged commands, in the same order.
 func TestOneLeaderPerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newClusterWith(t, 3, func(id string, p *peer.Options, o *Options) {
@@ -206,8 +207,8 @@ func (c *testCluster) checkConverged(acked map[string]bool) {
 	}
 }
 
-// TestNodeAwaitingRestoreDoesNotLead checks that a node that waits for a restart, because its state
-// is being replaced, passes the leadership on if it gets it.
+// TestNodeAwaitingRestoreDoesNotLead checks a node that has received a snapshot and waits for its
+// restart. If that node is elected, it must pass the leadership on.
 func TestNodeAwaitingRestoreDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		restarts := make(chan string, 1)
@@ -278,8 +279,8 @@ func TestBootstrapSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// TestMemberRejectsLogOfAnotherNode checks that a node does not start on the log of another one. It
-// could vote a second time in the same term.
+// TestMemberRejectsLogOfAnotherNode checks that a node does not start on the log of another node.
+// Otherwise it could vote a second time in the same term.
 func TestMemberRejectsLogOfAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

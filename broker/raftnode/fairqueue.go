@@ -6,10 +6,11 @@ import (
 	"queen/broker/command"
 )
 
-// Amounts of work, in the unit of command.Load.Cost. The largest push costs 100,000.
+// Amounts of work, in the unit of command.Load.Cost: one small record of a push. The largest push
+// costs 100,000.
 const (
 	maxTenantCost = 20_000 // with this much in flight, a tenant's further commands wait
-	turnCost      = 10_000 // a lane's turn ends with the command that reaches this
+	turnCost      = 10_000 // a lane's turn ends once its commands have cost this much
 )
 
 // fairQueue holds the commands that wait to be proposed.
@@ -18,15 +19,15 @@ const (
 // order of their arrival, a small push could wait for 40 large pushes of another tenant. Two rules
 // prevent that:
 //
-//   - Each tenant has a lane for each kind of command, and the lanes take turns. So a flood of
-//     seeks does not hold up the pushes of the same tenant either.
+//   - Each tenant has one waiting line (a lane) for each kind of command, and the lanes take turns.
+//     So even within one tenant, a flood of seeks does not hold up the pushes.
 //   - A tenant that has maxTenantCost in flight is skipped. So each other tenant delays a new
 //     command by at most maxTenantCost of work, plus one command.
 //
 // A fairQueue is not safe for concurrent use. The zero value is an empty queue.
 type fairQueue struct {
-	turns    []*lane          // in the order of their next turn; none is empty
-	inflight map[[16]byte]int // cost by tenant
+	turns    []*lane          // the lanes, in the order of their next turn; none is empty
+	inflight map[[16]byte]int // cost of the commands in flight, by tenant
 }
 
 type laneKey struct {
@@ -42,7 +43,7 @@ type lane struct {
 
 func (c *proposal) lane() laneKey { return laneKey{tenant: c.load.Tenant, kind: c.kind} }
 
-// laneOf returns the index in turns of a command's lane, or -1 if that lane is empty.
+// laneOf returns the index of a command's lane in q.turns, or -1 if that lane is empty.
 func (q *fairQueue) laneOf(c *proposal) int {
 	return slices.IndexFunc(q.turns, func(l *lane) bool { return l.key == c.lane() })
 }
@@ -59,7 +60,7 @@ func (q *fairQueue) add(c *proposal) {
 	q.turns[i].commands = append(q.turns[i].commands, c)
 }
 
-// nextTurn returns the index in turns of the lane that goes next, or -1 if all have to wait.
+// nextTurn returns the index of the next lane in q.turns, or -1 if all lanes have to wait.
 func (q *fairQueue) nextTurn() int {
 	return slices.IndexFunc(q.turns, func(l *lane) bool { return q.inflight[l.key.tenant] < maxTenantCost })
 }
@@ -67,8 +68,8 @@ func (q *fairQueue) nextTurn() int {
 // take removes the commands for the next entry from the queue: up to maxBytes, or a single larger
 // command. The commands count as in flight until finish is called.
 //
-// Only one tenant may store dead letters in an entry. Otherwise that tenant could use up the
-// entry's limit, and the acks of other tenants would fail.
+// The commands of an entry share one limit on dead letters. One tenant could use up that limit, and
+// the acks of other tenants would fail. So only one tenant may store dead letters in an entry.
 func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 	var letterTenant *[16]byte
 	for i := q.nextTurn(); i >= 0; i = q.nextTurn() {
@@ -100,7 +101,7 @@ func (q *fairQueue) take(maxBytes int) (group []*proposal, size int) {
 	return group, size
 }
 
-// finish stops counting commands that take has returned as in flight.
+// finish records that a group of commands from take is no longer in flight.
 func (q *fairQueue) finish(group []*proposal) {
 	for _, c := range group {
 		q.inflight[c.load.Tenant] -= c.load.Cost

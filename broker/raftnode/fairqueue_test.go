@@ -55,7 +55,7 @@ func (l *steppedLog) step() bool {
 	}
 }
 
-// submission is n equal commands. Their body is the name.
+// submission describes n identical commands. Each command has name as its body.
 type submission struct {
 	name   string
 	n      int
@@ -81,7 +81,8 @@ func TestTenantsDoNotShareTheDeadLettersOfAnEntry(t *testing.T) {
 	}
 }
 
-// applyOrder proposes commands while nothing is applied, and returns the order in which they then are.
+// applyOrder queues all commands before any is applied, and returns the order in which they are
+// then applied.
 func applyOrder(t *testing.T, submissions ...submission) []string {
 	t.Helper()
 	log := &steppedLog{}

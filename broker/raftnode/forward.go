@@ -74,8 +74,8 @@ func (n *Node) newRequestID() (id [16]byte, err error) {
 }
 
 // pendingForwards tracks forwarded commands that await the leader's response, so that the commands
-// fail soon after a new leader is elected. Otherwise they would wait proposeTimeout for a leader
-// that hangs. The outcome of such a command is unknown.
+// fail, with an unknown outcome, soon after a new leader is elected. Otherwise they would wait the
+// whole proposeTimeout for a leader that hangs.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*pendingForward]struct{}
@@ -103,7 +103,8 @@ func (p *pendingForwards) register(leader string, cancel context.CancelCauseFunc
 	}
 }
 
-// onLeaderChange cancels the calls to every node except the new leader, after responseGrace.
+// onLeaderChange waits for responseGrace, and then cancels the calls that went to any node other
+// than the new leader. The wait happens in the background.
 func (p *pendingForwards) onLeaderChange(leader string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

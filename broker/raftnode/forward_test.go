@@ -16,7 +16,8 @@ import (
 )
 
 // TestForwardedBodyIsNotCopied checks that a large forwarded command is not copied while it is
-// read. (With the race detector there are two buffers; io.ReadAll makes five.)
+// read. The limit is 2.5 times the body's size. The handler allocates twice that size under the
+// race detector, and io.ReadAll would allocate five times that size.
 func TestForwardedBodyIsNotCopied(t *testing.T) {
 	got := 0
 	c := &forwarder{
@@ -41,8 +42,8 @@ func TestForwardedBodyIsNotCopied(t *testing.T) {
 }
 
 // TestForwardToHungLeaderEndsAtElection checks a command that was forwarded to a leader that no
-// longer responds. The caller is told that the outcome is unknown soon after the election,
-// not at its deadline. The next command succeeds.
+// longer responds. Soon after the next election, and well before the command's deadline, the caller
+// must learn that the outcome is unknown. The next command succeeds.
 func TestForwardToHungLeaderEndsAtElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

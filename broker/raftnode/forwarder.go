@@ -233,12 +233,12 @@ func drain(body io.ReadCloser) {
 	_ = body.Close()
 }
 
-// A membership change goes to the leader as JSON. The response is the resulting Membership, or the
-// code of a rejection.
+// changePath is the HTTP path at which the leader accepts a membership change as JSON. The response
+// is the resulting Membership, or the code of a rejection.
 const changePath = "/members"
 
-// changeRequest is a change forwarded to the leader. LimitMs is how long the caller waits; 0, from
-// an earlier build, means defaultChangeTimeout.
+// changeRequest is a change forwarded to the leader. LimitMs is how long the caller waits. Earlier
+// builds do not set it, and 0 means defaultChangeTimeout.
 type changeRequest struct {
 	Change
 	LimitMs int64

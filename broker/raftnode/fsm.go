@@ -47,7 +47,7 @@ type fsm struct {
 	fatal           func(error)
 	failed          atomic.Bool
 	// replaced is set once a received snapshot is due to replace the state at the next startup.
-	// Later entries are applied after that.
+	// Later entries are applied only after that startup.
 	replaced atomic.Bool
 
 	mu      sync.Mutex
@@ -122,7 +122,7 @@ func (m *fsm) StoreConfiguration(index uint64, config raft.Configuration) {
 // Snapshot always fails: the broker takes the snapshots, not raft (see truncate.go).
 func (m *fsm) Snapshot() (raft.FSMSnapshot, error) { return nil, errNoSnapshots }
 
-// Restore is called after a snapshot was received. It reads nothing: the owner installs the
+// Restore is called after a snapshot was received. It reads nothing: the broker installs the
 // snapshot at the next startup.
 func (m *fsm) Restore(r io.ReadCloser) error {
 	if !m.replaced.Load() {

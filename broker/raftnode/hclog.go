@@ -24,12 +24,14 @@ func isRoutine(message string, args []any) bool {
 		"Election timeout reached, restarting election", "appendEntries rejected, sending older logs",
 		"rejecting pre-vote request since we have a leader", "rejecting vote request since we have a leader":
 		return true
-	case "failed to get previous log", "failed to get log": // the follower is behind; any other error is corruption
+	// ErrLogNotFound only means that a follower is behind. Any other error means corruption.
+	case "failed to get previous log", "failed to get log":
 		return slices.ContainsFunc(args, func(a any) bool {
 			err, ok := a.(error)
 			return ok && errors.Is(err, raft.ErrLogNotFound)
 		})
-	case "failed to accept connection": // when a member stops: its port is closed first
+	// A stopping node closes its port before it stops raft.
+	case "failed to accept connection":
 		return slices.ContainsFunc(args, func(a any) bool {
 			err, ok := a.(error)
 			return ok && errors.Is(err, net.ErrClosed)

@@ -73,11 +73,11 @@ func (m *fakeState) pushed() []string {
 	return slices.Clone(m.bodies)
 }
 
-// memStore is raft's in-memory store. It counts writes, and can hold or fail them.
+// memStore is raft's in-memory store. It counts writes, and can block them or make them fail.
 type memStore struct {
 	*raft.InmemStore
 	writes        atomic.Int64
-	gate          atomic.Pointer[chan struct{}] // nil = open; otherwise writes of commands wait until it is closed
+	gate          atomic.Pointer[chan struct{}] // if set, writes of commands wait until the channel is closed
 	fail          atomic.Pointer[error]
 	maxWriteBytes atomic.Int64 // entry bytes in the largest write
 }

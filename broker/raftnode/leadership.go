@@ -10,10 +10,10 @@ import (
 // barrierRetryDelay is how often a new leader retries the barrier that begins its term.
 const barrierRetryDelay = 20 * time.Millisecond
 
-// leadershipLoop calls beginTerm whenever this node is elected. raft signals an election only once,
-// and rejects the barrier while an earlier leadership transfer is pending (up to rpcTimeout if the
-// target does not respond). The loop therefore retries for as long as this node is raft's leader,
-// since no other node will take over.
+// leadershipLoop calls beginTerm whenever this node is elected. beginTerm can fail, because raft
+// rejects its barrier while an earlier leadership transfer is pending. That lasts up to rpcTimeout
+// if the target does not respond. raft signals the election only once, and no other node will take
+// over. The loop therefore retries for as long as this node is raft's leader.
 func (n *Node) leadershipLoop(ctx context.Context) {
 	var retry <-chan time.Time // nil: nothing to retry
 	for {

@@ -25,10 +25,11 @@ func (c *testCluster) sendTimeoutNow(from, to string) {
 	synctest.Wait()
 }
 
-// TestReelectedLeaderRetriesBarrier checks a leader that starts a transfer to a node it cannot
-// reach, loses the leadership to a third one and gets it back, all before the call to the first
-// ends. Until then raft rejects all commands, even the barrier of the new term. Afterwards the node
-// must lead: nobody else would, because the others know a leader.
+// TestReelectedLeaderRetriesBarrier checks a leader that starts a transfer to an unreachable node.
+// While that RPC is pending, the leader loses the leadership to the third node and gets it back.
+// raft rejects all commands until the RPC ends, even the barrier that begins the new term. The node
+// must retry the barrier and then accept commands. No other node would take over, because the
+// others already know a leader.
 func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -37,8 +38,8 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 		if err := c.push(leader, "before"); err != nil {
 			t.Fatal(err)
 		}
-		// Let the entry replicate, but stay below tickInterval, so that the transfer waits only for
-		// its RPC.
+		// Let the entry replicate, but wake up before the next tick adds another entry. The
+		// transfer then has nothing to replicate, and waits only for its RPC.
 		time.Sleep(200 * time.Millisecond)
 		offline, third := c.others(leader)[0], c.others(leader)[1]
 		c.net.Cut(testMember(leader).Raft, testMember(offline).Raft, true)
@@ -75,8 +76,9 @@ func TestReelectedLeaderRetriesBarrier(t *testing.T) {
 }
 
 // TestLeadershipChangeKeepsOutcomesAccurate checks commands on every node while the leadership
-// moves. An acknowledged command is applied once, on all nodes. A rejected one is applied nowhere,
-// so it may be sent again. One with an unknown outcome is applied once or not at all.
+// moves. An acknowledged command is applied once, on all nodes. A rejected command is applied
+// nowhere, so it may be sent again. A command with an unknown outcome is applied once or not at
+// all.
 func TestLeadershipChangeKeepsOutcomesAccurate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

@@ -17,7 +17,7 @@ import (
 // Limits that a membership change is checked against.
 const (
 	livenessTimeout = 3 * heartbeatTimeout // a node counts as live if its last response is no older than this
-	promoteMaxLag   = 1000                 // maximum lag of a promoted learner, in entries
+	promoteMaxLag   = 1000                 // a learner that lags by more entries is not promoted
 )
 
 // Membership describes the cluster membership, in the format of the API (contract R3).
@@ -149,9 +149,9 @@ func numericID(id raft.ServerID) int {
 // defaultChangeTimeout is how long a change may take when the caller sets no deadline.
 const defaultChangeTimeout = 30 * time.Second
 
-// membersKey is the stable store key of the latest configuration entry: its u64 index, then its
-// data. The key exists once the membership has changed or entry 1 was truncated
-// (docs/reference/formats.md section 1.2).
+// membersKey is the key under which the stable store keeps the latest configuration entry. The
+// value is the entry's index as a u64, followed by the entry's data. The key exists once the
+// membership has changed or entry 1 was truncated (docs/reference/formats.md section 1.2).
 //
 // Snapshots also hold the configuration, but startup does not use that copy: a corrupt snapshot
 // must not prevent a node with an intact state from starting.
@@ -164,8 +164,9 @@ type configEntry struct {
 	config raft.Configuration
 }
 
-// readMembers returns the latest applied configuration entry, or else entry 1. raft reads unapplied
-// entries itself. The result is empty for a node that waits to be added.
+// readMembers returns the latest applied configuration entry, or entry 1 if membersKey is not set
+// yet. Unapplied configuration entries are left out, because raft reads them itself. The result is
+// empty for a node that waits to be added.
 func readMembers(l *raftlog.Log, s raftlog.Store) (configEntry, error) {
 	first, err := l.FirstIndex()
 	if err != nil {

@@ -19,9 +19,9 @@ import (
 type Change struct {
 	Op    string // add, promote, voters, remove
 	IDs   []int
-	Raft  string // add: host:port
-	HTTP  string // add: host:port
-	Force bool   // promote, voters: allow a learner that is far behind
+	Raft  string // host:port, only for add
+	HTTP  string // host:port, only for add
+	Force bool   // lets promote and voters accept a learner that is far behind
 }
 
 // The operations of Change.
@@ -47,9 +47,10 @@ func changeErrorf(code, format string, args ...any) *ChangeError {
 	return &ChangeError{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
-// ChangeMembership applies c on the leader, and forwards c if this node is a follower. Each step
-// changes one member, so that consecutive majorities overlap, and each step is conditional on the
-// configuration index. A failed step does not undo earlier steps; retrying is safe.
+// ChangeMembership applies c on the leader, and forwards c if this node is a follower. A change may
+// take several steps. Each step changes one member, so that consecutive majorities overlap. A step
+// fails if the configuration was changed concurrently. A failed step does not undo earlier steps;
+// retrying is safe.
 func (n *Node) ChangeMembership(ctx context.Context, c Change) (Membership, error) {
 	if n.opts.Cluster == nil {
 		return n.Membership(), changeErrorf("bad_request",

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestQueuedChangeRespectsDeadline checks that a membership change, asked of any node, waits no
-// longer than its deadline while another change runs.
+// TestQueuedChangeRespectsDeadline checks that a membership change waits no longer than its
+// deadline while another change runs. The test sends the change to the leader and to a follower.
 func TestQueuedChangeRespectsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -48,8 +48,8 @@ func TestQueuedChangeRespectsDeadline(t *testing.T) {
 	})
 }
 
-// Node 1 leads and node 3 is down. In the order of the IDs, the first demotion would either end the
-// leadership or leave the cluster without a quorum.
+// Node 1 leads and node 3 is down. If the voters were demoted in the order of their IDs, the first
+// demotion would either end the leadership or leave the cluster without a quorum.
 func TestSetVotersCompletesAllDemotions(t *testing.T) {
 	for _, keep := range []int{1, 2} {
 		synctest.Test(t, func(t *testing.T) {

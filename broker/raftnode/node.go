@@ -38,11 +38,11 @@ type Options struct {
 	// Cluster is nil in single-node mode, which opens no port.
 	Cluster *Cluster
 	// Snapshots stores the snapshots that are sent to followers or received from a leader; required
-	// with Cluster. Base is the entry that the latest snapshot covers: the log may begin right
+	// with Cluster. Base is the last entry that the latest snapshot covers. The log may begin right
 	// after that entry.
 	Snapshots Snapshots
 	Base      raftlog.Base
-	// Restart is called once, when a complete snapshot was received: the owner then closes
+	// Restart is called once, when a complete snapshot was received: the node's owner then closes
 	// everything and starts again. The function must not wait for Close.
 	Restart func()
 	// Admit, if set, may reject a command that another node has forwarded. If Admit succeeds,
@@ -50,9 +50,9 @@ type Options struct {
 	Admit func(ctx context.Context, kind command.Kind, body []byte) (release func(), err error)
 	// Space, if set, returns this node's report for AskSpace, or false if the node has none.
 	Space func() (SpaceReport, bool)
-	// Check, if set, is called on the leader for every command, before the command is proposed.
-	// Check returns the command's load, or an error if the command cannot be applied. Such a
-	// command would stop every node if it reached the log.
+	// Check, if set, is called on the leader for every command, before the command is proposed. A
+	// command that cannot be applied would stop every node if it reached the log, so Check returns
+	// an error for such a command. Otherwise Check returns the command's tenant and cost.
 	Check func(kind command.Kind, body []byte) (command.Load, error)
 	Now   func() time.Time // wall clock
 	// JumpLimit limits how far the log clock follows a wall clock that jumps ahead.
@@ -66,9 +66,9 @@ type Options struct {
 	// CacheBytes limits the cache of recent entries used for replication. Zero means 64 MiB; a
 	// negative value disables the cache.
 	CacheBytes int64
-	// Fatal is called once, with the error after which the node cannot continue: the state rejected
-	// an entry, the log's disk failed, or the date needs confirmation. The function must not wait
-	// for Close.
+	// Fatal is called once, with an error after which the node cannot continue: the state rejected
+	// an entry, the log's disk failed, or the wall clock is so far ahead that the operator must
+	// confirm the date. The function must not wait for Close.
 	Fatal func(error)
 }
 
@@ -115,9 +115,9 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// Node is one member of a cluster. In addition to raft's goroutines it runs leadershipLoop,
-// catchUp, watchClock and the proposer's two loops; in a multi-node cluster also the forwarder,
-// watchLeader and waitUntilCanVote. Close waits for all of them.
+// Node is one member of a cluster. In addition to raft's goroutines, it runs leadershipLoop,
+// catchUp, watchClock and the proposer's two loops. In a multi-node cluster it also runs the
+// forwarder, watchLeader and waitUntilCanVote. Close waits for all these goroutines.
 type Node struct {
 	opts      Options
 	store     raftlog.Store
@@ -138,7 +138,7 @@ type Node struct {
 	clockMu sync.Mutex
 	clock   Clock
 
-	leading      atomic.Bool   // leader, and the barrier of this term is applied
+	leading      atomic.Bool   // this node leads, and has applied all entries of earlier terms
 	becameLeader chan struct{} // closed when leading becomes true for the first time
 	caughtUp     chan struct{} // closed when the state machine has applied what was in the log at startup
 	closed       chan struct{} // closed by Close
@@ -146,7 +146,9 @@ type Node struct {
 	cause        error         // that error; readable once failed is closed
 	failOnce     sync.Once
 
-	leaderLostAt atomic.Pointer[time.Duration] // in Options.Elapsed; nil unless a known leader was lost
+	// leaderLostAt is the value of Options.Elapsed when this node lost its leader. It is nil at
+	// startup, and while a leader is known.
+	leaderLostAt atomic.Pointer[time.Duration]
 
 	running      atomic.Bool                // raft has started
 	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
@@ -159,7 +161,8 @@ type Node struct {
 
 // Open starts the node in o.Dir. In single-node mode it bootstraps an empty directory and returns
 // once the node is leader and has applied its log. In a cluster it returns immediately; see
-// CaughtUp. Open fails if the log does not continue the state in m.
+// CaughtUp. Open fails if the log ends before the last entry that m has applied, or begins too late
+// for m.
 func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -210,7 +213,7 @@ func Open(ctx context.Context, o Options, m StateMachine) (*Node, error) {
 	}
 }
 
-// start checks that the log continues the state, and starts raft.
+// start checks that the log and the state fit together without a gap, and starts raft.
 func (n *Node) start(applied uint64) error {
 	last, err := raftlog.CheckBounds(n.opts.Dir, n.store, applied, n.opts.Base)
 	if err != nil {
@@ -258,8 +261,8 @@ func (n *Node) start(applied uint64) error {
 	return nil
 }
 
-// startRaft starts raft, which reads all unapplied entries and panics if one is unreadable. The
-// panic is returned as an error.
+// startRaft starts raft. raft reads all unapplied entries, and panics if an entry is unreadable.
+// startRaft returns that panic as an error.
 func (n *Node) startRaft(snapshots snapshotStore) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -278,7 +281,7 @@ func (n *Node) raftConfig() *raft.Config {
 	c.HeartbeatTimeout = electionTimeout
 	c.ElectionTimeout = electionTimeout
 	c.LeaderLeaseTimeout = electionTimeout
-	c.MaxAppendEntries = maxInflightEntries // bounds an RPC and one StoreLogs; an entry may have up to 48 MiB
+	c.MaxAppendEntries = maxInflightEntries // bounds one RPC or write; an entry can have 48 MiB
 	c.BatchApplyCh = true                   // entries in flight wait inside raft, so one fsync takes all of them
 	c.SnapshotInterval = 24 * time.Hour     // raft takes no snapshots (truncate.go)
 	c.SnapshotThreshold = math.MaxUint64
@@ -290,10 +293,13 @@ func (n *Node) raftConfig() *raft.Config {
 }
 
 // Propose makes one command durable, applies it, and returns the state machine's result. It waits
-// for at most 4 s for a leader and 30 s for the result. ErrTooLarge, ErrNoLeader and the end of ctx
-// mean that nothing happened. ErrOutcomeUnknown means that the command may have happened, or may
-// still happen. A full disk gives raftlog.ErrDiskFull. The first command to hit the full disk also
-// gets ErrOutcomeUnknown. The caller must not change the body before Propose returns.
+// at most 4 s for a leader and 30 s for the result. The caller must not change the body before
+// Propose returns.
+//
+// An error that matches ErrOutcomeUnknown means that the command may have been applied, or may
+// still be applied. After any other error, such as ErrTooLarge, ErrNoLeader or the error of ctx,
+// the command was not applied. A full disk gives raftlog.ErrDiskFull. For the first command that
+// hits the full disk, the error also matches ErrOutcomeUnknown.
 func (n *Node) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	if n.forwarder == nil {
 		return n.proposeOnce(ctx, kind, body)
@@ -375,7 +381,8 @@ func (n *Node) fail(err error) {
 	})
 }
 
-// Flush syncs the log's tail marker, which is not synced with each entry. A failure is fatal.
+// Flush syncs the file that records the log's last index (the tail marker). Unlike the log, that
+// file is not synced with each entry. A failure is fatal.
 func (n *Node) Flush() error {
 	if n.hasFailed() {
 		return nil
@@ -409,7 +416,8 @@ func (n *Node) Close() error {
 		n.transferLeadership()
 		shutdown := n.raft.Shutdown()
 		var err error
-		if n.forwarder != nil { // raft waits for streams that it reads and writes: end them first
+		// raft's shutdown waits for the streams that raft reads and writes, so close them first.
+		if n.forwarder != nil {
 			err = errors.Join(n.forwarder.close(), n.opts.Cluster.Mux.Close())
 			n.transport.interrupt()
 		}
@@ -428,7 +436,7 @@ type Status struct {
 	FirstLog uint64 // lowest index kept, 0 when there is none
 	LastLog  uint64
 	Commit   uint64
-	Applied  uint64 // by the state machine; raft's applied index runs ahead of it
+	Applied  uint64 // last entry that the state machine has applied; raft's own count is ahead
 	Pending  int64  // commands queued or in flight
 	DiskFull bool   // the disk is full, or nearly: pushes are rejected
 	Stalled  bool   // an entry is taking too long to apply; set by the owner of the state

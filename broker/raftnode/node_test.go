@@ -110,7 +110,8 @@ func TestCancelWithdrawsOnlyQueuedProposals(t *testing.T) {
 }
 
 func TestOversizedCommandIsRejected(t *testing.T) {
-	body := make([]byte, command.MaxEntry-command.HeaderSize) // first: it may take as long as a tick
+	// Allocate before the node starts. Otherwise a slow allocation could let a tick add an entry.
+	body := make([]byte, command.MaxEntry-command.HeaderSize)
 	n := openNode(t, &fakeState{}, withStore(newMemStore()))
 	last := n.raft.LastIndex()
 	if _, err := n.Propose(t.Context(), command.KindPush, body); !errors.Is(err, ErrTooLarge) {

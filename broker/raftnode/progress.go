@@ -8,13 +8,14 @@ import (
 // progress is the leader's view of one follower.
 type progress struct {
 	matched       uint64        // highest index known to be replicated
-	lastAck       time.Duration // time of its last response, monotonic
+	lastAck       time.Duration // monotonic time of the follower's last response
 	snapshotIndex uint64        // index of the latest snapshot sent to the follower
 }
 
-// logHold describes a part of the log that is kept for a follower.
+// logHold records that the leader delays truncating its log, because a follower still needs the
+// entries.
 type logHold struct {
-	since time.Duration // monotonic
+	since time.Duration // monotonic time at which the hold started
 	below uint64        // truncation index requested when the hold started
 }
 
@@ -56,9 +57,10 @@ func (f *progressTracker) recordSnapshot(id string, index uint64) {
 	f.byID[id] = p
 }
 
-// truncationLimit returns index, or a lower index if the follower still needs earlier entries.
-// maxHoldTime applies per follower, so a follower that responds without making progress does not
-// use up the time of the others.
+// truncationLimit returns the index at which the log may be truncated as far as one follower is
+// concerned. That is index, or a lower index if the follower still needs earlier entries. The log
+// is held for at most maxHoldTime. Each follower has its own hold, so a follower that responds
+// without making progress does not use up the time of the other followers.
 func (f *progressTracker) truncationLimit(id string, index uint64) uint64 {
 	now := f.elapsed()
 	f.mu.Lock()

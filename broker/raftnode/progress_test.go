@@ -12,8 +12,8 @@ import (
 	"queen/broker/peer"
 )
 
-// The log is held for a briefly lagging follower at every truncation, but only for maxHoldTime for
-// a follower that makes no progress.
+// At every truncation, the leader keeps the entries that a briefly lagging follower needs. For a
+// follower that makes no progress, it keeps them only for maxHoldTime.
 func TestLogHoldExpiresPerFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -57,7 +57,7 @@ func TestLogHoldExpiresPerFollower(t *testing.T) {
 		c.nodes[leader].progress.recordAck(behind, 0, true)
 		truncate(true)
 		time.Sleep(time.Second)
-		// A second follower gets its own hold, although that of the first has expired.
+		// A second follower gets its own hold, although the first follower's hold has expired.
 		c.partition(other, []string{leader}, true)
 		truncate(false)
 		c.partition(other, []string{leader}, false)
@@ -92,8 +92,9 @@ func (l *blockingSnapshots) Commit() error {
 	return errNoSnapshots
 }
 
-// TestLogIsKeptAfterSentSnapshot checks that the log after a snapshot is kept while the
-// follower still verifies it. Otherwise the follower would need another snapshot, again and again.
+// TestLogIsKeptAfterSentSnapshot checks that the leader keeps the entries after a sent snapshot
+// while the follower still verifies the snapshot. Otherwise the follower would need another
+// snapshot, again and again.
 func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ahead atomic.Int64
@@ -146,8 +147,8 @@ func TestLogIsKeptAfterSentSnapshot(t *testing.T) {
 	})
 }
 
-// TestWipedNodeIsReportedAsLagging checks that the leader reports the true lag of a node that had
-// everything and comes back with an empty, slow disk.
+// TestWipedNodeIsReportedAsLagging checks that the leader reports the true lag of a wiped node. The
+// node had the whole log, and comes back with an empty, slow disk.
 func TestWipedNodeIsReportedAsLagging(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

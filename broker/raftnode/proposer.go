@@ -21,7 +21,7 @@ const (
 	maxGroupBytes      = 256 << 10              // waiting commands are joined into one entry up to this size
 	maxInflightEntries = 8                      // entries in flight
 	maxInflightBytes   = 64 << 20               // total bytes of the entries in flight
-	minEntryWeight     = maxInflightBytes >> 3  // minimum share of maxInflightBytes per entry
+	minEntryWeight     = maxInflightBytes >> 3  // every entry counts as at least this many bytes
 	tickInterval       = 500 * time.Millisecond // without commands, a tick moves the log clock this often
 	proposeTimeout     = 30 * time.Second       // after this time the outcome of a proposal counts as unknown
 )
@@ -34,8 +34,8 @@ var (
 	ErrTooLarge       = fmt.Errorf("command exceeds the maximum raft entry size (%d bytes)", command.MaxEntry)
 	ErrUnknownCommand = errors.New(
 		"the cluster does not support this command: run the same version on all nodes")
-	// errInvalidCommand means a bug if this node made the command. A forwarded command may instead
-	// come from a newer build.
+	// errInvalidCommand means a bug if this node made the command. If the command was forwarded, it
+	// may also come from a newer build.
 	errInvalidCommand = errors.New("command cannot be applied")
 )
 
@@ -47,22 +47,22 @@ type applier interface {
 // proposer batches commands into raft entries (group commit), in three steps:
 //
 //   - propose, on the caller's goroutine, queues a command and waits for its response.
-//   - packLoop waits for in-flight capacity, takes up to 256 KiB of queued commands (or one larger
-//     command) from the tenants in turn, timestamps and encodes them, and submits the entry to
-//     raft.
+//   - packLoop waits until another entry may be in flight. It then takes up to 256 KiB of queued
+//     commands (or one larger command) from the tenants in turn. It packs the commands into one
+//     entry with a timestamp, and submits the entry to raft.
 //   - respondLoop awaits the entries in log order and delivers each command's result.
 //
 // raft's channel can buffer all entries in flight, so everything packed during one fsync shares the
-// next fsync: the number of fsyncs does not grow with the number of callers.
+// next fsync. As a result, the number of fsyncs does not grow with the number of callers.
 //
 // Invariants: a command leaves the queue once, either packed or withdrawn. raft never sees a
-// withdrawn command. Each packed command gets exactly one response. A body is read only under mu
-// and before its command is marked packed, because the caller may give up at any time and reuse the
-// body.
+// withdrawn command. Each packed command gets exactly one response. The caller may give up at any
+// time and reuse the command's body, so the body is read only under mu, and only before the command
+// is marked packed.
 type proposer struct {
 	log   applier
 	now   func() record.Micros // returns the time for the next entry
-	ready func() bool          // this node leads and has applied the barrier of its term
+	ready func() bool          // reports whether this node accepts proposals (Node.IsLeader)
 
 	mu     sync.Mutex
 	queue  fairQueue
@@ -187,7 +187,8 @@ func (p *proposer) packLoop(ctx context.Context) {
 	}
 }
 
-// tick queues a tick command if this node leads. Nobody waits for its response.
+// tick queues a tick, a command that only advances the log clock, if this node leads. Nobody waits
+// for its response.
 func (p *proposer) tick() {
 	if p.ready() {
 		p.enqueue(&proposal{kind: command.KindTick})

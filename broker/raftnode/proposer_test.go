@@ -26,13 +26,13 @@ type failedFuture struct{ raft.ApplyFuture }
 func (failedFuture) Error() error { return errors.New("over") }
 
 // TestBodyIsReusableAfterPropose checks that the caller may reuse the body once Propose has
-// returned, even if it gave up while the command was being packed. The entry holds what was
-// proposed. (With -race the test fails even if the bytes happen to be right.)
+// returned, even if the caller gave up while the command was being packed into an entry. The entry
+// holds what was proposed. (With -race the test fails even if the bytes happen to be right.)
 func TestBodyIsReusableAfterPropose(t *testing.T) {
 	packing := make(chan struct{})
 	log := capturingApplier{got: make(chan []byte, 1)}
 	returned := make(chan struct{})
-	now := func() record.Micros { // the moment between taking a command and encoding it
+	now := func() record.Micros { // called between taking a command and encoding it
 		close(packing)
 		select {
 		case <-returned: // must not happen: the body has not been read yet

@@ -22,7 +22,8 @@ const (
 // ErrQueryUnsupported means that a member responds, but runs a build without queries.
 var ErrQueryUnsupported = errors.New("the node runs an older version of queen")
 
-// QueryHandler returns the response to a query. Both are opaque to this package.
+// QueryHandler returns the response to a query. The request and the response are opaque to this
+// package.
 type QueryHandler func(request []byte) ([]byte, error)
 
 // HandleQueries sets the handler for the queries of other nodes. Queries fail until the handler is
@@ -43,9 +44,12 @@ func (n *Node) Query(ctx context.Context, id string, request []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	r.Header["Idempotency-Key"] = nil // net/http may repeat the request if an idle stream was closed
+	// This lets net/http repeat the request if the other node has closed an idle stream.
+	r.Header["Idempotency-Key"] = nil
 	resp, err := n.forwarder.client.Do(r)
-	if urlErr, ok := errors.AsType[*url.Error](err); ok { // neither the URL nor errNotSent describes a query
+	// Remove the internal URL and "leader unreachable" from the error: a query can go to any
+	// member.
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		return nil, errors.New(strings.TrimPrefix(urlErr.Err.Error(), errNotSent.Error()+": "))
 	}
 	if err != nil {

@@ -14,10 +14,10 @@ import (
 // steps of raft.RecoverCluster, which cannot be called here because that function restores and
 // snapshots the state through raft (see truncate.go).
 type Recovery struct {
-	Dir   string      // of the raft log; for error messages
+	Dir   string      // directory of the raft log, for error messages
 	Self  peer.Member // without addresses in single-node mode
 	Store raftlog.Store
-	Base  raftlog.Base // the entry that the latest snapshot covers
+	Base  raftlog.Base // the last entry that the latest snapshot covers
 	State StateMachine
 }
 
@@ -46,10 +46,11 @@ func (r Recovery) Voters() ([]peer.Member, error) {
 	return voters, nil
 }
 
-// Run appends a configuration with this node alone and a recover command with the given ID, and
-// applies the whole log, including entries that may not have been committed. Run then calls
-// snapshot, which must make a durable snapshot of the state, and truncates the log. Nodes that join
-// later therefore start from that snapshot, and never take on the identity of the old cluster.
+// Run appends two entries: a configuration in which this node is the only member, and a recover
+// command with the given ID. It applies the whole log, including entries that may not have been
+// committed. Run then calls snapshot, which must make a durable snapshot of the state. Finally, Run
+// truncates the log. Nodes that join later therefore start from that snapshot, and never take on
+// the identity of the old cluster.
 //
 // After a failure or a crash, Run must be repeated before raft starts.
 func (r Recovery) Run(id [16]byte, snapshot func(SnapshotMeta) error) error {
@@ -95,7 +96,8 @@ func (r Recovery) appendEntries(l *raftlog.Log, id [16]byte) (SnapshotMeta, erro
 	if err != nil && err.Error() != notFound {
 		return SnapshotMeta{}, err
 	}
-	// After a restore, the log is empty and only the snapshot knows the index and the term.
+	// After a restore from a backup, the log is empty and only the snapshot knows the index and the
+	// term.
 	last = max(last, r.Base.Index)
 	term = max(term, r.Base.Term) + 1
 	if err := r.Store.SetUint64([]byte(raftlog.CurrentTermKey), term); err != nil {

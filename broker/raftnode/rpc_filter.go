@@ -69,13 +69,13 @@ func (r *rpcFilter) admit(rpc *raft.RPC) bool {
 	return true
 }
 
-// skipTruncated trims a request that begins before this node's log, so that the request begins at
-// the log's oldest entry.
+// skipTruncated handles a request that begins before the oldest entry of this node's log. It trims
+// the request to begin at that entry.
 //
-// A leader steps back by one entry whenever a follower rejects a request, even if the reason was a
-// full disk. raft also rejects a request that begins at a truncated entry, so the leader would keep
-// stepping back and the follower would never catch up. Truncated entries are committed, so every
-// leader has the same entries, and they need no comparison.
+// Whenever a follower rejects a request, the leader retries from one entry earlier, even if the
+// reason was a full disk. So the leader may reach entries that the follower has truncated. raft
+// rejects those requests too, and the follower would never catch up. Skipping truncated entries is
+// safe: they are committed, so every leader has the same entries.
 func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 	if req.PrevLogEntry == 0 && len(req.Entries) == 0 {
 		return // a heartbeat
@@ -94,7 +94,9 @@ func (r *rpcFilter) skipTruncated(req *raft.AppendEntriesRequest) {
 		req.Entries = nil
 	}
 	if len(req.Entries) == 0 {
-		req.LeaderCommitIndex = 0 // or raft would commit later entries that it has not compared
+		// Without this, raft would commit later entries that it has not compared with the leader's
+		// log.
+		req.LeaderCommitIndex = 0
 	}
 }
 

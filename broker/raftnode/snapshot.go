@@ -33,8 +33,8 @@ type IncomingSnapshot interface {
 	Abort() error  // discards an incomplete snapshot
 }
 
-// restartDelay is the time between receiving a snapshot and telling the owner to restart. raft
-// responds to the leader meanwhile; without a response the leader would send the snapshot again.
+// restartDelay is the time between receiving a snapshot and calling Options.Restart. The delay lets
+// raft respond to the leader. Without a response the leader would send the snapshot again.
 const restartDelay = 500 * time.Millisecond
 
 // snapshotStore implements raft.SnapshotStore.
@@ -42,11 +42,12 @@ const restartDelay = 500 * time.Millisecond
 // At startup, the store presents the state on this node's disk as a snapshot. raft never opens that
 // snapshot (NoSnapshotRestoreOnStart). raft only learns that the entries up to the snapshot's index
 // are applied, and neither reads nor replays them. Later the store lists the broker's latest
-// snapshot, which raft sends to a follower that is behind the log.
+// snapshot, which raft sends to a follower that needs entries that the log no longer has.
 //
 // raft is never asked to take a snapshot (truncate.go), so Create is only called when a leader
-// sends a snapshot. Otherwise Create must return an error, not a sink that discards: raft would
-// take the discarded snapshot for valid, and truncate the log.
+// sends a snapshot. Where Create cannot store a snapshot, it must return an error. If it returned a
+// raft.SnapshotSink that discards the data, raft would consider the snapshot valid and truncate the
+// log.
 type snapshotStore struct {
 	initial    *raft.SnapshotMeta // nil: the state is empty
 	snapshots  Snapshots          // nil in single-node mode
@@ -159,7 +160,7 @@ type emptyReader struct{}
 
 func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
 
-// snapshotSink is the sink that raft writes a received snapshot to.
+// snapshotSink is the writer to which raft passes a received snapshot.
 type snapshotSink struct {
 	IncomingSnapshot
 	id       string

@@ -10,12 +10,13 @@ import (
 	"queen/broker/raftlog"
 )
 
-// spacePath returns a node's SpaceReport as JSON (docs/reference/formats.md section 9).
+// spacePath is the HTTP path that returns a node's SpaceReport as JSON (docs/reference/formats.md
+// section 9).
 const spacePath = "/space"
 
 // SpaceReport tells other members how much more a node can store.
 type SpaceReport struct {
-	Room    int64  // free bytes above the node's reserve; negative if its disk is full
+	Room    int64  // bytes that the node can still store; negative if its disk is full
 	Applied uint64 // the last entry that Room accounts for
 	LastLog uint64 // the last entry that the node has received; set by this package
 }
@@ -29,8 +30,9 @@ func (e *DiskFullError) Error() string { return "the disk of node " + e.Node + "
 func (e *DiskFullError) Unwrap() error { return raftlog.ErrDiskFull }
 
 // AskSpace returns the report of another member of the cluster. The call fails if that member has
-// no report, or runs a build without reports. The call also fails if the member lacks entries that
-// this node's log no longer has: the member will get a snapshot, and never store these entries.
+// no report, or runs a build without reports. It also fails if the member needs entries that this
+// node has truncated. Such a member will get a snapshot instead of these entries, so its report
+// does not apply.
 func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 	var report SpaceReport
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostPrefix+id+spacePath, nil)
@@ -49,7 +51,8 @@ func (n *Node) AskSpace(ctx context.Context, id string) (SpaceReport, error) {
 		return report, err
 	}
 	first, err := n.raftLog.FirstIndex()
-	if err == nil && max(report.LastLog, 1) < first { // raft also needs the term of the last entry
+	// raft also needs the term of the member's last entry, so this log must still have that entry.
+	if err == nil && max(report.LastLog, 1) < first {
 		err = fmt.Errorf("node %s needs a snapshot", id)
 	}
 	return report, err

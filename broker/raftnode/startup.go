@@ -15,11 +15,13 @@ import (
 // notFound is the error text of raft's stable stores for a missing key.
 const notFound = "not found"
 
-// bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1.
-// Unlike raft.BootstrapCluster, it recovers from a power loss between the two writes. Such a loss
-// leaves a term without members, and the node would never become leader. No election can precede
-// entry 1, so an empty log in a later term means that the log was lost. For multi-node clusters see
-// tryBootstrap.
+// bootstrapSingleNode writes the initial configuration to an empty log, as entry 1 of term 1. For
+// multi-node clusters see tryBootstrap.
+//
+// Bootstrapping takes two writes: the term, and then the entry. A power loss between them leaves a
+// term without members, and the node would never become leader. Unlike raft.BootstrapCluster, this
+// function recovers from that case. An empty log in a later term means that the log was lost,
+// because no election can precede entry 1.
 func (n *Node) bootstrapSingleNode() error {
 	last, err := n.store.LastIndex()
 	if err != nil || last > 0 || n.opts.Cluster != nil {
@@ -70,9 +72,9 @@ func (n *Node) checkMembership(id raft.ServerID) (err error) {
 		n.opts.Dir, strings.Join(names, ", "), id)
 }
 
-// ResumeFromSnapshot prepares a log to continue from a snapshot that a leader sent. It removes
-// entries of the history that the snapshot replaces, and stores the snapshot's configuration. It is
-// idempotent.
+// ResumeFromSnapshot prepares a log to continue from a snapshot that a leader sent. It empties the
+// log, unless the log has the snapshot's last entry or begins right after that entry. It also
+// stores the snapshot's configuration. It is idempotent.
 func ResumeFromSnapshot(dir string, s raftlog.Store, index uint64, p SnapshotMeta) error {
 	l := raftlog.New(s, raftlog.Options{Clustered: true, Applied: func() uint64 { return 0 }})
 	first, err := l.FirstIndex()
@@ -156,8 +158,8 @@ func lastCommand(l *raftlog.Log, applied, last uint64) (uint64, error) {
 }
 
 // catchUp waits until a leader is known and the state machine has applied the last command that was
-// in the log at startup. Entries that the leader lacks are removed and never applied. In that case,
-// reaching the current end of the log is enough.
+// in the log at startup. If the leader lacks that command, raft removes it from this node's log,
+// and it is never applied. In that case, reaching the current end of the log is enough.
 func (n *Node) catchUp(ctx context.Context, last uint64) {
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()

@@ -54,7 +54,7 @@ func TestRestartReplays(t *testing.T) {
 	}
 }
 
-// A node rejects the directory of another node, and the error names both.
+// A node rejects the directory of another node, and the error names both nodes.
 func TestSingleNodeRejectsLogOfAnotherNode(t *testing.T) {
 	s := newMemStore()
 	n, err := tryOpen(&fakeState{}, withStore(s))
@@ -196,9 +196,9 @@ func TestResumeFromSnapshotRejectsCorruptEntry(t *testing.T) {
 	}
 }
 
-// TestStartsWithLogTruncatedBackToSnapshot checks a node whose entries after an installed snapshot
-// are all overwritten, and which loses power while it deletes them. It starts with an empty log at
-// the snapshot's index.
+// TestStartsWithLogTruncatedBackToSnapshot checks a node that has installed a snapshot and stored
+// later entries. A new leader overwrites all these entries, so the node deletes them, and then the
+// power fails. The node must start with an empty log at the snapshot's index.
 func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const snapshotIndex = 100
@@ -270,7 +270,7 @@ func TestStartsWithLogTruncatedBackToSnapshot(t *testing.T) {
 
 func TestLostLogIsDetected(t *testing.T) {
 	s := newMemStore()
-	// the power failed between the first two writes of a new log
+	// Simulate a power loss during bootstrap: the term is stored, but entry 1 is not.
 	if err := s.SetUint64([]byte(raftlog.CurrentTermKey), 1); err != nil {
 		t.Fatal(err)
 	}
@@ -291,7 +291,7 @@ func TestLostLogIsDetected(t *testing.T) {
 	}
 }
 
-// withTerm returns a store with only the term of another.
+// withTerm returns a new store that contains only the current term of the given store.
 func withTerm(t *testing.T, of *memStore) *raft.InmemStore {
 	t.Helper()
 	term, err := of.GetUint64([]byte(raftlog.CurrentTermKey))

@@ -13,8 +13,8 @@ import (
 //  1. The leader rejects new commands with ErrNoLeader, and finishes the commands in flight
 //     (Close). Otherwise raft would fail them with an unknown outcome when the leader steps down.
 //  2. The leader transfers its leadership, and keeps rejecting commands until no more arrive. If
-//     the leader closed a stream instead, the sender could not know whether its command was
-//     applied.
+//     the leader closed its connections instead, a node that had forwarded a command could not know
+//     whether its command was applied.
 //  3. The other nodes send rejected commands again, until the new leader accepts them (Propose).
 const (
 	// leaderWait is how long a command waits for a leader. The wait is long enough for the election
@@ -35,7 +35,7 @@ func (n *Node) retryWithoutLeader(ctx context.Context, attempt func() (any, erro
 	start := n.opts.Elapsed()
 	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
 		result, err := attempt()
-		if !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) { // a timeout matches both
+		if !errors.Is(err, ErrNoLeader) || errors.Is(err, ErrOutcomeUnknown) { // a timeout can match both errors
 			return result, err
 		}
 		if lost := n.leaderLostAt.Load(); lost != nil && !n.knowsLeader() {

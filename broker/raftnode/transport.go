@@ -73,8 +73,9 @@ func (c *peerTransport) interrupt() {
 // rpcTimeout.
 const maxAppendBytes = 8 << 20
 
-// limitEntries drops the entries of a request that exceed maxAppendBytes. raft reads the request
-// again afterwards, and continues after the request's last entry.
+// limitEntries shortens a request to at most maxAppendBytes of entries. The dropped entries are
+// sent later: raft looks at the request after the response, and continues after the request's last
+// entry.
 func limitEntries(args *raft.AppendEntriesRequest) {
 	size := 0
 	for i, e := range args.Entries {
@@ -121,8 +122,8 @@ func (c *peerTransport) RequestPreVote(
 	return c.NetworkTransport.RequestPreVote(id, peerAddress(id, target), args, resp)
 }
 
-// InstallSnapshot sends a snapshot, unless the follower already has the entry that the snapshot
-// covers. The follower may have restarted before its response to an earlier snapshot arrived.
+// InstallSnapshot sends a snapshot, unless the follower already has the snapshot's last entry. That
+// happens if the follower installed an earlier transfer, and restarted before its response arrived.
 func (c *peerTransport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse,
 	data io.Reader,
@@ -169,10 +170,11 @@ func (c *peerTransport) recordResponse(
 	c.progress.recordAck(string(id), matched, resp.Success)
 }
 
-// pipeline wraps a raft pipeline and passes each response to a callback. It keeps draining
-// responses after raft has stopped reading them. raft stops its reader before its sender, and the
-// inner pipeline blocks sends unless responses are consumed. The sender would otherwise hang
-// forever, stalling replication to that follower and preventing shutdown.
+// pipeline wraps a raft pipeline and passes each response to a callback.
+//
+// The inner pipeline blocks sends while its responses are unread, and raft stops reading responses
+// before it stops sending. raft's sender could hang forever, which would stall replication to that
+// follower and prevent a shutdown. So pipeline keeps reading responses after raft has stopped.
 type pipeline struct {
 	raft.AppendPipeline
 	out  chan raft.AppendFuture
@@ -188,7 +190,9 @@ func newPipeline(inner raft.AppendPipeline, observe func(raft.AppendFuture)) *pi
 
 // relay gives the responses to raft in order.
 func (p *pipeline) relay(observe func(raft.AppendFuture)) {
-	var waiting []raft.AppendFuture // few: raft reads immediately, and sends little after it stops reading
+	// waiting stays short: raft reads responses at once, and sends little after it has stopped
+	// reading.
+	var waiting []raft.AppendFuture
 	for {
 		var out chan raft.AppendFuture
 		var next raft.AppendFuture

@@ -29,9 +29,9 @@ func (l pipeLayer) Dial(to raft.ServerAddress, limit time.Duration) (net.Conn, e
 }
 
 // TestPipelineSendsWithoutConsumer checks that the sender of a pipeline does not block when raft no
-// longer reads its responses. raft stops reading at a response that reveals a gap or a newer term,
-// while it still sends. If the sender blocked, the follower would get nothing more, and the node
-// could not stop.
+// longer reads the responses. raft stops reading at a response that reveals a gap or a newer term,
+// but may still be sending. If the sender blocked, the follower would get nothing more, and the
+// node could not stop.
 func TestPipelineSendsWithoutConsumer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net
@@ -85,7 +85,7 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 			t.Error("sender is blocked on unread responses")
 		}
 		synctest.Wait()
-		for i := range uint64(observed) { // a reader gets them in order
+		for i := range uint64(observed) { // a late reader still gets the responses in order
 			if got := (<-p.Consumer()).Request().PrevLogEntry; got != i {
 				t.Errorf("response %d belongs to request %d", i, got)
 			}
@@ -100,8 +100,8 @@ func TestPipelineSendsWithoutConsumer(t *testing.T) {
 	})
 }
 
-// TestAppendEntriesSizeIsBounded checks that one RPC carries at most 8 MiB of entries, or
-// a single larger entry, and that the follower gets all of them.
+// TestAppendEntriesSizeIsBounded checks that one RPC carries at most 8 MiB of entries, or a single
+// larger entry, and that the follower gets all entries.
 func TestAppendEntriesSizeIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)

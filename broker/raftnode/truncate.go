@@ -8,14 +8,15 @@ import (
 )
 
 // The broker, not raft, takes snapshots and truncates the log. raft.Snapshot does not fit, for
-// three reasons. It counts entries instead of bytes. Its index is the last entry passed to the FSM,
-// which may be a barrier and so differ from the index of the state on disk. And it truncates the
-// log as soon as the new snapshot exists, before older snapshots are removed.
+// three reasons. It counts entries instead of bytes. Its index is that of the last entry that raft
+// has processed. That entry may be a barrier, so the index may differ from the index of the state
+// on disk. And it truncates the log as soon as the new snapshot exists, before older snapshots are
+// removed.
 //
-// The state's applied index determines which entries may be removed (Truncate), which are read at
-// startup (snapshotStore) and whether a log continues a state (raftlog.Check). raft need not know
-// about truncation: it reads entries below the applied index only for a lagging follower, and sends
-// a snapshot if they are gone.
+// The state's applied index determines three things: which entries may be removed (Truncate), which
+// entries are read at startup (snapshotStore), and whether a log fits a state (raftlog.Check). raft
+// need not know about truncation. It reads entries below the applied index only for a lagging
+// follower, and sends a snapshot if those entries are gone.
 
 // SnapshotMeta is what a snapshot at an index must store about the log.
 type SnapshotMeta struct {
@@ -37,9 +38,11 @@ func (n *Node) SnapshotMeta(index uint64) (SnapshotMeta, error) {
 
 // Truncate removes the log entries below index, which a durable snapshot at index replaces. The
 // entry at index stays: its term is needed, and a log is never empty. A leader also keeps, for up
-// to maxHoldTime, the entries that a live follower still lacks; complete reports whether everything
-// was removed. Truncate may run concurrently with Propose. After an error, Truncate may be called
-// again: the log is unchanged, or has lost only entries that were to be removed.
+// to maxHoldTime, the entries that a live follower still lacks. complete is false if entries were
+// kept for that reason.
+//
+// Truncate may run concurrently with Propose. After an error, Truncate may be called again: the log
+// is unchanged, or has lost only entries that were to be removed.
 func (n *Node) Truncate(index uint64) (complete bool, err error) {
 	first, err := n.raftLog.FirstIndex()
 	if err != nil {
@@ -54,7 +57,8 @@ func (n *Node) Truncate(index uint64) (complete bool, err error) {
 		return limit == index || index <= first, nil
 	}
 	if first == 1 {
-		n.membersMu.Lock() // or this could overwrite what storeMembers has just written
+		// Hold the lock, or this write could replace a newer value from storeMembers.
+		n.membersMu.Lock()
 		err := n.store.Set([]byte(membersKey), n.members.encode())
 		n.membersMu.Unlock()
 		if err != nil {
@@ -68,12 +72,12 @@ func (n *Node) Truncate(index uint64) (complete bool, err error) {
 }
 
 const (
-	holdAckTimeout = 10 * time.Second // the log is not held for a follower silent for longer
+	holdAckTimeout = 10 * time.Second // the log is not kept for a follower that is silent for longer
 	maxHoldTime    = 10 * time.Minute // after this a lagging follower gets a snapshot instead
 )
 
-// truncationLimit returns the highest entry, at most index, below which no live follower needs the
-// log.
+// truncationLimit returns the highest index, up to index, at which the log can be truncated without
+// removing an entry that a live follower needs.
 func (n *Node) truncationLimit(index uint64) uint64 {
 	if n.progress == nil || n.raft.State() != raft.Leader {
 		return index
@@ -85,6 +89,6 @@ func (n *Node) truncationLimit(index uint64) uint64 {
 	return limit
 }
 
-// LogBytes returns the size of the sealed log files: about what a snapshot could free, to within
-// one file. The result is 0 if the store does not know its size.
+// LogBytes returns the size of the full (sealed) log files. A snapshot could free that much space,
+// give or take one file. The result is 0 if the store does not know its size.
 func (n *Node) LogBytes() int64 { return n.raftLog.Size() }

@@ -13,9 +13,9 @@ import (
 	"queen/broker/raftlog"
 )
 
-// TestTruncatedLogNeedsMatchingState checks that a truncated log opens only for a state that has
-// the removed entries. The members and the term are still known, and new entries follow the
-// remaining ones.
+// TestTruncatedLogNeedsMatchingState checks that a truncated log opens only with a state that has
+// applied the removed entries. The members and the term are still known, and new entries follow the
+// remaining entries.
 func TestTruncatedLogNeedsMatchingState(t *testing.T) {
 	dir, m := t.TempDir(), &fakeState{}
 	disk := func(o *Options) {
@@ -99,8 +99,8 @@ func TestMissingMembershipIsDetected(t *testing.T) {
 	}
 }
 
-// TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself, after which it would
-// truncate the log.
+// TestRaftTakesNoSnapshots checks that raft cannot take a snapshot itself. After such a snapshot,
+// raft would truncate the log.
 func TestRaftTakesNoSnapshots(t *testing.T) {
 	s, m := newMemStore(), &fakeState{}
 	n := openNode(t, m, withStore(s))

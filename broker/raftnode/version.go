@@ -22,7 +22,8 @@ func (n *Node) RaiseClusterVersion(ctx context.Context, version int) error {
 			return err
 		}
 	}
-	// Acquired after the probes, so that an unreachable member does not delay its own removal.
+	// Acquire the lock only after the probes. Otherwise the probe of an unreachable member would
+	// delay the removal of that member.
 	if err := n.membershipLock.Acquire(ctx, 1); err != nil {
 		return err
 	}
