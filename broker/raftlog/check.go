@@ -9,9 +9,10 @@ import (
 // Base identifies the last entry covered by a snapshot. The zero value means no snapshot.
 type Base struct{ Index, Term uint64 }
 
-// Check verifies that the log continues a state at index applied and that every later entry is
-// readable. It returns the last index and changes nothing. Call Check before deleting data that
-// only a replay of the log can rebuild.
+// Check verifies that the log can bring a state up to date. applied is the last entry that the
+// state has. The log must continue from there without a gap, and every later entry must be
+// readable. Check returns the log's last index and changes nothing. Call Check before deleting data
+// that only a replay of the log can rebuild.
 //
 // A nil store stands for a missing log, and dir is used in errors only. The log may start right
 // after base.
@@ -50,7 +51,8 @@ func CheckBounds(dir string, s raft.LogStore, applied uint64, base Base) (last u
 	return last, checkEnd(dir, last, applied, base)
 }
 
-// checkEnd rejects a log that ends before the state. An empty log may continue from a snapshot.
+// checkEnd rejects a log that ends before the state. An empty log is accepted if the state is
+// exactly at the snapshot base.
 func checkEnd(dir string, last, applied uint64, base Base) error {
 	if last < applied && (last > 0 || base.Index != applied) {
 		return fmt.Errorf("the raft log in %s ends at entry %d but the state has applied entry %d: "+

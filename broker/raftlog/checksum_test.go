@@ -32,8 +32,8 @@ func TestChecksumRoundTrip(t *testing.T) {
 	}
 }
 
-// A flipped bit in a stored entry, where raft-wal does not check a checksum, is either detected or
-// changes nothing that raft uses.
+// raft-wal does not verify the checksums of older entries. A flipped bit in such an entry must
+// either be detected by Log, or change nothing that raft uses.
 func TestBitFlipInEntryIsDetected(t *testing.T) {
 	e := &raft.Log{
 		Index:      300,
@@ -67,7 +67,7 @@ func TestBitFlipInEntryIsDetected(t *testing.T) {
 			t.Fatalf("bit %d: served as %+v", bit, got)
 		}
 	}
-	if passed > 8*15 { // the 15 bytes of the time
+	if passed > 8*15 { // only the 15 bytes of AppendedAt have no checksum
 		t.Errorf("%d bit flips went undetected", passed)
 	}
 }

@@ -16,9 +16,9 @@ import (
 // could remove the file with its acknowledged entries. dirSyncFS therefore syncs the directory
 // before the first write to a reopened file.
 //
-// dirSyncFS also distinguishes two kinds of ENOSPC. Before or during a write, nothing was stored
-// and the caller may retry. During the following sync, the data may still reach the disk, so the
-// error is not reported as ENOSPC.
+// dirSyncFS also distinguishes two kinds of ENOSPC. If ENOSPC occurs before or during a write,
+// nothing was stored and the caller may retry. If it occurs during the following sync, the data may
+// still reach the disk. That error is therefore not reported as ENOSPC.
 type dirSyncFS struct {
 	types.VFS
 	mu sync.Mutex // one directory sync at a time: all use the same temporary name
@@ -37,7 +37,7 @@ func (d *dirSyncFS) Create(dir, name string, size uint64) (types.WritableFile, e
 	return file, nil
 }
 
-// OpenWriter opens a file whose first WriteAt makes its name durable.
+// OpenWriter opens an existing file. The first WriteAt on the file syncs its directory.
 func (d *dirSyncFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	f, err := d.VFS.OpenWriter(dir, name)
 	if err != nil {
@@ -56,7 +56,7 @@ func (d *dirSyncFS) syncDir(dir string) error {
 	f, err := d.VFS.Create(dir, syncTempFile, 0)
 	if err == nil {
 		err = f.Close()
-	} else if errors.Is(err, fs.ErrExist) { // left by a process that stopped between the two steps
+	} else if errors.Is(err, fs.ErrExist) { // an earlier process stopped before it removed the file
 		err = nil
 	}
 	if err != nil {
@@ -72,7 +72,7 @@ type dirSyncFile struct {
 	dirSynced atomic.Bool
 }
 
-// WriteAt makes the name durable first, then writes.
+// WriteAt syncs the file's directory, if that is still necessary, and then writes.
 func (f *dirSyncFile) WriteAt(p []byte, off int64) (int, error) {
 	if !f.dirSynced.Load() {
 		if err := f.files.syncDir(f.dir); err != nil {

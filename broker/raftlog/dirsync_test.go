@@ -16,8 +16,8 @@ import (
 )
 
 // A process stops after it has created a log file and before it has synced the directory. The next
-// process stores entries in that file, and then the power fails. raft-wal alone syncs only the
-// content and loses the file with its acknowledged entries.
+// process stores entries in that file, and then the power fails. Plain raft-wal syncs only the
+// file's content, and loses the file with its acknowledged entries.
 func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 	ours := func(disk *crashwal.FS) (Store, error) {
 		return OpenWAL(crashwal.Dir, disk, disk.Meta(), smallFile, zerolog.Nop())
@@ -79,7 +79,7 @@ func TestReopenedFileSurvivesPowerLoss(t *testing.T) {
 	}
 }
 
-// A temporary file that is left by a process that stopped during a directory sync does no harm.
+// A process that stops during a directory sync may leave a temporary file. That file does no harm.
 func TestSyncDirToleratesLeftoverTempFile(t *testing.T) {
 	disk := crashwal.New(nil)
 	n := &dirSyncFS{VFS: disk}
@@ -128,8 +128,9 @@ func (f fullFile) Sync() error {
 	return f.WritableFile.Sync()
 }
 
-// A client may retry after ENOSPC, so the entry must not be in the log after a restart. An entry
-// that was written but not synced may be there, and must produce a different error.
+// A client may retry after ENOSPC, so an entry that failed with ENOSPC must not be in the log after
+// a restart. If only the sync failed, the entry may be in the log, so that failure must give a
+// different error.
 func TestDiskFullMeansNothingWasStored(t *testing.T) {
 	for _, failCreate := range []bool{true, false} {
 		dir, on := t.TempDir(), false

@@ -2,16 +2,16 @@
 // adds what is needed to tell corruption from a torn write (docs/reference/formats.md sections 1
 // and 2.1).
 //
-// [OpenDisk] opens a [Store] and repairs a torn tail; [OpenWAL] does the same on any file system.
-// [Check] verifies that the log continues a given state. raft accesses the store through two
-// wrappers: [Log] for entries and [NewStableStore] for the term and vote.
+// [OpenDisk] opens a [Store] and repairs a torn write at the end of the log; [OpenWAL] does the
+// same on any file system. [Check] verifies that the log continues a given state. raft accesses the
+// store through two wrappers: [Log] for entries and [NewStableStore] for the term and vote.
 //
 // Invariants:
 //
 //   - An entry is durable when StoreLogs returns.
-//   - Corruption is never repaired by dropping acknowledged entries. A missing tail, a checksum
-//     mismatch or a corrupt meta file is reported in one line that names the file or the entry,
-//     and nothing on disk is changed.
+//   - Corruption is never repaired by dropping acknowledged entries. A missing end of the log, a
+//     checksum mismatch or a corrupt meta file is reported in one line that names the file or the
+//     entry, and nothing on disk is changed.
 //   - A write that failed with [ErrDiskFull] may be retried. After any other write error, Log
 //     rejects all further writes.
 package raftlog

@@ -11,9 +11,10 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzDecodeMeta checks that a file that can be read gives the same bytes when written again,
-// allocates at most a few times its size, and is rejected with one bit changed. It also tries each
-// file with a correct checksum, which the fuzzer would not guess.
+// FuzzDecodeMeta checks three things for each meta file that decodes. Encoding it again gives the
+// same bytes, decoding allocates at most a few times its size, and one changed bit makes it
+// invalid. The test also tries each input with a correct checksum, which the fuzzer would not
+// guess.
 func FuzzDecodeMeta(f *testing.F) {
 	f.Add(encodeMeta(metaState(3), map[string][]byte{"a": []byte("b")}), uint32(0))
 	f.Add(encodeMeta(metaState(0), nil), uint32(99))
@@ -40,8 +41,8 @@ func FuzzDecodeMeta(f *testing.F) {
 	})
 }
 
-// FuzzMarker checks that a record of the acknowledged index is read as it was written, and is
-// rejected with one bit changed.
+// FuzzMarker checks that a slot of the tail marker, which holds the last acknowledged index, is
+// read as it was written, and is rejected with one bit changed.
 func FuzzMarker(f *testing.F) {
 	f.Add(encodeMarker(1<<40), uint64(7), uint32(5))
 	f.Add(make([]byte, markerLen), ^uint64(0), uint32(159))

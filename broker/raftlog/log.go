@@ -14,7 +14,8 @@ import (
 // entryOverhead is the size of a cached entry in bytes, excluding its data.
 const entryOverhead = 160
 
-// ErrDiskFull reports that a write stored nothing because the disk is full. It may be retried.
+// ErrDiskFull reports that a write stored nothing because the disk is full. The write may be
+// retried.
 var ErrDiskFull = errors.New("raft log disk is full")
 
 var errLogFailed = errors.New("raft log is read-only after a failed write")
@@ -26,7 +27,8 @@ type Options struct {
 	// Fatal is called when a failed write leaves the disk in an unknown state. It is required for
 	// storing entries.
 	Fatal func(error)
-	// Clustered allows truncating the tail, which a new leader may overwrite.
+	// Clustered allows removing entries from the end of the log (a tail truncation). A follower has
+	// to do that when a new leader overwrites its entries.
 	Clustered bool
 	// Applied returns the last applied index. A tail truncation that reaches this index is fatal.
 	// Applied is required if Clustered is set.
@@ -43,15 +45,17 @@ type Options struct {
 //   - a checksum with each entry, so that a corrupt entry is never applied, but gives an error that
 //     names its index (contract R7).
 //
-// The cache is either empty or holds a contiguous run of entries that ends with the latest entry
-// stored here.
+// The cache is either empty or holds a contiguous run of entries that ends with the entry that was
+// stored last.
 type Log struct {
 	store raft.LogStore
 	opts  Options
 	base  atomic.Pointer[Base] // see SetBase; may be nil
 
-	full          atomic.Bool // the last write found the disk full
-	tailTruncated atomic.Bool // no append since a tail truncation: raft's last index is stale
+	full atomic.Bool // the last write found the disk full
+	// tailTruncated is set from a tail truncation until the next append. Meanwhile raft has a wrong
+	// last index.
+	tailTruncated atomic.Bool
 	failed        atomic.Bool // a write left the disk in an unknown state
 
 	mu         sync.Mutex
@@ -73,8 +77,9 @@ func New(store raft.LogStore, opts Options) *Log {
 // term even if the log starts later.
 func (l *Log) SetBase(base Base) { l.base.Store(&base) }
 
-// OldestAfter returns the oldest entry whose term GetLog still knows, if the log was truncated
-// beyond index. That entry is committed: it is the base, or an applied entry that begins the log.
+// OldestAfter returns the oldest entry whose term GetLog still knows. ok is true only if that entry
+// comes after index, because the log was truncated. The entry is committed: it is either the last
+// entry of the snapshot (SetBase), or the log's first entry, which is applied.
 func (l *Log) OldestAfter(index uint64) (oldest Base, ok bool) {
 	first, err := l.store.FirstIndex()
 	if err != nil || first == 1 {
@@ -94,8 +99,8 @@ func (l *Log) OldestAfter(index uint64) (oldest Base, ok bool) {
 // DiskFull reports whether the last write failed with ErrDiskFull.
 func (l *Log) DiskFull() bool { return l.full.Load() }
 
-// Size returns the total size of the sealed log files in bytes, or 0 if the store does not track
-// it.
+// Size returns the total size of the full (sealed) log files in bytes, or 0 if the store does not
+// track it.
 func (l *Log) Size() int64 {
 	if s, ok := l.store.(sizer); ok {
 		return s.Bytes()
@@ -103,7 +108,8 @@ func (l *Log) Size() int64 {
 	return 0
 }
 
-// Sync makes the store's tail marker durable. Entries are durable without it.
+// Sync syncs the file that records the log's last index (see tailMarker). Entries are durable
+// without a call of Sync.
 func (l *Log) Sync() error {
 	if s, ok := l.store.(syncer); ok {
 		return s.Sync()
@@ -159,10 +165,12 @@ func (l *Log) cached(index uint64) *raft.Log {
 // StoreLog makes one entry durable.
 func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
-// StoreLogs makes entries durable with one fsync. A full disk gives ErrDiskFull and can be retried,
-// unless raft already assumes a different log: after a tail truncation, or during a membership
-// change. After any other error the content of the disk is unknown, so the node stops (design
+// StoreLogs makes entries durable with one fsync. A full disk gives ErrDiskFull, and the write can
+// be retried. After any other error the content of the disk is unknown, so the node stops (design
 // section 4).
+//
+// A full disk also stops the node in two cases: right after a tail truncation, and when a leader
+// stores a membership change. In both cases raft's view of the log would stay wrong.
 func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if l.failed.Load() { // raft would keep writing in a new term
 		return errLogFailed
@@ -188,8 +196,9 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	return nil
 }
 
-// changesMembers reports whether a leader stores a membership change. raft uses the new members
-// even if storing fails, and would continue with a configuration that is in no log.
+// changesMembers reports whether this node leads and the entries contain a membership change. raft
+// uses the new members even if storing fails, and would continue with a configuration that is in no
+// log.
 func (l *Log) changesMembers(entries []*raft.Log) bool {
 	return l.opts.IsLeader != nil && l.opts.IsLeader() && slices.ContainsFunc(entries, func(e *raft.Log) bool {
 		return e.Type == raft.LogConfiguration
@@ -233,7 +242,8 @@ func (l *Log) fail(err error) error {
 	return err
 }
 
-// tailTruncater is a store whose tail marker must be rewound before its tail is removed.
+// tailTruncater is a store that records its last index in a tailMarker. TruncateTail lowers that
+// index before it removes the entries.
 type tailTruncater interface{ TruncateTail(from uint64) error }
 
 func (l *Log) addToCache(entries []*raft.Log) {

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// failingStore fails its writes with err while it is set.
+// failingStore returns err from StoreLogs, unless err is nil.
 type failingStore struct {
 	raft.LogStore
 	err    error
@@ -66,7 +66,9 @@ func TestCacheIsContiguous(t *testing.T) {
 		}
 	}
 	must(l.StoreLogs(makeEntries(1, 10, 8)))
-	must(l.DeleteRange(8, 10)) // a conflict on a follower: 8..10 come again with other content
+	// As on a follower with a conflict, entries from 8 on are deleted and return with other
+	// content.
+	must(l.DeleteRange(8, 10))
 	if l.cached(5) != nil || l.cached(9) != nil {
 		t.Error("entries survived a deletion")
 	}

@@ -40,10 +40,10 @@ const (
 // slot is logged and written again. If both are corrupt, or the marker is missing while the log has
 // entries, the node does not start.
 //
-// On a single node a stored entry is never truncated. In a cluster a follower stores and
-// acknowledges entries that a later leader may overwrite. Before such entries are removed, the
-// marker is durably rewound in both slots. A power loss in between leaves a marker that is too low:
-// the bound is weaker, but still true.
+// On a single node, entries are never removed from the end of the log. In a cluster, a follower
+// stores and acknowledges entries that a later leader may overwrite. Before such entries are
+// removed, the marker is durably lowered in both slots. A power loss between the two steps leaves a
+// marker that is too low, which is still a valid lower bound.
 type tailMarker struct {
 	path  string
 	file  types.WritableFile
@@ -136,7 +136,8 @@ func decodeMarker(b []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(b[8:]), nil
 }
 
-// check rejects a log that ends before the marker. The error is prefixed with where.
+// check rejects a log that ends before the marker. The argument where begins the text of that
+// error.
 func (m *tailMarker) check(where string, last uint64) error {
 	switch {
 	case last < m.index.Load():
@@ -186,8 +187,8 @@ func (m *tailMarker) advance(index uint64) error {
 	return m.write(index)
 }
 
-// rewind durably lowers the marker to index. Call it before truncating the later entries, on the
-// goroutine that calls advance.
+// rewind durably lowers the marker to index. Call rewind before removing the entries after index,
+// and only on the goroutine that calls advance.
 func (m *tailMarker) rewind(index uint64) error {
 	if index >= m.index.Load() {
 		return nil

@@ -16,7 +16,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// setMarker overwrites the marker with index, simulating a stale marker after a power loss.
+// setMarker writes index to the marker, the file that records the last acknowledged index. This
+// simulates a stale marker after a power loss.
 func setMarker(t *testing.T, dir string, index uint64) {
 	t.Helper()
 	data := make([]byte, markerSlots*markerSpacing)
@@ -84,7 +85,8 @@ func TestMarkerTracksLastIndex(t *testing.T) {
 		if err := s.StoreLog(walEntry(i)); err != nil {
 			t.Fatal(err)
 		}
-		data, err := os.ReadFile(filepath.Join(dir, markerFile)) // not closed, not synced: as a kill leaves it
+		// Read the marker as a kill would leave it: neither closed nor synced.
+		data, err := os.ReadFile(filepath.Join(dir, markerFile))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +118,7 @@ func TestBitFlipInLastBatchIsDetected(t *testing.T) {
 	rejected := 0
 	for at := from; at < to; at++ {
 		if at > from+40 && at < to-40 && at%16 != 0 {
-			continue // data
+			continue // test only every 16th byte of the entry's data
 		}
 		bad := bytes.Clone(intact)
 		bad[at] ^= 1 << (at % 8)
@@ -264,8 +266,8 @@ type readOnlyFile struct{ types.WritableFile }
 
 func (readOnlyFile) WriteAt([]byte, int64) (int, error) { return 0, syscall.ENOSPC }
 
-// If entries are stored but the marker cannot be written, they are not acknowledged. The error does
-// not invite a retry, because the entries are in the log.
+// If entries are stored but the marker cannot be written, the entries are not acknowledged. The
+// error must not match ENOSPC, which would allow a retry, because the entries are in the log.
 func TestMarkerWriteFailureIsNotRetryable(t *testing.T) {
 	dir := t.TempDir()
 	writeLog(t, dir, 1)

@@ -31,12 +31,13 @@ const (
 
 // metaFile is the meta store of raft-wal. It holds the list of log files, and raft's term and vote.
 // It is one small file that is replaced atomically at each change (temporary name, sync, rename,
-// directory sync), so it is never torn: bytes that do not match the checksum are corruption, and
-// are rejected. raft-wal's own store, bbolt, is not used because it falls back to an older state
-// when the newest state is corrupt. raft-wal then removes the log files that the older state does
-// not list.
+// directory sync), so it is never torn. Any checksum mismatch is therefore corruption, and the file
+// is rejected.
 //
-// Changes are rare: an election, a new log file.
+// raft-wal's own store, bbolt, is not used. If the newest state is corrupt, bbolt falls back to an
+// older state, and raft-wal then removes the log files that the older state does not list.
+//
+// The file changes rarely, for example at an election or for a new log file.
 type metaFile struct {
 	fs vfs.FS
 

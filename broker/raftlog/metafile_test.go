@@ -131,7 +131,7 @@ func TestCorruptMetaFileIsDetected(t *testing.T) {
 }
 
 // After a power loss before any write operation, the meta file holds either the last committed
-// state or the one that was being committed.
+// state or the state that was being committed.
 func TestMetaFileSurvivesPowerLoss(t *testing.T) {
 	disk, rng := metaDisk(t), rand.New(rand.NewPCG(3, 4))
 	committed := -1 // not even the empty file exists yet

@@ -13,20 +13,21 @@ import (
 // remover removes log files in the background.
 //
 // raft-wal removes files while it holds the lock that every append needs. Removing a file of 64 MiB
-// takes 30 ms: when a snapshot replaced eight files, pushes stalled for 200 to 400 ms. Also, when a
-// file system frees a lot of space at once, every fsync waits for that. So remover first truncates
-// each file in steps.
+// takes 30 ms, so pushes used to stall for 200 to 400 ms when a snapshot replaced eight files.
+// Also, every fsync has to wait while a file system frees a lot of space at once. So remover
+// shrinks each file in steps before it removes the file.
 //
-// No entry depends on this work: the list of log files is durable before a file is removed, no name
-// is used twice, and the next startup removes files that are not in the list, whatever their
-// length. Files that can't be truncated, such as those in memory, are removed immediately.
+// An interrupted removal does no harm. A file is dropped from the durable list of log files before
+// it is removed, and no name is used twice. The next startup removes every file that is not in the
+// list, whatever its length. Files that can't be truncated, such as those in memory, are removed
+// immediately.
 type remover struct {
 	types.VFS
 	disk      types.VFS // unwrapped, so that its files expose Truncate
 	log       zerolog.Logger
 	mu        sync.Mutex // one file at a time
 	wg        sync.WaitGroup
-	closing   chan struct{} // closed by close: no more pauses
+	closing   chan struct{} // closed by close; ends the pauses between steps
 	closeOnce sync.Once
 }
 

@@ -61,7 +61,7 @@ func TestFileRemovalDoesNotBlockAppends(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// one with entry 39, and one that takes new entries
+	// Two files must be left: the file with entry 39, and the file that takes new entries.
 	if names, err := filepath.Glob(filepath.Join(dir, "*.wal")); err != nil || len(names) != 2 {
 		t.Errorf("%q are left, %v", names, err)
 	}

@@ -19,19 +19,21 @@ import (
 // v0.4.2 opens it. After a power loss, or a close at the wrong moment, raft-wal leaves two problems
 // that make a log unusable:
 //
-//   - The batch that fills a file ends with an index frame, and raft-wal begins the next file only
-//     after it has acknowledged that batch. If the process stops in between, the file is sealed but
-//     the meta store lists the file as unsealed, and every later append fails.
+//   - The batch that fills a file ends with the file's index (an index frame), which seals the
+//     file. raft-wal begins the next file only after it has acknowledged that batch. If the process
+//     stops in between, the file is sealed but the meta store lists the file as unsealed, and every
+//     later append fails.
 //   - The remains of a torn batch follow the last intact batch. An index frame in these remains
-//     makes the file look sealed, and other bytes may be taken for frames once shorter batches are
-//     written over them.
+//     makes the file look sealed. Other leftover bytes may be mistaken for frames, once a shorter
+//     batch has overwritten the start of the remains.
 //
 // So Load reads the latest file once. If the last intact batch seals the file, Load records that in
 // the meta store. Load also overwrites everything after that batch with zeros.
 //
 // Two findings mean corruption, not a torn write: a batch with a wrong checksum that is followed by
-// an intact batch, and a log that ends before the marker. Corruption gives an error that names the
-// file, and nothing is changed, because a repair would drop acknowledged entries (contract R7).
+// an intact batch, and a log that ends before the last acknowledged index (tailMarker). Corruption
+// gives an error that names the file, and nothing is changed, because a repair would drop
+// acknowledged entries (contract R7).
 type repairingMetaStore struct {
 	types.MetaStore
 	files  types.VFS
@@ -138,7 +140,7 @@ func encodeWALHeader(info types.SegmentInfo) []byte {
 // checksum), the payload, then zeros up to a multiple of 8. The file begins with a header of 32
 // bytes, which belongs to the first batch.
 const (
-	walMagic       = 0x58eb6b0d // the last of its eight bytes is version 0
+	walMagic       = 0x58eb6b0d // the first 8 bytes of a file; their last byte is the version, 0
 	walHeaderLen   = 32
 	frameHeaderLen = 8
 	frameEntry     = 1

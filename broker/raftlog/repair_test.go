@@ -18,7 +18,7 @@ import (
 const smallFile = 4 << 10 // so that a few entries fill it
 
 // singleSegmentFS is a file system on which no second file can be created. A full file stays the
-// newest one, as after a power loss before the next was created.
+// newest file, as if the power had failed before the next file was created.
 type singleSegmentFS struct {
 	types.VFS
 	created int
@@ -34,7 +34,7 @@ func (b *singleSegmentFS) Create(dir, name string, size uint64) (types.WritableF
 	return b.VFS.Create(dir, name, size)
 }
 
-// singleSegmentMetaStore is a meta store that loses the state written when a file is full.
+// singleSegmentMetaStore is a meta store that fails to record a second log file.
 type singleSegmentMetaStore struct{ types.MetaStore }
 
 func (d singleSegmentMetaStore) CommitState(s types.PersistentState) error {
@@ -48,8 +48,8 @@ func walEntry(i uint64) *raft.Log {
 	return &raft.Log{Index: i, Term: 1, Type: raft.LogCommand, Data: bytes.Repeat([]byte{byte(i)}, 500)}
 }
 
-// writeLog creates a directory whose log has n entries in one file, without a next file even if it
-// is full. It returns the file.
+// writeLog creates a directory whose log has n entries in one file, and returns the file's path. No
+// second file is created, even if the first file is full.
 func writeLog(t *testing.T, dir string, n uint64) string {
 	t.Helper()
 	w, err := OpenWAL(dir, &singleSegmentFS{VFS: fs.New()}, singleSegmentMetaStore{&metaFile{fs: vfs.Default}},
@@ -77,7 +77,7 @@ func reopen(dir string) (Store, error) {
 }
 
 // checkLog checks that the log has entries 1..n, appends more across a file boundary, and checks
-// all of them after reopening.
+// all entries after reopening.
 func checkLog(t *testing.T, dir string, n uint64) {
 	t.Helper()
 	w, err := reopen(dir)
@@ -107,8 +107,8 @@ func checkLog(t *testing.T, dir string, n uint64) {
 	}
 }
 
-// entriesPerFile is the number of entries that fill a file. The batch of the last one ends with the
-// index.
+// entriesPerFile is the number of entries that fill a file. The batch of the last entry ends with
+// the file's index, which seals the file.
 const entriesPerFile = 8
 
 func TestScanTailDetectsSealedFile(t *testing.T) {
@@ -133,8 +133,8 @@ func TestInterruptedRotationIsRepaired(t *testing.T) {
 	checkLog(t, dir, entriesPerFile)
 }
 
-// The same bytes count as a torn batch if its entry was never acknowledged, and as corruption if it
-// was.
+// A damaged last batch counts as a torn write if its entry was never acknowledged. The same damage
+// counts as corruption if the entry was acknowledged.
 func TestMarkerTellsTornBatchFromCorruption(t *testing.T) {
 	for _, where := range []string{"in the entry", "in the commit"} {
 		t.Run(where, func(t *testing.T) {

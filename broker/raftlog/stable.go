@@ -12,9 +12,9 @@ import (
 // CurrentTermKey is the key under which raft stores its term.
 const CurrentTermKey = "CurrentTerm"
 
-// stableStore stores the term and vote for raft. If a term cannot be stored, raft panics, and if a
-// vote cannot be stored, raft only logs the error. Either failure leaves the disk in an unknown
-// state, so stableStore shuts the node down cleanly instead.
+// stableStore stores the term and vote for raft. raft panics if it cannot store a term, and only
+// logs the error if it cannot store a vote. Either failure leaves the disk in an unknown state, so
+// stableStore shuts the node down cleanly instead.
 type stableStore struct {
 	raft.StableStore
 	fatal func(error)
@@ -26,8 +26,9 @@ func NewStableStore(store raft.StableStore, fatal func(error)) raft.StableStore 
 	return &stableStore{StableStore: store, fatal: fatal}
 }
 
-// SetUint64 stores the current term or the term of a vote. It skips an unchanged current term: at
-// startup raft sets the term that it has just read, and checkWrite must not exit that goroutine.
+// SetUint64 stores the current term or the term of a vote. It does not write the current term if
+// the term is unchanged. At startup, raft sets the term that it has just read, and a failure of
+// that write would make checkWrite exit the goroutine that starts the node.
 func (s *stableStore) SetUint64(key []byte, value uint64) error {
 	if current, err := s.GetUint64(key); err == nil && current == value && string(key) == CurrentTermKey {
 		return nil
@@ -40,9 +41,10 @@ func (s *stableStore) Set(key, value []byte) error {
 	return s.checkWrite(key, s.StableStore.Set(key, value))
 }
 
-// checkWrite returns an error only when raft can handle it: a vote that does not fit on a full disk
-// is not granted. Any other error ends the calling goroutine, because raft would panic or continue
-// as if nothing had happened. The goroutine's deferred calls still run, so raft can be shut down.
+// checkWrite returns an error only if raft can handle it. The one such error is a full disk while
+// storing a vote: raft then does not grant the vote. Any other error ends the calling goroutine,
+// because raft would panic or continue as if nothing had happened. The goroutine's deferred calls
+// still run, so raft can be shut down.
 func (s *stableStore) checkWrite(key []byte, err error) error {
 	if err == nil || (errors.Is(err, syscall.ENOSPC) && string(key) != CurrentTermKey) {
 		return err

@@ -40,12 +40,12 @@ var (
 	_ tailTruncater          = (*walStore)(nil)
 )
 
-// walStore is raft-wal plus the tail marker.
+// walStore is raft-wal plus a tailMarker, the file that records the last acknowledged index.
 type walStore struct {
 	*wal.WAL
 	marker      *tailMarker
 	remover     *remover
-	sealedBytes atomic.Int64 // total size of the sealed files
+	sealedBytes atomic.Int64 // total size of the full (sealed) files
 }
 
 // OpenDisk opens the log in a directory on disk, and creates the directory if it is missing (its
@@ -109,8 +109,8 @@ func catchPanic[T any](run func() (T, error)) (got T, err error) {
 	return run()
 }
 
-// GetLog reads one entry. raft-wal alone would still return entries that were truncated from the
-// front of its newest file, until the log is reopened.
+// GetLog reads one entry. It checks the first index itself, because raft-wal keeps returning
+// entries that were truncated from the front of its newest file until the log is reopened.
 func (s *walStore) GetLog(index uint64, dst *raft.Log) error {
 	if first, err := s.FirstIndex(); err == nil && index < first {
 		return raft.ErrLogNotFound

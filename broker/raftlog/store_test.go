@@ -21,8 +21,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// ackedState is what a log has acknowledged: entries 1..last, each with its term. While the tail is
-// being truncated, entries from truncateFrom on may or may not exist.
+// ackedState is what a log has acknowledged: the term of each entry, from entry 1 on. While the end
+// of the log is being truncated, entries from truncateFrom on may or may not exist.
 type ackedState struct {
 	terms        []uint64 // term of entry i+1
 	truncateFrom uint64   // 0 = nothing is being deleted
@@ -44,9 +44,9 @@ func termEntry(index, term uint64) *raft.Log {
 	}
 }
 
-// A follower appends entries and truncates its tail, across files and down to an empty log. After a
-// power loss at any disk event, the log must open with the latest entry at each index and accept
-// appends.
+// A follower appends entries and removes entries from the end of its log. Some removals span
+// several files, and some empty the log. After a power loss at any disk event, the log must open
+// with the most recently stored entry at each index, and must accept appends.
 func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 	var mu sync.Mutex // the log creates its files in a goroutine of its own
 	var acked ackedState
@@ -85,7 +85,8 @@ func TestTailTruncationSurvivesPowerLoss(t *testing.T) {
 			continue
 		}
 		from := next - min(step.back, next-1)
-		if err := s.(syncer).Sync(); err != nil { // as a flush does: the marker is on disk now
+		// Sync the marker of the last acknowledged index, as the broker's flush does.
+		if err := s.(syncer).Sync(); err != nil {
 			t.Fatal(err)
 		}
 		update(func() { acked.truncateFrom = from })
@@ -184,7 +185,8 @@ func TestFailedRotationNamesTheFullDisk(t *testing.T) {
 	for index := uint64(1); err == nil; index++ {
 		err = s.StoreLog(termEntry(index, 1))
 	}
-	// ENOSPC would make the caller retry, but only a restart creates the file.
+	// The error must not match ENOSPC. The caller would retry, but only a restart creates the next
+	// file.
 	if !strings.Contains(err.Error(), "no space left on device") || errors.Is(err, syscall.ENOSPC) {
 		t.Error(err)
 	}
