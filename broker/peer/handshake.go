@@ -40,8 +40,9 @@ const (
 )
 
 // kindBits is the number of low bits that hold the Kind in the first byte of a hello. The other
-// bits hold the cluster version that the server must support, minus one. Builds from before cluster
-// versions thus accept version 1, and reject any other version as an unknown kind.
+// bits hold v-1, where v is the cluster version that the server must support. For version 1 these
+// bits are zero. So builds that predate cluster versions accept version 1, and reject any other
+// version as an unknown kind.
 const kindBits = 3
 
 // maxVersion is the highest cluster version that fits into a hello.
@@ -160,10 +161,12 @@ func clientHandshake(c io.ReadWriter, token string, h hello) (clusterID [cluster
 }
 
 // serverHandshake performs the server side of the handshake. It sends the reason for a rejection,
-// so that the client can log it. A bootstrapped node that does not know its cluster ID yet rejects
-// a Probe; otherwise the client would conclude that no cluster exists.
+// so that the client can log it. If this node belongs to a cluster (bootstrapped) but does not know
+// the cluster ID yet, it rejects a Probe. Otherwise the client would conclude that no cluster
+// exists.
 //
-// After errBadProof nothing has been sent yet: the caller may wait before it calls rejectProof.
+// If the error is errBadProof, no result has been sent yet. The caller sends it with rejectProof,
+// and may delay that call.
 func serverHandshake(
 	c io.ReadWriter, token, self string, clusterID [clusterIDLen]byte, bootstrapped bool, supported int,
 ) (hello, error) {

@@ -17,7 +17,8 @@ type Member struct {
 func (m Member) Address() string { return m.Raft + "/" + m.HTTP }
 
 // ParseMember parses an address from raft's configuration. A node that was bootstrapped in
-// single-node mode has its ID as address: no other node can reach it, and both parts are empty.
+// single-node mode has its ID as its address. No other node can reach such a node, so Raft and HTTP
+// stay empty.
 func ParseMember(id, address string) Member {
 	raft, http, found := strings.Cut(address, "/")
 	if !found {

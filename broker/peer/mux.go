@@ -137,8 +137,8 @@ func (m *Mux) ProbeVersion(ctx context.Context, to, address string, version int)
 	return ignoreClosed(c.Close())
 }
 
-// InSameCluster reports whether a member responds and has the cluster ID of o. Unlike a Mux, it
-// accepts no connections meanwhile.
+// InSameCluster reports whether a member responds and has the cluster ID of o. It needs no running
+// Mux, and accepts no connections.
 func InSameCluster(ctx context.Context, o Options, member Member) bool {
 	o.setDefaults()
 	clusterID, err := (&Mux{opts: o}).ProbeClusterID(ctx, member.ID, member.Address())
@@ -231,7 +231,9 @@ func (m *Mux) handleConn(c net.Conn) {
 	h, err := serverHandshake(c, m.opts.Token, m.opts.Self.ID, m.opts.ClusterID(), m.bootstrapped.Load(),
 		m.opts.MaxVersion)
 	unauthenticated := errors.Is(err, errBadProof) || errors.As(err, new(*tls.CertificateVerificationError))
-	if unauthenticated { // the connection still counts toward MaxHandshakes, so it keeps no peer out
+	// Fail may delay the reply. Meanwhile the connection still counts as a pending handshake, so
+	// trackConn can evict it to make room for a real peer.
+	if unauthenticated {
 		m.opts.Failures.Fail(context.Background(), c.RemoteAddr().String(), err.Error())
 		rejectProof(c)
 	}
@@ -281,7 +283,7 @@ func (m *Mux) trackConn(c net.Conn, add bool) bool {
 	default:
 	}
 	// Unauthenticated clients must not exhaust the file descriptors. A real peer completes its
-	// handshake quickly, so evict the oldest.
+	// handshake quickly, so evict the oldest pending handshake.
 	if len(m.handshaking) == MaxHandshakes {
 		closeConn(m.handshaking[0])
 		m.handshaking = m.handshaking[1:]
@@ -327,8 +329,8 @@ func (m *Mux) logRejected(c net.Conn, h hello, err error) {
 	e.Msg("rejected peer connection")
 }
 
-// Close stops accepting and closes the accepted streams, because raft leaves them open. Dialled
-// streams belong to their users.
+// Close stops accepting and closes the accepted streams, because raft leaves them open. Streams
+// from Dial stay open: their callers close them.
 func (m *Mux) Close() error {
 	var err error
 	m.once.Do(func() {

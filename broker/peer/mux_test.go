@@ -80,8 +80,8 @@ func TestStreamsAreRoutedByKind(t *testing.T) {
 	}
 }
 
-// TestHandshakeReportsRejectionReason checks that a node with a wrong token, of another cluster, or
-// that looks for another node gets no stream, and is told why.
+// TestHandshakeReportsRejectionReason checks that a rejected client gets no stream, and is told
+// why. The client has a wrong token, expects another node, or belongs to another cluster.
 func TestHandshakeReportsRejectionReason(t *testing.T) {
 	b, address := openMux(t, "2", "secret", 7)
 	go func() {
@@ -193,8 +193,8 @@ func (c cancelingConn) Read([]byte) (int, error) {
 }
 
 // TestDialTimesOutOnSilentPeer checks that a dial to a silent node stops at its time limit, with an
-// error that says so. If the node hangs up just when the limit or the caller closes the stream,
-// only the dial ends.
+// error that says so. It also cancels dials just as the other node hangs up. That race must only
+// fail the dial, and must not crash the process.
 func TestDialTimesOutOnSilentPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var ends []net.Conn
@@ -247,8 +247,8 @@ func TestDialTimesOutOnSilentPeer(t *testing.T) {
 }
 
 // TestPendingHandshakesAreBounded checks that silent connections from unauthenticated clients
-// occupy at most MaxHandshakes slots, each only as long as a handshake may take, and never keep a
-// node of the cluster out.
+// occupy at most MaxHandshakes slots. Each such connection is closed after handshakeTimeout, and a
+// node of the cluster can always connect.
 func TestPendingHandshakesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n pipenet.Net

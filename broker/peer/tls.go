@@ -13,8 +13,8 @@ import (
 // TLSFiles names the PEM files that a node needs to use TLS with the others. Either all nodes of a
 // cluster use TLS, or none.
 type TLSFiles struct {
-	// Cert holds this node's certificate, issued for the host of its raft address, followed by its
-	// chain. Key holds its private key.
+	// Cert holds this node's certificate, followed by the certificate chain. The certificate must
+	// be issued for the host of the node's raft address. Key holds the certificate's private key.
 	Cert, Key string
 	CA        string // the CA that signs the certificates of all nodes
 }

@@ -30,8 +30,8 @@ func nodeTLSConfig(t *testing.T, a *certtest.Authority, ip string) *tls.Config {
 	return c
 }
 
-// TestTLSEncryptsStreams checks that a stream with TLS carries bytes both ways, and that nothing of
-// them is readable on the wire.
+// TestTLSEncryptsStreams checks that a stream with TLS carries bytes both ways, and that the bytes
+// are not readable on the wire.
 func TestTLSEncryptsStreams(t *testing.T) {
 	ca := certtest.New(t)
 	a, _, _ := openTLS(t, nil, "1", nodeTLSConfig(t, ca, "127.0.0.1"))
@@ -66,12 +66,12 @@ func TestTLSEncryptsStreams(t *testing.T) {
 	}
 }
 
-// TestTLSRejectsInvalidPeers checks that a node gets no stream without TLS, with a certificate of
-// another authority, or with that of another host.
+// TestTLSRejectsInvalidPeers checks that a node gets no stream without TLS, with a certificate from
+// another CA, or with a certificate for another host.
 func TestTLSRejectsInvalidPeers(t *testing.T) {
 	ca, other := certtest.New(t), certtest.New(t)
 	good := nodeTLSConfig(t, ca, "127.0.0.1")
-	// This client trusts the cluster's CA, but its certificate comes from another.
+	// This client trusts the cluster's CA, but its certificate comes from another CA.
 	foreignCert := nodeTLSConfig(t, other, "127.0.0.1")
 	foreignCert.RootCAs = good.RootCAs
 	for _, c := range []struct {
@@ -94,7 +94,7 @@ func TestTLSRejectsInvalidPeers(t *testing.T) {
 }
 
 // TestPlaintextClientIsRejected checks that a node without TLS is rejected, and that its error
-// names the likely reason after the other side gives up.
+// names the likely reason once the server has closed the connection.
 func TestPlaintextClientIsRejected(t *testing.T) {
 	ca := certtest.New(t)
 	synctest.Test(t, func(t *testing.T) {
