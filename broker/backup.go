@@ -78,11 +78,12 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	if err != nil {
 		return nil, err
 	}
-	if err := checkEmpty(dir); err != nil { // another process may have had the lock meanwhile
+	// Check again: another process may have filled dir before this process got the lock.
+	if err := checkEmpty(dir); err != nil {
 		return nil, errors.Join(err, lock.release())
 	}
-	// Fatal does nothing here, because the calls that read and close the state return the same
-	// errors.
+	// Fatal can do nothing here, because every error that it would get is also returned by a call
+	// that reads or closes the state.
 	b := &Broker{disk: vfs.Default, opts: Options{Dir: dir, Rand: rand.Reader, Fatal: func(error) {}}}
 	if m, err = b.unpackBackup(ctx, backup); err == nil {
 		_ = restrictDataDir(dir) // the node that opens dir tries again, and logs a failure
@@ -97,8 +98,7 @@ func Restore(ctx context.Context, dir string, backup io.Reader) (m *snapshot.Man
 	return m, errors.Join(err, lock.release())
 }
 
-// checkEmpty fails unless dir is empty, apart from the lock, the ballast and what a new file system
-// contains.
+// checkEmpty fails unless dir is empty. It ignores the lock file, the ballast file and lost+found.
 func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -113,8 +113,8 @@ func checkEmpty(dir string) error {
 	return nil
 }
 
-// unpackBackup fills an empty data directory. It writes FORMAT last, so that no node starts on a
-// directory that a killed process has left half filled.
+// unpackBackup fills an empty data directory. A killed process may leave the directory half filled.
+// The FORMAT file is therefore written last: no node starts on data without that file.
 func (b *Broker) unpackBackup(ctx context.Context, backup io.Reader) (*snapshot.Manifest, error) {
 	dir := b.opts.Dir
 	snap, err := snapshot.Import(b.disk, b.snapshotsPath(), backup)

@@ -72,7 +72,8 @@ func TestRestoreRejectsDamagedBackup(t *testing.T) {
 	_, err := Restore(t.Context(), t.TempDir(), bytes.NewReader(intact))
 	must(t, err)
 
-	// The checksums of the stream are right if a record was already corrupt on the sender.
+	// Corrupt a record on the sender's disk. The checksums of a later backup are still right, so
+	// only Restore's check of each record finds the damage.
 	files, err := filepath.Glob(filepath.Join(opts.Dir, segmentsDir, "*", "*.seg"))
 	must(t, err)
 	content, err := os.ReadFile(files[0])

@@ -11,17 +11,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// maxBallastBytes is the size of the ballast: enough for a new raft log file and for what pebble
-// writes during a replay. On a small disk, the ballast takes an eighth of the disk.
+// maxBallastBytes is the size of the ballast. It is enough for a new raft log file and for what
+// pebble writes during a replay. On a small disk, the ballast takes an eighth of the disk.
 const maxBallastBytes = 256 << 20
 
 // ballast is a file whose only purpose is to occupy disk space that can be freed in an emergency,
 // as in CockroachDB.
 //
-// The reserve does not stop another program from filling the disk. A node cannot start without any
-// free space, and so could not be told to delete anything. A node on a full disk therefore removes
-// its ballast at startup. A running node never removes the ballast, because the program that fills
-// the disk would take that space too.
+// Queen stops storing data while some space (the reserve) is still free, but another program can
+// fill the disk anyway. A node cannot start without free space, and then nobody can tell it to
+// delete anything. A node on a full disk therefore removes its ballast at startup. A running node
+// never removes the ballast, because the program that fills the disk would take that space too.
 //
 // While the file is missing, its size is added to the reserve, so clients cannot use the space.
 type ballast struct {
@@ -63,7 +63,9 @@ func (b *Broker) restoreBallast() {
 	if size == 0 || b.space.full.Load() {
 		return
 	}
-	b.space.checkMu.Lock() // or a check could count both the file and its absence
+	// Hold the lock, or a concurrent checkDiskSpace could count the ballast twice: as used space
+	// and as missing.
+	b.space.checkMu.Lock()
 	defer b.space.checkMu.Unlock()
 	path := filepath.Join(b.opts.Dir, ballastFile)
 	err := allocateFile(b.disk, path, size)

@@ -18,8 +18,8 @@ import (
 )
 
 // Node 3 misses pushes that nodes 1 and 2 acknowledge. Then node 2 starts with an empty disk while
-// node 1 is down. Its vote would make node 3 the leader and lose those pushes, so it must not vote
-// until it has them.
+// node 1 is down. The vote of node 2 would make node 3 the leader and lose those pushes, so node 2
+// must not vote until it has the pushes again.
 func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -49,12 +49,14 @@ func TestWipedVoterDoesNotVoteUntilCaughtUp(t *testing.T) {
 	})
 }
 
-// waitForVoters gives an initial voter that started slightly late time to catch up. Until then it
-// does not vote, and with one intact disk out of three no leader could be elected.
+// waitForVoters gives an initial voter that started slightly late time to catch up. Until then that
+// node does not vote. If a test also wiped a second node, only one voter would be left, and no
+// leader could be elected.
 func waitForVoters() { time.Sleep(time.Second) }
 
 // Node 3 loses power before its state is ever flushed, and node 2 loses its disk. Without a leader,
-// only FORMAT tells node 3 that a cluster exists; it must not bootstrap another one with node 2.
+// only the FORMAT file tells node 3 that a cluster exists. Node 3 must not bootstrap a second
+// cluster with node 2.
 func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -88,8 +90,8 @@ func TestVoterWithUnflushedStateDoesNotBootstrapAgain(t *testing.T) {
 	})
 }
 
-// One of three initial voters cannot bootstrap a cluster, but two can. The third starts after they
-// have acknowledged pushes, joins and votes.
+// One of three initial voters cannot bootstrap a cluster, but two can. The third voter starts after
+// the other two have acknowledged pushes. It must join the cluster and vote.
 func TestLateInitialVoterJoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -115,7 +117,7 @@ func TestLateInitialVoterJoins(t *testing.T) {
 }
 
 // The leader rejects a forwarded command that it cannot decode, for example from a newer version.
-// In the log it would stop every node.
+// If the command reached the log, it would stop every node.
 func TestUndecodableForwardedCommandIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3) // a fatal error of a node fails the test
@@ -156,8 +158,8 @@ func startGrownCluster(t *testing.T) *testCluster {
 }
 
 // Node 1 lists only itself as an initial voter. After losing its disk, it must not bootstrap a new
-// cluster, whose pushes no other node would have. It receives the data of the others, even if it
-// can only accept connections.
+// cluster, whose pushes no other node would have. Instead, node 1 must receive the data of the
+// other nodes, even if it cannot dial them.
 func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 	for _, dialFails := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
@@ -190,9 +192,9 @@ func TestWipedSoleInitialVoterRejoins(t *testing.T) {
 	}
 }
 
-// A voter stops when it has a leader's first entry but no cluster ID yet, and misses acknowledged
-// pushes. Its log shows that a cluster exists, so it must not bootstrap another one with a node
-// that has lost its disk.
+// A voter stops after it has received a leader's first entry, but before it has learned the cluster
+// ID. The voter then misses acknowledged pushes. Its log shows that a cluster exists, so it must
+// not bootstrap a second cluster with a node that has lost its disk.
 func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, stopped := stopNodeDuringBootstrap(t)
@@ -220,9 +222,9 @@ func TestVoterWithoutClusterIDDoesNotBootstrapAgain(t *testing.T) {
 	})
 }
 
-// stopNodeDuringBootstrap returns a new cluster with one stopped node that has an entry from a
-// leader and may vote, but does not know the cluster ID. It retries until the timing produces such
-// a node.
+// stopNodeDuringBootstrap returns a new cluster with one stopped node. That node has an entry from
+// a leader and may vote, but does not know the cluster ID. The function retries until the timing
+// produces such a node.
 func stopNodeDuringBootstrap(t *testing.T) (c *testCluster, stopped int) {
 	t.Helper()
 	for range 200 {
@@ -244,8 +246,8 @@ func stopNodeDuringBootstrap(t *testing.T) (c *testCluster, stopped int) {
 	return nil, 0
 }
 
-// The sole initial voter loses its disk while another node is down, so there is no leader. It
-// learns of the existing cluster from the third node's vote requests.
+// The sole initial voter loses its disk while another node is down, so there is no leader. The
+// wiped voter learns of the existing cluster from the third node's vote requests.
 func TestWipedSoleInitialVoterDetectsLeaderlessCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startGrownCluster(t)

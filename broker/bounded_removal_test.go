@@ -16,8 +16,8 @@ import (
 	"queen/stages/record"
 )
 
-// mustWait reports whether the listing of a sink's open window would wait for later commands. A
-// window that was listed once never may.
+// mustWait reports whether the listing of a sink's open window would wait for later commands. It
+// fails the test if a window that was already listed has to wait.
 func (a *retentionAudit) mustWait(l *modelSink) bool {
 	err := a.run.Read(func(r *state.Reader) error {
 		_, err := readLostRanges(r, a.tenant(), l.sink, l.queue, l.end)
@@ -30,8 +30,9 @@ func (a *retentionAudit) mustWait(l *modelSink) bool {
 	return pending
 }
 
-// This is the audit of TestEachRecordIsCommittedOrReportedLostOnce with deletes that record one
-// partition, or one append, and leave the rest to retain commands.
+// This test repeats the audit of TestEachRecordIsCommittedOrReportedLostOnce with a small limit on
+// deletes. A delete records the lost records of only one partition or one append, and later retain
+// commands finish the work.
 func TestContinuedDeletesReportEachRecordOnce(t *testing.T) {
 	t.Parallel()
 	postponed := 0
@@ -68,7 +69,9 @@ func pushToPartitions(tenant [16]byte, queue string, n int) []byte {
 	return p.Append(nil)
 }
 
-// The ranges do not fit into one page of the listing either.
+// One delete command cannot record the lost records of 5,000 partitions. The listing of a window
+// must wait until retain commands have recorded the rest. The lost ranges also fill more than one
+// page of the listing.
 func TestListingWaitsForAContinuedDelete(t *testing.T) {
 	const partitions = 5000
 	synctest.Test(t, func(t *testing.T) {
@@ -105,7 +108,8 @@ func TestListingWaitsForAContinuedDelete(t *testing.T) {
 }
 
 func TestQueuesTakeTurnsAtRetention(t *testing.T) {
-	commandsLeft := map[record.QueueID]int{1: 3, 2: 0, 3: 2, 4: 0} // that each queue will exhaust
+	// commandsLeft says how often each queue will use up the limit of a command.
+	commandsLeft := map[record.QueueID]int{1: 3, 2: 0, 3: 2, 4: 0}
 	var line retentionLine
 	line.add(1, 2, 3, 4)
 	var turns []record.QueueID

@@ -38,28 +38,29 @@ type Options struct {
 	// Now.
 	Elapsed func() time.Duration
 	Log     zerolog.Logger
-	Key     *encryption.Key // decrypts payloads for readers; nil: readers get the stored bytes
+	// Key decrypts payloads for readers. If it is nil, readers get the stored bytes.
+	Key *encryption.Key
 	// FS holds everything except the raft log. If it is nil, the OS file system is used and the
 	// directory is locked against other processes.
 	FS        vfs.FS
-	OpenStore func(dir string) (raftlog.Store, error) // the raft log; nil: on disk
-	Rand      io.Reader                               // cluster and request IDs; nil: crypto/rand
-	SealBytes int64                                   // length at which a segment is sealed; 0: 64 MiB
+	OpenStore func(dir string) (raftlog.Store, error) // opens the raft log; nil: on disk
+	Rand      io.Reader                               // source of random IDs; nil: crypto/rand
+	SealBytes int64                                   // size of a full segment file; 0: 64 MiB
 	// SnapshotBytes is the total size of full raft log files that triggers a snapshot; 0 means 512
 	// MiB.
 	SnapshotBytes int64
 	// DiskReserve is the free space in bytes below which nothing new is stored; 0 means 512 MiB, or
 	// half of the disk if that is less.
 	DiskReserve int64
-	// Fatal is called once, with the error after which only a restart is safe. The function must
-	// not wait for Close.
+	// Fatal is called once, with an error after which only a restart is safe. The function must not
+	// wait for Close.
 	Fatal func(error)
-	// FilterBytes is the memory for the filters that avoid most lookups of transaction IDs; 0 means
-	// 512 MiB.
+	// FilterBytes is the memory for the filters that let most duplicate checks skip the lookup of
+	// the transaction ID. 0 means 512 MiB.
 	FilterBytes int64
 	// Restart is called once, when a snapshot from another node is about to replace the state. The
-	// owner then has to close this broker and open a new broker on the same directory. Restart is
-	// required with Cluster, and must not wait for Close.
+	// broker's owner then has to close this broker and open a new broker on the same directory.
+	// Restart is required with Cluster, and must not wait for Close.
 	Restart func()
 	// ForceRecover makes this node the only member of its cluster, unless the previous start had
 	// this option too (recover.go).
@@ -93,11 +94,17 @@ func (opts Options) Validate() error {
 
 // Broker is one node: the replicated log and the state that results from the log.
 //
-// Open takes the lock, reads FORMAT and validates snapshots, segments, state and raft log
-// (startup.go). Validation modifies nothing unless the state or the segments must be restored from
-// a snapshot (restore.go). The segments are then truncated to match the state, raft replays the
-// remaining entries, and the cluster is bootstrapped if it is new. Close works in reverse: raft, so
-// that nothing more is applied; the state, which flushes; the segments; the lock.
+// Open starts the node in these steps:
+//
+//  1. It locks the data directory and reads the FORMAT file.
+//  2. It validates the snapshots, the segments (the files with the records), the state and the
+//     raft log (startup.go). If necessary, it restores the state and the segments from a snapshot
+//     (restore.go).
+//  3. It truncates the segments to match the state, and raft replays the remaining entries.
+//  4. It bootstraps the cluster, if the cluster is new.
+//
+// Close works in reverse. It stops raft first, so that nothing more is applied. It then flushes and
+// closes the state, closes the segments and releases the lock.
 //
 // Invariant: readers see only applied entries. After startup they see nothing until every entry
 // that was already in the log is applied.
@@ -108,18 +115,18 @@ type Broker struct {
 	segments        *segment.Store
 	state           *state.State
 	logStore        raftlog.Store // the raft log; nil once node owns it
-	base            raftlog.Base  // the entry that the newest complete snapshot covers
+	base            raftlog.Base  // the last entry that the newest complete snapshot covers
 	node            *raftnode.Node
 	mux             *peer.Mux // nil in single-node mode
 	snapshots       snapshotState
 	pendingRemovals []segment.Removal // files that the next reclaim deletes; guarded by snapshots.mu
 
-	wakeFlush chan struct{}         // signals that wakeFlushBytes more were applied
+	wakeFlush chan struct{}         // wakes the flush loop each time wakeFlushBytes were applied
 	ready     chan struct{}         // closed once the log is replayed and the cluster ID is known
-	space     diskSpace             // result of the last check
+	space     diskSpace             // free disk space, and how much of it commands have claimed
 	watchdog  watchdog              // reports an entry that is not applied in time
 	applyTime atomic.Int64          // nanoseconds spent in Apply since the last flush began
-	ballast   ballast               // disk space for a start on a full disk
+	ballast   ballast               // a file that is deleted to start on a full disk
 	backingUp atomic.Bool           // the stream of a backup is open
 	failure   atomic.Pointer[error] // the first fatal error
 
@@ -228,8 +235,8 @@ func (b *Broker) bootstrapSingleNode(ctx context.Context, clusterID [16]byte) er
 	return b.checkStateClusterID(clusterID)
 }
 
-// checkStateClusterID rejects the state of another cluster. The zero ID, of a node that has not
-// joined yet, matches any state.
+// checkStateClusterID rejects the state of another cluster. A node that has not joined its cluster
+// yet has the zero ID, which matches any state.
 func (b *Broker) checkStateClusterID(clusterID [16]byte) error {
 	if appliedID, known := b.state.ClusterID(); known && appliedID != clusterID && clusterID != [16]byte{} {
 		return clusterMismatchError(b.opts.Dir, stateDir, appliedID, clusterID)
@@ -273,8 +280,8 @@ func (b *Broker) Close() error {
 }
 
 // Propose makes one command durable, applies it, and returns the state's result
-// (raftnode.Node.Propose). While any live member has less free disk space than its reserve, a
-// command that stores data fails with a raftnode.DiskFullError.
+// (raftnode.Node.Propose). A command that stores data fails with a raftnode.DiskFullError while any
+// live member has less free space than its Options.DiskReserve.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
 	b.awaitClusterVersion(ctx, kind.ClusterVersion())
 	release, err := b.admit(ctx, kind, body)
@@ -294,7 +301,7 @@ func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (a
 	return response, err
 }
 
-// CatchUp waits until this node has applied every command whose result any node has returned so far
+// CatchUp waits until this node has applied every command that any node has acknowledged so far
 // (raftnode.Node.LeaderApplied).
 func (b *Broker) CatchUp(ctx context.Context) error {
 	index, err := b.node.LeaderApplied(ctx)
@@ -358,7 +365,8 @@ func (b *Broker) Log(tenant string) sinkapi.Log {
 	return &tenantLog{state: b.state, segments: b.segments, key: b.opts.Key, tenant: id, tenantErr: err}
 }
 
-// KV returns the namespace queen-s3 of one tenant. The broker must be open.
+// KV returns one tenant's KV namespace "queen-s3", where the sink keeps its state. The broker must
+// be open.
 func (b *Broker) KV(tenant string) sinkapi.KV {
 	id, err := parseTenantID(tenant)
 	return &replicatedKV{propose: b.Propose, tenant: id, tenantErr: err}

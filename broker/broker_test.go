@@ -80,7 +80,8 @@ func TestDataOfTwoClustersIsRejected(t *testing.T) {
 	if err := b.Open(t.Context()); err == nil || !strings.Contains(err.Error(), "cluster ID mismatch") {
 		t.Errorf("another FORMAT: %v", err)
 	}
-	// The state is ahead of its raft log: new entries would be skipped as already applied.
+	// Without its raft log, the state is ahead of the log. Open must fail, because new entries
+	// would be skipped as already applied.
 	b, err = New(diskOptions(t, one))
 	if err != nil {
 		t.Fatal(err)

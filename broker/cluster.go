@@ -18,11 +18,13 @@ import (
 
 // Cluster configures a node as a member of a cluster.
 type Cluster struct {
-	Self          peer.Member   // the node's ID, and the addresses at which others reach it
-	InitialVoters []peer.Member // used when the log is empty, and includes this node; none: wait to be added
-	Token         string        // shared by all nodes of the cluster
-	Listener      net.Listener  // accepts connections on the raft port
-	TLS           *tls.Config   // for the streams between nodes; nil: not encrypted
+	Self peer.Member // the node's ID, and the addresses at which others reach it
+	// InitialVoters is used only when the log is empty, and must include this node. Without
+	// InitialVoters, the node waits to be added to a cluster.
+	InitialVoters []peer.Member
+	Token         string       // shared by all nodes of the cluster
+	Listener      net.Listener // accepts connections on the raft port
+	TLS           *tls.Config  // for the streams between nodes; nil: not encrypted
 	// Failures is told of each wrong token or certificate. It may be nil.
 	Failures *authfail.Guard
 	// Dial opens a connection to host:port; nil means plain TCP.
@@ -47,9 +49,8 @@ func (c *Cluster) Validate() error {
 // handshakeID returns the ID by which nodes tell their own cluster from other clusters: the latest
 // recovery ID, or else the cluster ID. storedID is the cluster ID from FORMAT, or zero.
 //
-// storedID is used while the state has no cluster ID, which may last until a leader is elected. The
-// node must advertise an ID meanwhile, because an initial voter that lost its disk asks its peers
-// whether a cluster already exists.
+// The state may have no cluster ID until a leader is elected. Meanwhile the node advertises
+// storedID, so that a peer that has lost its disk learns that the cluster already exists.
 func (b *Broker) handshakeID(storedID [16]byte) [16]byte {
 	if id, ok := b.state.RecoveryID(); ok {
 		return id
@@ -110,8 +111,8 @@ func (b *Broker) closePeerPort() error {
 const readyPollInterval = 50 * time.Millisecond
 
 // awaitCluster waits until this node has applied every entry that was in its log at startup, and
-// knows the cluster ID, which a leader proposes. awaitCluster then writes the ID to FORMAT and
-// marks the broker ready. A failure is fatal.
+// has learned the cluster ID from a leader. awaitCluster then writes the ID to FORMAT and marks the
+// broker ready. A failure is fatal.
 func (b *Broker) awaitCluster(ctx context.Context, clusterID [16]byte) {
 	tick := time.NewTicker(readyPollInterval)
 	defer tick.Stop()

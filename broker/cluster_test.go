@@ -15,7 +15,7 @@ import (
 	"queen/internal/testutil/crashwal"
 )
 
-// Three empty nodes form one cluster with one ID. A push to any node reaches all of them, also
+// Three empty nodes form one cluster with one ID. A push to any node reaches all three nodes, also
 // across restarts.
 func TestClusterReplicatesAcrossRestarts(t *testing.T) { testReplication(t, nil) }
 
@@ -84,8 +84,8 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 	})
 }
 
-// A node that needs log entries that the others have truncated receives a snapshot, restarts from
-// it and catches up.
+// A node needs log entries that the other nodes have truncated. It receives a snapshot, restarts
+// from the snapshot and catches up.
 func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -151,9 +151,9 @@ func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 	})
 }
 
-// The single node gets a raft address. Two empty nodes are added, receive a snapshot because the
-// log was truncated, and are promoted. Then the first node is removed, and the others continue with
-// all data.
+// A single node is restarted with a raft address. Two empty nodes are added, receive a snapshot
+// because the log was truncated, and are promoted. Then the first node is removed, and the others
+// continue with all data.
 func TestSingleNodeGrowsIntoCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &testCluster{

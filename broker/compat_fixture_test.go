@@ -31,8 +31,9 @@ const (
 	maxArchiveBytes  = 300_000 // bytes
 )
 
-// fixtureMessageID derives the message ID of a fixture record from its transaction ID, which is the
-// message ID itself if the producer sent none.
+// fixtureMessageID derives the message ID of a fixture record from its transaction ID. If the
+// producer sent no transaction ID, the broker uses the message ID instead, so tx already is the
+// message ID.
 func fixtureMessageID(tx string) [16]byte {
 	if id, err := uuid.Parse(tx); err == nil {
 		return id
@@ -86,8 +87,8 @@ func firstRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 	putAppEntries(t, b, "before")
 }
 
-// secondRun is the workload before the kill. A snapshot in the middle flushes the state; raft
-// replays the rest.
+// secondRun is the workload before the kill. A snapshot in the middle flushes the state; the
+// commands after the snapshot are left for raft to replay.
 func secondRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 	t.Helper()
 	pushRounds(t, b, clock, 6, serial)
@@ -102,8 +103,8 @@ func secondRun(t *testing.T, b *Broker, clock *manualClock, serial *int) {
 	pushRounds(t, b, clock, 3, serial)
 }
 
-// pushRounds pushes into every partition, one round every 1.2 seconds: first each by itself, then
-// into several queues with one command.
+// pushRounds runs one round of pushes every 1.2 seconds. A round has one push for each partition,
+// and then one push into several queues at once.
 func pushRounds(t *testing.T, b *Broker, clock *manualClock, rounds int, serial *int) {
 	t.Helper()
 	for range rounds {
@@ -181,7 +182,8 @@ func pushEach(t *testing.T, b *Broker, serial *int) {
 			messages = append(messages, m)
 		}
 		want := 0
-		// Repeat a message within the append. One without a transaction ID is never a duplicate.
+		// Repeat a message within the append. A message without a transaction ID is never a
+		// duplicate.
 		if m := messages[0]; m.TxID != nil {
 			messages, want = append(messages, m), 1
 		}
@@ -231,8 +233,8 @@ func putSinkEntries(t *testing.T, b *Broker, k int) {
 	}
 }
 
-// putAppEntries writes an application's KV entries with no, short and long TTLs. Some are
-// overwritten, incremented or deleted.
+// putAppEntries writes an application's KV entries without a TTL, with a short TTL and with a long
+// TTL. Some entries are overwritten, incremented or deleted.
 func putAppEntries(t *testing.T, b *Broker, round string) {
 	t.Helper()
 	micros := func(d time.Duration) record.Micros { return record.Micros(d / time.Microsecond) }
@@ -269,11 +271,11 @@ type brokerDump struct {
 	text       string
 	records    []listedRecord
 	partitions []listedPartition
-	entries    map[string]kv.Entry // by namespace, a space, and key
+	entries    map[string]kv.Entry // keyed by namespace + " " + key
 }
 
-// dumpBroker reads all data of the default tenant. It omits the positions of frames in segments,
-// which a replay may change.
+// dumpBroker reads all data of the default tenant. It omits the byte positions of records in the
+// segment files, because a replay may change them.
 func dumpBroker(t *testing.T, b *Broker) *brokerDump {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

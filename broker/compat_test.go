@@ -48,8 +48,8 @@ func (c *manualClock) options(t testing.TB, dir string) Options {
 	return opts
 }
 
-// This build opens the data directory that each earlier build left after a kill, finds all its
-// contents, and can keep writing to it.
+// Each fixture is a data directory that an earlier build left after a kill. This build must open
+// the directory, find all its contents, and be able to keep writing to it.
 func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
 	t.Parallel()
 	if *newFixtureName != "" {
@@ -91,7 +91,7 @@ func TestOpensDataDirsOfEarlierBuilds(t *testing.T) {
 	}
 }
 
-// verifyFixture opens a directory whose log clock is at now, and compares its content.
+// verifyFixture opens a directory whose log clock is at now, and compares its dump with want.
 func verifyFixture(t *testing.T, dir string, now record.Micros, want string) {
 	clock := &manualClock{start: now.Time()}
 	b := startBroker(t, clock.options(t, dir))
@@ -203,8 +203,8 @@ func checkOpenWindow(t *testing.T, b *Broker, dump *brokerDump) {
 	}
 }
 
-// checkWritable pushes one record into every partition of a dump and into a new one, and checks the
-// version of every KV entry.
+// checkWritable pushes one record into every partition of a dump and into a new partition, and
+// checks the version of every KV entry.
 func checkWritable(t *testing.T, b *Broker, dump *brokerDump) {
 	t.Helper()
 	for _, p := range append(slices.Clone(dump.partitions), listedPartition{queue: "new queue", name: "new"}) {

@@ -48,7 +48,7 @@ const (
 
 // expectedData is the data that a directory must contain.
 type expectedData struct {
-	pushes  map[uint64]ackedPush // by first record
+	pushes  map[uint64]ackedPush // by the ID of the push's first record
 	entries map[string]string    // key -> value
 }
 
@@ -65,15 +65,15 @@ func smallFileOptions(dir string, log zerolog.Logger, fatal func(error)) Options
 	}
 }
 
-// buildDataDirs runs a workload and returns two data directories: as after a kill, and after a
-// clean close.
+// buildDataDirs runs a workload and returns two data directories: one as a kill would leave it, and
+// one after a clean close.
 func buildDataDirs(t *testing.T) map[string]dataDir {
 	t.Helper()
 	live, killed := filepath.Join(t.TempDir(), "live"), filepath.Join(t.TempDir(), "killed")
 	b := startBroker(t, smallFileOptions(live, zerolog.Nop(), func(err error) { t.Error("fatal:", err) }))
 	want := expectedData{pushes: make(map[uint64]ackedPush), entries: make(map[string]string)}
 	var mu sync.Mutex
-	for round := range 4 { // the last one is not flushed
+	for round := range 4 { // the last round is not flushed
 		var group errgroup.Group
 		for w := range 4 {
 			group.Go(func() error {
@@ -124,7 +124,7 @@ func buildDataDirs(t *testing.T) map[string]dataDir {
 }
 
 // copyWhenIdle copies the directory of a running node, and retries until nothing changed during the
-// copy (ticks are 500 ms apart). A renamed file counts as a change.
+// copy. An idle node writes only every 500 ms. A renamed file counts as a change.
 func copyWhenIdle(t *testing.T, b *Broker, from, to string) {
 	t.Helper()
 	for range 20 {
@@ -163,7 +163,7 @@ func fileKind(path string) string {
 		return "segments/*" + ext
 	case top == "state" && ext == ".sst":
 		return "state/*.sst"
-	case top == "state" && ext == ".log": // not used; closing leaves a trailer in it
+	case top == "state" && ext == ".log": // unused, but pebble writes a trailer on close
 		return "state/*.log"
 	case top == "state" && ext == "" && strings.Contains(name, "-"):
 		return "state/" + strings.TrimRight(name, "-0123456789") // MANIFEST, OPTIONS
@@ -177,8 +177,9 @@ type byteRange struct {
 	from, to int64
 }
 
-// rangesByKind lists the ranges of a directory by kind. It leaves out the unwritten zeros at the
-// end of the newest raft log file, and the space between the records of raft/acked.
+// rangesByKind returns the byte ranges in which to flip bits, for each kind of file in a directory.
+// It leaves out the unwritten zeros at the end of the newest raft log file, and the gap between the
+// two slots of raft/acked.
 func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 	t.Helper()
 	kinds := make(map[string][]byteRange)
@@ -187,7 +188,7 @@ func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 			return err
 		}
 		text, err := os.ReadFile(filepath.Join(dir, path))
-		if err != nil || len(text) == 0 { // locks, and pebble's markers, which consist only of a name
+		if err != nil || len(text) == 0 { // lock files and pebble's marker files are empty
 			return err
 		}
 		kind := fileKind(path)
@@ -204,8 +205,8 @@ func rangesByKind(t *testing.T, dir string) map[string][]byteRange {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// The newest file of the raft log is a kind of its own, since its end may be torn. So are the
-	// last bytes that were written to it.
+	// The end of the newest raft log file may be torn, so that file counts as a separate kind. Its
+	// last 120 written bytes are another kind.
 	logs := kinds["raft/*.wal"]
 	slices.SortFunc(logs, func(a, b byteRange) int { return strings.Compare(a.path, b.path) })
 	newest := len(logs) - 1
@@ -355,7 +356,8 @@ func checksummedInSnapshot(path string) bool {
 		(strings.HasPrefix(kind, "state/") && kind != "state/*.sst"))
 }
 
-// withoutState returns a copy of a directory that only a snapshot can repair.
+// withoutState returns a copy of a data directory without its state. Only the snapshot can repair
+// that copy.
 func withoutState(t *testing.T, f dataDir) dataDir {
 	t.Helper()
 	without := dataDir{dir: filepath.Join(t.TempDir(), "without"), want: f.want}
@@ -365,13 +367,15 @@ func withoutState(t *testing.T, f dataDir) dataDir {
 }
 
 // checkErrorNamesFile checks that err names the corrupt file or an entry of the raft log. For
-// pebble's MANIFEST and OPTIONS the directory is enough, because the error may be about a file
-// listed in them.
+// pebble's MANIFEST and OPTIONS the directory is enough, because the error may be about a file that
+// these files list.
 func checkErrorNamesFile(err error, path string) error {
 	text, base := err.Error(), filepath.Base(path)
 	if _, file, linked := strings.Cut(base, "-"); linked && strings.HasPrefix(path, snapshotsDir) &&
 		strings.HasSuffix(base, ".seg") {
-		base = file // linked under the name of its queue's directory
+		// A snapshot prefixes each segment's name with its queue directory. The error may name the
+		// segment without that prefix.
+		base = file
 	}
 	listed := strings.HasPrefix(base, "MANIFEST") || strings.HasPrefix(base, "OPTIONS")
 	switch {
@@ -440,8 +444,8 @@ func verifyKV(b *Broker, want map[string]string) error {
 	})
 }
 
-// verifyDedup pushes all records again: each must be a duplicate, at its old offset. A new record
-// follows after them.
+// verifyDedup pushes all records again: each must be reported as a duplicate, with its old offset.
+// A new record must then get the next free offset.
 func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) error {
 	next := make(map[string]int64)
 	for _, first := range slices.Sorted(maps.Keys(want)) {
@@ -477,7 +481,7 @@ func verifyDedup(ctx context.Context, b *Broker, want map[uint64]ackedPush) erro
 	return err
 }
 
-// testSeed returns QUEEN_TEST_SEED, by default 1. `make corruption` sets a new one for each run.
+// testSeed returns QUEEN_TEST_SEED, by default 1. `make corruption` sets a new seed for each run.
 func testSeed(t *testing.T) uint64 {
 	t.Helper()
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("QUEEN_TEST_SEED"), "1"), 10, 64)

@@ -31,8 +31,8 @@ const (
 	outgoingDir  = "snapshots-outgoing" // the snapshot that a backup is reading
 	recoveryFile = "RECOVERY"
 	restoreFile  = "RESTORE"
-	// fromLeader is the second line of RESTORE if the snapshot came from another node. The raft log
-	// then continues from the snapshot.
+	// fromLeader is the second line of RESTORE if the snapshot came from another node. In that case
+	// the raft log must be made to continue from the snapshot.
 	fromLeader = "from leader"
 )
 
@@ -40,7 +40,7 @@ const (
 const (
 	formatFullLog      = "queen data 1" // the raft log begins with its first entry
 	formatTruncatedLog = "queen data 2" // the log may be truncated up to a snapshot
-	formatClustered    = "queen data 3" // the same, for a cluster member
+	formatClustered    = "queen data 3" // like formatTruncatedLog, for a cluster member
 	noClusterID        = "seed -"       // the node does not know its cluster ID yet
 )
 
@@ -71,8 +71,9 @@ func loadOrCreateClusterID(disk vfs.FS, dir string, random io.Reader, clustered 
 	return clusterID, err
 }
 
-// subdirsWithFormat returns the subdirectories that hold a copy of FORMAT, because nothing else in
-// them identifies their cluster. The state stores the cluster ID itself.
+// subdirsWithFormat returns the subdirectories that hold a copy of FORMAT. Only that copy says
+// which cluster their files belong to. The state directory needs no copy, because the state
+// contains the cluster ID.
 func subdirsWithFormat() []string { return []string{raftDir, segmentsDir} }
 
 // checkSubdirClusterIDs fails if a subdirectory belongs to another cluster, or has data but no
@@ -98,8 +99,8 @@ func checkSubdirClusterIDs(disk vfs.FS, dir string, clusterID [16]byte) error {
 		if err != nil {
 			return err
 		}
-		// A zero ID remains if the process stopped while recording a cluster ID that it had just
-		// learned.
+		// foundID is zero if the process learned the cluster ID, and stopped before it had written
+		// the ID to this copy of FORMAT.
 		if foundID != clusterID && clusterID != [16]byte{} && foundID != [16]byte{} {
 			return clusterMismatchError(dir, subdir, foundID, clusterID)
 		}
@@ -233,7 +234,8 @@ func createDataDir(disk vfs.FS, dir string) error {
 }
 
 // createSubdirs durably creates the subdirectories and their copies of FORMAT. Without the sync of
-// the parent, a power loss could remove a new directory along with a synced raft log in it.
+// the parent, a power loss could remove a new directory along with the raft log in it, even if the
+// log's files were synced.
 func createSubdirs(disk vfs.FS, dir, format string, clusterID [16]byte) error {
 	for _, name := range []string{raftDir, stateDir, segmentsDir} {
 		if err := disk.MkdirAll(filepath.Join(dir, name), 0o755); err != nil {
@@ -259,8 +261,8 @@ func createSubdirs(disk vfs.FS, dir, format string, clusterID [16]byte) error {
 // dirLock is an flock on the LOCK file, held while the node runs. The kernel releases the lock
 // however the process ends.
 //
-// Do not replace dirLock with vfs.FS.Lock, which uses fcntl locks. On Linux these do not conflict
-// with flock, so an older and a newer binary could open the same directory at once.
+// Do not replace dirLock with vfs.FS.Lock, which uses fcntl locks. On Linux, fcntl locks do not
+// conflict with flock, so an older and a newer binary could open the same directory at once.
 type dirLock struct{ file *os.File }
 
 // lockDataDir locks the data directory, and fails at once if another process holds the lock.

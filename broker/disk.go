@@ -13,17 +13,18 @@ import (
 )
 
 const (
-	// defaultDiskReserve is the default of Options.DiskReserve. The reserve has room for the last
-	// command that was admitted, a new raft log file, and pebble's flushes and compactions.
+	// defaultDiskReserve is the default of Options.DiskReserve. The reserve is the space that is
+	// kept free on the disk. It has room for the last command that was admitted, a new raft log
+	// file, and pebble's flushes and compactions.
 	defaultDiskReserve = 512 << 20
-	// lowSpaceMargin is the free space above the reserve at which the broker starts to free the
-	// space that the raft log and the snapshot hold. Otherwise pushes could be rejected while that
-	// space is still reclaimable.
+	// lowSpaceMargin says when the disk counts as low: when less than the reserve plus this margin
+	// is free. The broker then frees the space that the raft log and the snapshot hold, so that
+	// pushes are not rejected while that space could be reclaimed.
 	lowSpaceMargin = 256 << 20
-	diskCheckBytes = 1 << 20 // free space is checked each time apply has written this many bytes
+	diskCheckBytes = 1 << 20 // free space is checked each time Apply has written this many bytes
 
-	// minLogRoom is the total size of growsLog commands that may be in flight however little disk
-	// space is free.
+	// minLogRoom is how many bytes commands of the class growsLog may claim together, even if less
+	// disk space is free.
 	minLogRoom = 4 << 20
 	// maxSpaceWait is how long a command waits for disk space. Two rounds of the flush loop are
 	// enough to truncate the raft log.
@@ -32,15 +33,16 @@ const (
 
 // diskSpace keeps commands from filling the disk.
 //
-// Free space shows only what was written, but a command is written some time after it is admitted.
-// A hundred small acks that are admitted together can copy gigabytes of dead letters. So each
-// command claims the most that it can write, and holds the claim until it is applied. A command
-// waits while the earlier claims exceed the free space above the reserve. At most one command can
-// therefore reach into the reserve.
+// A command is written some time after it is admitted, and the free space does not show the command
+// until then. A hundred small acks that are admitted together can write gigabytes, because an ack
+// may copy records as dead letters. So each command claims the most that it can write, and holds
+// the claim until it is applied. A command waits while the earlier claims exceed the room, which is
+// the free space above the reserve. At most one command can therefore reach into the reserve.
 //
-// A tenant's commands may wait in the proposer for seconds, and must not hold up other tenants. So
-// a tenant's own claims count twice, and a tenant gets about half of the room that the other
-// tenants leave: 50 of 100 MiB, or 30 MiB if the others have claimed 40.
+// A tenant's commands may wait in the proposer for seconds, and their claims must not hold up other
+// tenants. So a tenant may claim only about half of the room that the other tenants leave: 50 of
+// 100 MiB, or 30 MiB if the others have claimed 40. To get this limit, tryClaim counts the tenant's
+// own claims twice.
 //
 // Commands that store nothing, such as pops, may use half of the reserve, because they only make
 // the raft log grow. Beyond that they wait until a snapshot has truncated the log.
@@ -54,15 +56,15 @@ type diskSpace struct {
 
 	mu       sync.Mutex
 	dataRoom int64                // free bytes above the reserve
-	logRoom  int64                // free bytes above what is kept from the raft log; may be negative
-	claimed  int64                // by the commands in flight
-	byTenant map[[16]byte]int64   // the same claims
-	peers    map[string]peerSpace // of the other members, by ID
+	logRoom  int64                // free bytes that growsLog commands may use; may be negative
+	claimed  int64                // bytes claimed by the commands in flight
+	byTenant map[[16]byte]int64   // the claimed bytes of each tenant
+	peers    map[string]peerSpace // free space of the other members, by node ID
 	changed  chan struct{}        // closed when the room or the claims change; nil if nobody waits
 }
 
-// DiskReserve returns the free bytes below which nothing new is stored, for a value of
-// Options.DiskReserve and a disk of total bytes.
+// DiskReserve returns how many bytes are kept free on a disk of total bytes. option is the value of
+// Options.DiskReserve.
 func DiskReserve(option int64, total uint64) uint64 {
 	return cmp.Or(uint64(option), min(defaultDiskReserve, total/2))
 }
@@ -136,8 +138,8 @@ func (b *Broker) hasSealedLog() bool {
 	}
 }
 
-// tryClaim is one attempt of claimSpace. If it fails and changed is not nil, the caller waits for
-// changed and tries again.
+// tryClaim is one attempt of claimSpace. If tryClaim fails and changed is not nil, the caller waits
+// for changed and tries again.
 func (s *diskSpace) tryClaim(
 	use diskUse, written func() int64, hasSealedLog func() bool,
 ) (changed <-chan struct{}, err error) {

@@ -16,29 +16,32 @@ import (
 // leader already has the reports.
 //
 // A report is out of date when it arrives, and a lagging member has yet to store some entries. So a
-// report names the last entry that the member has applied, and the bytes that this node has written
-// for later entries are subtracted from the report. If node 3 reports 100 MiB of room at entry 50,
-// and entries 51 to 60 took 30 MiB here, node 3 has 70 MiB left.
+// report names the last entry that the member has applied, and this node subtracts from the
+// reported room what it has written for later entries. If node 3 reports 100 MiB of room at entry
+// 50, and entries 51 to 60 took 30 MiB here, node 3 has 70 MiB left.
 //
 // A member without a recent report is ignored: the cluster must work while a node is down.
 const (
 	spacePollInterval = time.Second // also the timeout of a poll
-	maxMissedPolls    = 5           // after which a member's report is dropped
-	// maxWriteMarks covers 10 minutes of polls. A member that lags by more is charged for the
-	// last 10 minutes only.
+	maxMissedPolls    = 5           // a member's report is dropped after this many missed polls
+	// maxWriteMarks covers 10 minutes of polls. If a member lags by more, only the bytes of the
+	// last 10 minutes are subtracted from its room.
 	maxWriteMarks = 600
 )
 
 // peerSpace is the latest report of another member.
 type peerSpace struct {
-	room    int64 // raftnode.SpaceReport.Room
-	written int64 // state.Written of this node when it was at the member's applied index, or less
-	missed  int   // polls since the report
+	room int64 // free bytes above the member's reserve
+	// written is at most the bytes (state.Written) that this node had written when it applied the
+	// last entry in the report.
+	written int64
+	missed  int // polls since the report
 }
 
 func (p peerSpace) full() bool { return p.room < 0 }
 
-// writeMark says that state.Written was at least written once this node had applied index.
+// writeMark records that this node had written at least this many bytes (state.Written) when it had
+// applied the entry at index.
 type writeMark struct {
 	index   uint64
 	written int64
@@ -47,8 +50,8 @@ type writeMark struct {
 // writeMarks has a mark for each recent poll, oldest first.
 type writeMarks []writeMark
 
-// writtenAt returns the written field of the last mark at or before index, or else of the oldest
-// mark.
+// writtenAt returns the written bytes of the last mark at or before index. If there is no such
+// mark, it uses the oldest mark.
 func (marks writeMarks) writtenAt(index uint64) int64 {
 	for _, m := range slices.Backward(marks) {
 		if m.index <= index {
@@ -62,7 +65,9 @@ func (marks writeMarks) writtenAt(index uint64) int64 {
 // sends no report. Such a node stores no entries until the snapshot arrives, and must not block
 // writes if the snapshot never fits.
 func (b *Broker) reportSpace() (report raftnode.SpaceReport, ok bool) {
-	applied := b.state.Applied() // before the check, so that the check accounts for this entry
+	// Read the index before the free space, so that the free space includes the effect of that
+	// entry.
+	applied := b.state.Applied()
 	if applied < b.snapshots.offeredIndex.Load() {
 		return report, false
 	}
@@ -78,7 +83,8 @@ func (b *Broker) peerSpaceLoop(ctx context.Context) {
 	defer tick.Stop()
 	var marks writeMarks
 	for {
-		written := b.state.Written() // before the index, as writeMark requires
+		// Read the bytes before the index, so that the mark includes no bytes of later entries.
+		written := b.state.Written()
 		marks = append(marks, writeMark{index: b.state.Applied(), written: written})
 		marks = marks[max(0, len(marks)-maxWriteMarks):]
 		b.pollPeerSpace(ctx, marks)
@@ -102,7 +108,7 @@ func (b *Broker) pollPeerSpace(ctx context.Context, marks writeMarks) {
 			continue
 		}
 		polls.Go(func() {
-			// raft logs a member that does not respond.
+			// The error is ignored, because raft already logs a member that does not respond.
 			if report, err := b.node.AskSpace(ctx, id); err == nil {
 				b.setPeerSpace(id, peerSpace{room: report.Room, written: marks.writtenAt(report.Applied)})
 			}

@@ -42,7 +42,8 @@ func startSpaceCluster(t *testing.T) *spaceCluster {
 	return c
 }
 
-// roles returns the IDs of the leader and of its two followers.
+// roles returns the IDs of the leader and of its two followers. The tests give the follower "small"
+// a small disk.
 func (c *spaceCluster) roles() (leader, follower, small int) {
 	leader, err := strconv.Atoi(c.nodes[1].Status().Leader)
 	must(c.t, err)
@@ -75,7 +76,8 @@ func TestFullFollowerStopsPushesButNotDeletes(t *testing.T) {
 		defer c.stopAll()
 		leader, follower, small := c.roles()
 		must(t, c.tryPush(leader, 10))
-		// The other follower gets no reports, so the leader has to reject what it forwards.
+		// The other follower gets no space reports from the small node. So the leader has to reject
+		// the pushes that this follower forwards.
 		c.net.Cut(testMember(follower).Raft, testMember(small).Raft, true)
 		c.setFree(small, testReserve-1)
 		for via := 1; via <= 3; via++ {
@@ -128,7 +130,7 @@ func TestEntriesThatAFollowerLacksCountAgainstItsRoom(t *testing.T) {
 		c.setFree(small, testReserve+50<<10)
 		// The small node gets no more entries, but still reports its room to the follower.
 		c.net.Cut(testMember(leader).Raft, testMember(small).Raft, true)
-		for range 3 { // each takes 20 KiB: 10 in the raft log and 10 in a segment
+		for range 3 { // each push takes 20 KiB: 10 in the raft log and 10 in a segment
 			must(t, c.tryPush(follower, 10<<10))
 		}
 		c.requireFull(c.tryPush(follower, 10), small)
@@ -162,7 +164,7 @@ func TestNodeThatReturnsAfterTheLogWasTruncatedDelaysNoPush(t *testing.T) {
 		c := startSpaceCluster(t)
 		defer c.stopAll()
 		c.makeNode3Lag()
-		c.space[3].free.Store(testReserve + 1<<10) // less than the entries that it has missed
+		c.space[3].free.Store(testReserve + 1<<10) // less room than the missed entries need
 		c.start(3, false)
 		for range 20 {
 			time.Sleep(spacePollInterval / 2)

@@ -23,7 +23,7 @@ import (
 	"queen/stages/record"
 )
 
-// With these sizes, the ballast has 1 KiB.
+// The ballast file takes an eighth of testDiskBytes, so it has 1 KiB in these tests.
 const (
 	testDiskBytes = 8 << 10
 	testReserve   = 200 << 20
@@ -258,7 +258,8 @@ func TestSnapshotKeepsNoDeletedQueueForLong(t *testing.T) {
 	})
 }
 
-// An ack may wait for seconds behind other commands of its tenant, and holds its claim meanwhile.
+// An ack may wait for seconds behind other commands of its tenant, and meanwhile holds its claim on
+// disk space. Other tenants must still be able to push.
 func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts, disk := reportingOptions(t)
@@ -278,7 +279,8 @@ func TestClaimsOfOneTenantLeaveRoomForOthers(t *testing.T) {
 
 func TestLowSpaceShortensTheWaitForALaggingFollower(t *testing.T) {
 	b := &Broker{}
-	b.snapshots.delayTicks = snapshotRetryTicks // as compactLog leaves it, while the disk has room
+	// Set the state that compactLog leaves when a lagging follower still needs the log.
+	b.snapshots.delayTicks = snapshotRetryTicks
 	b.snapshots.logHeld = true
 	b.space.low.Store(true)
 	_, err := b.snapshotDue(true)

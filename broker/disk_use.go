@@ -13,10 +13,11 @@ import (
 type diskClass uint8
 
 const (
-	// storesData commands add data that stays. They are rejected below the reserve.
+	// storesData commands add data that stays. They are rejected when less than the reserve
+	// (Options.DiskReserve) is free.
 	storesData diskClass = iota
-	// growsLog commands read, make progress or delete, so they store nothing. But each makes the
-	// raft log grow, and a client can send any number of them.
+	// growsLog commands store nothing: they only read, advance a consumer or delete. But each such
+	// command makes the raft log grow, and a client can send any number of them.
 	growsLog
 	// essential commands are never held back: the cluster, the sink or the operator needs them to
 	// free space, and no client can send many.
@@ -31,7 +32,7 @@ type diskUse struct {
 }
 
 // maxCopiedBytes is about the most that a command copies from stored data: the dead letters of an
-// ack, or the records of timers.
+// ack, or the records of the timers that fire.
 const maxCopiedBytes = 64 << 20
 
 // diskUseOf classifies a command. A new kind that stores data needs a case here.
@@ -54,7 +55,8 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	case command.KindTransaction:
 		err = b.classifyTransaction(&use, body)
 	case command.KindPop, command.KindConfigure, command.KindDelete:
-		if b.space.anyFull() { // these write little, so the state is only consulted when it matters
+		// These commands write little, so their class is looked up only when a disk is full.
+		if b.space.anyFull() {
 			use.class, err = b.queueCommandClass(kind, body)
 		}
 	case command.KindTick, command.KindRetain, command.KindExpire, command.KindSweep,
@@ -65,8 +67,9 @@ func (b *Broker) diskUseOf(kind command.Kind, body []byte) (use diskUse, err err
 	return use, err
 }
 
-// kvClass classifies a KV batch. Entries of sinks and of the control plane are essential: no client
-// can write them, and the control plane checks the disk itself before adding an entry.
+// kvClass classifies a KV batch. Entries of sinks and of the control plane are essential. That is
+// safe because no client can write these entries, and the control plane checks the disk itself
+// before it adds an entry.
 func kvClass(body []byte) (diskClass, error) {
 	batch, err := command.DecodeKV(body)
 	writesSinkEntry := func(op kv.Op) bool { return op.NS == state.SinkNamespace && op.Kind.Writes() }

@@ -36,7 +36,8 @@ func TestPendingClockJumpCausesNoStreamOfFireCommands(t *testing.T) {
 		before := b.state.Applied()
 		offset.Store(int64(time.Hour)) // the leader follows a jump after a minute
 		time.Sleep(9900 * time.Millisecond)
-		if entries := b.state.Applied() - before; entries > 22 || len(c.appends(1, "orders")) > 0 { // 20 are ticks
+		// The leader proposes two ticks per second, which account for 20 of the entries.
+		if entries := b.state.Applied() - before; entries > 22 || len(c.appends(1, "orders")) > 0 {
 			t.Errorf("%d entries and %d appends before the timer is due", entries, len(c.appends(1, "orders")))
 		}
 		time.Sleep(200 * time.Millisecond)

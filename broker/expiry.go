@@ -8,12 +8,12 @@ import (
 	"queen/broker/state"
 )
 
-// expiryInterval is the wait after all expired documents were removed. Nobody can read an expired
-// document, so the wait only delays freeing disk space.
+// expiryInterval is the pause after all expired KV entries were removed. Nobody can read an expired
+// entry, so the pause only delays freeing disk space.
 const expiryInterval = time.Second
 
-// expiryLoop proposes expire commands while this node leads. As long as expired documents are left,
-// it proposes the next command without a pause.
+// expiryLoop proposes expire commands while this node leads. As long as expired KV entries are
+// left, it proposes the next command without a pause.
 func (b *Broker) expiryLoop(ctx context.Context) {
 	var cursor state.ExpiryCursor
 	for ctx.Err() == nil {
@@ -27,7 +27,7 @@ func (b *Broker) expiryLoop(ctx context.Context) {
 	}
 }
 
-// removeExpired removes some expired documents, and reports whether to continue at once.
+// removeExpired removes some expired KV entries, and reports whether to continue at once.
 func (b *Broker) removeExpired(ctx context.Context, cursor *state.ExpiryCursor) bool {
 	expire, more, err := b.state.PrepareExpire(cursor)
 	if err != nil {

@@ -10,10 +10,10 @@ import (
 
 const (
 	flushInterval      = 5 * time.Second // keeps the replay after a restart short
-	smallFlushBytes    = 16 << 20        // with fewer unflushed bytes, wait for maxFlushDelayTicks
-	smallFlushTime     = time.Second     // flush anyway if applying took this long, because a replay would too
+	smallFlushBytes    = 16 << 20        // a flush of fewer bytes waits for maxFlushDelayTicks
+	smallFlushTime     = time.Second     // even a few bytes are flushed if applying them took this long
 	maxFlushDelayTicks = 6               // in units of flushInterval
-	flushBytes         = 256 << 20       // keeps pebble's memory small
+	flushBytes         = 256 << 20       // this many bytes are flushed at once, to bound pebble's memory
 	wakeFlushBytes     = 64 << 20        // the loop wakes each time this many bytes were applied
 	compactInterval    = 2 * time.Second // between compactions for deleted entries
 )
@@ -51,10 +51,10 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, err
 }
 
-// flushLoop makes the applied state durable outside of the raft log, every 5 s and after every 256
-// MiB. If little was applied, the loop waits up to 30 s: a broker that only renews leases keeps
-// rewriting the same keys, and each flush costs pebble a table and compaction work. The loop also
-// checks disk space, deletes obsolete files and takes snapshots.
+// flushLoop makes the applied state durable outside of the raft log, every 5 s and after every
+// 256 MiB. If little was applied, the loop waits up to 30 s. Otherwise a broker that only renews
+// sink leases would flush the same keys again and again, and each flush costs pebble a table and
+// compaction work. The loop also checks disk space, deletes obsolete files and takes snapshots.
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
@@ -117,16 +117,17 @@ func (b *Broker) compactLoop(ctx context.Context) {
 	}
 }
 
-// flushDue reports whether to flush the state, given the ticks since the last flush. With urgent
-// set, any amount of unflushed data is due. That is the case when files await deletion, or when a
+// flushDue reports whether to flush the state, given the ticks since the last flush. If urgent is
+// set, any unflushed data is flushed. The caller sets urgent when files await deletion, or when a
 // replay would take long.
 func flushDue(unflushed int64, ticks int, urgent bool) bool {
 	return unflushed >= smallFlushBytes || (unflushed > 0 && (ticks >= maxFlushDelayTicks || urgent))
 }
 
-// reclaim deletes the files of records removed by retention or a queue deletion. It waits one tick
-// after the last reference is gone, so that readers that found the files earlier can finish. The
-// snapshot lock is held because a concurrent snapshot would miss the files.
+// reclaim deletes the files of records removed by retention or a queue deletion. Each call deletes
+// the files that the previous call found unused, so readers that still use a file have one tick of
+// the flush loop to finish. reclaim holds the snapshot lock, so that no file disappears while a
+// snapshot is being taken.
 func (b *Broker) reclaim() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()
@@ -144,8 +145,8 @@ func (b *Broker) reclaim() error {
 	return err
 }
 
-// flush makes the state durable, along with the part of the raft log that is not synced with each
-// entry.
+// flush makes the state durable, along with the raft log's record of its last index, which is not
+// synced with each entry.
 func (b *Broker) flush() error {
 	if err := b.state.Flush(); err != nil {
 		return err

@@ -2,8 +2,8 @@ package broker
 
 import "testing"
 
-// A tick flushes a large backlog at once, a small one after six ticks, and any backlog if files
-// await deletion. It never flushes without data.
+// At a tick, the flush loop flushes a large amount of data at once, and a small amount after six
+// ticks. If files await deletion, it flushes any amount. It never flushes if there is no data.
 func TestFlushDue(t *testing.T) {
 	for _, c := range []struct {
 		unflushed  int64

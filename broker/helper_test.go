@@ -51,7 +51,7 @@ func startBroker(t testing.TB, opts Options) *Broker {
 	return b
 }
 
-// testMessage returns record n of a test. Its content follows from n and the size.
+// testMessage returns record n of a test. Its content depends only on n and size.
 func testMessage(n uint64, size int) segment.Message {
 	var m segment.Message
 	binary.BigEndian.PutUint64(m.ID[8:], n)
@@ -61,7 +61,7 @@ func testMessage(n uint64, size int) segment.Message {
 	return m
 }
 
-// pushBody returns a push of messages first .. first+count-1 into one partition.
+// pushBody returns a push of count test records into one partition. Their numbers start at first.
 func pushBody(queue, partition string, first uint64, count, size int) []byte {
 	var block []byte
 	for i := range count {

@@ -21,9 +21,10 @@ var errNoQueue = errors.New("unknown queue")
 
 // tenantLog implements sinkapi.Log over the applied state of one tenant.
 //
-// Invariant: everything that a call returns comes from one view. The view of a queue's log is taken
-// under the state's read lock, together with the metadata that determines what to read. The log is
-// read after the lock is released, which is safe because appends are immutable.
+// Invariant: everything that a call returns comes from one view, which is a queue's log as of one
+// moment. A call takes the view under the state's read lock, together with the metadata that
+// determines what to read. It reads the log after releasing the lock, which is safe because appends
+// are immutable.
 type tenantLog struct {
 	state     *state.State
 	segments  *segment.Store
@@ -39,7 +40,7 @@ const (
 	partitionsPerLock = 4096 // partitions looked up per lock acquisition
 )
 
-// SafeTime returns the safe time of this node.
+// SafeTime returns the time up to which this node has applied the log.
 func (l *tenantLog) SafeTime() record.Micros { return l.state.Now() }
 
 // ChangedQueues returns the queues of the tenant that have an append timestamped at or after since.
@@ -75,7 +76,9 @@ func (l *tenantLog) Headers(
 			if _, err := l.lookupQueue(r, queue); err != nil {
 				return err
 			}
-			if !r.IsHidden(queue) { // a deleted queue is readable only through an already open window
+			// A hidden queue is deleted, and can be read only through a window that was already
+			// open.
+			if !r.IsHidden(queue) {
 				view = r.Segments(queue)
 				live = r.Removed(queue).Live(from, before)
 			}
@@ -133,7 +136,8 @@ func (l *tenantLog) Preview(
 	ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 ) (record.Listing, error) {
 	bounds := func(*state.Reader, string) (record.Micros, record.Micros, error) { return start, end, nil }
-	return l.listWindow(ctx, queue, sink, k, start, bounds) // the previous window reports earlier losses
+	// Records that were lost before start are left out, because the previous window reports them.
+	return l.listWindow(ctx, queue, sink, k, start, bounds)
 }
 
 // boundsFunc returns the time range of a window of the named queue.
@@ -177,7 +181,8 @@ func (l *tenantLog) listWindow(
 }
 
 // readPages calls read repeatedly, each time with a new view, until read reports that there is no
-// more. While the lost ranges are not final, readPages waits for the next raft entry.
+// more. If read fails because the ranges of lost records are not final yet, readPages waits for the
+// next raft entry and tries again.
 func (l *tenantLog) readPages(ctx context.Context, read func(*state.Reader) (more bool, err error)) error {
 	for {
 		var more bool
@@ -201,7 +206,8 @@ func (l *tenantLog) readPages(ctx context.Context, read func(*state.Reader) (mor
 	}
 }
 
-// queueName returns the name of a queue, or the name that a placeholder stands for.
+// queueName returns the name of a queue. id may also be a placeholder: an ID that stands for a
+// deleted queue whose lost records the sink still has to list.
 func (l *tenantLog) queueName(r *state.Reader, id record.QueueID, sink string) (string, error) {
 	if name, ok := r.PlaceholderName(l.tenant, sink, id); ok {
 		return name, nil
@@ -214,7 +220,7 @@ func (l *tenantLog) queueName(r *state.Reader, id record.QueueID, sink string) (
 }
 
 // checkListable rejects a deleted queue or a placeholder unless the sink's next window comes from
-// that queue. Otherwise the window might leave out the records of another queue of that name.
+// that queue. Otherwise the window might leave out the records of another queue with the same name.
 func (l *tenantLog) checkListable(r *state.Reader, id record.QueueID, sink, name string) error {
 	if !r.IsHidden(id) && !state.IsPlaceholder(id) {
 		return nil
@@ -268,8 +274,8 @@ func (l *tenantLog) Bodies(
 	return l.segments.Bodies(ctx, list, appends, visit)
 }
 
-// Positions returns, for each partition of a queue, the offset at which reading resumes from the
-// time at. That time must not be ahead of the log clock.
+// Positions returns, for each partition of a queue, the offset of the first record with a timestamp
+// >= at. The time at must not be ahead of the log clock.
 func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]sinkapi.Position, error) {
 	if state.IsPlaceholder(queue) {
 		return nil, nil
@@ -301,7 +307,9 @@ func (l *tenantLog) Positions(ctx context.Context, queue record.QueueID, at reco
 		}
 		for _, p := range page {
 			after = p.ID
-			if p.Created >= at { // a partition's first record has its creation time
+			// A partition is created by its first record, so this partition has no record before
+			// at.
+			if p.Created >= at {
 				continue
 			}
 			offset, err := offsetAt(view, p, at)

@@ -8,8 +8,9 @@ import (
 	"syscall"
 )
 
-// restrictDataDir closes a data directory to other users. The directory may have been made by an
-// operator, or by an earlier build, whose files have mode 0644.
+// restrictDataDir closes a data directory to other users. An existing directory may be readable by
+// everyone, because an operator created it, or because an earlier build wrote its files with mode
+// 0644.
 //
 // Changing the directory and its subdirectories is enough to protect all files below them. The top
 // directory is left unchanged if it also serves another purpose, as /tmp or /var/lib would.
@@ -37,9 +38,9 @@ func restrictDataDir(dir string) error {
 // restrictDir removes the permissions of the group and of others from a directory that this process
 // owns. A directory with the sticky bit is meant for all users, and is left unchanged.
 //
-// With the setgid bit, the group keeps its permissions. Kubernetes sets the setgid bit and the
-// group's permissions for fsGroup, and would restore both on every file of the volume at each
-// start.
+// If the directory has the setgid bit, the group keeps its permissions. Kubernetes sets that bit
+// and the group's permissions on a volume with fsGroup. If they were removed, Kubernetes would set
+// them again on every file of the volume, at each start.
 func restrictDir(dir string) error {
 	info, err := os.Stat(dir)
 	if err != nil {

@@ -11,8 +11,9 @@ import (
 	"queen/stages/record"
 )
 
-// The positions at a given time stay the same while the log grows, segments are sealed and the node
-// restarts. Partitions that were created later are not among them.
+// A position is the offset that a partition had reached at a given time. The positions for one time
+// stay the same while the log grows, segments are sealed and the node restarts. Partitions that
+// were created after that time have no position.
 func TestPositionsAreStable(t *testing.T) {
 	dir := t.TempDir()
 	opts := diskOptions(t, dir)

@@ -26,11 +26,12 @@ import (
 
 // These tests simulate a power loss before and after every sync of the broker, and before some of
 // its other writes. The disks then hold what was synced, and none, some or all of the rest. A
-// broker that opens on them must have every push that was acknowledged before the power loss, byte
-// for byte, with increasing timestamps.
+// broker that starts from these disks must have every push that was acknowledged before the power
+// loss, byte for byte, with increasing timestamps.
 //
-// There are two disks, one for the raft log and one for everything else. The second one is copied
-// first: the raft log may then be a little ahead, as after any flush, but never behind.
+// There are two disks, one for the raft log and one for everything else. To simulate a power loss,
+// the test copies the main disk first and the raft log's disk second. The copied raft log may be
+// ahead of the copied state, which is normal, but is never behind it.
 
 const (
 	crashQueues       = 3
@@ -38,8 +39,8 @@ const (
 	crashWALFileBytes = 32 << 10 // so that files of the raft log fill up
 )
 
-// ackedPush is one acknowledged push: records first .. first+count-1 with one timestamp, at an
-// offset.
+// ackedPush is one acknowledged push of count records. Their IDs start at first, their offsets
+// start at base, and all have the timestamp ts.
 type ackedPush struct {
 	queue, partition string
 	first            uint64
@@ -101,16 +102,19 @@ func (c *crashRecorder) capture(where string, wanted bool) {
 	if !c.enabled || !wanted {
 		return
 	}
-	// While the directory is created or opened, the unsynced data is kept as a whole or not at all:
-	// pebble creates a manifest and the marker that names it before it syncs their directory, and
-	// relies on a file system that keeps the order of names.
+	// When pebble opens, it creates a manifest, then a marker file that points at the manifest, and
+	// only then syncs the directory. pebble assumes that a crash cannot keep the marker and lose
+	// the manifest, but a 50% image could do that. So until the first acknowledged push, and while
+	// allOrNothing returns true, an image keeps 0% or 100% of the unsynced data.
 	partial := min(1, len(c.acks))
 	if c.allOrNothing != nil && c.allOrNothing() {
 		partial = 0
 	}
 	percent := []int{0, 100, 0, 50}[c.rng.IntN(2+2*partial)]
 	image := crashImage{name: fmt.Sprintf("crash %d, keeping %d%% of unsynced data: %s", len(c.images), percent, where)}
-	image.acks = slices.Clone(c.acks) // first: a push that is acknowledged from now on need not be in the copies
+	// Copy the acks before the disks, so that every push in image.acks was acknowledged before the
+	// simulated crash.
+	image.acks = slices.Clone(c.acks)
 	image.disk = c.disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: c.rng})
 	image.wal = c.wal.CrashClone(percent, c.rng, nil)
 	c.images = append(c.images, image)
@@ -228,7 +232,8 @@ func verifyCrashImage(image crashImage) (err error) {
 	}
 	for _, a := range image.acks {
 		if got, ok := stored[a.first]; !ok {
-			return fmt.Errorf("push %d of %d records, acknowledged at %d, is lost", a.first, a.count, a.ts)
+			return fmt.Errorf("an acknowledged push is lost: first ID %d, %d records, timestamp %d",
+				a.first, a.count, a.ts)
 		} else if got != a {
 			return fmt.Errorf("push acknowledged as %+v is stored as %+v", a, got)
 		}
@@ -313,7 +318,8 @@ func readAppend(body record.Body) (ackedPush, error) {
 	return a, nil
 }
 
-// addPartitionNames adds the partition names, by timestamp.
+// addPartitionNames fills in the partition name of each push in stored. It matches pushes and
+// headers by their timestamps.
 func addPartitionNames(b *Broker, q record.QueueID, hs []record.Header, stored map[uint64]ackedPush) error {
 	byTimestamp := make(map[record.Micros]string)
 	list := segment.NewListing(q, hs)
@@ -348,7 +354,9 @@ func (c *crashRecorder) verifyImages(t *testing.T, minimum int) {
 	check.SetLimit(4)
 	for _, image := range c.images {
 		check.Go(func() error {
-			lost := image // also without the state: the snapshot and the log must suffice
+			// Also check a second copy whose state directory is deleted. The broker must rebuild
+			// the state from the snapshot and the raft log.
+			lost := image
 			lost.disk, lost.wal = image.disk.CrashClone(vfs.CrashCloneCfg{}), image.wal.CrashClone(0, nil, nil)
 			if err := verifyCrashImage(image); err != nil {
 				t.Errorf("%s: %v", image.name, err)

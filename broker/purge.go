@@ -19,14 +19,15 @@ const purgeMaxCommands = 32
 var ErrSinkActive = errors.New("a sink still has a lease or a presence entry")
 
 // PurgeTenant removes a bounded part of a tenant's KV entries and queues, and reports whether all
-// of them are gone from this node's state. If there is nothing to remove, no command is proposed.
-// Calls may run concurrently on any nodes. PurgeTenant does not prevent new writes.
+// its entries and queues are gone from this node's state. If there is nothing to remove, no command
+// is proposed. Calls may run concurrently on any nodes. PurgeTenant does not prevent new writes.
 //
 // While a sink may be writing a window, PurgeTenant removes nothing and returns ErrSinkActive. A
 // purge at that point would leave objects without a manifest in the lake.
 func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, err error) {
 	err = b.state.ScanDocuments(tenant, sinkNamespace, "", func(_ *state.Reader, entry kv.Entry) error {
-		if entry.Expires != kv.Never { // only leases, presence entries and flush requests expire
+		// Of a sink's entries, only sink leases, presence entries and flush requests expire.
+		if entry.Expires != kv.Never {
 			return ErrSinkActive
 		}
 		return nil
@@ -37,8 +38,8 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 	var kind command.Kind
 	for range purgeMaxCommands {
 		var names []kv.Name
-		// Queues are deleted after the KV entries, so no entries are left by then. Another search
-		// would only step over all the deleted keys again.
+		// Queues are deleted after the KV entries. Once a queue command was proposed, no KV entries
+		// are left, and another search would only step over all the deleted keys again.
 		if kind != command.KindDelete && kind != command.KindRetain {
 			if names, err = b.state.DocumentNames(ctx, tenant, kv.MaxOps); err != nil {
 				return false, err
@@ -60,9 +61,11 @@ func (b *Broker) PurgeTenant(ctx context.Context, tenant [16]byte) (done bool, e
 }
 
 // nextPurgeCommand returns a command that removes some of a tenant's data. body is nil if no data
-// is left. Registrations and KV entries go first: once the sinks' entries are gone, deleting a
-// queue neither keeps an open window nor records lost ranges. names are the tenant's first KV
-// entries.
+// is left. names lists the first few of the tenant's remaining KV entries.
+//
+// Sink registrations and KV entries are removed before the queues. Once the sinks' entries are
+// gone, deleting a queue does not keep the queue for an open window, and does not list its records
+// as lost.
 func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind command.Kind, body []byte, err error) {
 	unregister, err := r.RegistrationOps(tenant, func(sinkapi.Registrations) sinkapi.Registrations { return nil })
 	if err != nil {
@@ -72,7 +75,8 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 		return command.KindKV, command.KV{Tenant: state.RegistrationTenant, Ops: unregister}.Append(nil), nil
 	}
 	if len(names) > 0 {
-		expire, err := r.ExpireAmong(tenant, names) // a delete ignores expired documents
+		// A KV delete ignores expired entries, so an expire command has to remove them.
+		expire, err := r.ExpireAmong(tenant, names)
 		if err != nil || len(expire.Documents) > 0 {
 			return command.KindExpire, expire.Append(nil), err
 		}
@@ -89,8 +93,9 @@ func nextPurgeCommand(r *state.Reader, tenant [16]byte, names []kv.Name) (kind c
 		retain := command.Retain{MaxAppends: command.DefaultMaxAppends, Queues: hidden[:1]}
 		return command.KindRetain, retain.Append(nil), nil
 	}
-	// Only the commit of a window removes lost ranges, so write an intent and a commit pointer that
-	// cover all of them. The next command deletes both entries again.
+	// Only the ranges of lost records can be left now, and only the commit of a window removes such
+	// ranges. So write an intent and a commit pointer that cover all the ranges. The next command
+	// deletes both entries again.
 	key := r.PointerWithLosses(tenant)
 	if key == "" {
 		return 0, nil, nil

@@ -39,7 +39,8 @@ func TestPurgeTenantLeavesNothing(t *testing.T) {
 		}))
 	}
 
-	// A queue is deleted with one record in an open window, and two that the sink has not read.
+	// A queue is deleted with one record in an open window, and two later records that the sink has
+	// not read.
 	const base = "s3:lake:a%2Fb:"
 	mustPush(t, b, "a/b", "p", 0, 1)
 	end := b.Log(record.DefaultTenant).SafeTime() + 1

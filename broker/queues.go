@@ -34,11 +34,11 @@ func (q *tenantQueues) Find(name string) (found sinkapi.QueueInfo, ok bool) {
 	return found, ok && err == nil
 }
 
-// findForSink returns the queue that a sink has to write its next window from. That is the first of
-// these that exists:
+// findForSink returns the queue that a sink has to write its next window from. It is the first of
+// the following that exists:
 //  1. a deleted queue that is kept for the sink's open window,
 //  2. the queue that has the name now,
-//  3. a placeholder without records, if the sink has losses to list.
+//  3. an empty placeholder queue, if the sink still has to list lost records of a deleted queue.
 func findForSink(r *state.Reader, tenant [16]byte, sink, name string) (sinkapi.QueueInfo, bool, error) {
 	meta, exists, err := r.HiddenQueue(tenant, sink, name)
 	if err != nil {
@@ -126,8 +126,9 @@ func (q *tenantQueues) Urgent() (urgent []sinkapi.UrgentQueue) {
 	return urgent
 }
 
-// Start implements sinkapi.Queues. A queue that the registration does not cover starts at the
-// queue's first record: the sink is about to be replaced, and must not skip anything until then.
+// Start implements sinkapi.Queues. If the sink's registration does not cover the queue, the sink is
+// about to be replaced. Until then the sink must not skip anything, so it starts at the queue's
+// first record.
 func (q *tenantQueues) Start(name string) (start record.Micros, err error) {
 	start = record.Beginning
 	err = q.state.Read(func(r *state.Reader) error {

@@ -22,8 +22,9 @@ import (
 //
 // Invariants:
 //
-//   - The new cluster and the old one never exchange raft messages, although their logs have
-//     different entries at the same indexes: handshakes carry the new recovery ID.
+//   - The old and the new cluster have different entries at the same log indexes, so they must
+//     never exchange raft messages. Each recovery generates a new ID, and the handshake rejects a
+//     node with another ID.
 //   - A recovery that has begun is finished by the next start, whatever options that start has.
 //   - ForceRecover has no effect if the previous start also had ForceRecover.
 //
@@ -92,7 +93,7 @@ func (b *Broker) forceRecover(ctx context.Context, storedID [16]byte) error {
 }
 
 // checkQuorumLost fails if this node and the other voters that respond make a majority. A node in
-// single-node mode has no token, so it cannot ask other voters and skips the check.
+// single-node mode has no cluster token, so it cannot ask other voters and skips the check.
 func (b *Broker) checkQuorumLost(ctx context.Context, storedID [16]byte) error {
 	r := b.recovery()
 	voters, err := r.Voters()

@@ -16,7 +16,8 @@ func (c *testCluster) requireVoters(id int, want ...int) {
 	}
 }
 
-// The lost majority comes back and elects a leader with a longer log and a higher term.
+// Node 1 is recovered as a cluster of its own. Then nodes 2 and 3 come back, and elect a leader
+// with a longer log and a higher term. That leader must not affect node 1.
 func TestOldMajorityCannotReachRecoveredNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -42,7 +43,9 @@ func TestOldMajorityCannotReachRecoveredNode(t *testing.T) {
 	})
 }
 
-// The option acts only when it is newly set, so not after the node has replaced its disk with it.
+// ForceRecover acts only if the previous start did not have it. Node 1 first starts with the option
+// on an empty disk, as after a disk replacement. A restart that still has the option must not
+// recover the node.
 func TestForceRecoverActsOnlyWhenNewlySet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3)
@@ -74,7 +77,8 @@ func TestPowerLossDuringRecoveryLosesNothing(t *testing.T) {
 	b := startBroker(t, opts)
 	must(t, pushAndRecord(t.Context(), b, c, 0, 12))
 	must(t, b.Close())
-	c.allOrNothing = func() bool { return true } // pebble opens the state
+	// pebble is about to open, and cannot survive losing only a part of its unsynced files.
+	c.allOrNothing = func() bool { return true }
 	c.captureEveryWrite(true)
 	opts.ForceRecover = true
 	b = startBroker(t, opts)

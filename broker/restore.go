@@ -39,7 +39,7 @@ func (b *Broker) findSnapshots(clusterID [16]byte) (snap *snapshot.Info, snapsho
 }
 
 // withSnapshotErrors adds the errors of corrupt snapshots to a startup error, because an intact
-// snapshot might have allowed recovery. The result is one line.
+// snapshot might have allowed recovery. The resulting error has one line.
 func withSnapshotErrors(err, snapshotErrs error) error {
 	if err == nil || snapshotErrs == nil {
 		return err
@@ -50,8 +50,8 @@ func withSnapshotErrors(err, snapshotErrs error) error {
 
 // restore replaces the state and the segments with a snapshot and loads them. reason is the error
 // from loading the old state and segments; nil means that the state is merely older than the
-// snapshot. Before changing anything, restore checks that the snapshot opens and that the log
-// covers the range from the snapshot to the old state's last entry.
+// snapshot. Before changing anything, restore checks that the snapshot opens and that the raft log
+// has every entry between the snapshot and the last entry that the old state had applied.
 func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) error {
 	if reason == nil {
 		reason = fmt.Errorf("state at entry %d is older than the snapshot", b.state.Applied())
@@ -85,8 +85,8 @@ func (b *Broker) restore(snap *snapshot.Info, reason error, clusterID [16]byte) 
 	return b.load(clusterID)
 }
 
-// verifySnapshot opens the snapshot in a temporary directory. This verifies what the manifest
-// cannot: pebble's data, the indexes and the segment tails.
+// verifySnapshot opens the snapshot in a temporary directory. This verifies what the snapshot's
+// manifest cannot: pebble's data, the segment indexes and the ends of the segments.
 func (b *Broker) verifySnapshot(snap *snapshot.Info) (err error) {
 	tempDir := filepath.Join(b.opts.Dir, snapshotsDir, snapshot.VerifyDir)
 	defer func() { err = errors.Join(err, b.disk.RemoveAll(tempDir)) }()
@@ -134,9 +134,9 @@ func (b *Broker) unpackSnapshot(snap *snapshot.Info, statePath, segmentsPath str
 	return snapshot.Restore(b.disk, *snap, statePath, segmentsPath)
 }
 
-// installSnapshot performs the restore recorded in the RESTORE file. It always starts over,
-// regardless of how far an earlier process got. That is safe because the snapshot is never
-// modified.
+// installSnapshot performs the restore recorded in the RESTORE file. It always starts from the
+// beginning, regardless of how far an earlier process got. That is safe because the snapshot is
+// never modified.
 func (b *Broker) installSnapshot(snap *snapshot.Info) error {
 	segmentsPath := filepath.Join(b.opts.Dir, segmentsDir)
 	if err := b.unpackSnapshot(snap, filepath.Join(b.opts.Dir, stateDir), segmentsPath); err != nil {

@@ -16,9 +16,10 @@ import (
 
 const retentionInterval = 5 * time.Second
 
-// retentionLoop proposes retain commands every 5 s, and at once for an unfinished delete. The loop
-// only finds the queues with expired records. What is removed is decided when the command is
-// applied, from the log clock and the state at that point.
+// retentionLoop proposes retain commands, which remove old records. It does so every 5 s, and at
+// once if the deletion of a queue is unfinished. The loop only finds the queues with expired
+// records. The state machine decides what to remove when it applies the command, from the log clock
+// and the state at that point.
 func (b *Broker) retentionLoop(ctx context.Context) {
 	tick := time.NewTicker(retentionInterval)
 	defer tick.Stop()
@@ -75,7 +76,7 @@ func (b *Broker) enforceRetention(ctx context.Context) error {
 	}
 }
 
-// findDueQueues adds the queues that have something to remove to the line.
+// findDueQueues finds the queues that have something to remove, and adds them to line.
 func (b *Broker) findDueQueues(line *retentionLine) error {
 	for from := record.QueueID(1); from != 0; {
 		err := b.state.Read(func(r *state.Reader) (err error) {
@@ -91,11 +92,12 @@ func (b *Broker) findDueQueues(line *retentionLine) error {
 	return nil
 }
 
-// retentionLine makes queues take turns. A queue that uses up the limit of a command goes to the
-// end of the line, so a backlog of any size delays another queue by one command.
+// retentionLine is the waiting line in which queues take turns at retention. One retain command
+// removes a limited number of appends. A queue that uses up this limit goes to the end of the line.
+// So however large its backlog is, the queue delays another queue by only one command.
 type retentionLine struct {
 	queues  []record.QueueID
-	waiting map[record.QueueID]bool // the same queues
+	waiting map[record.QueueID]bool // the same queues, as a set
 }
 
 // retentionMaxQueues limits the queues of one command. Each queue needs a few lookups of sink
@@ -125,8 +127,9 @@ func (l *retentionLine) front() []record.QueueID {
 	return l.queues[:n]
 }
 
-// advance removes the queues that the command for front has finished. A queue at which the command
-// reached its limit goes to the end of the line.
+// advance updates the line after a command for the queues in front was applied. It removes the
+// queues that the command has finished. If the command reached its limit in a queue, that queue
+// goes to the end of the line.
 func (l *retentionLine) advance(front []record.QueueID, result state.RetainResult) {
 	var stoppedAt record.QueueID
 	for _, removal := range result {
@@ -142,9 +145,9 @@ func (l *retentionLine) advance(front []record.QueueID, result state.RetainResul
 	}
 }
 
-// sweepLoop proposes sweep commands while this node leads and the state has work for them. A
-// command that leaves work behind triggers the next command. After an error, the next raft entry
-// triggers another attempt.
+// sweepLoop proposes sweep commands while this node leads and the state has work for them. A sweep
+// continues work that was too much for the command that caused it. A sweep that leaves work behind
+// triggers the next sweep. After an error, the next raft entry triggers another attempt.
 func (b *Broker) sweepLoop(ctx context.Context) {
 	for {
 		select {
@@ -165,8 +168,8 @@ func isRetriable(err error) bool {
 		errors.Is(err, sinkapi.ErrOutcomeUnknown)
 }
 
-// logLostRecords logs, once, the records that a command removed before a sink had read them. The
-// lake reports the loss too, but only once the bucket is reachable.
+// logLostRecords logs how many records a command removed before a sink had read them. The lake
+// reports the loss too, but only once the bucket is reachable.
 func (b *Broker) logLostRecords(response any) {
 	var removed state.RetainResult
 	isDelete := false

@@ -41,7 +41,7 @@ type retentionAudit struct {
 	sinks         []*modelSink
 	pushed        map[*modelSink]map[recordKey]int // the records that each sink must account for
 	lost, objects int
-	deleteLimit   uint64 // MaxAppends of deletes
+	deleteLimit   uint64 // limits the work of one delete command (Delete.MaxAppends)
 	postponed     int    // listings that had to wait for a delete
 }
 
@@ -139,7 +139,8 @@ func (a *retentionAudit) find(sink, name string) (sinkapi.QueueInfo, bool) {
 	return (&tenantQueues{state: a.run.State, tenant: a.tenant(), sink: sink}).Find(name)
 }
 
-// recordKey identifies a record as a lake does. Incarnations of a partition share offsets.
+// recordKey identifies a record as a lake does. A queue that is deleted and created again reuses
+// offsets, so several records can have the same key.
 type recordKey struct {
 	Queue, Partition string
 	Offset           int64
@@ -153,9 +154,9 @@ type modelSink struct {
 	k                  uint64
 	position           record.Micros
 	end                record.Micros   // end of the open window; 0 = none is open
-	firstListing       *windowContents // its first listing
+	firstListing       *windowContents // the first listing of the open window
 	committed          map[recordKey]int
-	lost, reportedLost int64 // record counts: in `lost` ranges, and in the results of removal commands
+	lost, reportedLost int64 // records in lost ranges; records that commands reported as lost
 }
 
 // windowContents is the content of a window's listing.
@@ -169,7 +170,7 @@ func (a *retentionAudit) randomQueue() string { return a.sinks[a.rng.IntN(len(a.
 func (a *retentionAudit) step() {
 	a.now += record.Micros(a.rng.IntN(2_000_000))
 	if a.rng.IntN(60) == 0 {
-		a.now += 3600_000_000 // transaction IDs move to disk
+		a.now += 3600_000_000 // after an hour, transaction IDs move from memory to disk
 	}
 	switch a.rng.IntN(20) {
 	case 0:
@@ -215,7 +216,7 @@ func (a *retentionAudit) configure() {
 	a.apply(command.KindConfigure, c.Append(nil))
 }
 
-// retain removes some of what is due, and reports whether there was anything.
+// retain applies one small retain command, and reports whether any queue was due for retention.
 func (a *retentionAudit) retain() bool {
 	var due []record.QueueID
 	err := a.run.Read(func(r *state.Reader) (err error) {
@@ -288,7 +289,8 @@ func (a *retentionAudit) stepSink(l *modelSink) {
 	}
 }
 
-// startSink decides where a sink starts: at the first record that exists, or at the next one.
+// startSink decides where a sink starts: at the oldest stored record, or at the next record that is
+// pushed.
 func (a *retentionAudit) startSink(l *modelSink, id record.QueueID) {
 	l.started, l.position = true, record.Beginning
 	value := `{"start":"earliest","wait":8000000}`
@@ -325,11 +327,11 @@ func (a *retentionAudit) openWindow(l *modelSink, end record.Micros) {
 	}
 }
 
-// listWindow lists the open window and compares it with its first listing.
+// listWindow lists the open window and compares the result with the window's first listing.
 func (a *retentionAudit) listWindow(l *modelSink) {
 	info, ok := a.find(l.sink, l.queue)
 	if !ok {
-		return // it waits until there is a queue of this name
+		return // the sink waits until a queue has this name
 	}
 	if a.mustWait(l) {
 		a.postponed++
@@ -392,7 +394,7 @@ func (a *retentionAudit) commit(l *modelSink) {
 	}
 }
 
-// finish finishes all windows and counts the records.
+// finish commits all remaining windows, and checks that each sink has accounted for every record.
 func (a *retentionAudit) finish() {
 	for _, l := range a.sinks {
 		if _, ok := a.find(l.sink, l.queue); !ok {
@@ -408,7 +410,7 @@ func (a *retentionAudit) finish() {
 				a.listWindow(l)
 				a.commit(l)
 			}
-			if _, ok := a.find(l.sink, l.queue); !ok { // the finished one was deleted
+			if _, ok := a.find(l.sink, l.queue); !ok { // the committed window belonged to a deleted queue
 				a.push(l.queue)
 			}
 			a.now += 1_000_000

@@ -13,8 +13,8 @@ import (
 
 // This is the audit of retention (contract S10, B6; design invariant 2). It mixes pushes, retention
 // in small steps, deleted and recreated queues, crashes, file removal, and sinks that lag, redo
-// windows or start late. The listing of an open window never changes, and in the end each offset of
-// each incarnation of a partition is in exactly one object or `lost` range.
+// windows or start late. The listing of an open window must never change. In the end, each record
+// must be in exactly one object or `lost` range, even if a recreated queue has reused its offset.
 func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
 	t.Parallel()
 	seeds, lost, objects := rounds.Of(24, 4), 0, 0
@@ -38,17 +38,19 @@ func TestEachRecordIsCommittedOrReportedLostOnce(t *testing.T) {
 
 const minute = record.Micros(60_000_000)
 
-// Retention of 60 s loses nothing with windows of
-// 5 minutes, although every record is past its deadline long before its window closes (contract
-// S10). The same holds for maxWaitTimeSeconds. A sink that is behind by more than two windows, the
-// guard and a minute loses records, and each offset is reported. A hold prevents that, up to its
-// cap.
+// With a retention of 60 s and windows of 5 minutes, most records expire before their window
+// closes. Retention still loses nothing, because it waits for the sink (contract S10). The same is
+// true for maxWaitTimeSeconds.
+//
+// Retention waits for two windows, plus the guard, plus one minute. A sink that is further behind
+// loses records, and each lost offset is reported. The option retentionSinkHold makes retention
+// wait longer, up to the hold's maximum. The hold does not apply to maxWaitTimeSeconds.
 func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name    string
 		options []command.Option
-		upload  record.Micros // from the end of a window to its pointer
+		upload  record.Micros // time from the end of a window until its commit
 		loses   bool
 	}{
 		{"at once", retentionOptions(60, 0, 0), 0, false},
@@ -69,8 +71,10 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 			a.apply(command.KindConfigure,
 				command.Configure{Tenant: a.tenant(), Queue: l.queue, Options: tc.options}.Append(nil))
 			l.position = record.Beginning
-			var first, closed record.Micros // timestamp of the open window's first record; when its end was decided
-			for range 1440 {                // two hours
+			// first is the time of the first record of the next window. closed is when the intent
+			// of the open window was written.
+			var first, closed record.Micros
+			for range 1440 { // two hours
 				a.push(l.queue)
 				a.now += 5_000_000
 				if first == 0 {
@@ -100,7 +104,7 @@ func TestRetentionWaitsForASinkThatKeepsUp(t *testing.T) {
 }
 
 // retentionOptions returns the options of a queue: retentionSeconds, maxWaitTimeSeconds, and the
-// cap of a hold; 0 = not set.
+// maximum seconds of a sink hold. 0 means not set.
 func retentionOptions(retention, maxWait, hold int64) []command.Option {
 	options := []command.Option{
 		{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -115,13 +119,13 @@ func retentionOptions(retention, maxWait, hold int64) []command.Option {
 	return options
 }
 
-// A queue deleted during an open window stays visible to the sink of that window, also in List,
-// where a sink of `*` finds it after a restart. No other sink may see it, or it would have the
-// records both in an object and in `lost`.
+// A queue that is deleted during an open window stays visible to the sink of that window. List
+// returns the queue too, so that a sink that mirrors `*` finds it after a restart. No other sink
+// may see the queue, or that sink would have the records both in an object and in `lost`.
 func TestDeletedQueueIsVisibleOnlyToSinkWithOpenWindow(t *testing.T) {
 	a := newRetentionAudit(t, 1)
 	defer func() { a.run.close() }()
-	owner, other := a.sinks[0], a.sinks[1] // of the same queue
+	owner, other := a.sinks[0], a.sinks[1] // two sinks of the same queue
 	a.push(owner.queue)
 	for _, l := range []*modelSink{owner, other} {
 		a.putSinkEntry(l, "start", `{"start":"earliest","wait":0}`)

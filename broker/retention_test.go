@@ -29,7 +29,7 @@ func TestRetentionRetriesTransientErrors(t *testing.T) {
 }
 
 // Retention scans queues in batches. Queues whose records are held for a sink must not starve the
-// ones after them.
+// later queues.
 func TestRetentionReachesTheLastQueue(t *testing.T) {
 	var clockOffset atomic.Int64
 	opts := diskOptions(t, t.TempDir())

@@ -13,16 +13,18 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// RegisterSink makes a sink cover its queues from now on, in addition to the queues that the sink
-// already covers (sinkapi.Registrations.Add). A repeated call changes nothing.
+// RegisterSink records in the log that a sink mirrors the queues in spec from now on. Queues that
+// were registered for the sink earlier stay registered (sinkapi.Registrations.Add). A repeated call
+// changes nothing.
 func (b *Broker) RegisterSink(ctx context.Context, tenant string, spec sinkapi.SinkSpec) error {
 	return b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, now record.Micros) sinkapi.Registrations {
 		return rs.Add(spec, now)
 	})
 }
 
-// UnregisterSink ends the registration of a sink, or its selection of one queue
-// (sinkapi.Registrations.Remove). found is false if there was nothing to remove.
+// UnregisterSink ends the registration of a sink. If queue is not empty, it removes only that queue
+// from the registration (sinkapi.Registrations.Remove). found is false if there was nothing to
+// remove.
 func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string) (found bool, err error) {
 	err = b.changeRegistrations(ctx, tenant, func(rs sinkapi.Registrations, _ record.Micros) sinkapi.Registrations {
 		rs, found = rs.Remove(sink, queue)
@@ -31,9 +33,9 @@ func (b *Broker) UnregisterSink(ctx context.Context, tenant, sink, queue string)
 	return found, err
 }
 
-// changeRegistrations replaces the registrations of a tenant with the result of change. change also
-// gets the lowest timestamp that a new record can have. If another node changes the registrations
-// first, change is called again.
+// changeRegistrations replaces the registrations of a tenant with the result of the function
+// change. The function's second argument is the lowest timestamp that a new record can have. If
+// another node changes the registrations first, change is called again.
 func (b *Broker) changeRegistrations(
 	ctx context.Context, tenant string, change func(sinkapi.Registrations, record.Micros) sinkapi.Registrations,
 ) error {
@@ -64,14 +66,14 @@ func (b *Broker) changeRegistrations(
 }
 
 // barrier returns when this node has applied everything that was committed before the call. Unlike
-// CatchUp, barrier goes through the log. That makes it exact, and works with a leader of any
-// earlier build.
+// CatchUp, barrier goes through the log. So barrier is exact even while the leader changes, and
+// works with a leader of any earlier build.
 func (b *Broker) barrier(ctx context.Context) error {
 	_, _, err := b.KV(record.DefaultTenant).Batch(ctx, []sinkapi.Op{{Kind: sinkapi.OpGet, Key: "barrier"}})
 	return err
 }
 
-// flushPrefix and the escaped name of a queue make the KV key of its flushRequest.
+// flushPrefix begins the KV key of a flushRequest. The escaped name of the queue follows.
 const flushPrefix = "flush:"
 
 // flushRequest asks the sinks of a queue to close their open window. The request is a KV entry,
@@ -85,15 +87,17 @@ type flushRequest struct {
 const flushPollInterval = 50 * time.Millisecond
 
 // PrepareDelete asks the sinks of a queue to close their open windows, and waits until they have
-// committed every record that the queue has now. wait is a whole number of seconds, and may be 0.
-// Sinks that take longer cause no error: the delete then lists the rest as lost.
+// committed every record that the queue has now. It waits for at most wait, which is a whole number
+// of seconds and may be 0. A timeout is no error: the delete then lists the uncommitted records as
+// lost.
 //
 // gone is true if another request has deleted the queue in the meantime. The name may then belong
 // to a new queue, which must not be deleted.
 func (b *Broker) PrepareDelete(
 	ctx context.Context, tenant [16]byte, name string, wait time.Duration,
 ) (gone bool, err error) {
-	b.awaitClusterVersion(ctx, command.RegistrationVersion) // below that version, a delete may record no loss
+	// Below this cluster version, a delete may remove unread records without listing them as lost.
+	b.awaitClusterVersion(ctx, command.RegistrationVersion)
 	if wait == 0 {
 		return false, nil
 	}
@@ -152,7 +156,8 @@ func (b *Broker) checkFlush(tenant [16]byte, id record.QueueID, request flushReq
 func (b *Broker) requestFlush(ctx context.Context, tenant [16]byte, request flushRequest, ttl time.Duration) error {
 	key := flushPrefix + record.EscapeName(request.Queue)
 	if len(key) > kv.MaxKey {
-		return nil // no sink can mirror the queue either (contract B9)
+		// The name is too long for a KV key, so no sink can mirror the queue either (contract B9).
+		return nil
 	}
 	value, err := sinkapi.MarshalEntry(request)
 	if err != nil {

@@ -76,7 +76,8 @@ func (f *sinkFixture) commit(sink string, k int) record.Micros {
 	return end
 }
 
-// retainAfter gives the queue a retention of one second, lets time pass and enforces it.
+// retainAfter gives the queue a retention of one second, advances the clock by d and enforces the
+// retention.
 func (f *sinkFixture) retainAfter(d time.Duration) {
 	f.t.Helper()
 	f.propose(command.KindConfigure, command.Configure{
@@ -136,7 +137,7 @@ func TestRetentionWaitsForARegisteredSinkAndRecordsWhatItMissed(t *testing.T) {
 	f.restart()
 	f.register("s", "latest")
 	f.retainAfter(testWait)
-	f.expect("s", 3, "[]") // the first two are older than the sink
+	f.expect("s", 3, "[]") // the first two records predate the sink, so they are not lost
 	f.retainAfter(2 * time.Second)
 	f.expect("s", 0, "[{p 2 4}]")
 }
@@ -168,7 +169,7 @@ func TestRetentionDoesNotWaitForAnUnregisteredSink(t *testing.T) {
 		t.Fatal(found, err)
 	}
 	f.retainAfter(2 * time.Second)
-	f.expect("s", 0, "[{p 1 2}]") // in case it comes back
+	f.expect("s", 0, "[{p 1 2}]") // the loss is still recorded, in case the sink comes back
 	f.push(1)
 	if result := f.delete(); len(result.RetainResult[0].Lost) > 0 {
 		t.Errorf("the delete reports a loss: %+v", result)
@@ -196,7 +197,8 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 		t.Errorf("the listing has lost %v: %v", list.Lost, err)
 	}
 
-	// The sink may have cut its window after the queue was created again.
+	// The queue is created again, and the sink's window may cover the new queue's records. So the
+	// empty placeholder that stands for the deleted queue must no longer be listed.
 	f.push(1)
 	if _, err := log.Listing(t.Context(), placeholder.ID, "s", 1); err == nil {
 		t.Error("the placeholder is listed although the name has a queue")
@@ -208,7 +210,8 @@ func TestDeletedQueueIsFoundUntilItsLossesAreListed(t *testing.T) {
 	}
 }
 
-// Otherwise the sink would stay failed although the queue that it rejects is gone.
+// A sink fails on a queue whose name is too long. Deleting such a queue must leave nothing for the
+// sink to list, or the sink would stay failed.
 func TestDeletingAQueueThatNoSinkCanMirrorLeavesNothing(t *testing.T) {
 	f := newSinkFixture(t, command.RegistrationVersion)
 	f.register("s", "latest")
@@ -242,7 +245,7 @@ func TestRenamedSinkInheritsLosses(t *testing.T) {
 		f.push(3)
 		f.register("new", "latest")
 		f.retainAfter(2 * testWait)
-		f.expect("new", 0, "[{p 2 4}]") // not the first two, which are in the lake
+		f.expect("new", 0, "[{p 2 4}]") // the first two records are in the lake, so they are not lost
 		f.put("s3:new:q:committed", `{"k":1,"tEnd":%d}`, end)
 		f.expect("new", 0, "[{p 2 4}]")
 	})

@@ -13,15 +13,17 @@ import (
 const (
 	// defaultSnapshotBytes is the default of Options.SnapshotBytes.
 	defaultSnapshotBytes = 512 << 20
-	// maxPinnedBytes is a threshold for pinned files: obsolete files that only the current snapshot
-	// keeps on disk. When their total size reaches the threshold, a new snapshot is taken to
-	// release them.
+	// maxPinnedBytes limits pinned files, which are obsolete files that stay on disk only because
+	// the current snapshot links to them. When their total size reaches this limit, a new snapshot
+	// is taken to release them.
 	maxPinnedBytes = 1 << 30
-	// lowSpaceSnapshotBytes replaces both thresholds while disk space is low. On a full disk the
-	// log does not grow, so the normal thresholds would never be reached.
+	// lowSpaceSnapshotBytes replaces both Options.SnapshotBytes and maxPinnedBytes while disk space
+	// is low. On a full disk the log does not grow, so the normal thresholds would never be
+	// reached.
 	lowSpaceSnapshotBytes = 4 << 20
-	// maxPinnedTicks is the number of flush ticks (5 minutes) after which lowSpaceSnapshotBytes of
-	// pinned files are released even on a disk with room.
+	// maxPinnedTicks limits how long pinned files stay on a disk with enough room. If they have
+	// taken at least lowSpaceSnapshotBytes for this many flush ticks (5 minutes), a new snapshot is
+	// taken.
 	maxPinnedTicks = 60
 	// snapshotRetryTicks is the number of flush ticks between a failed snapshot and the next
 	// attempt.
@@ -34,9 +36,9 @@ type snapshotState struct {
 	newest     *snapshot.Manifest // complete and durable; nil: none
 	forced     bool               // the current snapshot is corrupt or missing
 	delayTicks int                // ticks until the next attempt
-	logHeld    bool               // the delay is for a lagging follower, not after a failure
+	logHeld    bool               // the delay is due to a lagging follower, not to a failure
 
-	pinnedTicks int // ticks for which newest has kept lowSpaceSnapshotBytes of obsolete files
+	pinnedTicks int // ticks for which at least lowSpaceSnapshotBytes have been pinned
 
 	// sending counts the streams of the newest snapshot to other nodes. Incrementing requires mu;
 	// decrementing does not.
@@ -57,7 +59,8 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	if b.snapshots.sending.Load() > 0 || b.snapshots.pendingIndex > 0 {
 		return false, nil
 	}
-	if b.snapshots.logHeld && b.space.low.Load() { // or a minute of raft log would fill the disk
+	// While space is low, retry sooner: the raft log could fill the disk within the usual minute.
+	if b.snapshots.logHeld && b.space.low.Load() {
 		b.snapshots.delayTicks = min(b.snapshots.delayTicks, 1)
 	}
 	if b.snapshots.delayTicks > 0 {
@@ -85,8 +88,8 @@ func (b *Broker) snapshotDue(tick bool) (bool, error) {
 	return pinned >= maxPinned || b.snapshots.pinnedTicks >= maxPinnedTicks, err
 }
 
-// trySnapshot takes a snapshot if one is due. The node can go on without one: the log keeps
-// growing, and trySnapshot tries again after a pause.
+// trySnapshot takes a snapshot if one is due. The node can go on if the snapshot fails: the log
+// keeps growing, and trySnapshot tries again after a pause.
 func (b *Broker) trySnapshot(tick bool) {
 	due, err := b.snapshotDue(tick)
 	if err == nil && due && b.failure.Load() == nil {
@@ -102,9 +105,9 @@ func (b *Broker) trySnapshot(tick bool) {
 	}
 }
 
-// takeSnapshot takes a snapshot and compacts the log. The order matters: first the snapshot becomes
-// durable, then the older snapshots, which need more of the log, are removed, and only then is the
-// log truncated.
+// takeSnapshot takes a snapshot and compacts the log. The order matters, because an older snapshot
+// needs more of the log. First the new snapshot becomes durable, then the older snapshots are
+// removed, and only then is the log truncated.
 func (b *Broker) takeSnapshot() error {
 	b.snapshots.mu.Lock()
 	defer b.snapshots.mu.Unlock()

@@ -20,7 +20,7 @@ func (noLinkFS) Link(from, to string) error {
 	return &os.LinkError{Op: "link", Old: from, New: to, Err: os.ErrInvalid}
 }
 
-// pushAndRecord pushes records from .. to-1 and notes which were acknowledged.
+// pushAndRecord makes the pushes numbered from through to-1, and records each acknowledgment in c.
 func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to int) error {
 	for i := from; i < to; i++ {
 		a := ackedPush{
@@ -37,9 +37,9 @@ func pushAndRecord(ctx context.Context, b *Broker, c *crashRecorder, from, to in
 	return nil
 }
 
-// The test simulates a power loss before every disk operation while two snapshots are taken, the
-// second replacing the first, and while the log is truncated after each. No acknowledged push may
-// be lost.
+// The test simulates a power loss before every disk operation while the node takes two snapshots
+// and truncates the log after each. The second snapshot replaces the first. No acknowledged push
+// may be lost.
 func TestPowerLossDuringSnapshotLosesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCrashRecorder(testSeed(t))
@@ -83,7 +83,9 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 			}
 			must(t, durable.SyncDir(c.disk, "/data"))
 			started := false
-			c.allOrNothing = func() bool { // pebble opens the state once RESTORE is gone
+			// pebble opens the state once the RESTORE file is gone. While it opens, it cannot
+			// survive losing only a part of its unsynced files.
+			c.allOrNothing = func() bool {
 				_, err := c.disk.Stat("/data/" + restoreFile)
 				started = started || err == nil
 				return started && err != nil
@@ -99,8 +101,9 @@ func TestPowerLossDuringRestoreLosesNothing(t *testing.T) {
 	}
 }
 
-// A node fails to start if its segments and the end of its log are lost, so that snapshot and log
-// together cover less than the state had applied. Acknowledged pushes must not disappear silently.
+// A node loses its segments and the end of its raft log. The snapshot and the log together now
+// cover less than the state had applied. The node must refuse to start, or acknowledged pushes
+// would disappear silently.
 func TestRestoreNeverDropsAppliedEntries(t *testing.T) {
 	c := newCrashRecorder(testSeed(t))
 	c.captureEveryWrite(false)

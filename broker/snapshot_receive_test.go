@@ -24,8 +24,9 @@ const (
 )
 
 // The test simulates a power loss before each disk write, from the start of a snapshot transfer
-// until the node has restarted from it. In isolation, the node must start with either its old state
-// or the snapshot's; once reconnected, it must catch up.
+// until the node has restarted from the snapshot. While it is cut off from the other nodes, the
+// node must start with either its old state or the snapshot's state. Once reconnected, it must
+// catch up.
 func TestPowerLossWhileReceivingSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -93,8 +94,8 @@ func sampleCrashImages(images []crashImage) (kept []crashImage) {
 	return kept
 }
 
-// A node that installed a snapshot and stopped before storing a later entry starts from the
-// snapshot any number of times, and then rejoins the others.
+// A node installs a snapshot, and stops before it has stored a later entry. The node must be able
+// to start from the snapshot any number of times, and then rejoin the other nodes.
 func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -123,13 +124,15 @@ func TestStartsWithEmptyLogAfterSnapshot(t *testing.T) {
 		c.start(1, false)
 		c.start(2, false)
 		c.catchUpNode3("with the others")
-		c.push(1, "p0", 9000, 1, 10) // their log may start after node 3's snapshot, so it may need another
+		// The log of the other nodes may start after node 3's snapshot, so node 3 may need another
+		// snapshot.
+		c.push(1, "p0", 9000, 1, 10)
 		c.catchUpNode3("after another push")
 	})
 }
 
-// A node that is about to restart from a snapshot rejects an older one, and the same one again.
-// Otherwise RESTORE would name the older one.
+// A node that is about to restart from a snapshot rejects an older snapshot, and a second copy of
+// the same snapshot. Otherwise the RESTORE file would name the older snapshot.
 func TestStaleSnapshotIsRejectedWhileOneIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
@@ -163,7 +166,7 @@ const clockJumpTrustDelay = time.Minute
 
 // A node restored from a snapshot has the same state as the others, and stays in sync. The state
 // includes transaction IDs in memory and on disk, an expiring lease, a queue that was deleted with
-// an open window, and its lost records. All nodes list that window identically.
+// an open window, and that queue's lost records. All nodes list that window identically.
 func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -222,8 +225,10 @@ func TestRestoredNodeHasSameStateAsPeers(t *testing.T) {
 		c.waitReady(3)
 		c.pushRange(5, 15)
 		c.requireSameState("after another restart", 1, 2, 3)
-		clockOffset.Store(int64(2 * time.Hour))       // transaction IDs move to disk,
-		time.Sleep(clockJumpTrustDelay + time.Second) // and the lease expires
+		// Once the node accepts this clock jump, transaction IDs move to disk and the sink lease
+		// expires.
+		clockOffset.Store(int64(2 * time.Hour))
+		time.Sleep(clockJumpTrustDelay + time.Second)
 		c.putSinkEntry(3, "held", "committed",
 			fmt.Sprintf(`{"k":1,"tEnd":%q,"manifest":"m","records":5,"bytes":9,"committedAtMs":1}`,
 				c.nodes[3].State().Now().ISO()), 0)

@@ -26,7 +26,7 @@ func (f snapshotFixture) path(parts ...string) string {
 	return filepath.Join(append([]string{f.dir}, parts...)...)
 }
 
-// snapshotPath returns a path in its snapshot.
+// snapshotPath returns a path in the directory's snapshot.
 func (f snapshotFixture) snapshotPath(parts ...string) string {
 	return f.path(append([]string{snapshotsDir, fmt.Sprintf("%016x", f.index)}, parts...)...)
 }
@@ -166,7 +166,8 @@ func TestMissingDataIsRestoredFromSnapshot(t *testing.T) {
 	}
 }
 
-// segmentPath returns a live segment of the first queue.
+// segmentPath returns the path of the first queue's segment i, outside the snapshot. The index -1
+// means the last segment.
 func (f snapshotFixture) segmentPath(t *testing.T, i int) string {
 	t.Helper()
 	names, err := filepath.Glob(f.path(segmentsDir, "0000000000000001", "*.seg"))
@@ -176,7 +177,7 @@ func (f snapshotFixture) segmentPath(t *testing.T, i int) string {
 	return names[(i+len(names))%len(names)]
 }
 
-// lengthInSnapshot returns how many bytes of the newest live segment are in the snapshot.
+// lengthInSnapshot returns how many bytes of the first queue's last segment are in the snapshot.
 func (f snapshotFixture) lengthInSnapshot(t *testing.T) int64 {
 	t.Helper()
 	text, err := os.ReadFile(f.snapshotPath("SNAPSHOT"))
@@ -194,7 +195,7 @@ func (f snapshotFixture) lengthInSnapshot(t *testing.T) int64 {
 }
 
 // A corrupt snapshot is reported with the file name. If state and log are intact, the node starts
-// and takes another one. If the snapshot is needed, startup fails and changes nothing.
+// and takes a new snapshot. If the snapshot is needed, startup fails and changes nothing.
 func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 	t.Parallel()
 	cases := map[string]func(t *testing.T, f snapshotFixture) (file string){
@@ -221,7 +222,8 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 			name := "0000000000000002-00000001.seg"
 			text, err := os.ReadFile(f.snapshotPath(segmentsDir, name))
 			must(t, err)
-			must(t, os.Remove(f.snapshotPath(segmentsDir, name))) // not the live one, which is the same file
+			// Remove the hard link first, or the write would also change the live segment.
+			must(t, os.Remove(f.snapshotPath(segmentsDir, name)))
 			must(t, os.WriteFile(f.snapshotPath(segmentsDir, name), text[:len(text)-1], 0o600))
 			return name
 		},
@@ -270,7 +272,8 @@ func TestCorruptSnapshotIsReportedAndNotUsed(t *testing.T) {
 	}
 }
 
-// Corruption that the manifest cannot reveal is found before the restore changes anything.
+// Corruption that the snapshot's manifest cannot reveal is found before the restore changes
+// anything.
 func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
 	t.Parallel()
 	f := newSnapshotFixture(t)
@@ -279,7 +282,8 @@ func TestSnapshotIsVerifiedBeforeRestore(t *testing.T) {
 	for _, name := range names {
 		info, err := os.Stat(name)
 		must(t, err)
-		must(t, os.Remove(name)) // not the live one, which is the same file
+		// Remove the hard link first, or the write would also change the live table.
+		must(t, os.Remove(name))
 		must(t, os.WriteFile(name, make([]byte, info.Size()), 0o600))
 	}
 	must(t, os.RemoveAll(f.path(stateDir)))
@@ -308,8 +312,8 @@ func listFiles(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// A directory of an earlier build, with its whole log, opens. FORMAT is upgraded before the log is
-// truncated, so that such a build rejects the directory afterwards.
+// Earlier builds need the whole raft log. This build opens their directories, and upgrades FORMAT
+// before it first truncates the log, so that an earlier build rejects the directory afterwards.
 func TestLogTruncationUpgradesFormat(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	fatal := func(err error) { t.Error("fatal:", err) }
@@ -339,8 +343,8 @@ func TestLogTruncationUpgradesFormat(t *testing.T) {
 	must(t, b.Close())
 }
 
-// The size of the log decides when a snapshot is due,
-// including bytes from before a restart, and that full files are removed after it.
+// The size of the raft log decides when a snapshot is due, and bytes from before a restart count
+// too. After the snapshot, the full log files are removed.
 func TestSnapshotsBoundTheLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	opts := smallFileOptions(dir, zerolog.Nop(), func(err error) { t.Error("fatal:", err) })

@@ -14,7 +14,7 @@ import (
 
 // snapshotTransfer sends snapshots to other nodes and receives them from a leader. A received
 // snapshot is installed by restarting the broker (Options.Restart). The RESTORE file names the
-// snapshot, so that a crash at any point leads to the same result.
+// snapshot, so that the next startup installs the snapshot even after a crash.
 type snapshotTransfer struct{ broker *Broker }
 
 var _ raftnode.Snapshots = snapshotTransfer{}
@@ -101,8 +101,8 @@ type incomingSnapshot struct {
 
 // Commit verifies that the received snapshot opens, and makes it the newest snapshot, to be
 // installed at the next startup. RESTORE is written before the snapshot is renamed into place.
-// Otherwise startup would mistake the snapshot for a local snapshot, and expect the log to continue
-// from its index.
+// Otherwise a startup after a crash would mistake the snapshot for a local snapshot, and expect the
+// raft log to continue from the snapshot's index.
 func (r *incomingSnapshot) Commit() error {
 	s := &r.broker.snapshots
 	s.mu.Lock()

@@ -30,8 +30,8 @@ func (s throttledConn) Write(b []byte) (done int, err error) {
 	return done, err
 }
 
-// newLaggingCluster returns a cluster whose node 3 is down and will need a snapshot, which the
-// others have. wrap is applied to each peer connection.
+// newLaggingCluster returns a cluster whose node 3 is down and will need a snapshot. Nodes 1 and 2
+// have taken a snapshot. wrap is applied to each peer connection.
 func newLaggingCluster(t *testing.T, wrap func(net.Conn) net.Conn) *testCluster {
 	t.Helper()
 	c := newCluster(t, 3)
@@ -60,8 +60,8 @@ func newLaggingCluster(t *testing.T, wrap func(net.Conn) net.Conn) *testCluster 
 	return c
 }
 
-// startSlowTransfer returns a cluster in which a snapshot is slowly being sent to node 3, and the
-// sender.
+// startSlowTransfer returns a cluster in which a snapshot is slowly being sent to node 3. from is
+// the sending node, and on switches the throttling on or off.
 func startSlowTransfer(t *testing.T) (c *testCluster, from int, on *atomic.Bool) {
 	t.Helper()
 	on = &atomic.Bool{}
@@ -135,7 +135,8 @@ func TestSnapshotTransferDoesNotDelayShutdown(t *testing.T) {
 }
 
 // A node that is receiving a snapshot waits at most 10 s for an unreachable sender, and then votes.
-// The other node becomes the leader and sends its own snapshot, and both continue.
+// The third node becomes the leader and sends its own snapshot. The two nodes then continue without
+// the sender.
 func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
@@ -143,8 +144,8 @@ func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 		next := 3 - from
 		c.isolate(from, true)
 		for startTime := time.Now(); c.nodes[next].Status().Role != "leader"; time.Sleep(50 * time.Millisecond) {
-			// Allow for the 10 s timeout plus elections: once in a thousand runs, votes split for 5
-			// s.
+			// Allow for the 10 s timeout and for elections. Once in a thousand runs, split votes
+			// delay the election by 5 s.
 			if time.Since(startTime) > 30*time.Second {
 				t.Fatalf("no leader elected within 30 s: %+v %+v", c.nodes[next].Status(), c.nodes[3].Status())
 			}
@@ -164,8 +165,9 @@ func TestReceiverRecoversFromUnreachableSender(t *testing.T) {
 	})
 }
 
-// The sender aborts the transfer, which would otherwise pin its snapshot and its log. The receiver
-// gets a complete snapshot once it is reachable again.
+// The receiver becomes unreachable during a transfer. The sender must abort the transfer, or it
+// could never replace its snapshot or truncate its log. The receiver gets a complete snapshot once
+// it is reachable again.
 func TestSenderAbortsTransferToUnreachableReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, from, on := startSlowTransfer(t)
@@ -218,7 +220,7 @@ func TestHungReceiverDoesNotBlockNewSnapshots(t *testing.T) {
 		on.Store(true)
 		c.start(3, false)
 		select {
-		case <-c.restarts: // it has the whole snapshot
+		case <-c.restarts: // node 3 has received the whole snapshot
 		case <-time.After(time.Minute):
 			t.Fatal("node 3 received no snapshot")
 		}

@@ -18,10 +18,11 @@ import (
 )
 
 // loadAndValidate loads the state, the segments and the raft log, and fails if they are
-// inconsistent. Startup then permanently removes everything from the segments that the state does
-// not cover, which is safe only if the raft log can replay that data. loadAndValidate modifies the
-// disk in only two cases: it repairs a raft log torn by a power loss, and it restores missing or
-// outdated state and segments from a snapshot.
+// inconsistent. The check matters because startup then permanently cuts the segments back to what
+// the state refers to. That is safe only if the raft log can replay the removed data.
+//
+// loadAndValidate modifies the disk in only two cases: it repairs a raft log torn by a power loss,
+// and it restores missing or outdated state and segments from a snapshot.
 func (b *Broker) loadAndValidate(clusterID [16]byte) error {
 	if err := b.finishRestore(clusterID); err != nil {
 		return err
@@ -78,7 +79,8 @@ func (b *Broker) load(clusterID [16]byte) error {
 	if err != nil {
 		return err
 	}
-	return b.checkStateClusterID(clusterID) // before raft could apply another cluster's log
+	// Check now, before raft could apply the log of another cluster.
+	return b.checkStateClusterID(clusterID)
 }
 
 // unload closes what load opened.
@@ -101,8 +103,8 @@ func (b *Broker) openLogIfExists() error {
 	if err != nil {
 		return err
 	}
-	// Opening would create a log, so check first. The in-memory log of tests has no files here and
-	// is always opened.
+	// Opening would create a log, so check first. Tests use an in-memory log, which has no files in
+	// this directory and is always opened.
 	if len(names) > 0 || b.opts.FS != nil {
 		return b.openLog()
 	}
@@ -139,7 +141,7 @@ func (b *Broker) openLog() (err error) {
 }
 
 // startRaft creates missing subdirectories, truncates the segments to match the state, and starts
-// raft, which replays the rest.
+// raft, which replays the entries that the state lacks.
 func (b *Broker) startRaft(ctx context.Context, clusterID [16]byte) error {
 	format := formatFullLog
 	if b.opts.Cluster != nil {

@@ -26,8 +26,8 @@ const (
 )
 
 // buildTwoClusters makes the directories of two clusters from the same workload, so that their
-// files have the same names and lengths: as they were when the node was killed, and when it was
-// closed.
+// files have the same names and lengths. It returns two pairs of directories: "killed" as a kill
+// leaves them, and "closed" after a clean close.
 func buildTwoClusters(t *testing.T) map[string][2]dataDir {
 	t.Helper()
 	out := make(map[string][2]dataDir)
@@ -103,8 +103,8 @@ func fingerprint(dir string) (map[string]string, error) {
 	})
 }
 
-// openOrFailCleanly starts a node in dir. It must either fail with a one-line error and leave the
-// disk unchanged, or contain the expected pushes.
+// openOrFailCleanly starts a node in dir. The node must either fail with a one-line error and leave
+// the disk unchanged, or contain the expected pushes.
 func openOrFailCleanly(dir string, want map[uint64]ackedPush) (startupErr string, err error) {
 	before, err := fingerprint(dir)
 	if err != nil {
@@ -161,8 +161,8 @@ func TestMixedDataDirRecoversOrFailsUnchanged(t *testing.T) {
 					return from[part] == owner || (orMissing && from[part] == partMissing)
 				}
 				none := from[raftDir]+from[stateDir]+from[segmentsDir] == 0
-				// A missing state is rebuilt from the log, and so are the segments: without a
-				// state, nothing is expected of them.
+				// A missing state is rebuilt from the raft log. That also rebuilds the segments, so
+				// the segments may be missing if the state is missing too.
 				recoverable := owner != partMissing && same(raftDir, false) && same(stateDir, true) &&
 					same(segmentsDir, from[stateDir] == partMissing)
 				want := map[uint64]ackedPush{}

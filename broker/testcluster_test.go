@@ -397,7 +397,7 @@ func (c *testCluster) makeNode3Lag() {
 	c.takeSnapshots()
 }
 
-// pushRange pushes appends n, n+1, ... through node 1.
+// pushRange pushes count appends through node 1. Their numbers start at n.
 func (c *testCluster) pushRange(n, count int) {
 	c.t.Helper()
 	for i := n; i < n+count; i++ {

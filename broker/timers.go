@@ -53,15 +53,17 @@ func (b *Broker) proposeIfLeader(ctx context.Context, kind command.Kind, body []
 }
 
 // logClockEstimate predicts the timestamp of the next command. The timestamp is normally the wall
-// clock, except while the leader refuses to follow a jump (raftnode.Clock). Timers then look due
-// although they are not, until one fire command has shown by how much the wall clock is ahead.
+// clock, except while the leader refuses to follow a jump of the wall clock (raftnode.Clock).
+// Timers then look due although they are not. The first fire command shows how far the wall clock
+// is ahead, and later estimates subtract that amount.
 type logClockEstimate struct{ ahead record.Micros }
 
 func (c *logClockEstimate) at(wall, logNow record.Micros) record.Micros {
 	return max(wall-c.ahead, logNow)
 }
 
-// observe takes the log clock after a command, and the wall clock before and after the command.
+// observe updates the estimate after a command. logNow is the log clock after the command.
+// wallBefore and wallAfter are the wall clock before and after the command.
 func (c *logClockEstimate) observe(wallBefore, logNow, wallAfter record.Micros) {
 	c.ahead = 0
 	if logNow < wallBefore {

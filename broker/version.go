@@ -12,7 +12,7 @@ import (
 // upgradeLogInterval is how often a leader logs why it cannot raise the cluster version.
 const upgradeLogInterval = time.Minute
 
-// maxUpgradeWait limits how long a command waits for its cluster version.
+// maxUpgradeWait limits how long a command waits for the cluster version that it needs.
 const maxUpgradeWait = 3 * time.Second
 
 // upgradeLoop raises the cluster version, one step at a time, whenever this node leads and all

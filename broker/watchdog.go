@@ -25,7 +25,7 @@ type watchdog struct {
 
 	mu    sync.Mutex
 	timer *time.Timer
-	index uint64 // of the entry that is being applied; 0 if there is none
+	index uint64 // the entry that is being applied; 0 if there is none
 }
 
 // begin starts to watch an entry.

@@ -22,7 +22,8 @@ func TestStalledEntryIsReportedWithCommandAndTenant(t *testing.T) {
 	must(t, b.Open(t.Context()))
 	defer b.Close()
 
-	// A reader that keeps the lock stalls the next entry. If that is a tick, try again.
+	// A reader that keeps the state's lock stalls the next entry. That entry may be an idle
+	// leader's tick instead of the push. In that case, try again.
 	want := `"command":"push","tenant":"` + record.DefaultTenant + `"`
 	for n := uint64(0); !strings.Contains(log.String(), want); n++ {
 		if n == 100 {
@@ -54,5 +55,6 @@ func TestLeaderRejectsItsOwnInvalidCommand(t *testing.T) {
 			t.Errorf("an invalid %v was accepted", kind)
 		}
 	}
-	mustPush(t, b, "q", "p", 0, 1) // a command in the log would have stopped the node
+	// This push would fail if an invalid command had reached the log and stopped the node.
+	mustPush(t, b, "q", "p", 0, 1)
 }

@@ -7,10 +7,11 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// openWindowBounds returns the bounds [position, tEnd) of window k from the KV entries under
-// prefix. It fails with ErrNoIntent unless the intent of k is open: intent.k = k, and the commit
-// pointer is at k-1 (or absent for k = 1). This function and package commit both parse the entries
-// with sinkapi, so they always agree (design invariant 2).
+// openWindowBounds returns the time range [start, end) of window k, from the sink's KV entries
+// under prefix. It fails with ErrNoIntent unless the intent of window k is open. That means that
+// the intent is for k, and that the commit pointer is at k-1 (or absent for k = 1). This function
+// and package commit both parse the entries with sinkapi, so they always agree on the range (design
+// invariant 2).
 func openWindowBounds(
 	get func(key string) ([]byte, error), prefix string, k uint64,
 ) (start, end record.Micros, err error) {
@@ -18,8 +19,8 @@ func openWindowBounds(
 	if err != nil {
 		return 0, 0, err
 	}
-	// An unreadable intent counts as absent: the sink overwrites such an intent, and this node has
-	// not applied that write yet.
+	// An unreadable intent counts as absent. The sink overwrites such an intent, so this node has
+	// simply not applied the new intent yet.
 	intent, err := sinkapi.ParseIntent(value)
 	if err != nil || intent.K != k {
 		return 0, 0, sinkapi.ErrNoIntent

@@ -9,9 +9,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Consecutive windows list every append exactly once, whether they end on a timestamp or a
-// microsecond after one. A committed window cannot be listed again: a stale owner would overwrite
-// its object.
+// Consecutive windows list every append exactly once, whether a window ends exactly at an append's
+// timestamp or one microsecond later. A committed window cannot be listed again: a stale owner
+// would overwrite its object.
 func TestConsecutiveWindowsListEachAppendOnce(t *testing.T) {
 	b := startBroker(t, diskOptions(t, t.TempDir()))
 	f := logFixture{Broker: b, log: b.Log(record.DefaultTenant)}
