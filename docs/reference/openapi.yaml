@@ -4750,7 +4750,7 @@ components:
         reason: {$ref: '#/components/schemas/status.Reason'}
         staleMs: {type: integer, format: int64}
     status.LastError:
-      description: LastError is the most recent error of a queue. The error stays visible after the queue has recovered, unless a resume has moved the queue's commit pointer.
+      description: LastError is the most recent error of a queue. The error stays visible after the queue has recovered. It is cleared only when an operator resumes a stopped queue after the lake's last window.
       type: object
       required: [at, message]
       properties: {at: {type: string}, message: {type: string}}
@@ -4804,9 +4804,9 @@ components:
         heldBy: {description: 'the owner, if it is another node', type: [string, "null"]}
         iceberg:
           $ref: '#/components/schemas/status.TableReport'
-          description: if published here or behind without an owner
+          description: Iceberg describes the queue's table. It is set if this node publishes the table, or if the table is behind and the queue has no owner.
         k: {description: the last committed window, type: integer, minimum: 0}
-        lagSeconds: {description: safeTime minus completeThrough, type: [number, "null"]}
+        lagSeconds: {description: seconds by which the lake trails the log, type: [number, "null"]}
         lastError: {anyOf: [{$ref: '#/components/schemas/status.LastError'}, {type: "null"}]}
         name: {type: string}
         ownedHere: {type: boolean}
@@ -4876,12 +4876,12 @@ components:
         compression: {type: string}
         compressionLevel: {description: 0 if the codec has none, type: integer}
         error: {type: [string, "null"]}
-        fetchConcurrency: {description: as limited by the cores and the memory, type: integer}
+        fetchConcurrency: {description: 'workers per window, as limited by cores and memory', type: integer}
         fetchConcurrencyOverride:
           description: FetchOverride replaces QUEEN_S3_FETCH_CONCURRENCY. It is absent unless an administrator set it.
           type: integer
         fetchConcurrencyUnderPushes:
-          description: FetchUnderPushes is what remains of FetchConcurrency while pushes arrive.
+          description: FetchUnderPushes is the lower fetch concurrency that applies while pushes arrive.
           type: integer
         format: {type: string}
         health: {$ref: '#/components/schemas/status.Health'}
@@ -4935,19 +4935,25 @@ components:
         - table
         - version
       properties:
-        droppedBefore: {description: a UTC date, type: [string, "null"]}
+        droppedBefore: {description: days before this UTC date were dropped, type: [string, "null"]}
         excludedRecords:
-          description: not Parquet, or in a window that spans days
+          description: records that are not Parquet, or whose window spans days
           type: integer
           format: int64
         k: {description: the last window in the table, type: integer, minimum: 0}
         lagSeconds: {description: at least how long the table has been behind, type: number}
-        lagWindows: {description: 'committed, but not published', type: integer, minimum: 0}
+        lagWindows:
+          description: windows that are committed but not published
+          type: integer
+          minimum: 0
         lastError: {description: null again after a success, type: [string, "null"]}
         missingWindows:
-          description: their manifests were not in the bucket
+          description: windows whose manifests were not in the bucket
           type: integer
           format: int64
         records: {type: integer, format: int64}
         table: {type: string}
-        version: {description: 0 before the first, type: integer, format: int64}
+        version:
+          description: 0 until the first version is published
+          type: integer
+          format: int64
