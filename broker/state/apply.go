@@ -9,8 +9,8 @@ import (
 	"queen/stages/record"
 )
 
-// maxTTLStep limits how far one command advances the TTL clock: 1 s. Leases and documents expire on
-// the TTL clock, so without the limit a jump of the log clock would expire them all at once
+// maxTTLStep limits how far one command advances the TTL clock: 1 s. Consumer leases and KV entries
+// expire on the TTL clock. Without the limit, a jump of the log clock would expire them all at once
 // (contract R4, docs/reference/formats.md section 2).
 const maxTTLStep = record.Micros(1_000_000)
 
@@ -28,7 +28,7 @@ type Activity struct {
 }
 
 // Applying returns the command that Apply is working on, or worked on last. Applying takes no lock,
-// so it can tell which command holds the lock when the state is stuck.
+// so it can name the command even while Apply is stuck.
 func (s *State) Applying() Activity {
 	if a := s.applying.Load(); a != nil {
 		return *a
@@ -37,15 +37,15 @@ func (s *State) Applying() Activity {
 }
 
 // effect is what a command does to the state. As much as possible is decoded, checked and prepared
-// before the lock is taken. apply runs under the lock, with the command's timestamp in tx.now. The
-// proposer receives the result.
+// before the lock is taken. The apply method runs under the lock, and gets the command's timestamp
+// from tx.now. The result of apply goes to whoever proposed the command.
 type effect interface {
 	apply(tx *transaction) (result any, err error)
 }
 
-// Apply applies the raft entry with the given index and returns one result per command, which may
-// be nil. Each effect's apply method documents the type of its result. An entry that was applied
-// before a restart is skipped and has no results. Only one goroutine may call Apply, with
+// Apply applies the raft entry with the given index and returns one result per command. A result
+// may be nil. Each effect's apply method documents the type of its result. An entry that was
+// applied before a restart is skipped and has no results. Only one goroutine may call Apply, with
 // increasing indexes. Any error is fatal: the node must stop.
 func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	if index <= s.Applied() {
@@ -54,7 +54,8 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	// Decode before locking so that readers are not blocked. The error is handled under the lock.
 	steps, err := decode(entry)
 	if len(steps) > 0 {
-		s.applying.Store(steps[0].activity) // in case a reader keeps the lock
+		// Name the command before locking, because a reader may keep Apply waiting for the lock.
+		s.applying.Store(steps[0].activity)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,8 +77,8 @@ func (s *State) Apply(index uint64, entry []byte) ([]any, error) {
 	return results, nil
 }
 
-// applySteps applies the commands of a raft entry and commits their writes. Readers see none of
-// them until Apply releases the lock.
+// applySteps applies the commands of a raft entry and commits their writes. Readers see none of the
+// writes until Apply releases the lock.
 func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	tx := s.begin()
 	defer tx.close()
@@ -110,15 +111,15 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	return results, tx.commit()
 }
 
-// advanceClocks moves both clocks for one command. The log clock always increases, whatever time
-// was proposed.
+// advanceClocks moves the log clock and the TTL clock for one command. The log clock always
+// increases, whatever time was proposed.
 func (m *meta) advanceClocks(proposed record.Micros) error {
 	if m.now == math.MaxInt64 {
 		return errors.New("log clock overflow")
 	}
 	before := m.now
 	m.now = max(proposed, before+1)
-	if before != 0 { // the first command of a store does not move the TTL clock
+	if before != 0 { // the very first command does not move the TTL clock
 		m.ttlNow += min(m.now-before, maxTTLStep)
 	}
 	return nil

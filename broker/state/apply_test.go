@@ -95,7 +95,7 @@ func TestClockOverflowFails(t *testing.T) {
 }
 
 // TestCommandsSeeEarlierOnesInSameEntry checks that each command of a raft entry has its own
-// timestamp and sees the effects of those before it.
+// timestamp and sees the effects of the earlier commands.
 func TestCommandsSeeEarlierOnesInSameEntry(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	expect := uint64(1)
@@ -137,8 +137,8 @@ func TestAppliedIndexIsSkipped(t *testing.T) {
 	}
 }
 
-// TestErrorsAreFinal checks that a raft entry that can't be applied gives an error with its index.
-// After it nothing is applied, read or flushed.
+// TestErrorsAreFinal checks that a raft entry that cannot be applied gives an error that names the
+// entry's index. After that error, nothing is applied, read or flushed.
 func TestErrorsAreFinal(t *testing.T) {
 	next := uint32(0)
 	short := command.Push{Queues: []command.PushQueue{{Name: "q"}},
@@ -188,7 +188,7 @@ func TestFirstClusterIDWins(t *testing.T) {
 		t.Error("cluster ID is set before bootstrap")
 	}
 	n.apply(1, bootstrapCmd([16]byte{1, 2}))
-	n.apply(2, bootstrapCmd([16]byte{3})) // of another leader, which did not know of the first
+	n.apply(2, bootstrapCmd([16]byte{3})) // proposed by another leader, which did not know of the first bootstrap
 	if id, ok := n.ClusterID(); !ok || id != [16]byte{1, 2} {
 		t.Errorf("%x %v", id, ok)
 	}
@@ -214,8 +214,8 @@ func TestChangedFiresOnNextApply(t *testing.T) {
 	}
 }
 
-// TestSweepIsBoundedAndNeverEarly checks that expired documents are removed from disk, at most 512
-// per raft entry, and never early.
+// TestSweepIsBoundedAndNeverEarly checks that expired documents (KV entries) are removed from disk,
+// at most 512 per raft entry, and never early.
 func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	n := newNode(t)
 	at := record.Micros(1_000_000)
@@ -249,8 +249,8 @@ func TestSweepIsBoundedAndNeverEarly(t *testing.T) {
 	}
 }
 
-// TestSweepAtExactExpiry checks that a document is removed by the raft entry at which the TTL clock
-// reaches its expiry, not by the next one.
+// TestSweepAtExactExpiry checks when a document is removed: in the same raft entry in which the TTL
+// clock reaches the document's expiry, not one entry later.
 func TestSweepAtExactExpiry(t *testing.T) {
 	n := newNode(t)
 	n.apply(1_000_000, kvCmd(put("k", "1", 10)))
@@ -301,7 +301,7 @@ func TestFailedSyncStopsState(t *testing.T) {
 	if _, err := s.Apply(2, entry(2, tickCmd())); err == nil {
 		t.Error("Apply succeeded after a failed sync")
 	}
-	_ = s.Close() // the disk is dead
+	_ = s.Close() // the error is ignored, because the disk is broken
 	_ = segments.Close()
 }
 
@@ -326,9 +326,10 @@ func TestUnflushedResetsOnFlush(t *testing.T) {
 	}
 }
 
-// TestDuplicatesOpenNoBucket checks that a push of only duplicates leaves no trace that a restart
-// would lose. A node that restarted has the same entries as one that did not, even if the dedup
-// window changed meanwhile.
+// TestDuplicatesOpenNoBucket checks that a push of only duplicates does not start a new bucket
+// (hour) in the deduplication index. An empty bucket would exist only in memory, and a restart
+// would lose it. So the test compares a node that restarts with a node that does not, after a
+// change of the dedup window.
 func TestDuplicatesOpenNoBucket(t *testing.T) {
 	const hour = record.Micros(3_600_000_000)
 	run := func(restart bool) string {

@@ -17,28 +17,28 @@ type Rollback uint8
 
 // The reasons for a rollback.
 const (
-	RollbackStale      Rollback = iota + 1 // as PushResult.Stale: prepare the transaction again
+	RollbackStale      Rollback = iota + 1 // see PushResult.Stale; the caller must prepare the transaction again
 	RollbackAck                            // an ack was rejected, or had no effect; see Acks
-	RollbackLease                          // a required lease is over
+	RollbackLease                          // a required consumer lease has ended
 	RollbackDuplicate                      // a transaction ID is in the deduplication window
-	RollbackDeadLetter                     // a dead letter to replay does not exist
+	RollbackDeadLetter                     // a dead letter that should be replayed does not exist
 	RollbackKV                             // a required KV operation failed; see KV.Conflict
 	RollbackTimerOwner                     // a timer belongs to another producer; see TimerOp.OwnOnly
-	RollbackUnfinished                     // as PushResult.Unfinished, before any duplicate was found
+	RollbackUnfinished                     // the search for duplicates hit its limit; see PushResult.Unfinished
 )
 
-// TransactionResult is the result of a transaction. Parts that it did not have, or did not reach,
-// are empty.
+// TransactionResult is the result of a transaction. A field is empty if the transaction had no such
+// part, or was rolled back before that part.
 type TransactionResult struct {
 	Rollback Rollback
-	// DuplicateAppend and DuplicateRecord are the position in the push for RollbackDuplicate.
+	// After RollbackDuplicate, these indexes say which record of the push is the duplicate.
 	DuplicateAppend, DuplicateRecord int
 
 	Acks        AckResults
 	Push        *PushResult
 	KV          *kv.Outcome
 	Timers      []TimerResult
-	DeadLetters int // how many were removed
+	DeadLetters int // number of dead letters removed
 }
 
 // transactionEffect is a decoded transaction. The state has no undo, so all checks run before the
@@ -46,9 +46,9 @@ type TransactionResult struct {
 // all-or-nothing step.
 type transactionEffect struct {
 	command.Transaction
-	push, scheduled *pushEffect    // nil if there is none
-	documents       *kvEffect      // likewise
-	timers          []*timer.Timer // for each of Timers, without its due time; nil for a cancel
+	push, scheduled *pushEffect    // the records to push now, and the records of the timers; each may be nil
+	documents       *kvEffect      // the KV batch, or nil
+	timers          []*timer.Timer // one per element of Timers, with Due not set yet; nil for a cancel
 }
 
 func decodeTransaction(body []byte) (*transactionEffect, error) {
@@ -138,8 +138,8 @@ func (t *transactionEffect) check(tx *transaction, out *TransactionResult) (_ []
 		return nil, err
 	}
 	out.Acks = results
-	// An ack without effect also rejects the transaction: a repeated transaction must not push
-	// again.
+	// An ack without effect also rolls the transaction back. Otherwise a repeated transaction would
+	// push its records again.
 	ineffective := func(r consume.AckResult) bool { return r.Rejection != 0 || r.Noop }
 	isOver := func(id consume.LeaseID) bool { return !tx.s.coordinator.IsLive(tx.consumers(), t.Tenant, id) }
 	switch {
@@ -160,7 +160,8 @@ func (t *transactionEffect) checkPush(tx *transaction, out *TransactionResult) e
 	if t.push.unfinished {
 		out.Rollback = RollbackUnfinished
 	}
-	if len(t.DeadLetters) > 0 { // a replay may be a duplicate
+	// A transaction that replays dead letters is not rolled back because of duplicates.
+	if len(t.DeadLetters) > 0 {
 		return t.checkDeadLetters(tx, out)
 	}
 	t.checkDuplicates(tx, out)

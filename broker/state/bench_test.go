@@ -16,8 +16,8 @@ import (
 	"queen/stages/record"
 )
 
-// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, eight per
-// raft entry, on a real disk. One operation is one record.
+// BenchmarkApplyPush applies pushes of 100 records of 256 bytes to 1 or 100 partitions, on a real
+// disk. Each raft entry has eight pushes. One operation is one record.
 func BenchmarkApplyPush(b *testing.B) {
 	for _, partitions := range []int{1, 100} {
 		for _, sent := range []bool{false, true} {
@@ -37,8 +37,8 @@ func cpuTime(b *testing.B) int64 {
 	return u.Utime.Nano() + u.Stime.Nano()
 }
 
-// BenchmarkApplyRepeated applies pushes again that are among the last million records, as producers
-// do after a failover. One operation is one duplicate.
+// BenchmarkApplyRepeated stores a million records and then repeats their pushes, as producers do
+// after a failover. One operation is one duplicate.
 func BenchmarkApplyRepeated(b *testing.B) {
 	s, entries := openOnDisk(b), pushEntries(1_000_000, 1, true)
 	applyAll(b, s, entries)
@@ -81,7 +81,7 @@ func openOnDisk(b *testing.B) *state.State {
 }
 
 // pushEntries returns raft entries with at least the given number of records. Each push is spread
-// over the partitions; sent reports whether it has transaction IDs.
+// over the partitions; the records have transaction IDs if sent is true.
 func pushEntries(records, partitions int, sent bool) (entries [][]byte) {
 	payload := `{"x":"` + strings.Repeat("a", 248) + `"}`
 	n := uint32(0)
@@ -125,8 +125,8 @@ func timeApply(b *testing.B, s *state.State, entries [][]byte) {
 	b.ReportMetric(float64(cpuTime(b)-before)/float64(b.N), "cpu-ns/op")
 }
 
-// BenchmarkDelete deletes a queue of 400,000 appends of which a sink has read nothing. Every push
-// waits meanwhile.
+// BenchmarkDelete deletes a queue of 400,000 appends that a sink has not read. The time matters,
+// because every push waits for the delete.
 func BenchmarkDelete(b *testing.B) {
 	const appends, inEntry = 400_000, 2000
 	for _, partitions := range []int{1, 1000, 100_000} {

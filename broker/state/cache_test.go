@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// newBareState returns a state that has only pebble, in memory, and does nothing in the background
-// that reads blocks or holds an older memtable.
+// newBareState returns a state that has nothing but an in-memory pebble. Background work is turned
+// off, because it could read blocks or keep an older memtable alive.
 func newBareState(t *testing.T) *State {
 	s := &State{cache: pebble.NewCache(cacheBytes)}
 	defer s.cache.Unref()
@@ -28,8 +28,8 @@ func newBareState(t *testing.T) *State {
 	return s
 }
 
-// fill writes large entries of the given total size, and the entry "small", and flushes
-// them. Each memtable that gets full is followed by one of twice the size.
+// fill writes large entries of the given total size, and the entry "small", and flushes them. This
+// makes the memtables grow, because pebble doubles their size whenever a memtable is full.
 func fill(t *testing.T, db *pebble.DB, bytes int) {
 	value := make([]byte, 64<<10)
 	for i := range uint32(bytes / len(value)) {
@@ -60,7 +60,8 @@ func TestBlockCacheWorksWithFullMemtables(t *testing.T) {
 	}
 }
 
-// Reading all IDs does not fill the capacity that small memtables leave in the cache.
+// pebble shares its cache between memtables and blocks. While the memtables are small, a scan of
+// all transaction IDs must not fill their unused share with blocks.
 func TestScanningIDsDoesNotFillCache(t *testing.T) {
 	s := newBareState(t)
 	fill(t, s.db, blockCacheBytes*3/2)

@@ -10,20 +10,20 @@ import (
 // which tenant proposes next, not which commands are accepted.
 const (
 	bytesPerCost      = 512
-	partitionsPerCost = 256 // that a new group compares with its start
+	partitionsPerCost = 256 // a new group compares each partition with the group's start time
 	costCommand       = 20
 	costAppend        = 5
-	costGroup         = 3 // of an append, for each group of its queue
+	costGroup         = 3 // added to an append for each consumer group of its queue
 	costNewQueue      = 200
-	costKey           = 10  // of a KV operation, a timer or a dead letter
-	costCursor        = 20  // may search a segment
-	costScan          = 500 // seeks, and may skip deleted keys
-	costFailure       = 500 // may copy a message into a dead letter
+	costKey           = 10  // for each KV operation, timer or dead letter
+	costCursor        = 20  // using a group's cursor may search a segment
+	costScan          = 500 // a prefix scan seeks, and may skip deleted keys
+	costFailure       = 500 // a failed message may be copied into a dead letter
 	costWholeTurn     = 1 << 20
 )
 
-// Check returns the load of a command, or an error if the command cannot be applied. Committing
-// such a command would stop every node.
+// Check returns the load of a command: its tenant and its estimated work. Check returns an error if
+// the command cannot be applied, because committing such a command would stop every node.
 func (s *State) Check(kind command.Kind, body []byte) (load command.Load, err error) {
 	var decoded effect
 	if kind == command.KindPush {
@@ -62,7 +62,8 @@ func (s *State) costOf(e effect) int {
 	case *transactionEffect:
 		return s.transactionCost(e)
 	}
-	return costWholeTurn // such as a seek, a delete or retention, which may do as much as they are allowed
+	// The other commands, such as a seek, a delete or retention, may do the maximum amount of work.
+	return costWholeTurn
 }
 
 func (s *State) pushCost(p *pushEffect) (cost int) {

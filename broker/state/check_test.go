@@ -37,8 +37,8 @@ func TestCheckReportsAcksThatMayStoreDeadLetters(t *testing.T) {
 	}
 }
 
-// TestCheckAgreesWithDecode checks that the leader accepts a push exactly if every node
-// can apply it. The check allocates almost nothing.
+// TestCheckAgreesWithDecode checks that State.Check accepts a push if and only if Apply can decode
+// the push. It also checks that State.Check allocates almost nothing.
 func TestCheckAgreesWithDecode(t *testing.T) {
 	push := pushOfRecords(2, 1)
 	rejected := 0

@@ -20,15 +20,15 @@ type Position struct {
 	Tails     []QueueTail
 }
 
-// QueueTail is the end of a queue's log according to a state.
+// QueueTail says where a queue's segment files end, according to a state.
 type QueueTail struct {
 	Queue   record.QueueID
 	Tail    segment.Tail
-	Dropped segment.DroppedSet // segments below the tail that the state no longer needs
+	Dropped segment.DroppedSet // earlier segments that the state no longer needs
 }
 
 // Checkpoint flushes everything applied so far and writes a pebble checkpoint (hard links and small
-// files) to a new directory. Every frame that the checkpoint references is durable. Checkpoint may
+// files) to a new directory. Every record that the checkpoint refers to is durable. Checkpoint may
 // run concurrently with Apply, and delays Apply no longer than a flush does. ReadPosition returns
 // the applied index of the checkpoint.
 func (s *State) Checkpoint(dir string) error {
@@ -37,7 +37,7 @@ func (s *State) Checkpoint(dir string) error {
 	if s.closed {
 		return errors.New("checkpoint state: closed")
 	}
-	if err := s.flush(); err != nil { // pebble leaves out entries that are not flushed
+	if err := s.flush(); err != nil { // a checkpoint contains only flushed entries
 		return err
 	}
 	if err := s.db.Checkpoint(dir); err != nil {

@@ -10,10 +10,10 @@ import (
 	"queen/internal/testutil/statetest"
 )
 
-// TestCheckpointDuringApplyIsConsistent checks a checkpoint that is taken while raft entries are
-// applied. It holds the state at one raft entry, no older than when it began, and the segments have
-// all that it refers to. With the rest of the log it becomes the same state as that of a node that
-// never stopped.
+// TestCheckpointDuringApplyIsConsistent takes a checkpoint while raft entries are applied. The
+// checkpoint must hold the state as of one raft entry, and include everything that was applied
+// before Checkpoint was called. The segments must have every record that the checkpoint refers to.
+// After applying the rest of the raft log, the checkpoint must equal a node that never stopped.
 func TestCheckpointDuringApplyIsConsistent(t *testing.T) {
 	entries := workload(3, 200)
 	wantDump, wantStored := referenceDumps(t, entries, (*state.State).Dump)

@@ -23,8 +23,9 @@ func (f upgradeEffect) apply(tx *transaction) (any, error) {
 	return nil, nil
 }
 
-// recoverEffect sets the recovery ID. The node that wrote the command was the only member, so the
-// cluster supports the version that introduced the recover command.
+// recoverEffect sets the recovery ID, and raises the cluster version to the version that introduced
+// the recover command. The upgrade is safe, because the node that wrote the command was the only
+// member of the cluster.
 type recoverEffect struct{ id [16]byte }
 
 func (f recoverEffect) apply(tx *transaction) (any, error) {

@@ -15,20 +15,22 @@ import (
 	"queen/broker/consume"
 )
 
-// Disk space of deleted entries. A delete only writes a tombstone, and the value keeps its space
-// until a compaction brings the two together. pebble compacts as writes arrive, so a node that
-// accepts no writes because its disk is full might never get the space back. CompactDeleted starts
-// those compactions. Nothing in this file affects the result of a command.
+// This file frees the disk space of deleted entries. A delete only writes a tombstone, and the
+// value keeps its space until a compaction brings the two together. pebble compacts only as writes
+// arrive. So a node that rejects writes because its disk is full might never get the space back.
+// CompactDeleted starts the missing compactions. Nothing in this file affects the result of a
+// command.
 
 const (
 	// minGarbageBytes is how much the tombstones of a table must free to be worth a compaction.
 	minGarbageBytes = 4 << 20
-	// largeValueBytes is the value size from which a tombstone records how large the deleted value
-	// was. For other tombstones, pebble assumes the average size of the values nearby.
+	// largeValueBytes is the size at which a value counts as large. The tombstone of a large value
+	// records the value's size. For other tombstones, pebble assumes the average size of the values
+	// nearby.
 	largeValueBytes = 1 << 10
 )
 
-// CompactDeleted compacts the table whose tombstones free the most space, if that is at least
+// CompactDeleted compacts the table whose tombstones free the most space, if they free at least
 // minGarbageBytes. It reports whether a table was compacted, and must not run concurrently with
 // Close.
 func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
@@ -38,7 +40,7 @@ func (s *State) CompactDeleted(ctx context.Context) (bool, error) {
 	}
 	var start []byte
 	most := uint64(minGarbageBytes)
-	for _, tables := range levels[:len(levels)-1] { // there is nothing below the last level
+	for _, tables := range levels[:len(levels)-1] { // tombstones in the last level have nothing below them to free
 		for i := range tables {
 			stats := &tables[i].TableStats
 			if garbage := stats.PointDeletionsBytesEstimate + stats.RangeDeletionsBytesEstimate; garbage >= most {
@@ -75,7 +77,8 @@ func (tx *transaction) noteValue(key, value []byte) {
 func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
 	size := tx.valueSizes[string(key)]
 	if size == 0 && consume.IsDeadRecordKey(key) {
-		size = minGarbageBytes // such a record may have megabytes, and is deleted without being read
+		// A dead letter's record is deleted without being read, and may be megabytes long.
+		size = minGarbageBytes
 	}
 	if size == 0 {
 		return docs.Delete(key, nil)
@@ -86,7 +89,7 @@ func (tx *transaction) deleteEntry(docs *pebble.Batch, key []byte) error {
 const (
 	// minCompactionRoom is the free space below which a compaction creates no further file.
 	minCompactionRoom = 48 << 20
-	compactionPause   = 5 * time.Second // after a compaction has run out of room
+	compactionPause   = 5 * time.Second // the wait after a compaction has run out of room
 	// compactionCategory is what pebble passes to Create for the files of a compaction.
 	compactionCategory vfs.DiskWriteCategory = "pebble-compaction"
 )
@@ -110,7 +113,9 @@ func (g *compactionGuardFS) Create(name string, category vfs.DiskWriteCategory) 
 	if category != compactionCategory {
 		return g.FS.Create(name, category)
 	}
-	if g.aborted.Swap(false) { // pebble tries again at once, and holds no lock here
+	// pebble retries an aborted compaction at once. Pausing here is safe, because pebble holds no
+	// lock.
+	if g.aborted.Swap(false) {
 		select {
 		case <-time.After(compactionPause):
 		case <-g.closing:

@@ -43,7 +43,7 @@ func (f *compactFixture) write(change func(consumerTx)) {
 	f.must(f.state.Flush())
 }
 
-// tableBytes gives CompactDeleted three rounds, and returns the size of pebble's tables.
+// tableBytes calls CompactDeleted three times, and returns the size of pebble's tables.
 func (f *compactFixture) tableBytes() (n int64) {
 	for range 3 {
 		time.Sleep(compactionPause) // pebble collects the statistics of new tables in the background
@@ -95,7 +95,9 @@ func TestDeletedEntriesFreeTheirSpaceWithoutFurtherWrites(t *testing.T) {
 						_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(value)
 						f.must(tx.Set(key(i), value))
 					}
-					for i := range 1000 { // small entries hide the large ones in pebble's averages
+					// Add small entries, so that pebble's average value size does not reveal the
+					// large values.
+					for i := range 1000 {
 						f.must(tx.Set(fmt.Appendf(nil, "%c%016d-%d", c.table, 2, i), nil))
 					}
 				})

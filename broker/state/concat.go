@@ -7,14 +7,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// maxPooledBytes is the size of the largest merge buffer that is reused. A full group of
-// transaction IDs takes about 44 KB.
+// maxPooledBytes is the size of the largest merge buffer that is reused. For comparison, a full
+// entry of the deduplication index takes about 44 KB.
 const maxPooledBytes = 256 << 10
 
-// newMerger returns the merge operator for append-only values (dedup.go). It has the same name and
-// results as pebble's default, so the two are interchangeable on disk. The default, however, copies
-// the whole value for each operand, and a value is read under the write lock for every duplicate
-// that is pushed.
+// newMerger returns the merge operator for append-only values (dedup.go). pebble's default operator
+// is too slow: it copies the whole value for each operand, and every duplicate in a push reads such
+// a value under the write lock. This operator has the same name and results as the default, so the
+// two are interchangeable on disk.
 func newMerger() *pebble.Merger {
 	pool := new(sync.Pool)
 	return &pebble.Merger{
@@ -29,8 +29,8 @@ func newMerger() *pebble.Merger {
 	}
 }
 
-// concatMerger concatenates the operands of one key. pebble usually passes the newest first, so the
-// buffer is filled from its end.
+// concatMerger concatenates the operands of one key. pebble usually passes the newest operand
+// first, so the buffer is filled from its end.
 type concatMerger struct {
 	buf   []byte
 	start int // the value is buf[start:]

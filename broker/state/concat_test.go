@@ -9,8 +9,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// mergeParts joins the parts in one direction. Like pebble, it overwrites each part after it has
-// passed it.
+// mergeParts merges the parts with add, which is MergeOlder or MergeNewer. Like pebble, mergeParts
+// overwrites each part once the merger has seen the part.
 func mergeParts(
 	t *testing.T, m *pebble.Merger, parts [][]byte, add func(pebble.ValueMerger, []byte) error,
 ) ([]byte, io.Closer) {
@@ -35,8 +35,8 @@ func mergeParts(
 	return value, done
 }
 
-// The merger produces the same values as pebble's default in both directions, with reused buffers,
-// and while other merges are open.
+// The merger produces the same values as pebble's default merger. The test covers MergeOlder and
+// MergeNewer, reused buffers, and several merges that are open at once.
 func TestMergerAgreesWithTheDefault(t *testing.T) {
 	noise := rand.NewChaCha8([32]byte{})
 	random, ours := rand.New(noise), newMerger()

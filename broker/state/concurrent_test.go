@@ -13,9 +13,10 @@ import (
 	"queen/stages/record"
 )
 
-// TestReadersSeeWholeEntries checks that readers see whole raft entries while Apply and Flush run:
-// the document, the two queues and the clock that one raft entry changes. A view does not change,
-// and it covers a safe time that was read before it.
+// TestReadersSeeWholeEntries reads while Apply and Flush run. Each raft entry changes a KV entry,
+// two queues and the clock, and a reader must see all of these changes or none. A reader's view
+// must not change afterwards, and must include any safeTime that was read before the view was
+// taken.
 func TestReadersSeeWholeEntries(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	const entries = 400
@@ -71,8 +72,8 @@ func TestReadersSeeWholeEntries(t *testing.T) {
 	}
 }
 
-// checkView returns the raft entry that a view shows, or an error if its parts are of different
-// raft entries.
+// checkView reads the state and returns the index of the last raft entry that it sees. It returns
+// an error if the KV entry, the queues and the clock do not all reflect that same raft entry.
 func (n *node) checkView(safe record.Micros) (seen int64, err error) {
 	var now record.Micros
 	var views [2]segment.View

@@ -14,7 +14,8 @@ import (
 	"queen/stages/record"
 )
 
-// This file connects the state to package consume, which has the rules for pops, acks and leases.
+// This file connects the state to package consume, which has the rules for pops, acks and consumer
+// leases.
 
 // defaultLeaseSeconds applies to a queue whose leaseTime is not positive.
 const defaultLeaseSeconds = 60
@@ -65,13 +66,15 @@ func (q consumerSource) NotifyReady(group string, partition int) {
 	q.watches.NotifyOne(key)
 }
 
-// Watches returns the registry for long polls. The state notifies the following keys, and wakes
-// either all of a key's waiters or one:
+// Watches returns the registry for long polls. The table lists the keys that the state notifies,
+// whether all waiters of a key wake up or only one, and when:
 //
 //	tenant                           all: a queue was created or configured
-//	tenant, queue                    all: it was deleted, or a group was created, moved or deleted
+//	tenant, queue                    all: the queue was deleted, or a group was created,
+//	                                 moved or deleted
 //	tenant, queue, partition         all: records were appended
-//	tenant, group                    all: a partition of any queue became ready, or it was deleted
+//	tenant, group                    all: a partition of any queue became ready, or the group
+//	                                 was deleted
 //	tenant, queue, group             one: a partition became ready
 //	tenant, queue, group, partition  one: that partition became ready
 func (s *State) Watches() *watch.Registry { return &s.watches }
@@ -113,15 +116,15 @@ func (t consumerTx) First(
 // the entry's time and memory. The record that crosses the limit is still copied.
 const maxEntryRead = 64 << 20
 
-// minLetterRead is the minimum that a dead letter counts against maxEntryRead, from
-// BoundedWorkVersion on. Even a small dead letter costs a search and three writes, so a raft entry
-// creates at most 4,096.
+// minLetterRead is the least that one dead letter counts against maxEntryRead. Even a small dead
+// letter costs a search and three writes, so this minimum limits a raft entry to 4,096 dead
+// letters. It applies from cluster version command.BoundedWorkVersion on.
 const minLetterRead = maxEntryRead / 4096
 
-// copiedFrame is the frame that a raft entry has read last.
+// copiedFrame caches the append that the current raft entry read last for a dead letter.
 type copiedFrame struct {
 	header  record.Header
-	records [][]byte // each is a record block
+	records [][]byte // each element is one record, encoded by segment.AppendMessage
 }
 
 func (t consumerTx) Record(
@@ -167,9 +170,9 @@ type PopResult struct {
 	Queue *QueueConfig
 	// WrongKey and TooManyGroups mean that the pop was rejected.
 	WrongKey, TooManyGroups bool
-	Conflation              bool // of the group
+	Conflation              bool // the group delivers only the newest message of a partition
 	Claims                  []consume.Claim
-	View                    segment.View // has the records of the claims
+	View                    segment.View // for reading the records in Claims
 }
 
 type popEffect struct{ command.Pop }
@@ -223,7 +226,7 @@ func (tx *transaction) settle(
 	results = make(AckResults, len(cursors))
 	for i, c := range cursors {
 		q := tx.s.findOwner(tenant, c.Partition)
-		if q == nil { // deleted since the command was prepared
+		if q == nil { // the queue was deleted after the command was prepared
 			for range c.Acks {
 				results[i] = append(results[i], consume.AckResult{Rejection: consume.InvalidLease})
 			}
@@ -273,7 +276,7 @@ func (l leaseEffect) apply(tx *transaction) (any, error) {
 // GroupResult is the result of a group command.
 type GroupResult struct {
 	Found      bool // the queue, the group and the partition exist
-	Partitions int  // a delete: cursors removed; a seek: partitions concerned
+	Partitions int  // number of cursors that a delete removed, or of partitions that a seek covered
 }
 
 type groupEffect struct{ command.Group }
@@ -299,7 +302,8 @@ func (c groupEffect) apply(tx *transaction) (any, error) {
 	}
 }
 
-// loadConsumers loads the groups and finds the next timers. The partition heads must be up to date.
+// loadConsumers loads the consumer groups, and finds each queue's next timer. The offsets of all
+// partitions must be up to date (recoverHeads).
 func (s *State) loadConsumers() error {
 	err := consume.Load(dbReader{s: s}, func(id record.QueueID) *consume.Queue {
 		if q := s.queues[id]; q != nil {

@@ -14,14 +14,15 @@ import (
 // only inside the Read callback.
 func (r *Reader) Consumers(id record.QueueID) *consume.Queue { return r.s.queues[id].consumers }
 
-// Entries reads stored entries, for the functions of packages consume and timer.
+// Entries returns a reader of raw pebble entries, which the functions of packages consume and timer
+// need.
 func (r *Reader) Entries() kv.Reader { return dbReader{s: r.s} }
 
 // Location is a partition with its queue.
 type Location struct {
 	Queue     *QueueConfig
 	Partition Partition
-	Index     int // of the partition, as package consume numbers them
+	Index     int // position among the queue's partitions, as package consume numbers them
 }
 
 // Locate finds a partition of a tenant by ID.
@@ -40,7 +41,7 @@ func (r *Reader) PartitionAt(id record.QueueID, index int) Partition {
 }
 
 // FindMessage returns the newest message of a partition with this transaction ID, if the
-// deduplication index still has it. Retention may have removed the message.
+// deduplication index still has the ID. Retention may have removed the message.
 func (r *Reader) FindMessage(at Location, txID []byte) (dedup.Record, bool, error) {
 	q := r.s.queues[at.Queue.ID]
 	ids := dedupTx{transaction: &transaction{s: r.s}} // Find needs no batch
@@ -54,12 +55,12 @@ func (r *Reader) DedupBuckets(id record.QueueID) int {
 	return q.ids.Buckets(r.s.meta.now, q.dedupTimes().window)
 }
 
-// progressPageSize is how many partitions ScanProgress reads per lock of the state.
+// progressPageSize is how many partitions ScanProgress reads each time it takes the state's lock.
 const progressPageSize = 256
 
 // ScanProgress calls fn with the exact position of a group in each partition of a queue, in
-// creation order. Each page of partitions waits for the tenant's turn (InTurn), and fn is called
-// between turns. A group that does not exist has completed nothing.
+// creation order. The partitions are read in pages. Each page waits for the tenant's turn (InTurn),
+// and fn is called after the page was read. A group that does not exist has completed nothing.
 func (s *State) ScanProgress(
 	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
@@ -84,7 +85,8 @@ type position struct {
 	progress  consume.Progress
 }
 
-// readProgress appends the positions of one page, which begins at the partition with index from.
+// readProgress reads one page of partitions, starting at the index from, and appends the group's
+// position in each partition to page.
 func (s *State) readProgress(page []position, id record.QueueID, group string, from int) ([]position, error) {
 	var view segment.View
 	err := s.Read(func(*Reader) error {

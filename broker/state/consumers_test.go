@@ -33,13 +33,14 @@ func transactionCmd(t command.Transaction) command.Command {
 	return command.Command{Kind: command.KindTransaction, Body: t.Append(nil)}
 }
 
-// consumerWorkload makes random commands of all kinds that concern consumers. It follows the
-// results of a node, so that most acks are valid.
+// consumerWorkload makes random commands of all kinds that concern consumers. It builds its acks
+// from the results of earlier pops, so that most acks are valid. A claim is the range of offsets
+// that a pop delivers from one partition.
 type consumerWorkload struct {
 	rng       *rand.Rand
 	messages  uint32
 	leases    uint32
-	delivered []command.CursorAcks // one ack for the end of each recent claim
+	delivered []command.CursorAcks // an ack for the last message of each claim so far
 }
 
 func pickOne[T any](rng *rand.Rand, values ...T) T { return values[rng.IntN(len(values))] }
@@ -75,7 +76,9 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 	case n < 55:
 		pop := consume.Pop{Group: group, Start: start, Conflation: group == "i", Batch: 1 + rng.IntN(4), Partitions: 2}
 		w.leases += uint32(min(rng.IntN(10), 1))
-		if rng.IntN(8) > 0 { // sometimes a retry, sometimes autoAck
+		// A pop without a lease acks automatically. A pop that repeats the previous lease ID is a
+		// retry.
+		if rng.IntN(8) > 0 {
 			pop.Lease = messageID(w.leases + 1)
 			pop.LeaseTime = 4_000_000
 		}
@@ -153,9 +156,9 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	return entries
 }
 
-// The indexes of a restarted node are rebuilt from its entries. If they differed from those of a
-// node that kept running, it would claim other partitions, and the entries would differ from then
-// on.
+// A restarted node rebuilds its in-memory consumer indexes from pebble. If the rebuilt indexes
+// differed from those of a node that kept running, pops would claim different partitions, and the
+// two nodes would diverge.
 func TestRestartedNodeMakesTheSameClaims(t *testing.T) {
 	for seed := range uint64(rounds.Of(8, 2)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -169,7 +172,8 @@ func TestRestartedNodeMakesTheSameClaims(t *testing.T) {
 	}
 }
 
-// deadLetterFirst gives up the first message of the first partition for the group g.
+// deadLetterFirst returns an ack of group g that turns the first message of the first partition
+// into a dead letter.
 func deadLetterFirst(lease consume.LeaseID) command.CursorAcks {
 	return command.CursorAcks{Group: "g", Partition: 1, Acks: []consume.Ack{{Lease: lease, Status: consume.DeadLetter}}}
 }

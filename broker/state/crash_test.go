@@ -58,9 +58,9 @@ func (c *crashRecorder) clone() {
 }
 
 // TestCrashLosesNothingFlushed checks that no flushed raft entry is lost, whenever the process dies
-// and whatever part of the unsynced bytes the disk keeps. The state opens at some index, and after
-// the rest of the log it equals that of a node that never died, even after another crash on the
-// way.
+// and however many unsynced bytes the disk keeps. After each crash, the node reopens its state and
+// applies the rest of the raft log, sometimes with a second crash. The result must equal the state
+// of a node that never crashed.
 func TestCrashLosesNothingFlushed(t *testing.T) {
 	for seed := range uint64(rounds.Of(4, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -119,8 +119,8 @@ func referenceDumps(
 	return dump, stored
 }
 
-// runWithFlushes applies the log while c records crash images. It occasionally flushes everything,
-// or only pebble, as pebble does on its own.
+// runWithFlushes applies the log while c records crash images. It occasionally calls Flush. It also
+// calls FlushDB, which imitates a flush that pebble starts on its own.
 func runWithFlushes(t *testing.T, c *crashRecorder, entries [][]byte, rng *rand.Rand, maintain func(*node)) {
 	t.Helper()
 	fs := errorfs.Wrap(c.fs, c)
@@ -204,9 +204,9 @@ func recoverNode(t *testing.T, crashed crashImage, entries [][]byte, rng *rand.R
 	}
 }
 
-// TestCrashDuringReclaimRecovers is TestCrashLosesNothingFlushed for removed records, while segment
-// files are deleted. It compares only replicated entries, because each node places its frames by
-// itself.
+// TestCrashDuringReclaimRecovers is like TestCrashLosesNothingFlushed, but also removes records and
+// deletes segment files. It compares only the replicated entries, because the file positions of
+// records may differ between nodes.
 func TestCrashDuringReclaimRecovers(t *testing.T) {
 	for seed := range uint64(rounds.Of(6, 1)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -215,7 +215,7 @@ func TestCrashDuringReclaimRecovers(t *testing.T) {
 			removed, current := 0, (*node)(nil)
 			maintain := func(n *node) {
 				if current == nil || current.State != n.State {
-					current, pending = n, nil // restarted: startup deletes the remaining files
+					current, pending = n, nil // the node has restarted, and startup deleted the pending files
 				}
 				if err := n.segments.Remove(pending); err != nil {
 					t.Fatal(err)

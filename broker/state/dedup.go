@@ -14,28 +14,30 @@ import (
 	"queen/stages/record"
 )
 
-// The newest transaction IDs are buffered in memory (package dedup). A queue's dedup marker records
-// the log position up to which its IDs are in pebble, and startup restores the rest from the frames
-// after it. Only the raft log determines when IDs are stored, so all nodes have the same data at
-// the same index:
+// The newest transaction IDs are buffered in memory (package dedup), and later moved to pebble.
+// Each queue has a dedup marker: a position in the queue's log. The IDs before the marker are in
+// pebble. Startup restores the other IDs from the frames (stored appends) after the marker.
+//
+// Only the raft log determines when IDs are moved, so all nodes have the same data at the same
+// index. There are three cases:
 //
 //   - The IDs of one queue are moved to pebble at the end of a raft entry that begins a new bucket
-//     for the queue, or that removes the queue's last record. The frames that hold the IDs may then
-//     be deleted (reclaim.go).
+//     (one hour of IDs) for the queue, or that removes the queue's last record. The frames that
+//     hold the IDs may then be deleted (reclaim.go).
 //   - The IDs of one queue are discarded by a retain command that finds them all expired.
 //   - The IDs of all queues are moved at the end of a raft entry that exceeds a limit: more than
 //     maxRecent IDs in memory, or more than maxRecentBytes of frames to read at startup.
 
 // Limits for IDs that are only in memory at the end of a raft entry.
 const (
-	maxRecent      = 16 << 10 // IDs, 1 MB: pushes wait some milliseconds while they are moved to pebble
+	maxRecent      = 16 << 10 // about 1 MB of IDs; pushes wait a few milliseconds while they are moved
 	maxRecentBytes = 64 << 20 // bytes of the frames that hold these IDs
 )
 
 // dedupMarker records which transaction IDs of a queue are in pebble.
 type dedupMarker struct {
-	below  segment.Tail // all IDs in frames below this position
-	stored uint64       // how many of these IDs are in the newest bucket; 0 if written by an older version
+	below  segment.Tail // the IDs of all frames below this position are in pebble
+	stored uint64       // how many of these IDs are in the newest bucket; 0 in markers of older builds
 }
 
 func (p dedupMarker) append() []byte {
@@ -67,11 +69,11 @@ func (t dedupTx) Get(key []byte, read func(value []byte) error) error {
 	return errors.Join(read(v), done.Close())
 }
 
-// Append relies on the merger, which concatenates values (concat.go).
+// Append is a pebble merge, which concatenates the values (concat.go).
 func (t dedupTx) Append(key, value []byte) error { return t.batch.Merge(key, value, nil) }
 
-// Rewrite bypasses the batch, so readers can call it too. The read lock is enough to keep Apply
-// from appending to the entry between Get and Rewrite.
+// Rewrite bypasses the batch, so readers can call Rewrite too. The read lock is enough to keep
+// Apply from appending to the entry between Get and Rewrite.
 func (t dedupTx) Rewrite(key, value []byte) error { return t.s.db.Set(key, value, pebble.NoSync) }
 
 func (t dedupTx) DeleteRange(lower, upper []byte) error {
@@ -93,9 +95,9 @@ func (s *State) addRecentBytes(q *queue, bytes int64) {
 func (tx *transaction) storeIDs() error {
 	s := tx.s
 	if s.ids.RecentCount() > s.maxRecent || s.recentBytes > s.maxRecentBytes {
-		bytes := 512 // the meta entry
+		bytes := 512 // room for the meta entry
 		for _, q := range s.unstored {
-			bytes += q.ids.PendingBytes() + 64 // and its dedup marker
+			bytes += q.ids.PendingBytes() + 64 // 64 is room for the queue's dedup marker
 		}
 		if err := tx.reserve(bytes); err != nil {
 			return err
@@ -127,7 +129,8 @@ func (tx *transaction) storeQueueIDs(q *queue) error {
 	if err := q.ids.Store(dedupTx{transaction: tx}); err != nil {
 		return err
 	}
-	if newBucket { // an hour of IDs may have expired and freed memory for missing filters
+	// An hour of IDs may have expired, which frees memory for Bloom filters that did not fit.
+	if newBucket {
 		tx.s.startRebuild([]record.QueueID{q.config.ID})
 	}
 	tx.s.recentBytes -= q.recentBytes
@@ -150,8 +153,9 @@ func (tx *transaction) dropExpiredIDs(q *queue) error {
 	if err != nil || !q.ids.Empty() {
 		return err
 	}
-	// Move the dedup marker, or startup would restore IDs of a bucket that is gone. This raft entry
-	// has no frames for the queue yet: they would have started a bucket.
+	// All buckets are gone. Move the dedup marker to the end of the log, or startup would restore
+	// IDs of a dropped bucket. This raft entry cannot have added frames to the queue yet, because a
+	// new frame would have started a bucket.
 	return tx.storeQueueIDs(q)
 }
 
@@ -170,7 +174,8 @@ func (s *State) loadIDs(q *queue, budget *int) error {
 	id := q.config.ID
 	if q.dedupMarker == nil {
 		q.dedupMarker = &dedupMarker{below: q.tail}
-		if q.tail != (segment.Tail{}) { // an older version wrote one entry per ID
+		// Older builds wrote no marker, because they stored each ID in pebble at once.
+		if q.tail != (segment.Tail{}) {
 			if err := s.db.Set(queueKey(tableIDs, id), q.dedupMarker.append(), pebble.NoSync); err != nil {
 				return err
 			}
@@ -214,8 +219,9 @@ func restoreIDs(q *queue, h record.Header, b record.Body) error {
 }
 
 // scanIDs scans stored transaction IDs until fn returns false. The IDs are numerous and read only
-// once. Right after startup the memtables are small, and the scan would fill their share of the
-// cache, so that share is reserved during the scan.
+// once, so caching them would waste memory. pebble shares its cache between blocks and memtables,
+// and the memtables are still small after startup. scanIDs reserves the memtables' share, so that
+// the scan cannot fill it.
 func (s *State) scanIDs(lower, upper []byte, fn func(key, value []byte) bool) error {
 	release := s.cache.Reserve(cacheBytes - blockCacheBytes)
 	defer release()

@@ -15,12 +15,13 @@ import (
 	"queen/stages/record"
 )
 
-// legacyDir is a directory written by an older version, which kept each transaction ID in an entry
-// of its own (docs/reference/formats.md section 5, table D). At 7201 s it got a, b and a message
-// without an ID in p, and a in o; at 7202 s c in p.
+// legacyDir is a directory written by an older build, which kept each transaction ID in an entry of
+// its own (docs/reference/formats.md section 5, table D). It has these records:
+//   - At 7201 s, partition p got the IDs a and b, and a record without an ID. Partition o got a.
+//   - At 7202 s, partition p got c.
 const legacyDir = "../testdata/ids-1"
 
-// openLegacy opens a copy of the directory.
+// openLegacy opens a copy of legacyDir.
 func openLegacy(t *testing.T) *node {
 	t.Helper()
 	dir := t.TempDir()
@@ -41,8 +42,8 @@ func openLegacy(t *testing.T) *node {
 	return &node{t: t, segments: segments, State: s}
 }
 
-// TestLegacyIDsAreDeduplicated checks that IDs stored by an older version are duplicates within the
-// dedup window and not after it, also once this build has stored IDs.
+// TestLegacyIDsAreDeduplicated checks that IDs stored by an older build count as duplicates until
+// the dedup window ends. That must still hold after this build has stored IDs of its own.
 func TestLegacyIDsAreDeduplicated(t *testing.T) {
 	const second, hour = record.Micros(1_000_000), record.Micros(3_600_000_000)
 	n, next := openLegacy(t), uint32(100)
@@ -69,7 +70,7 @@ func TestLegacyIDsAreDeduplicated(t *testing.T) {
 		"0 base=4 [0 is a duplicate of offset 0, message 1] [2 is a duplicate of offset 3, "+
 			"message 6] [3 is a duplicate of offset 1, message 2]")
 	want(push(at, "o", "a=x", "b=x"), "0 base=1 [0 is a duplicate of offset 0, message 4]")
-	for i := range 3 * maxRecent { // stores new IDs in the same bucket
+	for i := range 3 * maxRecent { // enough new IDs to move some to pebble, in the same hour as the legacy IDs
 		n.SetMaxRecent(maxRecent, maxRecentBytes)
 		push(at, "p", fmt.Sprintf("t%d=x", i))
 	}
@@ -86,15 +87,16 @@ func TestLegacyIDsAreDeduplicated(t *testing.T) {
 	}
 }
 
-// TestIDsAreStoredAtNewBucketOrLimit checks when IDs are stored: with the first record of a bucket,
-// and when too many are only in memory or startup would have to read too much.
+// TestIDsAreStoredAtNewBucketOrLimit checks when transaction IDs move from memory to pebble. They
+// move with a queue's first record in a new hour (a bucket). They also move when memory holds too
+// many IDs, or when startup would have to read too many bytes to restore them.
 func TestIDsAreStoredAtNewBucketOrLimit(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	n.SetMaxRecent(10, 2000)
 	for i, tc := range []struct {
 		queue    string
 		messages []string
-		stored   int // records in pebble, in all queues
+		stored   int // expected number of IDs in pebble, for all queues together
 	}{
 		{"q", []string{"a=1"}, 1},
 		{"q", []string{"b=1", "c=1", "d=1", "e=1", "f=1"}, 1},

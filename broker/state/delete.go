@@ -14,12 +14,14 @@ import (
 type DeleteResult struct {
 	Existed bool
 	RetainResult
-	// Rest is nil unless later commands have to record the losses. In that case RetainResult is
-	// empty, and the result arrives on Rest once this node has applied the last of these commands.
+	// Rest is nil if this command has recorded all the records that sinks lose. Otherwise later
+	// commands record the remaining losses, and RetainResult is empty. The result then arrives on
+	// Rest, once this node has applied the last of those commands.
 	Rest <-chan RetainResult
 }
 
-// NewDelete returns the command that deletes a queue, with a limit if the cluster supports one.
+// NewDelete returns the command that deletes a queue, and limits the command's work if the cluster
+// version supports that.
 func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
 	d := command.Delete{Tenant: tenant, Queue: queue}
 	if s.ClusterVersion() >= command.BoundedWorkVersion {
@@ -30,8 +32,8 @@ func (s *State) NewDelete(tenant [16]byte, queue string) command.Delete {
 
 // deleteEffect removes a queue with its groups, dead letters and timers. The queue's name is free
 // at once. Records that a sink had not read are lost, and the sink's next window lists them
-// (deletion.go). Records in an open window stay readable under the queue's ID until the window is
-// committed (design invariant 2).
+// (deletion.go). If a sink has an open window, the queue is only hidden: the window's records stay
+// readable under the queue's ID until the window is committed (design invariant 2).
 type deleteEffect struct{ command.Delete }
 
 // windowHold is a window that a sink had open when the queue was deleted.
@@ -46,7 +48,8 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 	if q == nil {
 		return &DeleteResult{}, nil
 	}
-	if err := tx.appendFrames(); err != nil { // frames of this raft entry are deleted like the others
+	// Write the records that this raft entry has pushed so far, so that the delete covers them too.
+	if err := tx.appendFrames(); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(q.consumers.Drop(tx.consumers()), tx.dropTimers(q)); err != nil {
@@ -85,8 +88,8 @@ func (d deleteEffect) apply(tx *transaction) (any, error) {
 
 // isHeldByOlderQueue reports whether an earlier deleted queue with the same name as q is already
 // kept for this window. If so, q was created after the end of the window and has none of the
-// window's records. Keeping q too would let a tenant with a dead bucket pile up deleted queues,
-// which all count as a single queue (kept_names.go).
+// window's records. Keeping q too would be dangerous: all deleted queues of one name count as a
+// single queue (kept_names.go), so a tenant whose bucket is down could pile them up without limit.
 func (s *State) isHeldByOlderQueue(q *queue, hold windowHold) bool {
 	if s.meta.clusterVersion < command.BoundedWorkVersion {
 		return false
@@ -110,8 +113,8 @@ func (s *State) hideQueue(q *queue) {
 	q.hidden = true
 }
 
-// hiddenQueues returns the deleted queues of a name that are still kept, oldest first. The caller
-// may purge them while it iterates.
+// hiddenQueues returns the deleted queues with this name that are still kept, oldest first. The
+// result is a copy, so the caller may purge the queues while iterating.
 func (s *State) hiddenQueues(name queueName) []*queue {
 	if t := s.tenants[name.tenant]; t != nil {
 		return slices.Clone(t.hiddenByName[name.name])

@@ -51,7 +51,8 @@ func (f countingFile) ReadAt(b []byte, at int64) (int, error) {
 	return f.File.ReadAt(b, at)
 }
 
-// newIndexCountingNode returns a node, and the number of bytes that it has read from index files.
+// newIndexCountingNode returns a node, and a counter of the bytes that the node reads from index
+// files.
 func newIndexCountingNode(t *testing.T) (*node, *atomic.Int64) {
 	var read atomic.Int64
 	segments, err := segment.Open(segment.Options{
@@ -71,9 +72,9 @@ func newIndexCountingNode(t *testing.T) (*node, *atomic.Int64) {
 	return n, &read
 }
 
-// TestDeleteReportsUnreadRecordsCheaply checks the deletion of a queue of which a sink has read
-// almost nothing. The lost records are reported exactly, without reading most of the index, because
-// every push waits meanwhile.
+// TestDeleteReportsUnreadRecordsCheaply deletes a queue while a sink has read almost none of its
+// records. The delete must report exactly the lost records. It must not read most of the index
+// files, because every push waits for the delete.
 func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	const appends, inEntry = 40_000, 1000
 	n, read := newIndexCountingNode(t)
@@ -118,8 +119,8 @@ func TestDeleteReportsUnreadRecordsCheaply(t *testing.T) {
 	})
 }
 
-// TestDeleteOfManyPartitionsReadsFewBlocks checks that a deletion doesn't read the entries of
-// earlier losses again for each partition.
+// TestDeleteOfManyPartitionsReadsFewBlocks checks that a delete does not reread pebble's blocks for
+// each partition when it looks for earlier losses.
 func TestDeleteOfManyPartitionsReadsFewBlocks(t *testing.T) {
 	const partitions = 20_000
 	n, next := newNode(t), uint32(0)
@@ -147,7 +148,7 @@ func TestCommitReleasesTheWindowOfADeletedQueueWithoutReadingIt(t *testing.T) {
 	n, read := newIndexCountingNode(t)
 	next := uint32(0)
 	n.apply(1, bootstrapCmd([16]byte{1}), startCmd("s"), startCmd("behind"))
-	for range 20 { // enough to seal a segment, whose index is then in a file
+	for range 20 { // enough to fill a segment, so that its index is written to a file
 		n.apply(1, pushToEach(&next, 0, 1000))
 	}
 	end := n.Now() + 1

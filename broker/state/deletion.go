@@ -9,21 +9,22 @@ import (
 	"queen/stages/record"
 )
 
-// A sink that is behind loses a range of every partition of a deleted queue. A million ranges take
-// seconds to write, so the delete command writes only the first ranges, and retain commands write
-// the rest.
+// When a queue is deleted, a sink that is behind loses the records that it has not read. The state
+// records these losses as one range of offsets per partition. A million ranges take seconds to
+// write, so the delete command writes only the first ranges, and retain commands write the rest.
 //
 // Invariants:
 //   - The ranges are the same as if one command had written them all. They depend only on the log
 //     of the queue, which no longer changes, and on where the sinks were at the delete.
 //   - No record is removed from the queue before the last range is written.
-//   - Until then, a window that could contain one of the ranges is not listed (lossesPending), and
-//     so cannot be committed. A window that was open at the delete contains none of the ranges.
+//   - Until then, a sink cannot list or commit a window that could contain one of the ranges
+//     (lossesPending). A window that was open at the delete contains none of the ranges.
 
 // deletion is the progress of recording the losses of a deleted queue.
 type deletion struct {
-	at     record.Micros // timestamp of the delete
-	walked record.Micros // the spans of removed.Kept come first, and are done below this timestamp
+	at record.Micros // timestamp of the delete
+	// The spans in queue.removed.Kept are handled first. They are done below this timestamp.
+	walked record.Micros
 	sinks  []sinkDeletion
 
 	done chan RetainResult // see DeleteResult.Rest; not stored, and may be nil
@@ -31,13 +32,14 @@ type deletion struct {
 
 // sinkDeletion is the part of a deletion that concerns one sink.
 type sinkDeletion struct {
-	retention.Sink       // as of the delete
+	retention.Sink       // the sink's progress at the time of the delete
 	next           int   // index of the first partition that is not done
-	lost           int64 // records so far
+	lost           int64 // number of lost records found so far
 }
 
-// partitionCost is what one lost partition takes from a command's budget, which is counted in
-// appends. A partition costs more than an append because it may need a search in the index files.
+// partitionCost is the cost of recording the losses of one partition. A command's budget is counted
+// in appends, and a partition costs more than an append because it may need a search in the index
+// files.
 const partitionCost = 10
 
 func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
@@ -49,7 +51,7 @@ func newDeletion(at record.Micros, sinks []retention.Sink) *deletion {
 }
 
 // continueDeletion records losses until budget is exhausted. After the last loss, it removes the
-// records, sets q.deletion to nil, and returns all losses of the delete.
+// records, sets q.deletion to nil, and returns the total losses of the delete.
 func (tx *transaction) continueDeletion(q *queue, budget *uint64) (QueueRemoval, error) {
 	d := q.deletion
 	if tx.s.deletionWaits(q) {
@@ -108,8 +110,8 @@ func (tx *transaction) finishDeletion(q *queue) error {
 	return nil
 }
 
-// deletionWaits reports whether an earlier rename or resume has to finish before the deletion of q
-// continues. Until then, a retain command for q would do nothing.
+// deletionWaits reports whether the deletion of q has to wait for an earlier rename or resume of a
+// sink. During the wait, a retain command for q would do nothing.
 func (s *State) deletionWaits(q *queue) bool {
 	line := s.inheritances[q.name()]
 	return len(line) > 0 && line[0].at < q.deletion.at
@@ -127,8 +129,8 @@ func (r *Reader) UnfinishedDeletes() (ids []record.QueueID) {
 	return ids
 }
 
-// lossesPending reports whether later commands will add or remove lost ranges of a sink that begin
-// before a timestamp.
+// lossesPending reports whether later commands will still add or remove lost ranges of a sink. Only
+// ranges that begin before the given timestamp matter.
 func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) bool {
 	isInheriting := len(s.inheritances[queueName{tenant: sink.tenant, name: queue}]) > 0
 	if isInheriting || s.losses.sweeps[lossKey{sink: sink, queue: queue}] != nil {
@@ -144,7 +146,8 @@ func (s *State) lossesPending(sink sinkID, queue string, before record.Micros) b
 	return false
 }
 
-// deletionKey sorts right after the queue's own entry in tableHidden.
+// deletionKey returns the key of a deletion's progress. The key sorts right after the queue's own
+// entry in tableHidden.
 func deletionKey(id record.QueueID) []byte { return append(queueKey(tableHidden, id), 1) }
 
 func (d *deletion) append() []byte {

@@ -5,8 +5,8 @@
 //
 // Metadata is stored in pebble and record bodies in broker/segment. broker/raftnode supplies the
 // raft entries; broker/kv, broker/dedup and broker/consume define the semantics of documents,
-// transaction IDs and groups. The package's only goroutines rebuild deduplication filters
-// (rebuild.go) and count what a tenant stores (storage.go).
+// transaction IDs and groups. The package starts goroutines only to rebuild deduplication filters
+// (rebuild.go) and to count what a tenant stores (storage.go).
 //
 // Start with apply.go. Then read push.go, consumers.go, atomic.go and document.go for the commands,
 // state.go for the in-memory state, reader.go for queries, encoding.go for the storage format, and

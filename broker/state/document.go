@@ -7,7 +7,7 @@ import (
 	"queen/broker/kv"
 )
 
-// kvEffect is a batch of operations on documents.
+// kvEffect is a batch of operations on documents, which are the entries of the KV store.
 type kvEffect struct{ command.KV }
 
 // apply returns a *kv.Outcome.
@@ -39,7 +39,8 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 		}
 		for i := range d.Ops {
 			if op := &d.Ops[i]; op.Kind.Expires() && !op.Forever && op.TTL < kv.Never-m.ttlNow {
-				// A lower bound: the operation may have failed, or the document may live longer.
+				// nextExpiry is only a lower bound, because the operation may have failed, or the
+				// document may live longer.
 				tx.s.nextExpiry = min(tx.s.nextExpiry, m.ttlNow+op.TTL)
 			}
 		}
@@ -47,8 +48,9 @@ func (d kvEffect) run(tx *transaction) (*kv.Outcome, error) {
 	return &out, nil
 }
 
-// sweepExpired removes expired documents in clusters below command.BoundedWorkVersion; later ones
-// have a command for that (expiry.go). It does nothing before State.nextExpiry.
+// sweepExpired removes expired documents if the cluster version is below
+// command.BoundedWorkVersion. Later versions use the expire command instead (expiry.go).
+// sweepExpired does nothing until the TTL clock reaches State.nextExpiry.
 func (tx *transaction) sweepExpired() error {
 	s := tx.s
 	if s.meta.ttlNow < s.nextExpiry || s.meta.clusterVersion >= command.BoundedWorkVersion {

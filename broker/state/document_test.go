@@ -11,9 +11,9 @@ import (
 	"queen/internal/testutil/crashdisk"
 )
 
-// TestLargeBatchMatchesSingleOperations checks that a batch with many keys, which reads them with
-// an iterator, gives the same results as one batch per key. The entries are on disk, in memory, or
-// changed by earlier commands of the same raft entry.
+// TestLargeBatchMatchesSingleOperations checks that a KV batch with many keys gives the same
+// results as one batch per key. Only the large batch reads with an iterator. The test covers
+// entries that are on disk, in memory, or changed by an earlier command of the same raft entry.
 func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	var first, second, third []kv.Op
 	version := uint64(7)
@@ -41,7 +41,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	many, one := newNode(t), newNode(t)
 	many.apply(1, kvCmd(first...))
 	one.apply(1, kvCmd(first...))
-	if err := many.Flush(); err != nil { // one keeps all in memory
+	if err := many.Flush(); err != nil { // the other node keeps its entries in memory
 		t.Fatal(err)
 	}
 	got := many.apply(2, kvCmd(second...), kvCmd(third...))[1].(*kv.Outcome).Results
@@ -51,7 +51,8 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 		for i := range all {
 			order[i] = i
 		}
-		slices.SortStableFunc(order, func(a, b int) int { // in the order in which a batch applies them
+		// Sort the operations into the order in which a batch applies them.
+		slices.SortStableFunc(order, func(a, b int) int {
 			return slices.Compare([]string{all[a].NS, all[a].Key}, []string{all[b].NS, all[b].Key})
 		})
 		for _, i := range order {
@@ -67,7 +68,7 @@ func TestLargeBatchMatchesSingleOperations(t *testing.T) {
 	want := single(third)
 	for i := range want {
 		g, w := got[i], want[i]
-		g.Entry.Updated, w.Entry.Updated = 0, 0 // each command has its own time
+		g.Entry.Updated, w.Entry.Updated = 0, 0 // the timestamps differ, because each command has its own
 		if !reflect.DeepEqual(g, w) {
 			t.Errorf("operation %d, %v %s: %+v, individually %+v", i, third[i].Kind, third[i].Key, g, w)
 		}
@@ -98,8 +99,8 @@ func TestLargeBatchReadsItsOwnWrites(t *testing.T) {
 	}
 }
 
-// TestConflictInLargeBatchClosesIterator checks that a required operation that fails late in a
-// large batch leaves no iterator open. The state could not close otherwise.
+// TestConflictInLargeBatchClosesIterator makes a required operation fail at the end of a large
+// batch. The batch must close its iterator, or closing the state would fail.
 func TestConflictInLargeBatchClosesIterator(t *testing.T) {
 	n := openNode(t, crashdisk.New(), 1)
 	never := uint64(99)

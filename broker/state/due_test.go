@@ -16,7 +16,7 @@ import (
 	"queen/stages/record"
 )
 
-// newBoundedNode returns a node at command.BoundedWorkVersion.
+// newBoundedNode returns a node with the cluster version command.BoundedWorkVersion.
 func newBoundedNode(t testing.TB) *node {
 	n := newNode(t)
 	n.SetMaxRecent(math.MaxInt, math.MaxInt64)
@@ -67,7 +67,8 @@ func (n *node) prepareExpire(cursor *state.ExpiryCursor) (c command.Command, mor
 	return command.Command{Kind: command.KindExpire, Body: expire.Append(nil)}, more
 }
 
-// fireAll does what the leader does, and returns the number of searches.
+// fireAll prepares and applies fire commands, as the leader does, until no timer is due. It returns
+// the number of PrepareFire calls.
 func (n *node) fireAll(now record.Micros) (searches int) {
 	for ; n.NextTimer() <= now; searches++ {
 		n.apply(now, n.prepareFire(now))
@@ -93,7 +94,7 @@ func (n *node) countTable(table byte) (entries int) {
 }
 
 func TestBacklogOfTimersDoesNotDelayOtherQueues(t *testing.T) {
-	const queues = 100 // more than one command serves
+	const queues = 100 // more queues than one fire command can serve
 	n := newBoundedNode(t)
 	n.apply(10, timersCmd("backlog", 0, numberedKeys("t", 3000)...))
 	for i := range queues {
@@ -128,7 +129,7 @@ func TestFireIsLimitedByConsumerGroups(t *testing.T) {
 func TestFireSkipsTimersThatHaveChanged(t *testing.T) {
 	n := newBoundedNode(t)
 	n.apply(10, timersCmd("q", 0, "cancelled", "moved", "due"), timersCmd("q", 5e6, "early"), timersCmd("r", 0, "t"))
-	fire := n.prepareFire(9e6) // the wall clock is ahead
+	fire := n.prepareFire(9e6) // prepared with a wall clock that is ahead of the log clock
 	n.apply(20, timersCmd("q", -1, "cancelled"), timersCmd("q", 1e6, "moved"), deleteCmd("r"), fire, fire)
 	if n.pushedTo(1) != 1 {
 		t.Errorf("fired:\n%s", n.log(1))
@@ -142,7 +143,9 @@ func TestFireSkipsTimersThatHaveChanged(t *testing.T) {
 
 func TestCancelledTimersArePassedInSteps(t *testing.T) {
 	n := newBoundedNode(t)
-	keys := numberedKeys("t", 10_000) // all due at the same time; two steps each
+	// All these timers are due at the same time. Once they are cancelled, a search takes two
+	// iterator steps to pass each timer.
+	keys := numberedKeys("t", 10_000)
 	n.apply(10, timersCmd("q", 100, keys...), timersCmd("q", 200, "last"))
 	n.apply(10, timersCmd("q", -1, keys...))
 	if searches := n.fireAll(1e6); searches != 4 || n.pushedTo(1) != 1 {
@@ -172,7 +175,9 @@ func TestExpiredDocumentsAreRemovedInSteps(t *testing.T) {
 		n.apply(1000, command.Command{Kind: command.KindExpire, Body: expire.Append(nil)})
 		left = append(left, n.countTable('K'))
 	}
-	left = slices.CompactFunc(left, func(a, b int) bool { return a == b && a < 1201 }) // turns of the shared search
+	// Two searches take turns, and the search for all other tenants removes nothing. Ignore its
+	// turns.
+	left = slices.CompactFunc(left, func(a, b int) bool { return a == b && a < 1201 })
 	if want := []int{1201, 1201, 689, 177, 1}; !slices.Equal(left, want) || n.countTable('X') != 1 {
 		t.Errorf("documents after each command: %v, want %v; %d expiries", left, want, n.countTable('X'))
 	}
@@ -245,7 +250,7 @@ func TestExpireSparesADocumentThatWasWrittenAgain(t *testing.T) {
 	n.apply(10, kvCmd(put("a", "1", 100), put("b", "1", 100)))
 	n.apply(1000, tickCmd())
 	var cursor state.ExpiryCursor
-	n.prepareExpire(&cursor) // its proposal fails
+	n.prepareExpire(&cursor) // this command is never applied, as if its proposal had failed
 	expire, _ := n.prepareExpire(&cursor)
 	n.apply(1000, kvCmd(put("a", "2", 100)), expire)
 	if n.countTable('K') != 1 {
@@ -281,7 +286,8 @@ func TestLocalScanSeesItsBatchAndNothingLater(t *testing.T) {
 	}
 }
 
-// A restarted node has other bounds for its timers than the node that prepared the commands.
+// Each node has its own lower bound for a queue's next timer, and a restart changes that bound. The
+// effect of fire and expire commands must not depend on the bound.
 func TestRestartedNodeFiresAndExpiresTheSame(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	leader := newNode(t)

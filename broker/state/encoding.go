@@ -16,9 +16,10 @@ import (
 	"queen/stages/record"
 )
 
-// Table bytes of the entries that this package owns (docs/reference/formats.md section 5). `K` and
-// `X` belong to broker/kv, `I` and `D` to broker/dedup, `G`, `C`, `E`, `B` and `O` to
-// broker/consume, and `J` and `Y` to broker/timer.
+// The first byte of a pebble key names the key's table (docs/reference/formats.md section 5). These
+// are the tables of this package. `K` and `X` belong to broker/kv. `I` and `D` belong to
+// broker/dedup. `G`, `C`, `E`, `B` and `O` belong to broker/consume. `J` and `Y` belong to
+// broker/timer.
 const (
 	tableMeta            = 'M'
 	tableQueueByName     = 'N'
@@ -36,15 +37,17 @@ const (
 
 	formatVersion = 1
 
-	// encryptedQueueVersion is the version of a queue entry that has a key.
+	// encryptedQueueVersion is the version of a queue entry that has the fingerprint of an
+	// encryption key.
 	encryptedQueueVersion = 2
 
-	// headsVersion is the version of heads markers. A heads marker of version 1 was written before
-	// anything was ever removed.
+	// headsVersion is the format version of a headsMarker. Version 1 has no removed field, because
+	// the builds that wrote it never removed records.
 	headsVersion = 2
 
-	// metaVersion keeps out builds that do not know all tables: version 2 added table I, version 3
-	// the tables of removed data (W, Z, F, L).
+	// metaVersion is the format version of the meta entry. It rises with new tables, so that older
+	// builds refuse to open the state. Version 2 added table I. Version 3 added the tables about
+	// removed data (W, Z, F, L).
 	metaVersion = 3
 
 	// upgradedMetaVersion adds the cluster version and the recovery ID. This version is written
@@ -59,7 +62,7 @@ type meta struct {
 	now, ttlNow   record.Micros // log clock, TTL clock
 	nextQueue     uint64
 	nextPartition uint64
-	nextVersion   uint64   // of the next change of a document
+	nextVersion   uint64   // version that the next changed KV entry gets
 	clusterID     [16]byte // zero until the cluster is bootstrapped
 
 	clusterVersion int      // 0 until it is first raised
@@ -114,8 +117,8 @@ func decodeMeta(value []byte) (m meta, err error) {
 	return m, command.CheckUpgrade(m.clusterVersion)
 }
 
-// QueueConfig holds the configuration of a queue, and the key of its encrypted payloads. It is
-// replaced as a whole, never modified.
+// QueueConfig holds the configuration of a queue, and the fingerprint of its encryption key. A
+// QueueConfig is replaced as a whole, never modified.
 type QueueConfig struct {
 	ID              record.QueueID
 	Tenant          [16]byte
@@ -219,9 +222,10 @@ func appendPosition(t segment.Tail) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(t.Len))
 }
 
-// headsMarker records how current the stored partition entries of a queue are.
+// headsMarker records how up to date the stored partition entries (the heads) of a queue are. The
+// entries are written only by a flush, so they may be behind the queue's log.
 type headsMarker struct {
-	below   segment.Tail  // the entries count every frame below this position
+	below   segment.Tail  // the entries include every append below this log position
 	removed record.Micros // the start offsets account for everything removed below this timestamp
 }
 
@@ -370,8 +374,8 @@ func decodeDropped(value []byte) (dropped segment.DroppedSet, err error) {
 	return dropped, r.End()
 }
 
-// appendHidden encodes the entry of a queue that was deleted at this timestamp and is kept for open
-// windows.
+// appendHidden encodes the entry of a deleted queue that is kept for open windows. at is the
+// timestamp of the delete.
 func appendHidden(at record.Micros, holds []windowHold) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{formatVersion}, uint64(at))
 	b = binary.AppendUvarint(b, uint64(len(holds)))

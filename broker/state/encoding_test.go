@@ -12,8 +12,8 @@ import (
 	"queen/broker/segment"
 )
 
-// TestEncodingMatchesSpec compares entries with the bytes of docs/reference/formats.md section 5,
-// spelled out by hand.
+// TestEncodingMatchesSpec compares encoded entries with bytes that were written by hand from
+// docs/reference/formats.md section 5.
 func TestEncodingMatchesSpec(t *testing.T) {
 	m := meta{applied: 1, now: 2, ttlNow: 3, nextQueue: 4, nextPartition: 5, nextVersion: 6, clusterID: [16]byte{7}}
 	for _, version := range []byte{1, 2} {
@@ -115,8 +115,8 @@ func TestInvalidSpansAreRejected(t *testing.T) {
 	}
 }
 
-// TestMalformedValuesAreRejected checks that an entry of an unknown version, a truncated entry and
-// one with an extra byte are rejected.
+// TestMalformedValuesAreRejected checks that decoding rejects an entry that has an unknown version,
+// is truncated, or has an extra byte.
 func TestMalformedValuesAreRejected(t *testing.T) {
 	m, q, p := meta{}, &QueueConfig{Name: "q"}, Partition{Name: "p"}
 	for name, tc := range map[string]struct {
@@ -153,8 +153,8 @@ func TestMalformedValuesAreRejected(t *testing.T) {
 	}
 }
 
-// TestOptionTable checks that the table has every option once, in order, with the type that
-// commands give it. Names are unique, and defaults are valid.
+// TestOptionTable checks that OptionSpecs has every option once, in order, with the same type as in
+// package command. Names are unique, and defaults are valid.
 func TestOptionTable(t *testing.T) {
 	names := make(map[string]bool)
 	for i, spec := range OptionSpecs() {

@@ -12,11 +12,12 @@ import (
 	"queen/stages/record"
 )
 
-// Limits for the lookups that one raft entry spends on keeping counters exact. Without them,
-// deleting a thousand dead letters of 8 MB each would read 8 GB.
+// To keep a counter exact, Apply looks up each entry that it replaces or deletes. These constants
+// limit the lookups of one raft entry. Without a limit, deleting a thousand dead letters of 8 MB
+// each would read 8 GB.
 const (
 	maxCounterReadBytes = 8 << 20
-	minCounterReadBytes = 1 << 10 // what a lookup counts as, at least
+	minCounterReadBytes = 1 << 10 // each lookup counts as at least this many bytes
 )
 
 // entrySize is a number of pebble entries, and the length of their keys and values.
@@ -29,11 +30,11 @@ func (e *entrySize) add(entries, bytes int64) {
 
 // entryCounter is the size of the entries that one tenant or queue has in one table.
 //
-// Sizes are not stored, so a scan has to find them once (storage.go). From then on, Apply adds each
-// entry that it writes. While the counter is exact, Apply also looks up and subtracts each entry
-// that it replaces or deletes. A counter that is not exact stays too high until the next scan. A
-// new counter is not exact, so there are no lookups for a tenant until somebody asks for its
-// storage.
+// Sizes are not stored, so a scan has to measure the entries once (storage.go). From then on, Apply
+// adds each entry that it writes. While the counter is exact, Apply also looks up and subtracts
+// each entry that it replaces or deletes. A counter that is not exact stays too high until the next
+// scan. A new counter is not exact, so there are no lookups for a tenant until the first call of
+// State.Storage for that tenant.
 //
 // Counters are local to a node, and have no effect on the results of Apply.
 type entryCounter struct {
@@ -97,7 +98,8 @@ func (tx *transaction) countWrite(key, value []byte) error {
 	return closer.Close()
 }
 
-// countDeleteRange notes that a range of entries of one tenant or queue is deleted.
+// countDeleteRange marks a counter as inexact, because a range of its entries is being deleted.
+// lower is the first key of the range.
 func (tx *transaction) countDeleteRange(lower []byte) {
 	c := tx.s.counterOf(lower)
 	if c != nil {

@@ -10,26 +10,27 @@ import (
 )
 
 const (
-	// maxExpirySteps limits one search, which holds no lock. The limit is far more than a tenant
-	// can write while one expire command is applied, so a search gets past a backlog that is still
-	// growing.
+	// maxExpirySteps limits the keys that one search steps over. A search holds no lock, so the
+	// limit can be high. It is far more than a tenant can write while one expire command is
+	// applied. So a search can get past a tenant's expired documents even while more are added.
 	maxExpirySteps = 256 << 10
 	// maxBacklogs limits how many tenants get a search of their own, because every such search
 	// steps over the same keys.
 	maxBacklogs = 16
 )
 
-// ExpiryCursor is how far this node has searched for expired documents. The zero value is the
-// beginning.
+// ExpiryCursor is how far this node has searched for expired documents (entries of the KV store).
+// The zero value is the beginning.
 //
-// The index is in the order of expiry, and a tenant can write documents faster than they are
-// removed. With a single search, the expired documents of all other tenants would wait behind that
-// backlog, and count against their quotas. So when the shared search fills a page, the page's first
-// tenant gets a separate search until its backlog is gone. The searches take turns.
+// The searches read an index that is sorted by expiry, and a tenant can write documents faster than
+// they are removed. With a single search, the expired documents of all other tenants would wait
+// behind that backlog, and count against their quotas. So when the shared search fills a page, the
+// tenant of the page's first document gets a separate search until its backlog is gone. The
+// searches take turns.
 type ExpiryCursor struct {
-	shared   []byte // for all tenants without a backlog
+	shared   []byte // cursor of the search for all tenants without a backlog
 	backlogs []expiryBacklog
-	turn     int // an index in backlogs, or their number for the shared search
+	turn     int // next search: an index in backlogs, or len(backlogs) for the shared search
 }
 
 type expiryBacklog struct {
@@ -75,7 +76,8 @@ func (c *ExpiryCursor) next(store kv.Reader, ttlNow record.Micros) (found []kv.D
 	backlog.cursor = page.Cursor
 	if !page.More {
 		if bytes.Compare(page.Cursor, c.shared) < 0 {
-			c.shared = page.Cursor // in case the command for this page fails
+			// Move the shared search back, so that it finds this page again if the command fails.
+			c.shared = page.Cursor
 		}
 		c.backlogs = slices.Delete(c.backlogs, turn, turn+1)
 	}
@@ -96,9 +98,9 @@ func (c *ExpiryCursor) searchShared(store kv.Reader, ttlNow record.Micros) ([]kv
 	return page.Documents, page.More || len(c.backlogs) > 0, nil
 }
 
-// ExpireAmong returns a command that removes the named documents that have expired. The caller
-// passes at most kv.MaxSweep names. The command is empty below command.BoundedWorkVersion, where
-// every raft entry removes expired documents.
+// ExpireAmong returns a command that removes each named document if it has expired. The caller
+// passes at most kv.MaxSweep names. Below cluster version command.BoundedWorkVersion, the command
+// is empty, because every raft entry removes expired documents anyway.
 func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.Expire, err error) {
 	if r.s.meta.clusterVersion < command.BoundedWorkVersion {
 		return expire, nil
@@ -115,7 +117,7 @@ func (r *Reader) ExpireAmong(tenant [16]byte, names []kv.Name) (expire command.E
 	return expire, nil
 }
 
-// expireEffect removes the documents that it names, unless they were written again.
+// expireEffect removes the documents that the command names, unless they were written again.
 type expireEffect struct{ command.Expire }
 
 func (e expireEffect) apply(tx *transaction) (any, error) {

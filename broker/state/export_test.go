@@ -11,8 +11,8 @@ import (
 	"queen/broker/kv"
 )
 
-// Dump returns all pebble entries in key order. It flushes first, because partition entries and
-// heads markers depend on when flushes happen.
+// Dump returns all pebble entries in key order. It flushes first, because only a flush brings the
+// partition entries up to date.
 func (s *State) Dump() (string, error) {
 	if err := s.Flush(); err != nil {
 		return "", err
@@ -34,7 +34,7 @@ func (s *State) DumpReplicated() (string, error) {
 	return b.String(), err
 }
 
-// SearchExpired is the search of PrepareExpire with another limit on its steps.
+// SearchExpired runs the search of PrepareExpire with the given limit on iterator steps.
 func (s *State) SearchExpired(cursor *ExpiryCursor, steps int) (found []kv.DocumentID, more bool, err error) {
 	return cursor.next(&limitedReader{from: s.db, steps: steps}, s.meta.ttlNow)
 }
@@ -42,7 +42,7 @@ func (s *State) SearchExpired(cursor *ExpiryCursor, steps int) (found []kv.Docum
 // SetMaxRecent overrides maxRecent and maxRecentBytes.
 func (s *State) SetMaxRecent(ids int, bytes int64) { s.maxRecent, s.maxRecentBytes = ids, bytes }
 
-// FlushDB flushes only pebble, as it does by itself when its memory is full.
+// FlushDB flushes only pebble. It imitates the flush that pebble starts when a memtable is full.
 func (s *State) FlushDB() error { return s.flushDB() }
 
 // BlocksRead returns how much Get and iterators have read so far, from disk or cache, in blocks of
@@ -63,8 +63,8 @@ func (s *State) PinEntries() *pebble.Snapshot { return s.db.NewSnapshot() }
 // SetMaxStartupIDs overrides maxStartupIDs. Call it before Recover.
 func (s *State) SetMaxStartupIDs(ids int) { s.maxStartupIDs = ids }
 
-// MissingFilterAfterRebuild waits until no more filters are being built, and reports whether a
-// queue lacks one.
+// MissingFilterAfterRebuild waits for all rebuilds of Bloom filters to end, and reports whether
+// some queue still lacks a filter.
 func (s *State) MissingFilterAfterRebuild() (lacks bool) {
 	s.rebuilds.Wait()
 	s.mu.Lock()

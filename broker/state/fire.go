@@ -14,16 +14,16 @@ import (
 // due timer.
 const (
 	maxFiredBytes   = 8 << 20
-	maxFiredCursors = 8 << 10 // timers times the consumer groups of their queues
-	maxFiredQueues  = 64      // each costs a write to its segment, and perhaps a new file
+	maxFiredCursors = 8 << 10 // each fired timer counts once per consumer group of its queue
+	maxFiredQueues  = 64      // each queue costs a write to its segment, and perhaps a new file
 )
 
 // PrepareFire searches for timers that are due at now, with limited work (limitedReader). If due is
 // false there is nothing to propose, and NextTimer says when to call PrepareFire again.
 //
-// Queues take turns. The 64 queues that have waited longest get equal shares of the command, which
-// lists the first timer of every queue, then the second, and so on. So a backlog of a million
-// timers delays the timer of another queue by only one command.
+// Queues take turns. The 64 queues that have waited longest get equal shares of the command. The
+// command lists the first timer of every queue, then the second, and so on. So a backlog of a
+// million timers delays the timer of another queue by only one command.
 func (s *State) PrepareFire(now record.Micros) (fire command.Fire, due bool, err error) {
 	if s.ClusterVersion() < command.BoundedWorkVersion {
 		return fire, true, nil
@@ -51,7 +51,9 @@ func (s *State) findDueTimers(now record.Micros) ([]command.DueTimer, error) {
 			return nil, fmt.Errorf("timers of queue %d: %w", q.config.ID, err)
 		}
 		s.setFirstTimer(q, first)
-		if len(due) == 0 { // passing its cancelled timers was its turn
+		// The search found no due timer, for example only cancelled timers. That counts as a turn
+		// too.
+		if len(due) == 0 {
 			s.endTimerTurn(q)
 		}
 		shares[i] = due
@@ -88,15 +90,17 @@ func (s *State) endTimerTurn(q *queue) {
 	q.timerTurn = s.timerTurns
 }
 
-// fireEffect pushes the records of the timers that it names, until it reaches a limit. Timers that
-// are left over stay due.
+// fireEffect pushes the records of the timers that the command names, until it reaches a limit.
+// Timers that are left over stay due.
 type fireEffect struct{ command.Fire }
 
 func (f fireEffect) apply(tx *transaction) (any, error) {
 	if tx.s.meta.clusterVersion < command.BoundedWorkVersion {
 		return nil, tx.fireOldest()
 	}
-	now := tx.now() // firing advances the clock, which must not let a timer overtake an earlier one
+	// Read the clock once. Firing advances the clock, and a timer that becomes due that way could
+	// overtake an earlier timer that was skipped.
+	now := tx.now()
 	bytes, cursors := 0, 0
 	for _, t := range f.Timers {
 		if bytes >= maxFiredBytes || cursors >= maxFiredCursors {

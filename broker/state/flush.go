@@ -12,17 +12,21 @@ import (
 )
 
 // Write ordering. pebble runs without its own write-ahead log, so a crash loses whatever was not
-// flushed. Tail entries reference positions in segments, so the frames below those positions must
-// reach the disk first:
+// flushed. Records are stored in segment files, and pebble stores where each queue's segments end.
+// If pebble reached the disk first, a crash could leave it pointing at records that were lost. So
+// the segments are always synced first:
 //
-//	Flush:                           sync segments -> write heads -> flush pebble
-//	the first file after FlushBegin: sync segments -> create the file
+//   - State.Flush syncs the segments, writes the changed partition entries (the heads), and flushes
+//     pebble.
+//   - Every pebble flush syncs the segments before it creates its first table file.
 //
-// pebble calls FlushBegin once the contents of a flush are fixed and before any of the contents are
-// written, including for flushes that it starts itself. Frames are written before the entries that
-// reference them are committed, so a sync after FlushBegin covers the whole flush. Syncing inside
-// FlushBegin, where pebble holds its lock, would stall pushes for tens of milliseconds, so the sync
-// runs when pebble creates its next table file.
+// pebble calls FlushBegin for every flush, including the flushes that pebble starts itself. At that
+// point the contents of the flush are fixed, but not written yet. Apply writes records to a segment
+// first, and commits their pebble entries second. A sync after FlushBegin therefore covers every
+// record that the flush points at.
+//
+// The sync does not run inside FlushBegin: pebble holds its lock there, so pushes would stall for
+// tens of milliseconds. Instead, the sync runs when pebble creates its next table file.
 //
 // A failed sync terminates the process, but not immediately. Until then, or until Close, file
 // creation blocks, so no flush can complete. Unflushed writes are lost and replayed from the raft
@@ -67,7 +71,8 @@ func (s *State) flushDB() error {
 	}
 }
 
-// queueHeads holds the changed partition heads of a queue as of the log position in marker.
+// queueHeads holds copies of a queue's partition entries (its heads) that changed since the last
+// flush. marker says how much of the queue's log the copies include.
 type queueHeads struct {
 	queue  record.QueueID
 	marker headsMarker
@@ -112,7 +117,9 @@ func (s *State) writeHeads(taken []queueHeads) error {
 	}
 	batch := s.db.NewBatch()
 	defer batch.Close()
-	s.skipHeadsMu.Lock() // held until the commit: a queue that is purged meanwhile removes these entries again
+	// Hold the lock until the commit. A concurrent purgeQueue then runs after the commit, and
+	// deletes the entries that this batch wrote.
+	s.skipHeadsMu.Lock()
 	defer s.skipHeadsMu.Unlock()
 	for _, t := range taken {
 		if s.skipHeads[t.queue] {
@@ -143,8 +150,9 @@ func (s *State) syncBeforeFlush() {
 	}
 }
 
-// stopWriting fails the state from one of pebble's goroutines, and calls Options.Fatal. Otherwise
-// pebble would retry a failed flush without a pause, and Flush and Close would wait forever.
+// stopWriting records a write error and calls Options.Fatal. It runs on one of pebble's goroutines.
+// Without stopWriting, pebble would retry a failed flush without a pause, and Flush and Close would
+// wait forever.
 func (s *State) stopWriting(err error) {
 	s.writeFailOnce.Do(func() {
 		s.writeErr = err
@@ -164,7 +172,7 @@ type syncingFS struct {
 var _ vfs.FS = syncingFS{}
 
 // Create creates a file. After stopWriting it blocks until the state closes, and then fails.
-// pebble holds no lock while it creates the file of a flush.
+// Blocking is safe, because pebble holds no lock while it creates the file of a flush.
 func (g syncingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if ext := path.Ext(name); ext == ".sst" || ext == ".blob" {
 		g.sync()
@@ -194,7 +202,8 @@ func (s *State) abort(err error) error {
 // during the call or afterwards. The segment store stays open.
 func (s *State) Close() error {
 	if s.hasWriteFailed() {
-		// Do this first: a flush may be blocked in syncingFS.Create, with an Apply waiting for it.
+		// Close the channel before taking flushMu. A flush may be blocked in syncingFS.Create, and
+		// an Apply may be waiting for that flush.
 		s.closeOnce.Do(func() { close(s.closing) })
 	}
 	s.flushMu.Lock()
@@ -212,7 +221,7 @@ func (s *State) Close() error {
 	}
 	s.closeOnce.Do(func() { close(s.closing) })
 	s.mu.Lock()
-	_ = s.fail(errors.New("closed")) // prevents Apply from starting another rebuild
+	_ = s.fail(errors.New("closed")) // keeps Apply from starting another background goroutine
 	s.mu.Unlock()
 	s.rebuilds.Wait()
 	s.entryReads.Wait()

@@ -17,7 +17,7 @@ import (
 	"queen/stages/record"
 )
 
-// segmentSyncInjector makes syncs of segment files fail with EIO once it is on.
+// segmentSyncInjector makes syncs of segment files fail with EIO once the field on is set.
 type segmentSyncInjector struct{ on atomic.Bool }
 
 func (d *segmentSyncInjector) MaybeError(op errorfs.Op) error {
@@ -30,9 +30,9 @@ func (d *segmentSyncInjector) MaybeError(op errorfs.Op) error {
 
 func (d *segmentSyncInjector) String() string { return "segment sync errors" }
 
-// TestFailedSyncStopsPebble checks that after a failed sync of the segments, pebble persists no
-// entries that refer to the lost frames, even if the process does not end at once. After a power
-// cut the state is that of the last good flush (design section 4, crash order).
+// TestFailedSyncStopsPebble makes a sync of the segments fail. pebble must then persist no entry
+// that refers to the unsynced records, even if the process does not end at once. After a power cut,
+// the state must be that of the last successful flush (docs/DESIGN.md section 4).
 func TestFailedSyncStopsPebble(t *testing.T) {
 	for name, flush := range map[string]func(*state.State) error{
 		"pebble's own flush": (*state.State).FlushDB,
@@ -89,7 +89,7 @@ func TestFailedSyncStopsPebble(t *testing.T) {
 				t.Errorf("Read after a failed sync = %v, want an error with one state prefix", err)
 			}
 			before := disk.CrashClone(vfs.CrashCloneCfg{})
-			if err := s.Close(); err != nil { // nothing is flushed, and nothing waits for pebble
+			if err := s.Close(); err != nil { // Close must neither flush nor wait for pebble's blocked flush
 				t.Errorf("close: %v", err)
 			}
 			if err := segments.Close(); err != nil {

@@ -9,8 +9,9 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
-// FuzzEntries checks that every value that decodes re-encodes to the same bytes, except for the
-// version byte of an older meta entry. Decoding allocates at most a fixed multiple of the input.
+// FuzzEntries checks that decoding a value and encoding the result gives the same bytes. Only the
+// version byte of an older meta entry may change. Decoding allocates at most a fixed multiple of
+// the input's size.
 func FuzzEntries(f *testing.F) {
 	q := &QueueConfig{
 		ID: 9, Tenant: [16]byte{1}, Name: "a.b", Namespace: "a", Task: "b", Created: 2, Version: 3,
@@ -56,7 +57,7 @@ func FuzzEntries(f *testing.F) {
 			case 4:
 				if h, err := decodeHeads(value); err == nil {
 					again = h.append()
-					if value[0] == 1 { // of an older version
+					if value[0] == 1 { // the format of older builds
 						again = appendPosition(h.below)
 					}
 				}
@@ -90,8 +91,9 @@ func FuzzEntries(f *testing.F) {
 
 const minRecordBytes = 1 + 16 + 1 + 1 // flags, message ID, lengths of an empty transaction ID and payload
 
-// FuzzPushRecords checks that reading a push counts and weighs every record, and allocates little.
-// A body with a valid checksum comes from the log, so it must do no harm whatever it contains.
+// FuzzPushRecords checks that decodePush finds every record of a push, gives each record a positive
+// weight, and allocates little. Every node decodes whatever the raft log contains, so no input may
+// cause a panic.
 func FuzzPushRecords(f *testing.F) {
 	block := segment.AppendMessage(nil, segment.Message{ID: [16]byte{1}, TxID: []byte("t"), Payload: []byte("42.00")})
 	block = segment.AppendMessage(block, segment.Message{
@@ -102,7 +104,7 @@ func FuzzPushRecords(f *testing.F) {
 		Appends: []command.PushAppend{{Partition: "p", Count: 2, Block: block}},
 	}
 	f.Add(good.Append(nil))
-	good.Appends[0].Count = 3 // more than there are
+	good.Appends[0].Count = 3 // the block has only 2 records
 	f.Add(good.Append(nil))
 	good.Appends[0].Count, good.Appends[0].Block = 1<<16, bytes.Repeat([]byte{0xff}, 1<<16)
 	f.Add(good.Append(nil))

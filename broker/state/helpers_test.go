@@ -29,13 +29,14 @@ type node struct {
 // sealBytes is small, so that tests have several segments.
 const sealBytes = 4096
 
-// These are small, so that transaction IDs sometimes are stored.
+// These limits are small, so that tests sometimes move transaction IDs from memory to pebble.
 const (
 	maxRecent      = 20
 	maxRecentBytes = 3000
 )
 
-// openNode opens a state on a disk. gen is the generation of the segment store.
+// openNode opens a state on a disk. gen is the segment store's generation, which must differ at
+// each restart.
 func openNode(t testing.TB, fs *crashdisk.FS, gen uint32) *node {
 	t.Helper()
 	n, err := tryOpen(t, fs, gen)
@@ -123,8 +124,8 @@ func configureCmd(c command.Configure) command.Command {
 	return command.Command{Kind: command.KindConfigure, Body: c.Append(nil)}
 }
 
-// item is one append of a push. Messages are written "tx=payload"; an empty tx means that none is
-// sent.
+// item is one append of a push. Each message has the form "tx=payload", where tx is the transaction
+// ID. "=payload" has no transaction ID.
 type item struct {
 	queue, partition string
 	flags            uint32
@@ -141,7 +142,7 @@ func pushCmd(next *uint32, config uint64, items ...item) command.Command {
 			p.Queues = append(p.Queues, command.PushQueue{Name: it.queue, Config: config})
 		}
 		if it.flags&record.FlagEncrypted != 0 {
-			p.Key = uint64(it.flags >> 8) // the remaining bits of the flags are the key
+			p.Key = uint64(it.flags >> 8) // tests pass the key's fingerprint in the upper bits of flags
 		}
 		a := command.PushAppend{
 			Queue: queues[it.queue], Partition: it.partition, Flags: it.flags & 0xff, Count: len(it.messages),
@@ -170,8 +171,8 @@ func (n *node) read(fn func(r *state.Reader)) {
 	}
 }
 
-// log returns all frames of a queue that are not removed, with their records, read through the
-// segments.
+// log returns a queue's appends and their records as text, read from the segments. Removed records
+// are left out.
 func (n *node) log(id record.QueueID) string {
 	n.t.Helper()
 	var b strings.Builder

@@ -14,33 +14,34 @@ import (
 	"queen/stages/record"
 )
 
-// A sink that is renamed or resumed inherits the lost ranges of its old name (rename.go). A million
-// ranges take seconds to copy, so a raft entry copies only maxSweep, and sweep commands continue.
-// Meanwhile, other commands would add ranges under both names, and the sink would list only some of
-// the ranges. So all other work on that queue name waits until the copy is done.
+// A lost range is a range of offsets in one partition that was removed before a sink had read it. A
+// sink that is renamed or resumed inherits the lost ranges of its old name (rename.go). A million
+// ranges take seconds to copy, so a raft entry copies only maxSweep ranges, and sweep commands copy
+// the rest. If other commands added ranges during the copy, the sink would list only some of its
+// losses. So all other work on that queue name waits until the copy is done.
 //
 // Invariants, while a queue name has an unfinished inheritance:
-//   - No window of the name is listed (lossesPending).
-//   - Retention removes no records of the name (planRemoval), and deleted queues of the name keep
-//     their windows (planHidden).
-//   - The inheritances and deletions of the name record losses in the order of their commands. The
-//     result is therefore the same as if each command had done all its work at once.
-//   - Only the commit of a window that was listed earlier can take ranges from the old name. The
-//     manifest of that window reports them.
+//   - No sink can list a window of the queue (lossesPending).
+//   - Retention removes no records of the queue (planRemoval). Deleted queues with that name keep
+//     the records of their open windows (planHidden).
+//   - Inheritances and deletions record their losses in the order of their commands. The result is
+//     therefore the same as if each command had done all its work at once.
+//   - The old sink name loses ranges in only one case: the commit of a window that was listed
+//     before the copy began. The manifest of that window reports those ranges.
 
 // inheritance is the progress of replacing the lost ranges of a sink with the ranges of the sink's
 // old name.
 type inheritance struct {
-	lossKey                // of the new name
+	lossKey                // the sink's new name, and the queue
 	sequence uint64        // orders the unfinished inheritances of a queue name
 	at       record.Micros // timestamp of the rename or resume
 	old      windowHold    // the old name, and the window that it had open at that time
 	from     record.Micros // earlier losses are not inherited
 
-	cleared bool          // the sink's own ranges are deleted
-	walked  record.Micros // the old name's window is recorded as lost below this timestamp
-	next    lostPosition  // of the old name's first range that is not copied
-	steps   uint64        // sweep commands so far
+	cleared bool          // the ranges that the new name had before are deleted
+	walked  record.Micros // below this timestamp, the records of old.window are recorded as lost
+	next    lostPosition  // the old name's first range that is not copied yet
+	steps   uint64        // number of sweep commands so far
 }
 
 func (h *inheritance) name() queueName { return queueName{tenant: h.sink.tenant, name: h.queue} }
@@ -49,8 +50,8 @@ func (h *inheritance) source() lossKey {
 	return lossKey{sink: sinkID{tenant: h.sink.tenant, name: h.old.sink}, queue: h.queue}
 }
 
-// inherit replaces the losses of a renamed sink with the losses that its old name had at or after
-// from. The sink must have no open window.
+// inherit replaces the losses of a renamed sink with the losses of its old name. Losses before the
+// timestamp from are left out. The sink must have no open window.
 func (tx *transaction) inherit(sink sinkID, oldName, queue string, from record.Micros) error {
 	old, _, err := tx.sinkReader(sink.tenant).readSink(oldName, queue)
 	if err != nil {
@@ -81,7 +82,8 @@ func (tx *transaction) inherit(sink sinkID, oldName, queue string, from record.M
 	return tx.set(h.key(), h.append())
 }
 
-// sweepInheritance continues the inheritance that has had the fewest commands, if there is one.
+// sweepInheritance continues one unfinished inheritance, if there is any. It picks the inheritance
+// that has had the fewest sweep commands.
 func (tx *transaction) sweepInheritance() error {
 	var h *inheritance
 	for _, line := range tx.s.inheritances {
@@ -116,7 +118,8 @@ func (h *inheritance) compare(other *inheritance) int {
 		cmp.Compare(h.queue, other.queue))
 }
 
-// continueInheritance works until budget, a number of lost ranges and appends, is exhausted.
+// continueInheritance works on h until it is done or budget is exhausted. The budget counts lost
+// ranges and appends.
 func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done bool, err error) {
 	for _, q := range tx.s.hiddenQueues(h.name()) {
 		if q.deletion == nil || q.deletion.at > h.at {
@@ -133,8 +136,8 @@ func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done
 		}
 	}
 	for _, q := range tx.s.hiddenQueues(h.name()) {
-		// An unfinished deletion at this point came after the rename, and records the window under
-		// the new name itself.
+		// If a deletion is still unfinished here, it came after the rename. Such a deletion records
+		// the window as lost under the new name, so skip its queue.
 		if q.deletion != nil || !slices.Contains(q.holds, h.old) {
 			continue
 		}
@@ -147,8 +150,9 @@ func (tx *transaction) continueInheritance(h *inheritance, budget *uint64) (done
 	return tx.copyLostRanges(h, budget)
 }
 
-// recordAbandoned records as lost the records that a deleted queue keeps for the old name's open
-// window. Only a sink with the old name could finish that window.
+// recordAbandoned handles a deleted queue that is kept for a window that the old name had open.
+// Only a sink with the old name could finish that window, so the window's records count as lost for
+// the new name.
 func (tx *transaction) recordAbandoned(h *inheritance, q *queue, budget *uint64) (done bool, err error) {
 	plan := removalPlan{sinks: []retention.Sink{{Name: h.sink.name, Position: record.Beginning}}}
 	r := tx.newRemover(q, plan, budget)
@@ -164,8 +168,8 @@ func (tx *transaction) recordAbandoned(h *inheritance, q *queue, budget *uint64)
 	return !r.exhausted, r.lost[0].store()
 }
 
-// copyLostRanges copies the next ranges of the old name, except for ranges that a commit has
-// already listed and that a sweep has yet to delete.
+// copyLostRanges copies the next ranges of the old name. It skips the ranges that a committed
+// window has already listed, which only wait for a sweep to delete them.
 func (tx *transaction) copyLostRanges(h *inheritance, budget *uint64) (done bool, err error) {
 	source := h.source()
 	from := h.from
@@ -188,7 +192,7 @@ func (tx *transaction) copyLostRanges(h *inheritance, budget *uint64) (done bool
 	return h.next == lostPosition{}, err
 }
 
-// key sorts the inheritances of a queue name by their sequence.
+// key returns the pebble key of h. The inheritances of one queue name sort by sequence.
 func (h *inheritance) key() []byte {
 	b := append([]byte{tableInheritance}, h.sink.tenant[:]...)
 	return append(binary.BigEndian.AppendUint64(b, h.sequence), h.queue...)

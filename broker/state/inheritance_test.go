@@ -11,7 +11,12 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// renameFixture has the queue q, with a retention of one second, and its registered sink s.
+// A lost range is a range of offsets in one partition that was removed before a sink had read it.
+// When a sink is renamed, the new name inherits the old name's lost ranges. Copying many ranges
+// takes several raft entries.
+
+// renameFixture has a queue q with a retention of one second, and a registered sink s that mirrors
+// q.
 type renameFixture struct {
 	*node
 	nextID uint32
@@ -29,10 +34,11 @@ func (f *renameFixture) run(commands ...command.Command) { f.apply(f.Now(), comm
 
 func (f *renameFixture) push(partitions int) { f.run(pushToEach(&f.nextID, 0, partitions)) }
 
-// expire lets the retention of all records end, and applies a retain command.
+// expire advances the clock until all records are past their retention, and applies a retain
+// command.
 func (f *renameFixture) expire() { f.apply(f.Now()+2_000_000, retainFirstQueueCmd()) }
 
-// rename registers the sink of the lake under a name.
+// rename registers the fixture's sink under the given name, which replaces its previous name.
 func (f *renameFixture) rename(name string) {
 	spec := sinkapi.SinkSpec{Name: name, Lake: "s3://lake/queen", All: true, Start: "earliest"}
 	batch := command.KV{Tenant: state.RegistrationTenant}
@@ -106,8 +112,8 @@ func TestDeleteThatWaitsForARenameAsksForNoRetainCommands(t *testing.T) {
 	requireDue("after the copy", 1)
 }
 
-// Each case leaves the sink "new" with an unfinished inheritance. A cluster of the version before
-// does all the work in the rename or resume, and so says what the result must be.
+// Each case leaves the sink "new" with an unfinished inheritance. The expected result comes from a
+// node with the previous cluster version, which copies all ranges at once, in the rename or resume.
 func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 	const partitions = 4200
 	cases := map[string]struct {
@@ -118,20 +124,20 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			f.push(partitions)
 			f.expire()
 			f.rename("first")
-			f.rename("second") // has no lost range yet when it is replaced
+			f.rename("second") // "second" is replaced before it has inherited any range
 			f.rename("new")
 		}},
 		"retention during the copy": {lostRecords: partitions + 10, run: func(f *renameFixture) {
 			f.push(partitions)
 			f.expire()
-			f.run(pushToEach(&f.nextID, partitions-10, partitions)) // the rename does not reach these
+			f.run(pushToEach(&f.nextID, partitions-10, partitions)) // partitions that the first copy step misses
 			f.rename("new")
 			f.expire()
 		}},
 		"delete during the copy": {lostRecords: partitions + 10, run: func(f *renameFixture) {
 			f.push(partitions)
 			f.expire()
-			f.run(pushToEach(&f.nextID, partitions-10, partitions)) // the rename does not reach these
+			f.run(pushToEach(&f.nextID, partitions-10, partitions)) // partitions that the first copy step misses
 			f.rename("new")
 			f.run(f.limitedDeleteCmd())
 		}},
@@ -142,7 +148,7 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			f.run(intentCmd(1, f.Now()+1))
 			f.rename("first")
 			f.rename("s")
-			f.rename("new") // waits for the copy to "first"
+			f.rename("new") // this copy has to wait for the copy to "first"
 			f.run(f.limitedDeleteCmd())
 		}},
 		"rename during a delete": {lostRecords: 2000, run: func(f *renameFixture) {
@@ -192,7 +198,7 @@ func TestContinuedInheritanceEndsWithTheSameLosses(t *testing.T) {
 			for _, n := range []*node{f.node, follower} {
 				for n.continueWork() {
 				}
-				n.continueWork() // retention has waited for the copy
+				n.continueWork() // one more retain command, because retention did nothing during the copy
 				got, err := n.lostRanges("new")
 				if err != nil || !slices.Equal(got, want) || n.lostRecords("new") != c.lostRecords {
 					t.Errorf("%d records in %d ranges are lost, want %d in %d (%v)",

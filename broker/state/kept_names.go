@@ -3,9 +3,9 @@ package state
 import "slices"
 
 // A deleted queue takes memory, here and in a sink, until the sink has committed its open window
-// and listed the lost records. With a dead bucket, that never happens. So the queue's name is
-// "kept": the name still counts as one queue against the limits, until the sink is done or a new
-// queue takes the name and counts instead.
+// and listed the lost records. If the sink's bucket stays down, that never happens. To bound this
+// memory, the queue's name is "kept": the name still counts as one queue against the limits. A name
+// is kept until the sink is done, or until a new queue takes the name.
 //
 // A sink that was removed or renamed no longer covers the queue, and keeps no names. The sink's
 // losses and open window stay in case the sink comes back, but later deletes add nothing to them.
@@ -95,9 +95,10 @@ func (r *Reader) nameKeeper() func(sink sinkID, queue string) bool {
 	}
 }
 
-// coverageOf returns a function that reports whether a sink of the tenant covers a queue. The
-// function takes constant time, unlike Registration.Coverage. If the registrations are not known,
-// every sink counts as covering every queue.
+// coverageOf returns a function that reports whether a sink of the tenant covers a queue, that is,
+// whether the sink is registered to mirror the queue. The function takes constant time, unlike
+// Registration.Coverage. If the registrations are not known, every sink counts as covering every
+// queue.
 func (r *Reader) coverageOf(tenant [16]byte) func(sink, queue string) bool {
 	registered, err := r.Registrations(tenant)
 	if err != nil || !r.UsesRegistrations() {

@@ -12,13 +12,13 @@ import (
 
 // Limits of scans, in steps. A step is one version of a key, and takes 0.1 to 0.5 µs.
 const (
-	maxScanSteps = 50_000  // all getPrefix operations of a batch
-	maxPageSteps = 8 << 10 // one page of ScanDocuments
-	maxDueSteps  = 8 << 10 // one search for timers that are due
+	maxScanSteps = 50_000  // for all getPrefix operations of a batch together
+	maxPageSteps = 8 << 10 // for one page of ScanDocuments
+	maxDueSteps  = 8 << 10 // for one search for timers that are due
 )
 
-// limitedReader is a kv.Reader whose scans together take a limited number of steps, and then end
-// with a *kv.ScanLimitError.
+// limitedReader is a kv.Reader that limits the total steps of all its scans. A scan that reaches
+// the limit ends with a *kv.ScanLimitError.
 //
 // pebble keeps a deleted key until a compaction removes it, and a scan steps over every such key.
 // So even a scan that returns nothing can take arbitrarily long. Nodes compact at different times,
@@ -26,7 +26,7 @@ const (
 // that point.
 type limitedReader struct {
 	from  pebble.Reader
-	steps int // that are left
+	steps int // steps that are left
 }
 
 func (r *limitedReader) Get(key []byte) ([]byte, error) { return get(r.from, key) }
@@ -38,10 +38,10 @@ func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) boo
 	}
 	var it *pebble.Iterator
 	stepsTaken := func() int { return it.Stats().ForwardStepCount[pebble.InternalIterCall] }
-	// pebble has no limit on steps. But pebble passes each key to SkipPoint, deleted or not, and
-	// compares each key with a limit key. Lowering the limit key stops the iterator before the next
-	// key.
-	limit := []byte{0xff} // above all tables
+	// pebble cannot limit the number of steps, but it can stop at a limit key. And pebble calls
+	// SkipPoint for every key, deleted or not. So once the steps are used up, SkipPoint lowers the
+	// limit key, which stops the iterator before the next key.
+	limit := []byte{0xff} // initially above every key
 	var last []byte
 	it, err := r.from.NewIter(&pebble.IterOptions{
 		LowerBound: lower,
@@ -72,8 +72,8 @@ func (r *limitedReader) Scan(lower, upper []byte, fn func(key, value []byte) boo
 	return nil
 }
 
-// abortUnlessFailed stops the state after a read error in the background, which no client would
-// see. The caller must not hold the lock.
+// abortUnlessFailed stops the state after a background read has failed, because no client would see
+// that error. The caller must not hold the lock.
 func (s *State) abortUnlessFailed(err error) error {
 	if errors.Is(err, ErrFailed) {
 		return err

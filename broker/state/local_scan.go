@@ -12,18 +12,18 @@ import (
 // A getPrefix has to stop after a limited number of deleted keys, and that point differs between
 // nodes (limitedReader). So a getPrefix cannot be part of the command's replicated result. But the
 // read must see exactly what the batch has written, and nothing later. The command therefore
-// carries an ID, and the node that knows the ID runs the reads while it applies the command. Other
-// nodes, and a replay, skip them.
+// carries an ID, and the node that registered the ID (StartLocalScan) runs the reads while it
+// applies the command. Other nodes skip the reads, and so does a replay of the raft log.
 type LocalScan struct {
 	state   *State
 	id      uint64
-	results []kv.Result // set by Apply, by index of the operation
+	results []kv.Result // set by Apply; indexed like the batch's operations
 }
 
-// StartLocalScan prepares a batch that is about to be proposed. random must be new for each call.
-// The caller must call Complete once this node has applied the batch, and Close in any case. The
-// result is nil if the batch needs no local scan or the cluster does not support local scans yet.
-// The methods of a nil LocalScan do nothing.
+// StartLocalScan prepares a batch that is about to be proposed. random becomes the scan's ID, and
+// must differ in each call. The caller must call Complete once this node has applied the batch, and
+// Close in any case. The result is nil if the batch needs no local scan or the cluster does not
+// support local scans yet. The methods of a nil LocalScan do nothing.
 func (s *State) StartLocalScan(batch *command.KV, random uint64) *LocalScan {
 	isScan := func(op kv.Op) bool { return op.Kind == kv.GetPrefix }
 	if !slices.ContainsFunc(batch.Ops, isScan) || s.ClusterVersion() < command.BoundedWorkVersion {
@@ -47,7 +47,7 @@ func (l *LocalScan) Complete(out *kv.Outcome) {
 	}
 }
 
-// Close forgets the ID.
+// Close unregisters the scan's ID.
 func (l *LocalScan) Close() {
 	if l != nil {
 		l.state.localScans.Delete(l.id)

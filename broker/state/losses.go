@@ -8,7 +8,8 @@ import (
 	"queen/stages/record"
 )
 
-// Losses sums up the lost ranges of one sink and one queue name (lost.go).
+// Losses sums up the lost ranges of one sink and one queue name (lost.go). A lost range is a range
+// of offsets in one partition that was removed before a sink had read it.
 type Losses struct {
 	Queue   string
 	Records int64
@@ -36,7 +37,7 @@ type sinkID struct {
 type lossIndex struct {
 	bySink        map[sinkID]map[string]*Losses
 	byPlaceholder map[record.QueueID]*Losses
-	placeholders  record.QueueID // how many were given out
+	placeholders  record.QueueID // number of placeholder IDs given out so far
 	sweeps        map[lossKey]*lostSweep
 }
 
@@ -109,8 +110,8 @@ func (s *State) loadLost(key, value []byte) error {
 	return err
 }
 
-// Losses returns what a sink has lost of the queues with this name, and has not listed in a
-// committed window yet. Records is 0 if there is nothing.
+// Losses returns a sink's losses from the queues with this name. Losses that a committed window has
+// listed no longer count. Records is 0 if there are no losses.
 func (r *Reader) Losses(tenant [16]byte, sink, queue string) Losses {
 	if l := r.s.losses.bySink[sinkID{tenant: tenant, name: sink}][queue]; l != nil {
 		return *l
@@ -127,8 +128,8 @@ func (r *Reader) PlaceholderName(tenant [16]byte, sink string, id record.QueueID
 	return l.Queue, true
 }
 
-// DeletedWithLosses returns, in any order, the Losses of a sink that include records of a deleted
-// queue. Another queue may have its name by now.
+// DeletedWithLosses returns each Losses of a sink that includes records of a deleted queue, in any
+// order. A new queue may have taken the deleted queue's name.
 func (r *Reader) DeletedWithLosses(tenant [16]byte, sink string) (deleted []Losses) {
 	for name, l := range r.s.losses.bySink[sinkID{tenant: tenant, name: sink}] {
 		if q := r.s.findQueue(tenant, name); q == nil || l.First < q.config.Created {

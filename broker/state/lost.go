@@ -17,20 +17,24 @@ import (
 
 // Retention or a delete may remove records before a sink has read them. Such a loss must never be
 // silent, so the records are tracked as lost ranges until the window that reports them is committed
-// (contract B6). There is one lost range per sink and partition incarnation, or two while a window
-// is open. Ranges are keyed by queue name rather than ID, because the records lost to a delete are
-// reported after their queue is gone. For the same reason ranges store partition names.
+// (contract B6). A lost range is a range of offsets in one partition. Each sink has one range per
+// partition ID, or two while a window is open.
 //
-// A range belongs to the next window whose end (tEnd) is after the range's first timestamp. A range
-// starts below the sink's position only after a resume, which moves the commit pointer without a
-// window. The listing of an open window must not change, so a range that could belong to an open
-// window is never extended; a new range is started instead.
+// Records that are lost to a delete are reported after their queue is gone. So ranges are keyed by
+// queue name rather than ID, and they store the partition's name.
+//
+// A range belongs to the next window whose end (tEnd) is after the range's first timestamp. That
+// window may even begin after the range does, because a resume moves the commit pointer without
+// reporting any range.
+//
+// The listing of an open window must not change. So a range that could belong to an open window is
+// never extended, and a new range is started instead.
 
 // lostRange is an entry of tableLost.
 type lostRange struct {
 	id       record.PartitionID
 	first    record.Micros // timestamp of the first lost record
-	name     string        // of the partition
+	name     string        // the partition's name
 	from, to int64         // offsets, both inclusive
 }
 
@@ -122,12 +126,12 @@ type lossRecorder struct {
 	sink        sinkID
 	queue       string
 	prefix      []byte
-	mutableFrom record.Micros // ranges that start below it belong to a committed or open window
+	mutableFrom record.Micros // ranges that start earlier belong to a committed or open window
 	ranges      map[record.PartitionID]*lostRange
-	iter        *pebble.Iterator // sees storage as of the first lookup; later changes are in ranges
+	iter        *pebble.Iterator // sees storage as of the first lookup; the ranges field has later changes
 	count       int64
-	oldest      record.Micros // of the records in count
-	newestRange record.Micros // highest first of the ranges that were started, or 0
+	oldest      record.Micros // timestamp of the oldest record in count
+	newestRange record.Micros // timestamp at which the newest added range begins, or 0
 }
 
 // add records the loss of a range of offsets of a partition, from one append or several. at is the
@@ -173,8 +177,8 @@ func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 		}
 	}
 	partitionPrefix := binary.BigEndian.AppendUint64(bytes.Clone(l.prefix), uint64(id))
-	// The limit keeps a seek from stepping over the tombstones of other partitions. Iterator bounds
-	// would too, but would reread the same blocks each time.
+	// The limit key keeps a seek from stepping over the tombstones of other partitions. Iterator
+	// bounds would do the same, but each change of the bounds would reread the same blocks.
 	end := prefixEnd(partitionPrefix)
 	validity := l.iter.SeekGEWithLimit(partitionPrefix, end)
 	for ; validity == pebble.IterValid &&
@@ -192,7 +196,8 @@ func (l *lossRecorder) newest(id record.PartitionID) (*lostRange, error) {
 	return l.ranges[id], wrapCorruption(l.iter.Error())
 }
 
-// closeIter closes the iterator. newest has already returned any read error.
+// closeIter closes the iterator. The error is ignored, because the method newest has already
+// returned any read error.
 func (l *lossRecorder) closeIter() {
 	if l.iter != nil {
 		_ = l.iter.Close()

@@ -10,11 +10,14 @@ import (
 	"queen/stages/record"
 )
 
-// A commit deletes the lost ranges that its window has listed. Usually the window has listed all
-// ranges, and a single range deletion is enough. Otherwise listed and newer ranges are interleaved,
-// because keys are in partition order, and each listed range is deleted separately. Beyond maxSweep
-// ranges, sweep commands continue the work. Until the sweep is done, the next window is not listed
-// (lossesPending), and Losses still includes the ranges that are left.
+// A lost range is a range of offsets in one partition that was removed before a sink had read it.
+// When a sink commits a window, the state deletes the lost ranges that the window has listed.
+//
+// Usually the window has listed all ranges, and a single DeleteRange is enough. Otherwise the
+// listed ranges are mixed with newer ranges, because the keys are sorted by partition. A sweep then
+// deletes the listed ranges one by one. The commit visits up to maxSweep ranges, and sweep commands
+// visit the rest. Until the sweep is done, the sink cannot list its next window (lossesPending),
+// and Losses still includes the ranges that are left.
 
 // lossKey names the lost ranges of one sink and one queue name.
 type lossKey struct {
@@ -28,12 +31,12 @@ type lostSweep struct {
 	lossKey
 	below record.Micros // ranges that begin before this timestamp are deleted
 	next  lostPosition
-	steps uint64 // commands so far
+	steps uint64 // number of commands that have worked on the sweep
 
-	oldestKept record.Micros // becomes Losses.First; not stored
+	oldestKept record.Micros // start of the oldest range that stays; becomes Losses.First; not stored
 }
 
-// deleteLostRanges removes the lost ranges whose windows lie below a timestamp.
+// deleteLostRanges removes the lost ranges that begin before the timestamp below.
 func (tx *transaction) deleteLostRanges(sink sinkID, queue string, below record.Micros) error {
 	x := &tx.s.losses
 	key := lossKey{sink: sink, queue: queue}
@@ -60,7 +63,8 @@ func (x *lossIndex) startSweep(key lossKey, below record.Micros) *lostSweep {
 	return x.sweeps[key]
 }
 
-// sweepLost visits up to limit ranges of a sweep. The newest range always stays.
+// sweepLost continues a sweep, and visits up to limit ranges. A sweep never deletes the newest
+// range, because deleteLostRanges handles that case itself.
 func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 	x := &tx.s.losses
 	prefix := lostPrefix(sweep.sink, sweep.queue)
@@ -90,9 +94,9 @@ func (tx *transaction) sweepLost(sweep *lostSweep, limit int) (err error) {
 	return cmp.Or(err, docs.Set(prefix, value))
 }
 
-// completeSweep finishes a running sweep at once, without a limit, if the sweep would otherwise
-// delete new ranges that begin at from. This happens only after a commit pointer has moved
-// backwards.
+// completeSweep protects new ranges that begin at the timestamp from. If a running sweep would
+// delete such ranges, completeSweep finishes the sweep first, without a limit on the work. This
+// happens only after a commit pointer has moved backwards.
 func (tx *transaction) completeSweep(key lossKey, from record.Micros) error {
 	if sweep := tx.s.losses.sweeps[key]; sweep != nil && from < sweep.below {
 		return tx.sweepLost(sweep, math.MaxInt)
@@ -118,8 +122,8 @@ func (s *lostSweep) compare(other *lostSweep) int {
 		cmp.Compare(s.queue, other.queue))
 }
 
-// loadSweep adds a stored sweep. The sweep's ranges are loaded afterwards, which restores
-// oldestKept.
+// loadSweep loads a stored sweep. oldestKept is not stored: lossIndex.add restores it while the
+// sweep's ranges are loaded.
 func (x *lossIndex) loadSweep(key lossKey, value []byte) error {
 	r, err := newValueReader(value)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"queen/stages/record"
 )
 
-// mirroredQueueCmds create the queue q, with a retention of one second that does not wait for the
-// sink s.
+// mirroredQueueCmds returns commands that create a queue q and a sink s. The queue's retention is
+// one second, and does not wait for the sink.
 func mirroredQueueCmds() []command.Command {
 	return []command.Command{
 		bootstrapCmd([16]byte{1}),
@@ -37,7 +37,9 @@ func pointerCmd(k int, end record.Micros) command.Command {
 	return putSinkDoc("q", "committed", fmt.Sprintf(`{"k":%d,"tEnd":%d}`, k, end))
 }
 
-// A resume moves the pointer without a window, here into the middle of a lost range.
+// A lost range is a range of offsets that was removed before the sink had read it. A resume moves
+// the commit pointer without writing a window. Here the pointer lands in the middle of a lost
+// range, and the next window must still list the whole range.
 func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 	const hour = record.Micros(3600_000_000)
 	n, next := newNode(t), uint32(0)
@@ -67,9 +69,9 @@ func TestLossesBeforeAResumeAreListedByTheNextWindow(t *testing.T) {
 	requireLost("after its commit")
 }
 
-// BenchmarkRetentionAfterReportedLosses measures a retention command, for which every push waits.
-// Losses that a sink has already reported should not slow it down: ns/op should be close to
-// first-ns.
+// BenchmarkRetentionAfterReportedLosses measures a retain command, for which every push waits.
+// Losses that a sink has already reported should not slow the command down. So ns/op should be
+// close to first-ns, the time of the first command.
 func BenchmarkRetentionAfterReportedLosses(b *testing.B) {
 	const partitions = 4000
 	n := newNode(b)

@@ -23,8 +23,13 @@ import (
 	"queen/stages/record"
 )
 
-// Sizing for pebble. Entries are small, and most lookups are for absent transaction IDs, which the
-// filters rule out.
+// A frame is one append as a segment file stores it: a header and the records. A queue's tail is
+// the position at which its segment files end. A partition's head is its range of offsets and its
+// last timestamp. Only a flush writes the heads to pebble. A queue's heads marker says how much of
+// the queue's log the stored heads include.
+
+// Sizing for pebble. Entries are small, and most lookups are for absent transaction IDs, which
+// Bloom filters rule out.
 const (
 	memTableBytes = 32 << 20
 	filterBits    = 10 // per key, for a false positive rate of 1 %
@@ -36,19 +41,21 @@ const (
 	cacheBytes      = 2*memTableBytes + blockCacheBytes
 
 	// defaultFilterBytes is the memory for the Bloom filters of transaction IDs. The filters take 2
-	// to 8 bytes for each ID that was pushed in the last hour or two, and less if that does not
-	// fit. Without a filter each pushed ID is looked up on disk, and a push takes many times as
-	// long.
+	// to 8 bytes for each ID that was pushed in the last hour or two, and fewer bytes per ID if
+	// memory is short. Without a filter each pushed ID is looked up on disk, and a push takes many
+	// times as long.
 	defaultFilterBytes = 512 << 20
 	// maxStartupIDs limits the IDs read at startup to rebuild filters. More would take seconds, so
 	// the rest are read in the background (rebuild.go).
 	maxStartupIDs = 4 << 20
 )
 
-// Load reads the state in a directory and verifies that the segments contain the frames it
-// references. It does not modify the disk. Recover permanently discards any later frames, so the
-// caller should first check that the raft log can replay them (Applied, ClusterID). A directory
-// without a state yields an empty state.
+// Load reads the state in a directory, and verifies that the segments contain every frame that the
+// state refers to. A directory without a state yields an empty state.
+//
+// Load does not modify the disk. The next step, Recover, permanently discards all frames after the
+// stored tails. So the caller should first check that the raft log can replay those frames (see
+// Applied and ClusterID).
 func Load(opts Options) (*State, error) {
 	if opts.Dir == "" || opts.Segments == nil || opts.Fatal == nil {
 		return nil, errors.New("open state: Dir, Segments and Fatal are required")
@@ -96,9 +103,9 @@ func Load(opts Options) (*State, error) {
 	return s, nil
 }
 
-// Recover truncates the segments to the stored tails and brings the partition heads up to date from
-// the frames appended since they were last written. The state is then ready to apply the raft entry
-// after Applied.
+// Recover truncates the segments to the stored tails. It then updates the partition heads from the
+// frames after each queue's heads marker. Afterwards the state is ready for the raft entry that
+// follows Applied.
 func (s *State) Recover() error {
 	if s.db != nil {
 		err := s.db.Close()
@@ -120,7 +127,7 @@ func (s *State) Recover() error {
 	return nil
 }
 
-// openDB opens pebble. With readOnly and no database in the directory, db stays nil.
+// openDB opens pebble. If readOnly is set and the directory has no database, s.db stays nil.
 func (s *State) openDB(readOnly bool) error {
 	o := s.pebbleOptions()
 	o.ReadOnly = readOnly
@@ -162,11 +169,13 @@ func (s *State) pebbleOptions() *pebble.Options {
 		EventListener: &pebble.EventListener{
 			FlushBegin:      func(pebble.FlushInfo) { s.syncPending.Store(true) },
 			BackgroundError: s.handleBackgroundError,
-			// The failing read returns the error. The default handler would also call Fatalf.
+			// Do nothing, because the failing read returns the error. The default handler would
+			// also call Fatalf.
 			DataCorruption: func(pebble.DataCorruptionInfo) {},
 		},
 	}
-	// Level 0 is soon rewritten to a lower level, and most of it is hashes, which do not compress.
+	// Do not compress level 0. It is soon rewritten to a lower level, and most of its data is
+	// hashes, which do not compress.
 	o.Levels[0].Compression = func() *sstable.CompressionProfile { return sstable.NoCompression }
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBits)
@@ -180,8 +189,8 @@ type quietLogger struct{ fatal func(error) }
 func (quietLogger) Infof(string, ...any)  {}
 func (quietLogger) Errorf(string, ...any) {}
 
-// Fatalf terminates the process. pebble calls it when it cannot continue, and expects it not to
-// return.
+// Fatalf terminates the process. pebble calls Fatalf when the database cannot continue, and expects
+// no return.
 func (q quietLogger) Fatalf(format string, args ...any) {
 	err := fmt.Errorf("state: "+format, args...)
 	q.fatal(err)
@@ -301,8 +310,9 @@ func (s *State) attachLogs() error {
 	return nil
 }
 
-// loadLogs recovers the partition heads and loads the deduplication indexes. Queues with few IDs
-// are loaded first, so that one large queue cannot exhaust the shared budget.
+// loadLogs recovers the partition heads and loads the deduplication indexes. All queues share the
+// limit maxStartupIDs. Queues with few IDs are loaded first, so that one large queue cannot use up
+// the limit.
 func (s *State) loadLogs() error {
 	ids := (&Reader{s: s}).QueueIDs()
 	for _, id := range ids {

@@ -11,8 +11,8 @@ import (
 	"queen/stages/record"
 )
 
-// OptionSpec describes one option of a queue. It is the only place that defines its name, type,
-// default and range.
+// OptionSpec describes one option of a queue. It is the only place that defines the option's name,
+// type, default and range.
 type OptionSpec struct {
 	Number      uint64 // as used in commands and entries
 	Name        string // as users write it
@@ -21,7 +21,7 @@ type OptionSpec struct {
 	Default     command.Option
 	Min, Max    int64 // range of an integer
 	Clamp       bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
-	Implemented bool  // this version acts on the option; the others are only stored
+	Implemented bool  // false means that this build stores the option but ignores it
 }
 
 // OptionSpecs returns all options, sorted by number. The caller must not modify them.
@@ -51,7 +51,8 @@ func allSpecs() []OptionSpec {
 		any64(command.OptWindowBuffer, "windowBuffer", 0),           // seconds to accumulate messages
 		boolOption(command.OptRetentionEnabled, "retentionEnabled", false),
 		any64(command.OptRetentionSeconds, "retentionSeconds", 0),
-		any64(command.OptCompletedRetentionSeconds, "completedRetentionSeconds", 0), // for what every cursor has passed
+		// This option removes records that every consumer group has completed.
+		any64(command.OptCompletedRetentionSeconds, "completedRetentionSeconds", 0),
 		any64(command.OptMaxWaitTimeSeconds, "maxWaitTimeSeconds", 0),
 		intOption(command.OptDedupWindowSeconds, "dedupWindowSeconds", 3600, 0, math.MaxInt64),
 		boolOption(command.OptEncryptionEnabled, "encryptionEnabled", false),
@@ -71,8 +72,8 @@ func allSpecs() []OptionSpec {
 	return all
 }
 
-// PushDefaults returns the options of a queue that a push creates, where they differ from the
-// defaults.
+// PushDefaults returns the options of a queue that is created by a push. It lists only the options
+// that differ from the usual defaults.
 func PushDefaults() []command.Option {
 	return []command.Option{{Number: command.OptLeaseTime, Type: command.TypeInt, Int: 60}}
 }
@@ -126,10 +127,10 @@ func specOf(number uint64) *OptionSpec {
 	return &specs[number-1]
 }
 
-// Option returns the value of an option of the queue: its own or the default. Unknown numbers have
-// no value.
+// Option returns the queue's value for an option, or the default if the option is not set. For an
+// unknown option number, the result is the zero Option.
 func (q *QueueConfig) Option(number uint64) command.Option {
-	for i := range q.Options { // few are set
+	for i := range q.Options { // a linear search is enough, because few options are set
 		if q.Options[i].Number == number {
 			return q.Options[i]
 		}

@@ -18,7 +18,8 @@ func (n *node) pushSizes(next *uint32, partition string, sizes ...int) {
 	n.apply(1e15, pushCmd(next, 0, item{queue: "q", partition: partition, messages: messages}))
 }
 
-// popClaims returns the claims of a pop as text: partition, offsets and attempt.
+// popClaims applies a pop, and returns the delivered ranges (claims) as text. For example,
+// "a:0-3#1" means offsets 0 to 2 of partition a, in their first delivery.
 func (n *node) popClaims(pop consume.Pop) string {
 	var claims []string
 	for _, c := range n.apply(1e15, popCmd("q", pop))[0].(*state.PopResult).Claims {
@@ -75,10 +76,10 @@ func TestPopEndsWithTheMessageThatReachesItsByteLimit(t *testing.T) {
 	}
 }
 
-// A restarted node must know that the queue has large appends, or it would claim more than its
-// peers.
+// A restarted node must know that the queue has large appends. Otherwise its pops would deliver
+// more messages than the same pops on other nodes.
 func TestByteLimitOfPopsHoldsAfterRestart(t *testing.T) {
-	for _, size := range []int{1, 20} { // in the open segment, and in sealed ones
+	for _, size := range []int{1, 20} { // 1 KB stays in the open segment, while 20 KB fills and seals segments
 		n := newNode(t)
 		var next uint32
 		n.pushSizes(&next, "a", size)
@@ -87,7 +88,7 @@ func TestByteLimitOfPopsHoldsAfterRestart(t *testing.T) {
 		restarted := openNode(t, n.fs, 2)
 		t.Cleanup(restarted.close)
 		pop := consume.Pop{Group: "g", Batch: 2, MaxBytes: 1000, Lease: consume.LeaseID{1}}
-		for range 2 { // the second is a retry
+		for range 2 { // the second pop is a retry of the first
 			if got := restarted.popClaims(pop); got != "a:0-1#1" {
 				t.Errorf("messages of %d KB: claims %q", size, got)
 			}

@@ -17,7 +17,7 @@ import (
 
 // PushResult is the result of a push.
 type PushResult struct {
-	TS record.Micros // of all records that were stored
+	TS record.Micros // timestamp of all records that were stored
 	// Stale means that nothing was stored and the push must be prepared again: one of its queues
 	// has since enabled encryption, or uses a different key.
 	Stale bool
@@ -31,7 +31,7 @@ type PushResult struct {
 // AppendResult is the result of one append of a push. Records that are not duplicates get the
 // offsets Base, Base+1, ... in input order.
 type AppendResult struct {
-	Base       int64 // offset of the first stored record; -1: all are duplicates
+	Base       int64 // offset of the first stored record, or -1 if all records are duplicates
 	Duplicates []Duplicate
 }
 
@@ -59,7 +59,7 @@ type preparedAppend struct {
 
 type preparedRecord struct {
 	id      [16]byte
-	hash    dedup.Hash // of the transaction ID, or of the message ID's text if the producer sent none
+	hash    dedup.Hash // hash of the transaction ID; the message ID's text replaces a missing ID
 	weight  uint32
 	hasTxID bool // the producer sent a transaction ID
 }
@@ -121,8 +121,8 @@ func prepareAppend(a *command.PushAppend) (preparedAppend, error) {
 	return prepared, nil
 }
 
-// payloadLen returns the length of a payload as its producer sent it: that is the length that
-// counts (record.Weight).
+// payloadLen returns the length of a payload as its producer sent it, before any encryption.
+// record.Weight counts this length.
 func payloadLen(a *command.PushAppend, stored []byte) int {
 	if a.Flags&record.FlagEncrypted != 0 {
 		if n, ok := encryption.PlainLen(stored); ok {
@@ -173,7 +173,9 @@ func (p *pushEffect) run(tx *transaction) (*PushResult, error) {
 		if result.Appends[i], err = tx.storeAppend(queues[a.Queue], a); err != nil {
 			return nil, fmt.Errorf("append %d: %w", i, err)
 		}
-		a.records = nil // free early: there may be 100,000, and storing their IDs needs memory too
+		// Free the records early. There may be 100,000 of them, and storing their IDs needs memory
+		// too.
+		a.records = nil
 	}
 	return result, nil
 }
@@ -250,7 +252,7 @@ func (p *pushEffect) foundDuplicates(s *State, a *preparedAppend) (dups []Duplic
 // findID returns the stored record whose transaction ID has the hash h, within the deduplication
 // window of q.
 func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup.Hash) (dedup.Record, bool, error) {
-	if a.search == nil { // a timer, or a push that creates the queue
+	if a.search == nil { // searchIDs did not run for a timer, or found no queue yet
 		return q.ids.Find(dedupTx{transaction: tx}, p.ID, h, tx.now(), q.dedupTimes().window)
 	}
 	first, found := a.search.Find(p.ID, h)
@@ -258,10 +260,11 @@ func (a *preparedAppend) findID(tx *transaction, q *queue, p *partition, h dedup
 }
 
 // isStale reports whether the push was prepared for different encryption settings. Other
-// configuration changes are irrelevant. There are three cases. The push has plaintext for a queue
-// that has since enabled encryption. Or the push has plaintext for an encrypted queue that already
-// has a key: a node without the key must not fall back to plaintext. Or the payloads are encrypted
-// with a key other than the queue's.
+// configuration changes are irrelevant. A push is stale in three cases:
+//   - It has plaintext for a queue that has since enabled encryption.
+//   - It has plaintext for an encrypted queue that already has a key. A node without the key must
+//     not fall back to plaintext.
+//   - Its payloads are encrypted with a key other than the queue's.
 func (p *pushEffect) isStale(s *State) bool {
 	for i := range p.appends {
 		named := p.Queues[p.appends[i].Queue]
@@ -279,7 +282,8 @@ func (p *pushEffect) isStale(s *State) bool {
 	return false
 }
 
-// recordKeyFingerprint records the key when the first encrypted payload of a queue is stored.
+// recordKeyFingerprint records the key's fingerprint when the first encrypted payload of a queue is
+// stored.
 func (tx *transaction) recordKeyFingerprint(q *queue, key encryption.Fingerprint) error {
 	if q.config.Key != 0 {
 		return nil
@@ -324,7 +328,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 }
 
 // deduplicate finds the records of an append that are duplicates. It adds the other records to the
-// index, with the offsets that they will get, and sums their weights.
+// index, with the offsets that they will get, and sums their sizes (record.Weight).
 func (tx *transaction) deduplicate(
 	q *queue, p *partition, a *preparedAppend,
 ) (dups []Duplicate, weight int64, err error) {
@@ -343,7 +347,8 @@ func (tx *transaction) deduplicate(
 				continue
 			}
 		}
-		if next == p.Next { // the first new record: most likely the rest is new too
+		// This is the first new record. The rest are most likely new too, so reserve room for them.
+		if next == p.Next {
 			q.ids.Reserve(len(a.records) - i)
 		}
 		record := dedup.Record{Offset: next, TS: now, ID: r.id}
@@ -385,8 +390,8 @@ func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error)
 	return tx.createQueue(config)
 }
 
-// nameParts returns the namespace and the task in a queue's name: its first two parts, separated by
-// dots.
+// nameParts returns the namespace and the task in a queue's name: the first two dot-separated
+// parts, such as "shop" and "orders" in "shop.orders.eu".
 func nameParts(name string) (namespace, task string) {
 	namespace, rest, _ := strings.Cut(name, ".")
 	task, _, _ = strings.Cut(rest, ".")

@@ -14,9 +14,9 @@ import (
 	"queen/stages/record"
 )
 
-// TestHugePushHasBoundedMemory checks the memory for a push of the smallest records, of which more
-// than a million fit one push. Each record takes some 230 bytes (300 with the race detector), once:
-// no list is copied while it grows.
+// TestHugePushHasBoundedMemory measures the memory for a push of many tiny records. One push can
+// hold more than a million such records. Each record should allocate about 230 bytes (300 with the
+// race detector). A slice that was copied as it grew would exceed the limit.
 func TestHugePushHasBoundedMemory(t *testing.T) {
 	segments, err := segment.Open(segment.Options{FS: vfs.Default, Dir: t.TempDir(), Generation: 1})
 	if err != nil {
@@ -47,13 +47,13 @@ func TestHugePushHasBoundedMemory(t *testing.T) {
 }
 
 // TestPlaintextPushToRecreatedEncryptedQueueIsStale checks that a push prepared in plaintext stores
-// nothing if its queue was deleted and recreated with encryption meanwhile. The settings version
-// belongs to one queue only.
+// nothing if its queue was deleted and recreated with encryption meanwhile. The new queue must not
+// reuse the configuration version of the old queue.
 func TestPlaintextPushToRecreatedEncryptedQueueIsStale(t *testing.T) {
 	n := newNode(t)
 	var next uint32
-	n.apply(1, pushCmd(&next, 0, item{"q", "p", 0, []string{"a=1"}})) // the queue, Config 1, without encryption
-	late := pushCmd(&next, 1, item{"q", "p", 0, []string{"b=2"}})     // prepared against Config 1 on a follower
+	n.apply(1, pushCmd(&next, 0, item{"q", "p", 0, []string{"a=1"}})) // creates the queue without encryption
+	late := pushCmd(&next, 1, item{"q", "p", 0, []string{"b=2"}})     // prepared now, but applied after the delete
 	n.apply(2, command.Command{
 		Kind: command.KindDelete, Body: command.Delete{Tenant: tenantOne, Queue: "q"}.Append(nil),
 	})

@@ -13,13 +13,16 @@ import (
 	"queen/stages/record"
 )
 
+// A partition entry is the pebble entry with a partition's head: its range of offsets and its last
+// timestamp. Only a flush writes changed heads, so memory is often ahead of pebble.
+
 // tenant holds the queues of one tenant.
 type tenant struct {
 	byName map[string]*queue
 	queues []*queue // in creation order
 	hidden []*queue // deleted, but kept for open windows (delete.go)
 
-	hiddenByName map[string][]*queue // the same queues
+	hiddenByName map[string][]*queue // the queues in hidden, by name
 }
 
 // queue is the part of a queue that is held in memory.
@@ -29,39 +32,40 @@ type queue struct {
 	partitions    []*partition  // in creation order, which is the order of their IDs
 	last          record.Micros // timestamp of the newest append
 	pushed        int64         // records appended since this process loaded the queue
-	tail          segment.Tail  // end of its log
-	heads         headsMarker   // what its partition entries cover
+	tail          segment.Tail  // where the queue's segment files end
+	heads         headsMarker   // how much of the log the stored partition entries include
 	dirty         []*partition  // partitions whose partition entry is out of date
-	inDirtyList   bool          // in State.dirty
+	inDirtyList   bool          // the queue is in State.dirty
 	removed       retention.Removed
 	dropped       segment.DroppedSet // segments that are removed or about to be
 	hidden        bool               // deleted, but kept for open windows
-	holds         []windowHold       // the sinks that have these windows open
+	holds         []windowHold       // the open windows that a hidden queue is kept for
 	deletion      *deletion          // nil unless the queue is hidden and losses remain to be recorded
-	inReclaimList bool               // in State.reclaim
+	inReclaimList bool               // the queue is in State.reclaim
 	times         dedupTimes
 
 	counters queueCounters
 
 	ids         *dedup.Index
-	dedupMarker *dedupMarker // from the dedup marker, at startup; nil if there is none
-	unstored    bool         // in State.unstored
-	recentBytes int64        // bytes of the frames whose IDs are only in memory
+	dedupMarker *dedupMarker // how much of the log has its transaction IDs in pebble; may be nil
+	unstored    bool         // the queue is in State.unstored
+	recentBytes int64        // size of the appends whose transaction IDs are only in memory
 
-	// lastAppends has a copy of each partition's Last. A seek compares all these timestamps, which
-	// is ten times as fast in a single array.
+	// lastAppends has a copy of each partition's Last. A seek compares all these timestamps, and
+	// reading them from a single array is ten times as fast.
 	lastAppends []record.Micros
 
 	consumers *consume.Queue
 
-	// firstTimer is the queue's earliest timer; Due is 0 if there are no timers. From
-	// command.BoundedWorkVersion on, firstTimer is only a lower bound that differs between nodes,
-	// so no effect may depend on it.
+	// firstTimer is the queue's earliest timer; Due is 0 if there are no timers. From cluster
+	// version command.BoundedWorkVersion on, firstTimer is only a lower bound. The bound differs
+	// between nodes, so no command's effect may depend on it.
 	firstTimer timer.Position
-	timerTurn  uint64 // rises when its timers had their turn (fire.go); local to this node
+	timerTurn  uint64 // when the queue last had a turn to fire timers (fire.go); local to this node
 }
 
-// dedupTimes caches the deduplication window and horizon of one queue configuration.
+// dedupTimes caches two durations of one queue configuration. window is how long a repeated
+// transaction ID counts as a duplicate, and horizon is how long the ID is kept.
 type dedupTimes struct {
 	config          *QueueConfig
 	window, horizon record.Micros
@@ -83,7 +87,7 @@ func (q *queue) dedupTimes() dedupTimes {
 // partition is the part of a partition that is held in memory.
 type partition struct {
 	Partition
-	index int32 // in queue.partitions
+	index int32 // position in queue.partitions
 	dirty bool  // its partition entry is out of date
 }
 
@@ -122,7 +126,8 @@ func (q *queue) partitionByID(id record.PartitionID) *partition {
 	return nil
 }
 
-// storedIDs returns how many IDs of the newest bucket are in pebble. It is used at startup.
+// storedIDs returns how many transaction IDs of the queue's newest hour are in pebble. It is used
+// at startup.
 func (q *queue) storedIDs() uint64 {
 	if q.dedupMarker == nil {
 		return 0
@@ -196,7 +201,7 @@ func (s *State) addQueue(config *QueueConfig) *queue {
 	return q
 }
 
-// advanceHead moves the head of a partition. The next flush writes its entry.
+// advanceHead moves the head of a partition. The next flush writes the partition entry.
 func (s *State) advanceHead(q *queue, p *partition, next int64, ts record.Micros) {
 	q.pushed += next - p.Next
 	p.Next = next
@@ -215,7 +220,8 @@ func (s *State) markPartitionDirty(q *queue, p *partition) {
 	s.markQueueDirty(q)
 }
 
-// markQueueDirty marks the partition entries or the heads marker of a queue as out of date.
+// markQueueDirty makes the next flush write the queue's changed partition entries and its
+// headsMarker.
 func (s *State) markQueueDirty(q *queue) {
 	if !q.inDirtyList {
 		q.inDirtyList = true

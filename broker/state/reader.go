@@ -13,8 +13,8 @@ import (
 )
 
 // Reader is a consistent view of the state: exactly what was applied up to SafeTime. It is valid
-// only inside the Read callback, but the values it returns remain valid. An unknown queue has no
-// partitions and empty segments.
+// only inside the Read callback, but the values that it returns remain valid afterwards. An unknown
+// queue has no partitions and empty segments.
 type Reader struct{ s *State }
 
 // SafeTime returns the log clock of the view.
@@ -29,10 +29,10 @@ func (r *Reader) TTLClock() record.Micros { return r.s.meta.ttlNow }
 // Counts is a number of queues and of partitions. The partitions are counted by CountPartitions.
 type Counts struct{ Queues, Partitions int }
 
-// CountPartitions returns what a queue counts against the limit on partitions. A partition counts
-// once for each consumer group, and at least once, because each group may keep a cursor for it. For
-// example, 100 partitions with 3 groups count as 300. A group needs memory even if the queue has no
-// partition, so each group then counts as one partition.
+// CountPartitions returns how much a queue counts against the limit on partitions. Each consumer
+// group may keep a cursor for each partition, so a partition counts once per group, and at least
+// once. For example, 100 partitions with 3 groups count as 300. A group needs memory even if the
+// queue has no partition, so each group then counts as one partition.
 func CountPartitions(partitions, groups int) int { return max(partitions*groups, partitions, groups) }
 
 func (c *Counts) add(t *tenant) {
@@ -45,7 +45,7 @@ func (c *Counts) add(t *tenant) {
 }
 
 // Counts returns the totals of all tenants. They include the partitions of deleted queues that a
-// sink still needs. The deleted queues themselves count by name (KeptNames), and are not included.
+// sink still needs. Counts.Queues leaves out the deleted queues, because KeptNames counts them.
 func (r *Reader) Counts() (counts Counts) {
 	for _, t := range r.s.tenants {
 		counts.add(t)
@@ -150,9 +150,9 @@ func (r *Reader) PartitionCount(id record.QueueID) int {
 }
 
 // Partitions returns up to limit partitions of a queue, in creation order. A partition is included
-// if its ID is above after and it has an append at or after since. With since = record.Beginning,
-// partitions that were never written are included too. more reports whether the result was
-// truncated.
+// if its ID is greater than the argument after, and it was written at or after the timestamp since.
+// With since = record.Beginning, partitions that were never written are included too. more reports
+// whether the result was truncated.
 func (r *Reader) Partitions(
 	id record.QueueID, after record.PartitionID, since record.Micros, limit int,
 ) (page []Partition, more bool) {
@@ -178,7 +178,7 @@ func (p *Partition) WrittenSince(since record.Micros) bool {
 	return since == record.Beginning || (p.Last != 0 && p.Last >= since)
 }
 
-// Document returns a document that has not expired.
+// Document returns a document (an entry of the KV store), unless it has expired.
 func (r *Reader) Document(tenant [16]byte, ns, key string) (kv.Entry, bool, error) {
 	return kv.Find(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, ns, key)
 }
@@ -217,8 +217,8 @@ func (r dbReader) Scan(lower, upper []byte, fn func(key, value []byte) bool) err
 	return scan(r.s.db, lower, upper, fn)
 }
 
-// HiddenQueue returns the deleted queue of this name that holds the sink's open window: the window
-// was open when the queue was deleted, and its records exist nowhere else.
+// HiddenQueue returns the deleted queue with this name that is kept for the sink's open window. The
+// window was open when the queue was deleted, and the window's records exist nowhere else.
 func (r *Reader) HiddenQueue(tenant [16]byte, sink, name string) (*QueueConfig, bool, error) {
 	t := r.s.tenants[tenant]
 	if t == nil || len(t.hiddenByName[name]) == 0 {
@@ -272,13 +272,13 @@ var ErrLossesPending = errors.New("lost ranges are still being recorded")
 type LostListing struct {
 	ranges []lostRange
 	next   lostPosition
-	// The listing starts again if either of these fields changes.
+	// ReadPage starts the listing over if either of these values changes between pages.
 	before      record.Micros
 	placeholder record.QueueID
 }
 
-// ReadPage reads the next ranges that begin at from <= timestamp < before, and reports whether
-// there are more.
+// ReadPage reads the next page of lost ranges, and reports whether there are more. It keeps the
+// ranges whose first timestamp ts satisfies from <= ts < before.
 func (p *LostListing) ReadPage(
 	r *Reader, tenant [16]byte, sink, queue string, from, before record.Micros,
 ) (more bool, err error) {
@@ -322,17 +322,17 @@ func (r *Reader) Removed(id record.QueueID) retention.Removed {
 	return retention.Removed{}
 }
 
-// maxDueChecks limits the queues that one DueForRetention call checks in full. Each check reads
-// sink documents while blocking Apply.
+// maxDueChecks limits the queues that one DueForRetention call checks in full. Each check reads the
+// KV entries of sinks while blocking Apply.
 const maxDueChecks = 64
 
-// maxDuePrechecks limits the queues that one DueForRetention call looks at. Each may need a read of
-// an index file.
+// maxDuePrechecks limits the queues that one DueForRetention call looks at. Each queue may need a
+// read of an index file.
 const maxDuePrechecks = 1024
 
 // DueForRetention returns up to limit queues from which a retain command would remove something
-// now, with IDs at or above from, in ascending order. next is the ID to continue with; 0 means all
-// queues were examined.
+// now. It examines the queues in ID order, starting at the ID from. next is the ID to continue
+// with, or 0 if all queues were examined.
 func (r *Reader) DueForRetention(
 	from record.QueueID, limit int,
 ) (due []record.QueueID, next record.QueueID, err error) {
@@ -363,8 +363,8 @@ func (r *Reader) DueForRetention(
 	return due, 0, nil
 }
 
-// mayBeDue is a cheap precheck that ignores sinks, which can only lower the cutoff. The precheck
-// runs for every queue every few seconds.
+// mayBeDue is a cheap precheck, which runs for every queue every few seconds. It can ignore sinks,
+// because a sink only ever makes retention remove less.
 func (r *Reader) mayBeDue(q *queue) (bool, error) {
 	if q.hidden || len(q.removed.Kept) > 0 || r.s.hasExpiredIDs(q) {
 		return true, nil

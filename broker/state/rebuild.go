@@ -7,16 +7,19 @@ import (
 	"queen/stages/record"
 )
 
-// Startup reads at most maxStartupIDs transaction IDs, and a goroutine then rebuilds the missing
-// Bloom filters of package dedup. It scans without the lock, since concurrent pushes are already
-// slowed by disk lookups. Filters that did not fit in memory are rebuilt the same way once an hour
-// of IDs (a time bucket) has expired.
+// Startup reads at most maxStartupIDs transaction IDs, so some Bloom filters of package dedup may
+// be missing afterwards. A goroutine then rebuilds these filters. The goroutine scans without the
+// lock, because a missing filter already slows pushes down with disk lookups.
+//
+// A filter may also be missing because it did not fit in memory. Such a filter is rebuilt the same
+// way, once a bucket (one hour of IDs) has expired and freed its memory.
 
-// rebuildCheckBytes is how many bytes of entries are read between two checks whether the filter is
-// still needed.
+// rebuildCheckBytes is how often a rebuild checks that its filter is still needed: once per this
+// many bytes read.
 const rebuildCheckBytes = 4 << 20
 
-// startRebuild rebuilds the missing filters of IDs that may still be looked up, queue by queue.
+// startRebuild rebuilds the missing filters of these queues in the background, queue by queue. It
+// skips the buckets that pushes no longer search.
 func (s *State) startRebuild(ids []record.QueueID) {
 	var missing []record.QueueID
 	for _, id := range ids {
@@ -32,7 +35,7 @@ func (s *State) startRebuild(ids []record.QueueID) {
 			for more := true; more; {
 				var err error
 				if more, err = s.rebuildFilter(id); err != nil {
-					// reported through Options.Fatal
+					// The error is reported through Options.Fatal.
 					_ = s.abort(fmt.Errorf("transaction ids of queue %d: %w", id, err))
 					return
 				}
@@ -91,7 +94,7 @@ func (s *State) rebuildFilter(id record.QueueID) (more bool, err error) {
 func (s *State) growFilter(r *dedup.Rebuild) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r.Needed() { // otherwise its memory was released
+	if r.Needed() { // the memory of an unneeded filter was already released
 		r.Grow()
 	}
 }

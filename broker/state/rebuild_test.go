@@ -14,7 +14,7 @@ import (
 	"queen/stages/record"
 )
 
-// openUnfiltered opens a state without loading any filters at startup.
+// openUnfiltered opens a state without loading the Bloom filters of transaction IDs at startup.
 func openUnfiltered(t *testing.T, fs *crashdisk.FS, gen uint32, fatal func(error)) *node {
 	t.Helper()
 	segments, err := openSegments(fs, gen)
@@ -70,7 +70,7 @@ func TestDedupIsExactDuringFilterRebuild(t *testing.T) {
 	n.pushIDs(10, &next, 0, ids)
 	n.close()
 	n = openUnfiltered(t, disk, 2, fatal)
-	for i := range more { // while the filters are built
+	for i := range more { // these pushes run while the filters are being built
 		push(n, ids+i, false)
 		push(n, i*ids/more, true)
 	}
@@ -83,7 +83,8 @@ func TestDedupIsExactDuringFilterRebuild(t *testing.T) {
 	push(n, ids+more, false)
 	n.close()
 
-	n = openUnfiltered(t, disk, 3, fatal) // and a state that closes while they are built
+	// Also check that a state can close while its filters are being built.
+	n = openUnfiltered(t, disk, 3, fatal)
 	if err := errors.Join(n.Close(), n.segments.Close()); err != nil {
 		t.Error(err)
 	}
@@ -113,9 +114,9 @@ func TestCorruptionDuringRebuildIsFatal(t *testing.T) {
 	}
 }
 
-// TestFiltersAreRebuiltWhenMemoryIsFreed checks that IDs that had no memory for their filters get
-// them when an hour of IDs expires, without a restart. The number of IDs in the push that starts
-// the next hour does not matter.
+// TestFiltersAreRebuiltWhenMemoryIsFreed starts with too little memory for all filters. When an
+// hour of IDs expires and frees memory, the missing filters must be built, without a restart. That
+// must work for both a small and a large push at the start of the next hour.
 func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 	const hour, ids = record.Micros(3_600_000_000), 2000
 	for _, pushSize := range []int{1, maxRecent + 1} {
@@ -140,7 +141,8 @@ func TestFiltersAreRebuiltWhenMemoryIsFreed(t *testing.T) {
 			t.Fatal("all ids have filters, this test needs some that have none")
 		}
 		n.pushID(3*hour-1, &next, ids+999, true)
-		n.apply(3*hour, pushCmd(&next, 0, item{"q", "p", 0, messages(ids+1000, pushSize)})) // the first hour expires
+		// This push makes the first hour of IDs expire.
+		n.apply(3*hour, pushCmd(&next, 0, item{"q", "p", 0, messages(ids+1000, pushSize)}))
 		if n.MissingFilterAfterRebuild() {
 			t.Errorf("a push of %d: a filter is missing, and there is memory for it", pushSize)
 		}

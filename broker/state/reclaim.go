@@ -9,20 +9,24 @@ import (
 	"queen/stages/record"
 )
 
-// File removal. The replicated state determines which records are removed; each node deletes its
-// files later, independently. A segment may be deleted once it has no live records and startup
-// would not read it. Startup skips a segment if its frames are covered by the stored heads and its
-// transaction IDs are in pebble.
+// File removal. The replicated state determines which records are removed, and each node deletes
+// its files later, independently. A segment may be deleted once it has no live records and startup
+// would not read it. Startup reads a segment only to update stale partition entries (the heads), or
+// to restore transaction IDs that are not in pebble yet.
+//
+// Each queue stores a dropped set, which lists the segments that may be deleted. Removal has two
+// steps:
 //
 //	Reclaim:  add the segment to the dropped set -> drop it from memory -> flush pebble
 //	Remove:   (package segment) delete the files, a while later
 //
-// A crash before the flush leaves both the files and a state that references them. After a crash
-// that follows the flush, startup deletes the files in the dropped set. Everything committed before
-// the dropped set (removed spans, heads and dedup markers) is durable too.
+// After a crash before the flush, the files still exist and the state still refers to them. After a
+// crash that follows the flush, startup deletes the files in the dropped set. The flush also makes
+// all earlier writes durable, including the writes that made the segments unnecessary.
 //
-// Only whole segments are deleted. Removed data is contiguous, so few segments are partly dead: at
-// most one at each end of the removed data and at each end of an open window.
+// Only whole segments are deleted, so a segment with some live records keeps its removed records
+// too. Such segments are few, because removed data is contiguous. There is at most one at each end
+// of the removed data, and one at each end of an open window.
 
 // markReclaimable notes that a queue may have files to delete.
 func (s *State) markReclaimable(q *queue) {
@@ -32,8 +36,8 @@ func (s *State) markReclaimable(q *queue) {
 	}
 }
 
-// ReclaimPending reports whether files may be waiting for deletion. Reclaim may have to flush for
-// them.
+// ReclaimPending reports whether files may be waiting for deletion. If so, Reclaim may have to
+// flush pebble.
 func (s *State) ReclaimPending() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -41,8 +45,8 @@ func (s *State) ReclaimPending() bool {
 }
 
 // Reclaim returns files that nothing on this node's disk refers to any more. The caller deletes
-// them (segment.Store.Remove). Reclaim may run concurrently with Apply, but excludes Flush and
-// Checkpoint.
+// them (segment.Store.Remove). Reclaim may run concurrently with Apply, but waits for a running
+// Flush or Checkpoint.
 func (s *State) Reclaim() ([]segment.Removal, error) {
 	s.flushMu.Lock()
 	defer s.flushMu.Unlock()
@@ -64,7 +68,7 @@ func (s *State) Reclaim() ([]segment.Removal, error) {
 	return removals, nil
 }
 
-// dropDeadSegments takes dead segments out of the logs.
+// dropDeadSegments takes the dead segments, which have no live records, out of the queues' logs.
 func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -101,8 +105,8 @@ func (s *State) dropDeadSegments() (removals []segment.Removal, err error) {
 	return removals, batch.Commit(pebble.NoSync)
 }
 
-// deadSegments returns the segments that can be deleted now. more reports whether there are other
-// dead segments, which startup would still read.
+// deadSegments returns the segments that can be deleted now. more reports whether other segments
+// have no live records either, but must stay because startup would still read them.
 func (q *queue) deadSegments(v segment.View) (segs []uint32, more bool) {
 	below := q.heads.below
 	if n, _ := q.ids.Pending(); n > 0 {

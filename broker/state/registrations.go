@@ -13,15 +13,16 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The registrations of a tenant's sinks are one KV entry, whose key is the tenant's UUID. All these
-// entries belong to the control plane's tenant, which no client can reach. So the control plane can
-// change a sink and its registration in one batch.
+// A registration says which queues a sink mirrors, and where to. All registrations of a tenant are
+// one KV entry, whose key is the tenant's UUID. These entries belong to the control plane's tenant,
+// which no client can reach. The control plane keeps its sink settings under the same tenant, so it
+// can change a sink and its registration in one batch.
 const registrationNamespace = "sinks"
 
-// RegistrationTenant is the tenant of the batches that contain RegistrationOps.
+// RegistrationTenant is the tenant for a KV batch that contains the result of RegistrationOps.
 var RegistrationTenant = [16]byte(uuid.MustParse(record.ProxyTenant))
 
-// registrationEntry is the parsed KV entry of a tenant. Its version is 0 if there is none.
+// registrationEntry is the parsed KV entry of a tenant. version is 0 if the tenant has no entry.
 type registrationEntry struct {
 	version uint64
 	sinks   sinkapi.Registrations
@@ -42,7 +43,9 @@ func (r sinkReader) readRegistrations() (registrationEntry, error) {
 	}
 	entry := registrationEntry{version: doc.Version}
 	if json.Unmarshal(doc.Value, &entry.sinks) != nil {
-		entry.sinks = nil // an error would stop every node; the next registration replaces the entry
+		// Treat a damaged entry as empty, because returning an error would stop every node. The
+		// next registration replaces the entry.
+		entry.sinks = nil
 	}
 	r.s.registrations.Store(r.tenant, entry)
 	return entry, nil
@@ -67,7 +70,7 @@ func (s *State) ScanRegisteredTenants(fn func(tenant [16]byte)) error {
 
 // RegistrationOps returns the KV operation that replaces a tenant's registrations with the result
 // of change. It returns no operation if the result is the same as before. The operation fails its
-// batch if the registrations have changed since this view.
+// batch if the registrations have changed since r read them.
 func (r *Reader) RegistrationOps(
 	tenant [16]byte, change func(sinkapi.Registrations) sinkapi.Registrations,
 ) ([]kv.Op, error) {

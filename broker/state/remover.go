@@ -18,7 +18,7 @@ type remover struct {
 
 	exhausted bool           // the budget ran out
 	last      record.Micros  // timestamp of the last append visited
-	lost      []lossRecorder // one per sink
+	lost      []lossRecorder // one per element of plan.sinks
 	records   int64
 }
 
@@ -60,9 +60,9 @@ func (r *remover) hasUnread(span retention.Span) bool {
 	return false
 }
 
-// walk visits the appends of span in timestamp order. If the budget runs out, it stops between two
-// timestamps and lowers the plan's cutoff accordingly. If advanceStart is set, it also moves the
-// partitions' start offsets past the appends.
+// walk visits the appends of span in timestamp order. If the budget runs out, walk stops before the
+// next timestamp, and lowers plan.before to that timestamp. If advanceStart is set, walk also moves
+// the partitions' start offsets past the appends.
 func (r *remover) walk(span retention.Span, advanceStart bool) error {
 	if r.exhausted {
 		return nil
@@ -99,7 +99,7 @@ func (r *remover) walk(span retention.Span, advanceStart bool) error {
 	return nil
 }
 
-// recordRemoval records the removal of an append for each sink that has not read it.
+// recordRemoval records an append as lost for each sink that has not read it.
 func (r *remover) recordRemoval(p *partition, h record.Header) error {
 	r.records += int64(h.Count)
 	for i := range r.lost {
@@ -114,7 +114,7 @@ func (r *remover) recordRemoval(p *partition, h record.Header) error {
 	return nil
 }
 
-// finish writes the result.
+// finish stores the losses, removes the records, and returns the totals.
 func (r *remover) finish() (QueueRemoval, error) {
 	q := r.q
 	out := QueueRemoval{Queue: q.config.Name, Records: r.records}
@@ -142,10 +142,11 @@ func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
 	return tx.set(queueKey(tableRemoved, q.config.ID), appendRemoved(q.removed))
 }
 
-// recordDeleted records what the sinks lose of a deleted queue, until the budget runs out. The plan
-// has no frozen spans: an open window protects records only for the sink that has it open.
+// recordDeleted records which records of a deleted queue the sinks lose, until the budget runs out.
+// r.plan.frozen is empty here, because an open window saves its records only for the sink that
+// opened it. The other sinks lose those records.
 func (r *remover) recordDeleted(d *deletion) error {
-	unread := retention.Forever // the rest need not be scanned
+	unread := retention.Forever // every sink has read what is below unread, so the walk skips that part
 	for _, s := range r.plan.sinks {
 		unread = min(unread, firstUnread(s))
 	}
@@ -169,7 +170,8 @@ func (r *remover) recordDeleted(d *deletion) error {
 
 // recordSuffixes records as lost everything that a sink has not read and that retention has not
 // removed. These records are a suffix of each partition, so only the first append of each suffix is
-// looked up. Visiting every append could mean a hundred million of them, while pushes are blocked.
+// looked up. Visiting every append would block pushes for too long: a queue may have a hundred
+// million appends.
 func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 	from := max(r.q.removed.Below, firstUnread(s.Sink))
 	var parts []*partition
@@ -191,15 +193,16 @@ func (r *remover) recordSuffixes(s *sinkDeletion, l *lossRecorder) error {
 	return err
 }
 
-// firstAppends returns the first append at or after from for each of the given partitions. Every
-// partition must have such an append.
+// firstAppends returns each partition's first append with a timestamp >= from. Every partition must
+// have such an append.
 func (r *remover) firstAppends(parts []*partition, from record.Micros) (firsts []segment.FirstAppend, err error) {
-	var older []int // indexes into parts: partitions that were created before from
+	var older []int // indexes of the partitions with Created < from
 	for i, p := range parts {
 		if p.Created < from {
 			older = append(older, i)
 		}
-		// A partition's first record has the timestamp of the partition's creation.
+		// The newer partitions need no search, because a partition's first record has the timestamp
+		// of the partition's creation.
 		firsts = append(firsts, segment.FirstAppend{Partition: p.ID, TS: p.Created})
 	}
 	wanted := make([]segment.FirstAppend, len(older))

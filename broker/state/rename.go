@@ -14,15 +14,19 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Lost ranges are stored under the name of a sink. A sink that is renamed continues the same lake,
-// so it has to list what was lost under its old name. The sink inherits the old name's ranges at
-// two points: when the sink is registered, and when an operator resumes a queue that already has
+// A lost range is a range of offsets in one partition that was removed before a sink had read it.
+// Lost ranges are stored under the sink's name. A sink that is renamed continues the same lake, so
+// it has to list what was lost under its old name. The sink inherits the old name's ranges at two
+// points: when the sink is registered, and when an operator resumes a queue that already has
 // windows. This file decides which ranges are inherited, and inheritance.go copies them.
 
-// formerPosition returns how far a sink got under its former names, if a former name committed a
-// window after window k. Otherwise the result is record.Beginning. A sink that is behind its former
-// name is stopped until a resume moves its commit pointer to that position. The records before the
-// position are already in the lake, so they do not count as lost.
+// formerPosition returns how far a sink got under its former names. k is the sink's last committed
+// window under its current name. If no former name has committed a later window, the result is
+// record.Beginning.
+//
+// A sink that is behind its former name is stopped until a resume moves its commit pointer to the
+// returned position. The records before the position are already in the lake, so they do not count
+// as lost.
 func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros, error) {
 	position := record.Beginning
 	if !r.usesRegistrations() {
@@ -37,7 +41,8 @@ func (r sinkReader) formerPosition(sink, queue string, k uint64) (record.Micros,
 			return 0, err
 		}
 		pointer, err := sinkapi.ParsePointer(value)
-		sameLake := strings.HasPrefix(pointer.Manifest, prefix+"/_queen/") // the name may have had others
+		// The former name may also have been used for another lake.
+		sameLake := strings.HasPrefix(pointer.Manifest, prefix+"/_queen/")
 		if err == nil && pointer.K > k && sameLake {
 			position = max(position, pointer.End)
 		}
@@ -82,8 +87,9 @@ func (tx *transaction) findRenames(batch command.KV) (renames []rename, err erro
 	return renames, nil
 }
 
-// inheritAtRename passes the old name's losses to the new name. It skips the queues for which the
-// new name has a start entry: their losses have been recorded under the new name all along.
+// inheritAtRename passes the old name's losses to the new name. It skips each queue that the new
+// name has already begun to mirror, as its start entry shows. The losses of such a queue have been
+// recorded under the new name all along.
 func (tx *transaction) inheritAtRename(r rename) error {
 	old := sinkID{tenant: r.sink.tenant, name: r.oldName}
 	queues := slices.Collect(maps.Keys(tx.s.losses.bySink[old]))
@@ -92,7 +98,8 @@ func (tx *transaction) inheritAtRename(r rename) error {
 			queues = append(queues, q.config.Name)
 		}
 	}
-	for name, line := range tx.s.inheritances { // the old name may be about to get its first losses
+	// The old name may itself be inheriting, and have no losses yet.
+	for name, line := range tx.s.inheritances {
 		if slices.ContainsFunc(line, func(h *inheritance) bool { return h.sink == old }) {
 			queues = append(queues, name.name)
 		}
@@ -110,9 +117,9 @@ func (tx *transaction) inheritAtRename(r rename) error {
 	return nil
 }
 
-// inheritAtResume runs when a resume has moved a sink's pointer to end. If the window that ends
-// there was written under another sink name, that name has the exact list of records lost since
-// then, and the sink inherits the list.
+// inheritAtResume runs after a resume has moved a sink's commit pointer to the timestamp end. The
+// window that ends there may have been written under another sink name. If so, that name has the
+// exact list of the records lost since then, and the sink inherits the list.
 func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Micros) error {
 	reader := tx.sinkReader(sink.tenant)
 	sinks, err := reader.sinksOf(queue)
@@ -124,7 +131,9 @@ func (tx *transaction) inheritAtResume(sink sinkID, queue string, end record.Mic
 		case old.Name == sink.name:
 		case known && pointer == end:
 			return tx.inherit(sink, old.Name, queue, record.Beginning)
-		case old.Open.To == end: // uploaded but not committed; the window's manifest lists the earlier ranges
+		// The old name uploaded this window but did not commit it. The window's manifest already
+		// lists the ranges before end.
+		case old.Open.To == end:
 			return tx.inherit(sink, old.Name, queue, end)
 		}
 	}

@@ -8,7 +8,8 @@ import (
 	"queen/broker/state"
 )
 
-// blocksForPush flushes, and returns the blocks that pebble reads for a push of only duplicates.
+// blocksForPush flushes the state, applies a push that has only duplicates, and returns how many
+// blocks pebble has read for the push.
 func (n *node) blocksForPush(push command.Command) int64 {
 	n.t.Helper()
 	if err := n.Flush(); err != nil {
@@ -31,7 +32,8 @@ func TestRepeatedPushReadsEachEntryOnce(t *testing.T) {
 	}
 	push := pushCmd(new(uint32), 0, items...)
 	n.apply(1, push)
-	if blocks := n.blocksForPush(push); blocks > 500 { // 16 entries of 9 blocks, and their neighbours
+	// The IDs are in 16 entries of 9 blocks each. The limit leaves room for neighbouring blocks.
+	if blocks := n.blocksForPush(push); blocks > 500 {
 		t.Errorf("%d blocks read for 10,000 duplicates", blocks)
 	}
 }
@@ -52,7 +54,8 @@ func TestCopiesOfAnIDDoNotSlowDownItsLookup(t *testing.T) {
 	}
 }
 
-// Older versions stored every copy. A reader that finds such an entry shortens it for everyone.
+// Older builds stored every copy of a repeated transaction ID, so an entry could become huge. The
+// first lookup in such an entry rewrites the entry without the older copies.
 func TestOversizedEntryIsRewrittenByItsFirstReader(t *testing.T) {
 	n := newNode(t)
 	n.apply(1, pushCmd(new(uint32), 0, item{queue: "q", partition: "p", messages: []string{"id=1"}}))

@@ -12,9 +12,13 @@ import (
 // and returns the applied index. Nodes at the same index yield the same entries. The scan sees a
 // consistent state. fn must not retain its arguments.
 //
-// Node-local data is omitted: the dropped segments, the frame positions in tails and dedup markers,
-// the heads markers, and superseded copies of transaction IDs. Partition entries are reported as
-// they would be after a flush.
+// The scan omits data that differs between nodes:
+//   - the lists of dropped segments;
+//   - the file positions in tableTail and tableIDs;
+//   - tableHeads, which says how up to date the stored partition entries are;
+//   - older copies of a repeated transaction ID.
+//
+// Partition entries are reported as they would be after a flush.
 func (s *State) ScanReplicated(fn func(key, value []byte)) (applied uint64, err error) {
 	err = s.Read(func(r *Reader) error {
 		applied = s.meta.applied
@@ -46,8 +50,8 @@ const positionBytes = 1 + 4 + 8
 
 type keyValue struct{ key, value []byte }
 
-// partitionEntries returns the partition entries for the heads in memory, sorted. The caller holds
-// the read lock.
+// partitionEntries encodes the partitions in memory as pebble entries, sorted by key. The caller
+// holds the read lock.
 func (s *State) partitionEntries() []keyValue {
 	var entries []keyValue
 	for _, q := range s.queues {

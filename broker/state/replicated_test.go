@@ -9,7 +9,7 @@ import (
 )
 
 // TestReplicatedEntriesMatchAcrossNodes checks that the replicated entries at an index are the same
-// on every node, whenever it flushed, deleted files or restarted.
+// on every node, no matter when a node flushed, deleted files or restarted.
 func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
 	entries := removalWorkload(7, 300)
 	one, other := newNode(t), openNode(t, crashdisk.New(), 1)
@@ -57,7 +57,7 @@ func TestReplicatedEntriesMatchAcrossNodes(t *testing.T) {
 	}
 }
 
-// linesOf returns the entries of some tables.
+// linesOf returns the lines of a dump that belong to the given tables. Each letter names a table.
 func linesOf(dump, tables string) string {
 	var b strings.Builder
 	for line := range strings.Lines(dump) {

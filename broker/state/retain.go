@@ -14,20 +14,21 @@ import (
 // Unbounded puts no limit on the number of appends.
 const Unbounded = uint64(math.MaxUint64)
 
-// RetainResult is the result of a retain command: an element for each queue from which records were
-// removed, and for the queue at which the command reached its limit.
+// RetainResult is the result of a retain command. It has an element for each queue from which the
+// command removed records. The queue at which the command reached its limit has an element too.
 type RetainResult []QueueRemoval
 
 // QueueRemoval describes how much was removed from a queue.
 type QueueRemoval struct {
 	Queue   string
 	Records int64       // for a deleted queue, only records that a sink had not read
-	Lost    []LostCount // one for each sink that covers the queue and had not read all of it
+	Lost    []LostCount // one for each sink that covers the queue and had not read all removed records
 
 	// StoppedAt is the ID of the queue if the command reached its limit there, and otherwise 0.
-	// More may be due in this queue, and the command has not reached the remaining queues.
+	// This queue may then have more records to remove, and the command has not reached the
+	// remaining queues.
 	StoppedAt record.QueueID
-	Deleted   bool // the command has completed a delete, and these are all losses of that delete
+	Deleted   bool // the command has finished a queue's deletion, and the counts cover the whole deletion
 }
 
 // LostCount is the number of removed records that a sink had not read.
@@ -37,8 +38,8 @@ type LostCount struct {
 }
 
 // retainEffect removes records that the retention rules of some queues no longer keep (package
-// retention). It reads only the headers of the removed appends, in the queue's log, which is the
-// same on every node. It does not delete segment files (reclaim.go does).
+// retention). It reads only the headers of the removed appends, which are the same on every node.
+// It does not delete segment files (reclaim.go does).
 type retainEffect struct{ command.Retain }
 
 // apply returns a RetainResult.
@@ -70,12 +71,13 @@ func (r retainEffect) apply(tx *transaction) (any, error) {
 
 // removalPlan describes what may be removed from a queue now.
 type removalPlan struct {
-	before record.Micros // everything below this timestamp
+	before record.Micros // records below this timestamp are removed
 	sinks  []retention.Sink
-	frozen []retention.Span // except these open windows
+	frozen []retention.Span // open windows, whose records stay
 }
 
-// retentionRules returns the rules of a queue, with the progress of its groups.
+// retentionRules returns the retention rules of a queue, including how far its consumer groups have
+// completed their messages.
 func (q *queue) retentionRules() retention.Rules {
 	rules := q.config.retentionRules()
 	if rules.Completed > 0 && len(q.consumers.Groups()) > 0 {
@@ -96,7 +98,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	if !rules.Enabled() && len(q.removed.Kept) == 0 {
 		return p, nil
 	}
-	if len(reader.s.inheritances[q.name()]) > 0 { // no lost range may change while some are copied
+	// Remove nothing while a renamed sink's lost ranges are being copied (inheritance.go), because
+	// a removal could change the ranges.
+	if len(reader.s.inheritances[q.name()]) > 0 {
 		return p, nil
 	}
 	if p.sinks, err = reader.sinksOf(q.config.Name); err != nil {
@@ -104,9 +108,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 	}
 	now := reader.s.meta.now
 	if !reader.usesRegistrations() && now.Sub(q.config.Created) < time.Minute {
-		// Older builds give a sink a minute to find a new queue. Raft entries that such a build
-		// wrote, or that are written while the cluster still has such a member, must be applied in
-		// the same way.
+		// In older builds, retention of completed messages waits a minute for the sinks to find a
+		// new queue. All nodes must apply a raft entry in the same way, so this rule stays until
+		// the cluster version is raised.
 		names, err := reader.sinkNames()
 		if err != nil {
 			return p, err
@@ -129,7 +133,8 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 
 // planHidden describes what may be removed from a deleted queue: everything except the windows that
 // were open at the delete and are still open. The losses of the other sinks were recorded at the
-// delete. All windows stay while an unfinished inheritance may have to read them.
+// delete. While a renamed sink's losses are being copied (inheritance.go), all windows stay,
+// because the copy may have to read them.
 func (q *queue) planHidden(reader sinkReader) (p removalPlan, err error) {
 	p.before = q.removed.Below
 	if len(reader.s.inheritances[q.name()]) > 0 {
@@ -161,7 +166,8 @@ func (tx *transaction) applyRetention(q *queue, budget *uint64) (out QueueRemova
 	}
 	r := tx.newRemover(q, p, budget)
 	defer r.close()
-	// Remove kept windows that have since been committed. The start offsets are already past them.
+	// Earlier commands kept the records of open windows. Remove the windows that have since been
+	// committed. The partitions' start offsets are already past these records.
 	for _, span := range q.removed.Removable(q.removed.Below, p.frozen) {
 		if !r.hasUnread(span) {
 			continue

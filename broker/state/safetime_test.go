@@ -15,13 +15,14 @@ import (
 	"queen/stages/record"
 )
 
-// tailer reads a node as the sink does: it polls for changed queues and reads up to the safe time
-// of each poll. It never rereads, so a record that it misses would be lost.
+// tailer reads a node as the sink does. It polls for changed queues, and reads each queue up to the
+// safeTime of the poll. It never rereads a time range, so a record that appears in such a range
+// later is lost.
 type tailer struct {
 	n     *node
 	since record.Micros
-	due   map[record.QueueID]record.Micros // safe time of the poll that reported the queue
-	read  map[record.QueueID]record.Micros // all below it has been read
+	due   map[record.QueueID]record.Micros // safeTime of the last poll that reported the queue as changed
+	read  map[record.QueueID]record.Micros // the queue has been read up to this timestamp
 	seen  map[string]int                   // number of reads of each append, by queue and offset
 }
 
@@ -68,8 +69,9 @@ func (m *tailer) readIn(r *state.Reader, q record.QueueID, watermark record.Micr
 	return nil
 }
 
-// whileApplying starts to apply a raft entry while a reader is open, which the raft entry must wait
-// for, and reads up to the safe time shown by then.
+// whileApplying calls apply while holding the state's read lock, so that the raft entry has to
+// wait. It gives safeTime a millisecond to advance too early, and then reads up to the current
+// safeTime.
 func (m *tailer) whileApplying(apply func() error) error {
 	applied := make(chan error, 1)
 	err := m.n.Read(func(r *state.Reader) error {
@@ -108,8 +110,8 @@ func (m *tailer) audit(t *testing.T, queues int) {
 	}
 }
 
-// TestNoTimestampFallsBelowSafeTime checks that no push gets a timestamp below an observed safe
-// time, even if proposers' clocks stop, jump or go back. A tailer would miss such a record.
+// TestNoTimestampFallsBelowSafeTime checks that no push gets a timestamp below an observed
+// safeTime, even if proposers' clocks stop, jump or go back. A tailer would miss such a record.
 func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 	n, next := newNode(t), uint32(0)
 	rng := rand.New(rand.NewPCG(5, 5))
@@ -117,14 +119,14 @@ func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 	clock := record.Micros(1_000_000)
 	for range 300 {
 		switch rng.IntN(4) {
-		case 0: // the clock stops
-		case 1: // another leader, whose clock is behind
+		case 0: // the proposer's clock stands still
+		case 1: // a new leader takes over, whose clock is behind
 			clock -= record.Micros(rng.Int64N(1000))
 		default:
 			clock += record.Micros(rng.Int64N(1000))
 		}
-		// Each push goes to a queue that is new or was quiet for a while, so only the state can
-		// prevent a timestamp in the past.
+		// Each push goes to a queue that is new or was quiet for a while. So the queue's last
+		// timestamp is too old to keep the push out of the past, and only the log clock can.
 		n.apply(clock, pushCmd(&next, 0, item{fmt.Sprintf("q%d", 1+next%100), "p", 0, []string{"=x"}}))
 		if rng.IntN(2) == 0 {
 			if err := m.poll(); err != nil {
@@ -141,16 +143,16 @@ func TestNoTimestampFallsBelowSafeTime(t *testing.T) {
 	m.audit(t, 100)
 }
 
-// TestSafeTimeIsPublishedLast checks that the safe time never covers a raft entry whose effects are
-// not visible yet, while a tailer reads during Apply.
+// TestSafeTimeIsPublishedLast reads during Apply. safeTime must never advance past a raft entry
+// whose effects are not visible yet.
 func TestSafeTimeIsPublishedLast(t *testing.T) {
 	n, next := newNode(t), uint32(0)
-	many := make([]string, 250) // a raft entry that takes a while to apply
+	many := make([]string, 250) // enough records that Apply takes a while
 	for i := range many {
 		many[i] = "=x"
 	}
-	// A raft entry of two pushes: the timestamp of the first is below the clock after the raft
-	// entry
+	// Each raft entry has two pushes. The first push gets a timestamp below the final safeTime, so
+	// a reader that sees that safeTime too early misses the push.
 	push := func() error {
 		e := command.AppendEntry(nil)
 		for range 2 {

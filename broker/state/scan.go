@@ -10,8 +10,8 @@ import (
 	"queen/stages/record"
 )
 
-// A read that visits a million partitions would block Apply if it held the lock throughout, and 40
-// such reads at once would take all cores even without the lock. So long reads work in pages of
+// A read that visits a million partitions would block Apply if it held the lock throughout. Even
+// without the lock, 40 such reads at once would take all cores. So long reads work in pages of
 // about a millisecond, and each page waits for a turn (docs/reference/costs.md).
 
 // turns limits how many pages of long reads run at once. A tenant may use half of the node's turns,
@@ -27,7 +27,7 @@ type turns struct {
 
 type tenantTurns struct {
 	running chan struct{}
-	users   int // pages that run or wait
+	users   int // number of pages that run or wait
 }
 
 // newTurns gives a tenant a quarter of the cores, and at least one.
@@ -89,10 +89,12 @@ func (s *State) ReadInTurn(ctx context.Context, tenant [16]byte, fn func(*Reader
 	return s.InTurn(ctx, tenant, func() error { return s.Read(fn) })
 }
 
-// ReadEntries waits for the tenant's turn and lets fn read stored entries without the lock, while
-// commands are applied. A scan may have to step over millions of deleted keys that pebble has not
-// compacted yet, which would hold the lock too long. Each Get or Scan sees whole raft entries, but
-// a later call may see more entries.
+// ReadEntries waits for the tenant's turn, and then lets fn read pebble entries without the state's
+// lock. A scan may step over millions of deleted keys that pebble has not compacted yet, and
+// holding the lock that long would block Apply.
+//
+// Commands are applied while fn runs. Each Get or Scan sees all or none of a raft entry's writes,
+// but a later call may see later raft entries.
 func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Reader) error) error {
 	return s.InTurn(ctx, tenant, func() error {
 		if err := s.Read(func(*Reader) error { s.entryReads.Add(1); return nil }); err != nil {
@@ -103,12 +105,13 @@ func (s *State) ReadEntries(ctx context.Context, tenant [16]byte, fn func(kv.Rea
 	})
 }
 
-// partitionPageSize is how many partitions ScanPartitions visits per lock of the state.
+// partitionPageSize is how many partitions ScanPartitions visits each time it takes the state's
+// lock.
 const partitionPageSize = 4096
 
-// ScanPartitions calls fn for the partitions of a queue with an ID above after, in creation order,
-// until fn returns false. fn runs under the read lock, and each page waits for the tenant's turn
-// (InTurn).
+// ScanPartitions calls fn for the partitions of a queue whose ID is greater than the argument
+// after, in creation order, until fn returns false. fn runs under the read lock, and each page
+// waits for the tenant's turn (InTurn).
 func (s *State) ScanPartitions(
 	ctx context.Context, tenant [16]byte, id record.QueueID, after record.PartitionID, fn func(*Partition) bool,
 ) (err error) {
@@ -141,8 +144,8 @@ func (r *Reader) QueueCount(tenant [16]byte) int {
 	return 0
 }
 
-// HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept,
-// in order.
+// HiddenQueueNames returns the names of a tenant's queues that were deleted but are still kept, in
+// sorted order.
 func (r *Reader) HiddenQueueNames(tenant [16]byte) (names []string) {
 	if t := r.s.tenants[tenant]; t != nil {
 		names = slices.Sorted(maps.Keys(t.hiddenByName))

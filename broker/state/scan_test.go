@@ -34,7 +34,7 @@ func TestLongReadsOfOneTenantLeaveTurnsForOthers(t *testing.T) {
 		if err := n.InTurn(t.Context(), [16]byte{9}, func() error { return nil }); err != nil {
 			t.Error(err)
 		}
-		cancel() // those that wait must not run any more
+		cancel() // the reads that are still waiting must never run
 		close(finish)
 		reads.Wait()
 		if got, want := started.Load(), int64(max(runtime.GOMAXPROCS(0)/4, 1)); got != want {
@@ -49,7 +49,7 @@ func TestScanOfEntriesDoesNotBlockApply(t *testing.T) {
 	applied := n.Applied()
 	err := n.ReadEntries(t.Context(), tenantOne, func(entries kv.Reader) error {
 		return entries.Scan([]byte{0}, []byte{0xff}, func(_, _ []byte) bool {
-			n.apply(1e15, tickCmd()) // would wait forever for a read lock to be released
+			n.apply(1e15, tickCmd()) // this would deadlock if ReadEntries held the read lock
 			return false
 		})
 	})

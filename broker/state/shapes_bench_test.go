@@ -9,7 +9,7 @@ import (
 )
 
 // BenchmarkLargestPush applies the most expensive pushes that the API accepts. Each shape should
-// cost about as much as the plain one.
+// cost about as much as the shape "plain".
 func BenchmarkLargestPush(b *testing.B) {
 	for _, shape := range []struct {
 		name                                string

@@ -18,13 +18,13 @@ const SinkNamespace = "queen-s3"
 
 const sinkPrefix = "s3:"
 
-// maxEscapedName is the longest queue name that fits into a segment of an object key. Every sink
-// rejects a longer name with an error (contract B9), so no sink could ever list the losses of such
-// a queue.
+// maxEscapedName is the longest queue name that fits into one path component of an object key.
+// Every sink rejects a longer name with an error (contract B9), so no sink could ever list the
+// losses of such a queue.
 const maxEscapedName = 255 - len("queue=")
 
-// sinkReader reads the registrations and the KV entries of a tenant's sinks, always in their
-// current state.
+// sinkReader reads the current KV entries and registrations of a tenant's sinks. A registration
+// says which queues a sink mirrors. A sink covers a queue if its registration includes that queue.
 type sinkReader struct {
 	s      *State
 	tx     kv.Reader
@@ -55,7 +55,7 @@ func (r sinkReader) get(key string) ([]byte, error) {
 }
 
 // sinkNames returns the sinks that are registered or have KV entries. Sink names contain no colon,
-// so the scan takes one or two seeks per sink, however many queues it has.
+// so the scan takes one or two seeks per sink, however many queues the sink has.
 func (r sinkReader) sinkNames() (names []string, err error) {
 	for from := sinkPrefix; ; {
 		key, ok, err := kv.NextKey(r.tx, r.tenant, SinkNamespace, from)
@@ -101,7 +101,8 @@ func (r sinkReader) sinksOf(queue string) (sinks []retention.Sink, err error) {
 }
 
 // readStart returns the state of a sink before its first window. The state comes from the sink's
-// start entry, or from the registration if the sink has not written a start entry yet.
+// start entry, which says where mirroring of the queue began. If the sink has not written that
+// entry yet, the state comes from the registration.
 func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool, err error) {
 	value, err := r.get(sinkKeyPrefix(name, queue) + "start")
 	if err != nil {
@@ -134,8 +135,8 @@ func (r sinkReader) readStart(name, queue string) (s retention.Sink, found bool,
 }
 
 // readSink returns the progress of a sink. A sink whose entries are unreadable stops until an
-// operator repairs them. In that case everything from its start counts as unread, and everything up
-// to the end of its intent as frozen.
+// operator repairs them. In that case, all records since the sink's start count as unread. The
+// records up to the end of the sink's intent count as its open window, so they are not removed.
 func (r sinkReader) readSink(name, queue string) (s retention.Sink, found bool, err error) {
 	if s, found, err = r.readStart(name, queue); !found || err != nil {
 		return retention.Sink{}, false, err
@@ -178,8 +179,8 @@ func (r *Reader) OpenWindow(tenant [16]byte, sink, queue string) (retention.Span
 	return s.Open, err
 }
 
-// readPointer returns the tEnd of a sink's pointer. base is the key prefix of the sink's entries.
-// known is false if the entry is missing or cannot be read.
+// readPointer returns the end of the window that a sink's commit pointer names. base is the key
+// prefix of the sink's entries. known is false if the entry is missing or cannot be read.
 func (r sinkReader) readPointer(base string) (end record.Micros, known bool, err error) {
 	value, err := r.get(base + "committed")
 	if value == nil || err != nil {
@@ -218,8 +219,10 @@ func (tx *transaction) handleCommits(tenant [16]byte, ops []kv.Op) error {
 	return nil
 }
 
-// handlePointer deletes the lost ranges that a committed window has listed. A pointer that was
-// written without an intent belongs to a resume, and no manifest lists the losses below it yet.
+// handlePointer updates a sink's lost ranges (lost.go) after an operation on its commit pointer. If
+// the pointer commits a window, the ranges that the window has listed are deleted. A pointer that
+// was written without an intent comes from a resume. A resume deletes no range, because no manifest
+// has listed the ranges yet.
 func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) error {
 	reader := tx.sinkReader(sink.tenant)
 	base := sinkKeyPrefix(sink.name, queue)
@@ -248,7 +251,7 @@ func (tx *transaction) handlePointer(sink sinkID, queue string, written bool) er
 // window still needs it. It reads no append: the delete has recorded all losses.
 func (tx *transaction) releaseHidden(tenant [16]byte, name string) error {
 	for _, q := range tx.s.hiddenQueues(queueName{tenant: tenant, name: name}) {
-		if q.deletion != nil { // a deletion does this when it is complete
+		if q.deletion != nil { // finishDeletion will release this queue
 			continue
 		}
 		plan, err := q.planHidden(tx.sinkReader(tenant))

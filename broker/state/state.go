@@ -22,21 +22,24 @@ type Options struct {
 	Segments    *segment.Store // record bodies; the caller closes it after the State
 	FilterBytes int64          // memory for deduplication filters; 0 means 512 MiB
 	// Fatal is called once, when the state cannot continue. After a failed sync, written data may
-	// be lost, and only a restart from the raft log is safe. Fatal must end the process. Returning
-	// before the process ends is safe, because nothing is applied, read or written any more. Fatal
-	// is called while pebble holds locks, so it must not wait for Close.
+	// be lost, and only a restart from the raft log is safe. Fatal must end the process. Fatal may
+	// return before the process has ended, because the state no longer applies, reads or writes
+	// anything. Fatal must not wait for Close, because pebble may hold locks during the call.
 	Fatal func(error)
 }
 
-// State is the state machine.
+// State is the state machine. It keeps records in segment files, and everything else in pebble. A
+// frame is one append as a segment file stores it: a header and the records. A queue's tail is the
+// position at which its segment files end. A partition's head is its range of offsets and its last
+// timestamp. A document is an entry of the KV store.
 //
 // Invariants, each with a test:
 //   - Apply is the only writer, and all effects of a raft entry become visible together: Apply
 //     holds the write lock from the first effect to the last, and readers hold the read lock.
-//   - The log clock increases with every command, whatever time was proposed, so a wall clock that
+//   - The log clock increases with every command, whatever time was proposed. So a wall clock that
 //     goes back cannot reorder records (contract R4). The timestamp of a push is the clock after
 //     that increase, and is the same in all partitions of the push.
-//   - Nothing is added at or before safeTime (design invariant 1): Applied and Now advance last,
+//   - Nothing is added at or before safeTime (design invariant 1). Applied and Now advance only
 //     after the writes to the segments and pebble, and later commands get higher timestamps.
 //   - TTLs run on the TTL clock. A command advances that clock by at most one second, so a clock
 //     jump, pause or election expires nothing.
@@ -45,8 +48,8 @@ type Options struct {
 //   - pebble's files never reference a frame that is not durable (flush.go), and each raft entry is
 //     one pebble batch. After a crash, pebble is therefore at some applied index, the segments are
 //     truncated to match, and raft replays the rest.
-//   - An error in Apply is fatal. Either the raft entry fails on every node or this node's disk is
-//     faulty; in both cases the state serves no more requests.
+//   - An error in Apply is fatal, and the state then serves no more requests. Such an error means
+//     that the raft entry fails on every node, or that this node's disk is faulty.
 //
 // Outline of Apply:
 //  1. Skip the entry if its index is not above the applied index: the entry was applied before a
@@ -54,18 +57,18 @@ type Options struct {
 //  2. Decode all commands and their records, before taking the lock.
 //  3. Take the write lock. For each command, advance the clocks and apply its effect, which updates
 //     memory, collects frames and writes to one pebble batch.
-//  4. End leases and delays that are over, at most 512 of each. Below cluster version 5, also
-//     remove that many expired documents.
+//  4. End up to 512 consumer leases and 512 delivery delays that are over. Below cluster version 5,
+//     also remove up to 512 expired documents.
 //  5. Append the frames to the segments, queue by queue, and put each new tail into the batch.
-//  6. Move transaction IDs from memory to pebble where that is due (dedup.go).
-//  7. Put the meta entry into the batch and commit it without a sync: the raft log is the
-//     write-ahead log.
+//  6. If it is time, move the buffered transaction IDs from memory to pebble (dedup.go).
+//  7. Put the meta entry (applied index, clocks and counters) into the batch, and commit the batch.
+//     No sync is needed, because the raft log is the write-ahead log.
 //  8. Publish the applied index and the clock, release the lock, and wake everyone who waits for a
 //     change.
 type State struct {
 	opts     Options
 	db       *pebble.DB
-	cache    *pebble.Cache // of db
+	cache    *pebble.Cache // db's block cache
 	segments *segment.Store
 
 	mu         sync.RWMutex
@@ -73,52 +76,54 @@ type State struct {
 	tenants    map[[16]byte]*tenant
 	queues     map[record.QueueID]*queue
 	ids        dedup.Shared
-	dirty      []*queue         // queues whose partition entries or heads marker are out of date
-	purged     []record.QueueID // deleted since the last Reclaim: their files may be removed once that is durable
-	nextExpiry record.Micros    // no document expires before this time on the TTL clock; 0 means not known yet
+	dirty      []*queue         // queues whose heads the next flush must write
+	purged     []record.QueueID // queues whose files the next Reclaim may remove
+	nextExpiry record.Micros    // lower bound for the next document expiry, on the TTL clock; 0 means unknown
 	failed     error            // the first fatal error; never cleared
 
 	coordinator *consume.Coordinator
-	owners      []*queue // by partition ID; nil once the queue is purged
+	owners      []*queue // the queue of each partition ID; nil once the queue is purged
 	watches     watch.Registry
 
-	turns      *turns         // of long reads (scan.go)
-	entryReads sync.WaitGroup // reads of entries without the lock; Close waits for them
+	turns      *turns         // limits how many long reads run at once (scan.go)
+	entryReads sync.WaitGroup // pebble reads that run without the lock; Close waits for them
 
-	localScans   sync.Map // ID to *LocalScan
-	purgeCursors sync.Map // tenant to the kv.Name at which DocumentNames continues
+	localScans   sync.Map // maps a scan ID to its *LocalScan
+	purgeCursors sync.Map // maps a tenant to the kv.Name at which DocumentNames continues
 
 	timerQueues    map[*queue]struct{} // queues that may have timers
 	timerTurns     uint64              // the highest queue.timerTurn
 	nextTimer      atomic.Int64        // see NextTimer
 	timerScheduled chan struct{}
 
-	unstored    []*queue // queues that may have IDs only in memory (dedup.go)
+	unstored    []*queue // queues that may have transaction IDs only in memory (dedup.go)
 	recentBytes int64    // bytes of the frames that hold those IDs
 
-	maxRecent      int // the constants of the same names; lower in tests
+	// These fields copy the constants of the same names, so that tests can lower the limits.
+	maxRecent      int
 	maxRecentBytes int64
 	maxStartupIDs  int
 
-	applied atomic.Uint64 // meta.applied, published
-	now     atomic.Int64  // meta.now, published
-	pushes  atomic.Uint64 // applied by this process
+	applied atomic.Uint64 // copy of meta.applied, readable without the lock
+	now     atomic.Int64  // copy of meta.now, readable without the lock
+	pushes  atomic.Uint64 // number of pushes that this process has applied
 
 	applying atomic.Pointer[Activity] // see Applying
 	storage  storageIndex
 
-	deleting  map[record.QueueID]*queue // queues whose deletion is not nil
+	deleting  map[record.QueueID]*queue // deleted queues whose losses are still being recorded
 	deleteDue chan struct{}             // see DeleteDue
 	sweepDue  chan struct{}             // see SweepDue
 
-	losses        lossIndex
-	inheritances  map[queueName][]*inheritance // only unfinished inheritances, oldest first
-	registrations sync.Map                     // cache: tenant to registrationEntry
+	losses lossIndex
+	// inheritances has the unfinished copies of a renamed sink's losses, oldest first.
+	inheritances  map[queueName][]*inheritance
+	registrations sync.Map // caches the registrationEntry of each tenant
 
 	unflushed atomic.Int64 // bytes of raft entries applied since the last flush began
 	written   atomic.Int64 // see Written
 
-	clusterVersion atomic.Int64 // meta.clusterVersion, published
+	clusterVersion atomic.Int64 // copy of meta.clusterVersion, readable without the lock
 
 	changedMu sync.Mutex
 	changed   chan struct{} // nil means nobody waits
@@ -126,9 +131,9 @@ type State struct {
 	reclaim []*queue // queues with files that may be removable
 
 	skipHeadsMu sync.Mutex              // always the last lock to be taken
-	skipHeads   map[record.QueueID]bool // purged since a flush took its heads: the flush must not write them
+	skipHeads   map[record.QueueID]bool // queues that were purged during a flush, which must not write their heads
 
-	flushMu   sync.Mutex // one flush at a time, and none after Close
+	flushMu   sync.Mutex // allows one flush at a time, and none after Close
 	recovered bool       // Recover has run
 	closed    bool
 
@@ -153,8 +158,8 @@ func (s *State) Applied() uint64 { return s.applied.Load() }
 // Pushes returns how many pushes this process has applied.
 func (s *State) Pushes() uint64 { return s.pushes.Load() }
 
-// Now returns the log clock: the safe time of this node. Everything that was applied up to it can
-// be read.
+// Now returns the log clock, which is this node's safeTime. Everything with a timestamp up to that
+// time can be read.
 func (s *State) Now() record.Micros { return record.Micros(s.now.Load()) }
 
 // ClusterID returns the cluster ID; ok is false before the cluster was bootstrapped.
@@ -168,12 +173,12 @@ func (s *State) ClusterID() (id [16]byte, ok bool) {
 // raft replays about that much.
 func (s *State) Unflushed() int64 { return s.unflushed.Load() }
 
-// Written returns the bytes of the raft entries that this process has applied, plus what they added
-// to the segments and to pebble.
+// Written returns the total size of the raft entries that this process has applied, plus the bytes
+// that those entries added to the segments and to pebble.
 func (s *State) Written() int64 { return s.written.Load() }
 
-// Changed returns a channel that is closed when the next raft entry is applied. Call it first, then
-// read the state, then wait.
+// Changed returns a channel that is closed when the next raft entry is applied. To miss no change,
+// call Changed first, then read the state, then wait.
 func (s *State) Changed() <-chan struct{} {
 	s.changedMu.Lock()
 	defer s.changedMu.Unlock()
@@ -184,8 +189,8 @@ func (s *State) Changed() <-chan struct{} {
 }
 
 // Read calls fn with a consistent view, under the read lock. fn blocks Apply, so it should only do
-// short lookups; scan.go has helpers for long reads. Segment views remain usable afterwards, but
-// the Reader does not.
+// short lookups; scan.go has helpers for long reads. After fn returns, the Reader is invalid, but
+// any segment.View from the Reader remains usable.
 func (s *State) Read(fn func(r *Reader) error) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -14,9 +14,10 @@ import (
 )
 
 // This file measures what a tenant stores, for its quota. The sizes of segments and transaction IDs
-// are in memory anyway. The sizes of pebble's other entries are in counters (entry_counter.go),
-// which start with a scan of a pebble snapshot. So nothing is added to the stored state or to
-// startup, and a restored or older data directory needs no migration.
+// are in memory anyway. The sizes of pebble's other entries are in counters (entry_counter.go). A
+// counter gets its first value from a scan of a pebble snapshot, when it is first needed. So the
+// counters are not stored and do not slow startup, and a restored or older data directory needs no
+// migration.
 
 // maxCountedTenants limits the tenants that have counters. A tenant whose counters are evicted is
 // scanned again when they are next needed.
@@ -24,17 +25,18 @@ const maxCountedTenants = 1 << 15
 
 // Storage is what a tenant stores on this node, in bytes.
 type Storage struct {
-	Records     int64 // segment files and their indexes, also of deleted queues that are still kept
-	Dedup       int64 // transaction IDs that have not expired; retention removes the others
+	Records     int64 // segment files and their indexes, including those of deleted queues that are kept
+	Dedup       int64 // transaction IDs that have not expired
 	DeadLetters int64
 	Timers      int64
 	KV          int64
 	LostRanges  int64
 
-	// Documents describes the KV entries as clients see them, without the overhead that KV
-	// includes.
+	// Documents describes the KV entries as clients see them, without the overhead that the KV
+	// field includes.
 	Documents kv.Usage
-	// Parts is how many queues, segments and hours of IDs were added up: the cost of measuring.
+	// Parts is the cost of this measurement: the number of queues, segments and hours of
+	// transaction IDs that were added up.
 	Parts int
 }
 
@@ -44,26 +46,26 @@ func (s Storage) Total() int64 {
 }
 
 // storageIndex has the counters that belong to no queue. Apply uses all counters under the state's
-// write lock. Everyone else needs its read lock, and then mu.
+// write lock. Everyone else must take the state's read lock, and then mu.
 type storageIndex struct {
 	mu      sync.Mutex
 	tenants map[[16]byte]*tenantCounters
-	rescan  chan struct{} // held during every scan but a tenant's first, so that rescans use one core
+	rescan  chan struct{} // lets only one repeated scan run at a time; a tenant's first scan does not wait
 }
 
 type tenantCounters struct {
 	documents, lost entryCounter
 
-	scanned  bool          // the first scan has ended: no counter of the tenant or its queues is too low
+	scanned  bool          // the first scan has ended, so no counter of the tenant or its queues is too low
 	scanDone chan struct{} // closed when the running scan ends; nil if none is running
 }
 
-// Storage returns what a tenant stores. It takes about 100 ns for each of Storage.Parts.
+// Storage returns what a tenant stores. It takes about 100 ns per part (see Storage.Parts).
 //
-// The first call for a tenant waits for a scan of its entries, which does not block Apply and
-// continues if ctx ends. After a very large delete, the result is too high until another scan has
-// ended. Storage starts that scan, and waits for the scan only if the total is above exactAbove.
-// The wait ends with ctx.
+// The first call for a tenant waits for a scan of the tenant's entries. The scan does not block
+// Apply, and continues if ctx ends. After a very large delete, the result is too high until another
+// scan has ended. Storage starts that scan, and waits for the scan only if the total is above
+// exactAbove. The wait ends with ctx.
 func (s *State) Storage(ctx context.Context, tenant [16]byte, exactAbove int64) (Storage, error) {
 	storage, t, err := s.measure(tenant)
 	if err != nil || t.scanDone == nil || (t.scanned && storage.Total() <= exactAbove) {
@@ -168,7 +170,8 @@ func (s *State) startScan(tenant [16]byte, t *tenantCounters) {
 			defer func() { <-s.storage.rescan }()
 		}
 		if err := s.scanCounters(tenant, t); err != nil && !errors.Is(err, ErrFailed) {
-			_ = s.abort(fmt.Errorf("count the entries of tenant %x: %w", tenant, err)) // reported through Options.Fatal
+			// The error is reported through Options.Fatal.
+			_ = s.abort(fmt.Errorf("count the entries of tenant %x: %w", tenant, err))
 		}
 	})
 }
@@ -176,14 +179,15 @@ func (s *State) startScan(tenant [16]byte, t *tenantCounters) {
 // counterScan is the scan for one counter.
 type counterScan struct {
 	counter *entryCounter
-	prefix  []byte    // of the keys
+	prefix  []byte    // key prefix of the counted entries
 	before  entrySize // the counter at the time of the snapshot
-	found   entrySize // in the snapshot
+	found   entrySize // what the scan found in the snapshot
 }
 
-// scanCounters scans the entries of a tenant's counters that are not exact. Apply keeps changing
-// the counters meanwhile, so each counter is corrected by the difference between what the scan
-// found and what the counter was when the snapshot was taken.
+// scanCounters makes a tenant's inexact counters exact, by scanning their entries in a pebble
+// snapshot. Apply keeps changing the counters during the scan, so a counter cannot simply be set to
+// the result. Instead, scanCounters adds the counter's error at the time of the snapshot: found
+// minus before.
 func (s *State) scanCounters(tenant [16]byte, t *tenantCounters) (err error) {
 	var scans []counterScan
 	include := func(c *entryCounter, prefix []byte) {

@@ -23,7 +23,8 @@ func (n *node) storage() state.Storage {
 	return storage
 }
 
-// entryBytes adds up the keys and values in some tables.
+// entryBytes returns the total size of the keys and values in the given tables. Each letter names a
+// table.
 func (n *node) entryBytes(tables string) (bytes int64) {
 	n.t.Helper()
 	_, err := n.ScanReplicated(func(key, value []byte) {
@@ -59,7 +60,7 @@ func TestStorageFollowsEveryCommand(t *testing.T) {
 		key := fmt.Sprint(i % 7)
 		n.apply(n.Now(), kvCmd(put(key, strings.Repeat("1", 1+i), record.Micros(i%3)*1e6)),
 			kvCmd(kv.Op{Kind: kv.Delete, NS: "n", Key: fmt.Sprint(i % 11)}))
-		if i >= 50 { // the first count finds entries that exist already
+		if i >= 50 { // start late, so that the first scan has existing entries to find
 			s := n.requireCountsMatchEntries()
 			largest.Timers = max(largest.Timers, s.Timers)
 			largest.DeadLetters = max(largest.DeadLetters, s.DeadLetters)
@@ -100,7 +101,7 @@ func TestStorageAfterRestartAndRetention(t *testing.T) {
 	n := openNode(t, fs, 1)
 	next := uint32(0)
 	n.apply(1, mirroredQueueCmds()...)
-	for i := range 2 { // two buckets of IDs
+	for i := range 2 { // push transaction IDs in two different hours
 		var messages []string
 		for j := range 30 {
 			messages = append(messages, fmt.Sprintf("t%d-%d=%01000d", i, j, 0))
@@ -155,7 +156,7 @@ func TestDeletedQueueCountsWhileItIsKept(t *testing.T) {
 }
 
 func TestCountingReadsABoundedPartOfALargeDelete(t *testing.T) {
-	const documents = 250 // 15 MiB
+	const documents = 250 // 15 MiB in total
 	n := newNode(t)
 	var puts []command.Command
 	for i := range documents {
@@ -163,7 +164,7 @@ func TestCountingReadsABoundedPartOfALargeDelete(t *testing.T) {
 	}
 	n.apply(1, puts...)
 	full := n.storage().KV
-	n.apply(1e6, tickCmd()) // all expire
+	n.apply(1e6, tickCmd()) // all documents expire
 	s, err := n.Storage(t.Context(), tenantOne, math.MaxInt64)
 	if err != nil || full-s.KV > 9<<20 {
 		t.Errorf("one entry has looked up %d bytes (%v)", full-s.KV, err)
@@ -201,7 +202,8 @@ func TestRetentionDropsExpiredIDsOfIdleQueues(t *testing.T) {
 	}
 	push(n, hour, "a", "1=x")
 	push(n, hour, "b", "1=x")
-	n.apply(hour, pushCmd(&next, 1, item{queue: "a", partition: "p", messages: []string{"2=x"}})) // only in memory
+	// The ID of this second record stays in memory, and is not moved to pebble.
+	n.apply(hour, pushCmd(&next, 1, item{queue: "a", partition: "p", messages: []string{"2=x"}}))
 	if n.storage().Dedup != 3*57 || len(due()) != 0 {
 		t.Fatalf("before the IDs expire: %+v, due %v", n.storage(), due())
 	}

@@ -6,12 +6,17 @@ import (
 	"queen/broker/command"
 )
 
-// Some commands cause more work than one raft entry may do: a million leases expire together, a
-// configure ends a million delays, a commit makes a million lost ranges obsolete, or a renamed sink
-// inherits a million ranges. The remaining work is part of the state, and the leader proposes sweep
-// commands until the work is done.
+// Some commands cause more work than one raft entry may do. For example:
+//   - A million consumer leases expire together.
+//   - A configure command ends a million delivery delays.
+//   - A sink commits a window that reports a million lost ranges of offsets (lost.go).
+//   - A renamed sink inherits a million lost ranges.
+//
+// The remaining work is part of the state, and the leader proposes sweep commands until the work is
+// done.
 
-// maxSweep is how many cursors, and how many lost ranges, one command visits: about 10 ms each.
+// maxSweep limits the work of one command to this many consumer cursors and this many lost ranges.
+// Each of the two takes about 10 ms.
 const maxSweep = 4096
 
 // sweepLimit returns maxSweep, or no limit if the cluster has no sweep command yet.
@@ -22,8 +27,8 @@ func (tx *transaction) sweepLimit() int {
 	return maxSweep
 }
 
-// sweepEffect continues the remaining work. Expired leases need no code here, because every raft
-// entry ends some of them.
+// sweepEffect continues the remaining work. Expired consumer leases need no code here, because
+// every raft entry ends some of them.
 type sweepEffect struct{}
 
 func (sweepEffect) apply(tx *transaction) (any, error) {
@@ -39,15 +44,16 @@ func (sweepEffect) apply(tx *transaction) (any, error) {
 	return nil, nil
 }
 
-// SweepDue returns a channel for one receiver. It gets a value after every raft entry that leaves
-// work for command.KindSweep.
+// SweepDue returns a channel that gets a value after a raft entry, if work remains for a sweep
+// command. Only one goroutine may receive from the channel.
 func (s *State) SweepDue() <-chan struct{} { return s.sweepDue }
 
-// DeleteDue returns a channel for one receiver. It gets a value after every raft entry that leaves
-// Reader.UnfinishedDeletes.
+// DeleteDue returns a channel that gets a value after a raft entry, if Reader.UnfinishedDeletes is
+// not empty. Only one goroutine may receive from the channel.
 func (s *State) DeleteDue() <-chan struct{} { return s.deleteDue }
 
-// announceWork runs after each raft entry, under the write lock.
+// announceWork signals SweepDue and DeleteDue if work remains. It runs after each raft entry, under
+// the write lock.
 func (s *State) announceWork() {
 	for _, q := range s.deleting {
 		if !s.deletionWaits(q) {

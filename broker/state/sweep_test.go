@@ -18,7 +18,8 @@ import (
 	"queen/stages/record"
 )
 
-// manyPartitions is more than one sweep command visits.
+// manyPartitions is more partitions than one sweep command can handle. A sweep command continues
+// work that was too much for one raft entry.
 const manyPartitions = 5000
 
 // openLargeNode is openNode with segments of the usual size.
@@ -46,7 +47,7 @@ func newLargeBoundedNode(t *testing.T) *node {
 	return n
 }
 
-// pushToEach returns a push of one record to each of the partitions from to to-1 of the queue q.
+// pushToEach returns a push with one record for each partition of queue q in the range [from, to).
 func pushToEach(next *uint32, from, to int) command.Command {
 	var items []item
 	for p := from; p < to; p++ {
@@ -88,8 +89,8 @@ func (n *node) restarted() *node {
 	return openLargeNode(n.t, n.fs.CrashClone(vfs.CrashCloneCfg{}))
 }
 
-// fromSnapshot returns a second node that starts from a checkpoint of n and its segments, which is
-// what a follower installs.
+// fromSnapshot returns a second node that starts from a checkpoint of n and n's segments, like a
+// follower that has installed a snapshot.
 func (n *node) fromSnapshot() *node {
 	n.t.Helper()
 	dir := fmt.Sprint("snapshot-", n.Applied())
@@ -99,7 +100,8 @@ func (n *node) fromSnapshot() *node {
 	return openLargeNodeAt(n.t, n.fs.CrashClone(vfs.CrashCloneCfg{}), dir)
 }
 
-// sweep applies sweep commands for as long as the state asks for them, and returns how many.
+// sweep applies sweep commands for as long as the state asks for them, and returns the number of
+// commands.
 func (n *node) sweep(at record.Micros) (commands int) {
 	select {
 	case <-n.SweepDue():
@@ -178,7 +180,7 @@ func TestCommitDeletesManyLostRangesInLaterEntries(t *testing.T) {
 	if _, err := n.lostRanges("s"); !errors.Is(err, state.ErrLossesPending) {
 		t.Fatalf("listing after the commit: %v", err)
 	}
-	n.apply(4*hour, pushToEach(&next, 0, 1)) // the sweep has passed this partition
+	n.apply(4*hour, pushToEach(&next, 0, 1)) // the sweep has already passed partition 0
 	n.apply(5*hour, retainFirstQueueCmd())
 
 	other := n.restarted()
@@ -230,8 +232,9 @@ func TestDeleteRecordsAtMost1000PartitionsPerEntry(t *testing.T) {
 	}
 }
 
-// startDeleteWithTwoSinks pushes two records to each of 1,200 partitions and applies the first
-// command of their delete. The sink "behind" has read nothing, and "ahead" all first records.
+// startDeleteWithTwoSinks pushes two records to each of 1,200 partitions, and then applies a delete
+// command that cannot finish in one raft entry. The sink "behind" has read nothing. The sink
+// "ahead" has read the first record of each partition.
 func startDeleteWithTwoSinks(t *testing.T) (*node, *state.DeleteResult) {
 	n, next := newLargeBoundedNode(t), uint32(0)
 	n.apply(1, pushToEach(&next, 0, 1200))

@@ -7,12 +7,13 @@ import (
 	"queen/stages/record"
 )
 
-// scanPageSize is how many documents ScanDocuments reads per lock of the state.
+// scanPageSize is how many documents (entries of the KV store) ScanDocuments reads each time it
+// takes the state's lock.
 const scanPageSize = 128
 
 // ScanDocuments calls fn for every live document whose key has this prefix, in byte order of the
-// keys, until fn returns an error. Commands are applied between pages, so the calls may get
-// different views. A page passes a limited number of deleted keys (limitedReader).
+// keys, until fn returns an error. Commands are applied between pages, so the calls of fn may see
+// different states. Each page steps over only a limited number of deleted keys (limitedReader).
 func (s *State) ScanDocuments(tenant [16]byte, ns, prefix string, fn func(*Reader, kv.Entry) error) error {
 	after := ""
 	for more := true; more; {
@@ -43,11 +44,11 @@ func (r *Reader) DocumentPage(tenant [16]byte, op kv.Op) (kv.Result, error) {
 	return kv.Page(dbReader{s: r.s}, tenant, r.s.meta.now, r.s.meta.ttlNow, op)
 }
 
-// DocumentNames returns the names of up to limit documents of a tenant, live or expired. A purge
-// calls it repeatedly and deletes the documents, so a scan from the tenant's first key may step
-// over millions of deleted keys. DocumentNames therefore holds no lock, and begins at the first
-// name that the previous call returned. If nothing is left from there on, the search begins again
-// at the tenant's first key.
+// DocumentNames returns the names of up to limit documents of a tenant, live or expired. To purge a
+// tenant, the caller repeatedly gets some names and deletes those documents. So a scan from the
+// tenant's first key may step over millions of deleted keys. DocumentNames therefore holds no lock,
+// and begins at the first name that the previous call returned. If nothing is left from there on,
+// the search begins again at the tenant's first key.
 func (s *State) DocumentNames(ctx context.Context, tenant [16]byte, limit int) (names []kv.Name, err error) {
 	err = s.ReadEntries(ctx, tenant, func(entries kv.Reader) (err error) {
 		if from, resume := s.purgeCursors.LoadAndDelete(tenant); resume {
@@ -74,8 +75,9 @@ func (r *Reader) HiddenQueueIDs(tenant [16]byte) (ids []record.QueueID) {
 	return ids
 }
 
-// PointerWithLosses returns the key of the commit pointer of some sink and queue for which a tenant
-// has lost ranges, or "" if it has none. The pointer need not exist.
+// PointerWithLosses finds some sink and queue of a tenant with unreported lost records, and returns
+// the KV key of their commit pointer. The pointer itself need not exist. The result is "" if the
+// tenant has no such losses.
 func (r *Reader) PointerWithLosses(tenant [16]byte) string {
 	for sink, queues := range r.s.losses.bySink {
 		if sink.tenant != tenant {

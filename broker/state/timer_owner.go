@@ -9,7 +9,8 @@ import (
 )
 
 // checkTimerOwners sets out.Rollback if an operation with OwnOnly would replace the timer of
-// another producer. A timer without a producer belongs to nobody.
+// another producer. A timer without a producer belongs to nobody, so such an operation cannot
+// replace it either.
 func (t *transactionEffect) checkTimerOwners(tx *transaction, out *TransactionResult) error {
 	for i, op := range t.Timers {
 		if !op.OwnOnly {

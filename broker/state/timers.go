@@ -19,16 +19,16 @@ import (
 // TimerResult is the result of one command.TimerOp.
 type TimerResult struct {
 	Existed bool          // a timer with this key was replaced or cancelled
-	Due     record.Micros // of the new timer, or of the cancelled timer
-	TxID    string        // of its message
-	ID      [16]byte      // likewise
+	Due     record.Micros // due time of the new timer, or of the cancelled timer
+	TxID    string        // transaction ID of that timer's record
+	ID      [16]byte      // message ID of that timer's record
 }
 
 // decodeTimers pairs each operation that schedules a timer with the record that the timer will
 // push.
 func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer, error) {
 	timers := make([]*timer.Timer, len(ops))
-	unused := make(map[int][]byte) // the rest of the block, by append
+	unused := make(map[int][]byte) // for each append, the records that no timer has taken yet
 	for i, op := range ops {
 		if op.Cancel {
 			continue
@@ -53,8 +53,8 @@ func decodeTimers(ops []command.TimerOp, scheduled *pushEffect) ([]*timer.Timer,
 	return timers, nil
 }
 
-// applyTimers schedules and cancels timers. Scheduling does what a push does except for the append:
-// it creates the queue and the partition, and records the encryption key's fingerprint. So firing
+// applyTimers schedules and cancels timers. Scheduling prepares everything for the later push: it
+// creates the queue and the partition, and records the encryption key's fingerprint. So firing
 // needs no key and cannot be rejected.
 func (t *transactionEffect) applyTimers(tx *transaction) (results []TimerResult, err error) {
 	results = make([]TimerResult, len(t.Timers))
@@ -106,7 +106,8 @@ func (tx *transaction) replaceTimer(q *queue, key string, next *timer.Timer) (Ti
 	return result, nil
 }
 
-// findNextTimer updates when the earliest timer of a queue is due. from is a lower bound for that.
+// findNextTimer finds the earliest timer of a queue, and updates q.firstTimer. The caller knows
+// that no timer is due before the timestamp from.
 func (s *State) findNextTimer(store kv.Reader, q *queue, from record.Micros) error {
 	key, due, err := timer.Next(store, q.config.ID, from)
 	s.setFirstTimer(q, timer.Position{Due: due, Key: key})
@@ -129,7 +130,7 @@ func (s *State) setFirstTimer(q *queue, first timer.Position) {
 	}
 }
 
-// updateNextTimer makes NextTimer as late as the queues allow.
+// updateNextTimer sets NextTimer to the earliest firstTimer of all queues.
 func (s *State) updateNextTimer() {
 	next := record.Micros(math.MaxInt64)
 	for q := range s.timerQueues {
@@ -138,16 +139,17 @@ func (s *State) updateNextTimer() {
 	s.nextTimer.Store(int64(next))
 }
 
-// NextTimer returns a time on the log clock before which no timer is due. Once it has passed, the
-// leader should call PrepareFire.
+// NextTimer returns a time on the log clock before which no timer is due. Once that time has
+// passed, the leader should call PrepareFire.
 func (s *State) NextTimer() record.Micros { return record.Micros(s.nextTimer.Load()) }
 
-// TimerScheduled returns a channel for one receiver, which gets a value when NextTimer has moved
-// closer.
+// TimerScheduled returns a channel that gets a value when NextTimer has moved to an earlier time.
+// Only one goroutine may receive from the channel.
 func (s *State) TimerScheduled() <-chan struct{} { return s.timerScheduled }
 
-// fireOldest is the effect of a fire command below command.BoundedWorkVersion. It pushes the
-// records of timers that are due, the queue that is furthest behind first.
+// fireOldest is the effect of a fire command below cluster version command.BoundedWorkVersion. It
+// pushes the records of the timers that are due, starting with the queue whose first timer is the
+// oldest.
 func (tx *transaction) fireOldest() error {
 	s := tx.s
 	now := tx.now()

@@ -11,25 +11,25 @@ import (
 	"queen/stages/record"
 )
 
-// transaction collects the effects of one raft entry: a pebble batch and frames for the segments.
-// In-memory state is changed in place under the write lock. There is no rollback, because any error
-// is fatal.
+// transaction collects the effects of one raft entry: a pebble batch, and frames for the segment
+// files. A frame is one append: a header and the records. In-memory state is changed in place under
+// the write lock. There is no rollback, because any error is fatal.
 type transaction struct {
 	s      *State
 	batch  *pebble.Batch
-	docs   *pebble.Batch              // entries of documents, consumers and timers; indexed; nil until needed
+	docs   *pebble.Batch              // readable batch for KV entries, consumers and timers; nil until needed
 	frames map[*queue][]segment.Frame // appended to the segments at the end of the raft entry
-	order  []*queue                   // keys of frames, in order of first use
+	order  []*queue                   // the keys of the frames map, in order of first use
 
 	counterReadBytes int    // see maxCounterReadBytes
 	inheritBudget    uint64 // lost ranges and appends that renames and resumes may still visit
 
-	touched []*queue // queues whose IDs may have to be moved to pebble
+	touched []*queue // queues whose transaction IDs may have to be moved to pebble
 
-	lastFrame copiedFrame // for dead letters
-	readBytes int         // read and copied for dead letters
+	lastFrame copiedFrame // the last frame that was read for a dead letter
+	readBytes int         // bytes read and copied for dead letters
 
-	valueSizes map[string]uint32 // of the large values that were read, by key (compact.go)
+	valueSizes map[string]uint32 // sizes of the large values that were read, by key (compact.go)
 }
 
 func (s *State) begin() *transaction {
@@ -65,8 +65,8 @@ func (tx *transaction) addFrame(q *queue, f segment.Frame) {
 	tx.frames[q] = append(tx.frames[q], f)
 }
 
-// appendFrames appends the frames that were added since its last call to the segments, and puts the
-// new tails into the batch.
+// appendFrames writes the collected frames to the segments. It also records in the batch where each
+// queue's segments now end.
 func (tx *transaction) appendFrames() error {
 	for _, q := range tx.order {
 		frames := tx.frames[q]
@@ -117,7 +117,7 @@ type documentTx struct {
 	*transaction
 	ordered bool             // expect many lookups in key order; the caller must call closeIter
 	gets    int              // lookups since the last write
-	iter    *pebble.Iterator // the entries as of the last write; nil until there were many lookups
+	iter    *pebble.Iterator // sees the entries as of the last write; nil until there were many lookups
 }
 
 var _ kv.Tx = (*documentTx)(nil)
@@ -127,7 +127,8 @@ var _ kv.Tx = (*documentTx)(nil)
 // iterator there is cheaper than a search in every level.
 const maxPointGets = 8
 
-// documents returns the transaction for changes of documents.
+// documents returns a kv.Tx that can read its own writes. KV entries (documents), consumers and
+// timers use it.
 func (tx *transaction) documents() *documentTx {
 	if tx.docs == nil {
 		tx.docs = tx.s.db.NewIndexedBatch()
@@ -158,7 +159,9 @@ func (t *documentTx) Get(key []byte) (value []byte, err error) {
 			return nil, wrapCorruption(err)
 		}
 	}
-	if !t.iter.SeekPrefixGE(key) { // the whole key is the prefix; SeekGE would go on over deleted keys
+	// SeekPrefixGE looks only for this key, because the whole key counts as the prefix. SeekGE
+	// would go on over the deleted keys that follow.
+	if !t.iter.SeekPrefixGE(key) {
 		return nil, wrapCorruption(t.iter.Error())
 	}
 	v, err := t.iter.ValueAndErr()

@@ -131,7 +131,7 @@ func formatPush(r *state.PushResult) string {
 	return b.String()
 }
 
-// parseOptions reads lines "name value"; the value "null" means the default.
+// parseOptions parses lines of the form "name value". The value "null" means the default.
 func parseOptions(text string) (options []command.Option) {
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), " ")

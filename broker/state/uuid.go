@@ -19,7 +19,7 @@ func UUID(clusterID [16]byte, kind byte, id uint64) string {
 	return uuid.UUID(UUIDBytes(clusterID, kind, id)).String()
 }
 
-// UUIDBytes returns the 16 bytes of UUID.
+// UUIDBytes is like UUID, but returns the 16 bytes instead of text.
 func UUIDBytes(clusterID [16]byte, kind byte, id uint64) [16]byte {
 	in := append(clusterID[:], kind)
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64(in, id))

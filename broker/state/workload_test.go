@@ -10,8 +10,9 @@ import (
 	"queen/stages/record"
 )
 
-// workload returns n random raft entries of one to three commands each: pushes with repeated IDs,
-// documents that expire, options, ticks, and jumps of the clock past the edges of dedup buckets.
+// workload returns n random raft entries of one to three commands each. The commands are ticks,
+// option changes, pushes with repeated transaction IDs, and KV entries that expire. The clock
+// sometimes jumps by up to two hours, so that the deduplication index starts new hourly buckets.
 func workload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
@@ -75,8 +76,9 @@ func randomCommand(rng *rand.Rand, next *uint32) command.Command {
 	return pushCmd(next, 1, items...)
 }
 
-// removalWorkload returns n random raft entries with many removals: pushes, retention options,
-// entries of two sinks, retention in small steps, and queues that are deleted and recreated.
+// removalWorkload returns n random raft entries that remove many records. The commands push, change
+// retention options, advance two sinks, apply retention in small steps, and delete queues. Later
+// pushes create the deleted queues again.
 func removalWorkload(seed uint64, n int) [][]byte {
 	rng := rand.New(rand.NewPCG(seed, 8))
 	entries := [][]byte{entry(1_000_000, bootstrapCmd([16]byte{1, 2, 3}))}
@@ -145,7 +147,8 @@ func someQueues(rng *rand.Rand) (ids []record.QueueID) {
 	return ids
 }
 
-// sinkStep writes the next entry of a sink: start, intent, pointer, intent, ...
+// sinkStep returns a command that writes a sink's next KV entry. The start entry comes first, and
+// then intents and commit pointers alternate.
 func sinkStep(rng *rand.Rand, sink, queue string, at record.Micros, k map[string]uint64) command.Command {
 	name := sink + ":" + queue
 	end := at - record.Micros(rng.IntN(4_000_000))
