@@ -10,15 +10,18 @@ import (
 	"queen/stages/record"
 )
 
-// Appends yields the appends of partition p in offset order, beginning with the oldest append that
-// is timestamped at or after from and holds a record at offset low or above. An error ends the
-// sequence.
+// A sealed segment is full and has an index file. The open segment still receives appends. Both
+// kinds have one index entry per append, and lists of these entries sorted by (partition, offset).
+// A sealed segment's list is read in parts, called runs (index.go).
+
+// Appends yields the appends of partition p in offset order. It begins with the oldest append that
+// has a timestamp >= from and contains an offset >= low. An error ends the sequence.
 //
 // In a queue's log, the timestamps and the offsets of a partition increase together. So the
 // matching appends are always a suffix of the partition's appends, in each segment and overall, and
-// a binary search finds where that suffix begins. The search starts with the oldest segment that
-// ends at or after from, so a close lower bound for the timestamp makes the cost independent of the
-// length of the log.
+// a binary search finds where that suffix begins. The search skips the segments that end before the
+// timestamp from. So if from is close to the first match, the cost does not depend on the length of
+// the log.
 func (v View) Appends(p record.PartitionID, from record.Micros, low int64) iter.Seq2[record.Header, error] {
 	return func(yield func(record.Header, error) bool) {
 		s := &appendScan{view: v, partition: p, from: from, low: low, yield: yield}
@@ -44,8 +47,8 @@ func (v View) First(p record.PartitionID, from record.Micros, low int64) (record
 	return record.Header{}, false, nil
 }
 
-// Find returns the append of partition p that holds this offset. Without a timestamp to start from,
-// it bisects the sealed segments.
+// Find returns the append of partition p that holds this offset. Find has no timestamp to start
+// from, so it tries the open segment, and then bisects the sealed segments.
 func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, error) {
 	var from record.Micros
 	if len(v.entries) > 0 { // most readers are near the end
@@ -59,8 +62,8 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 		case low == high:
 			return record.Header{}, false, nil
 		}
-		// Find the last segment to search from: the partition's first append from that segment on
-		// must start at or before the offset.
+		// Find the last segment from which the search still reaches the offset. From such a segment
+		// on, the partition's first append starts at or before the offset.
 		for high-low > 1 {
 			mid := (low + high) / 2
 			h, ok, err := v.First(p, v.sealed[mid].firstTS, 0)
@@ -78,7 +81,7 @@ func (v View) Find(p record.PartitionID, offset int64) (record.Header, bool, err
 	}
 }
 
-// appendScan is one run of Appends.
+// appendScan is the state of one iteration over Appends.
 type appendScan struct {
 	view      View
 	partition record.PartitionID
@@ -120,9 +123,9 @@ func (s *appendScan) scanOpen() {
 	}
 }
 
-// scanSealed searches the sorted positions of a sealed segment, from the run that may hold offset
-// low up to the runs of higher partitions. Finding the first append reads about ten chunks of the
-// index file, each verified.
+// scanSealed yields the matching appends of a sealed segment. It searches from the run that may
+// hold the offset s.low to the partition's last run. Finding the first append reads and verifies
+// about ten chunks of the index file.
 func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	if !sealed.partitions.mayContain(s.partition) {
 		return true, nil
@@ -139,7 +142,8 @@ func (s *appendScan) scanSealed(sealed *sealedSegment) (more bool, err error) {
 	r := newSortedReader(f, sealed)
 	begin := max(firstRun, 0) * runEntries
 	end := min(endRun*runEntries, sealed.frames)
-	// Search for the offset within its run first: the timestamp is rarely the stricter bound.
+	// The first probe is the end of the first run, not the middle of the range. The match is
+	// usually in that run, because the offset is usually a stricter bound than the timestamp.
 	for high, probe := end, min(begin+runEntries, end)-1; begin < high; probe = (begin + high) / 2 {
 		e, err := r.entry(probe)
 		if err != nil {
@@ -189,8 +193,8 @@ func (f partitionFilter) locate(p record.PartitionID) (word *uint64, mask uint64
 	return &f[index], 1<<(hash>>8&63) | 1<<(hash>>14&63) | 1<<(hash>>20&63) | 1<<(hash>>26&63)
 }
 
-// Read calls visit for each record of some appends of the view, in the given order. The message is
-// valid until visit returns. Read returns the same errors as Store.Bodies.
+// Read calls visit for each record of the given appends, in order. The appends must belong to the
+// view. The message is valid until visit returns. Read returns the same errors as Store.Bodies.
 func (v View) Read(
 	ctx context.Context, appends []record.Header, visit func(h *record.Header, offset int64, m Message) error,
 ) error {

@@ -13,6 +13,9 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. The frame's body is
+// the records.
+
 // maxCoalescedRead limits the total size of adjacent frames that are read with one call.
 const maxCoalescedRead = 1 << 20
 
@@ -43,7 +46,7 @@ func (p *bufferPool) getBounded(n int) []byte {
 // given the size of the largest frame.
 func ReadBufferSize(total, largest int) int {
 	if largest > maxPooledBuffer {
-		return 0 // mapped
+		return 0 // such frames are memory-mapped, and need no buffer
 	}
 	return max(min(total, maxCoalescedRead), largest)
 }
@@ -57,18 +60,19 @@ func (p *bufferPool) put(b []byte) {
 // Bodies calls visit once for each append, in the given order. The Body is valid until visit
 // returns.
 //
-// Each frame is verified first: the header and block checksums, its queue and partition, and that
-// its header matches the listing. The record count is verified while visit reads the records, or
-// afterwards if visit did not read them all. A listing of another generation gives
-// record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names the file and offset. An
-// error from visit is returned unchanged. Bodies is safe for concurrent use.
+// Bodies first verifies each frame's checksums, and that the frame's queue, partition and header
+// match the listing. The record count is verified while visit reads the records, or afterwards if
+// visit did not read them all. A listing from another Options.Generation, for example from before a
+// restart, gives record.ErrStaleRef. Any other mismatch wraps record.ErrCorrupt and names the file
+// and offset. An error from visit is returned unchanged. Bodies is safe for concurrent use.
 //
-// A window (list.K > 0) is read completely, and not in write order. Its segments are therefore
-// memory-mapped, and frames are prefetched in batches so that their cache misses overlap. Other
-// listings, and segments that cannot be mapped, are read from the files, with one read for adjacent
-// frames. A listing with a frame that is too large for the buffer pool is also mapped, because a
-// slow client would otherwise hold a buffer of up to 48 MiB. visit sees the same bytes in all
-// cases.
+// The listing of a sink's window (list.K > 0) is read completely, and not in write order. Its
+// segments are therefore memory-mapped, and frames are prefetched in batches so that their cache
+// misses overlap. A listing is also mapped if it has a frame that is too large for the buffer pool.
+// Otherwise a slow client could hold a buffer of up to 48 MiB.
+//
+// Other listings, and segments that cannot be mapped, are read from the files. Adjacent frames then
+// take only one read. visit sees the same bytes in all cases.
 func (s *Store) Bodies(
 	ctx context.Context, list *record.Listing, appends []record.Append, visit func(i int, b record.Body) error,
 ) error {
@@ -96,9 +100,9 @@ type bodyReader struct {
 	body       frameBody
 	buf        []byte
 	firstSeg   uint32          // number of the segment in files[0]
-	files      []segmentSource // by segment, unless there are too many
-	current    segmentSource   // used otherwise: the last segment that was read
-	mapped     bool            // at least one of files is mapped
+	files      []segmentSource // one per segment, if mapSegments has prepared them
+	current    segmentSource   // the last segment that was read, if that segment is not in files
+	mapped     bool            // at least one element of files is mapped
 	frames     [prefetchFrames][]byte
 	prefetched byte // result of prefetch, kept so that the compiler does not remove the loads
 }
@@ -106,7 +110,7 @@ type bodyReader struct {
 // segmentSource provides the frames of one segment for one call: from a mapping, or from a file
 // that is opened at the first read.
 type segmentSource struct {
-	seg     uint32 // 0: not used yet
+	seg     uint32 // 0 means that the source is not in use
 	path    string
 	mapping *mapping
 	file    *handle
@@ -114,7 +118,7 @@ type segmentSource struct {
 
 // source returns the source of a segment.
 func (r *bodyReader) source(seg uint32) *segmentSource {
-	if i := seg - r.firstSeg; uint64(i) < uint64(len(r.files)) { // a segment below low wraps around to a huge index
+	if i := seg - r.firstSeg; uint64(i) < uint64(len(r.files)) { // seg < firstSeg wraps around to a huge index
 		return &r.files[i]
 	}
 	if r.current.seg != seg {
@@ -170,7 +174,8 @@ func (r *bodyReader) read(ctx context.Context, appends []record.Append) (err err
 	return nil
 }
 
-// readBatch reads some appends, starting with first, and returns the index after the last of them.
+// readBatch reads one or more appends, starting at the index first. It returns the index of the
+// first append that it has not read.
 func (r *bodyReader) readBatch(appends []record.Append, first int) (end int, err error) {
 	src := r.source(appends[first].Seg)
 	if src.mapping != nil {
@@ -180,7 +185,8 @@ func (r *bodyReader) readBatch(appends []record.Append, first int) (end int, err
 	return end, r.readAdjacent(src, appends, first, end, size)
 }
 
-// adjacentFrames returns the end index and total size of the adjacent frames that start at first.
+// adjacentFrames finds the frames that directly follow each other in one file, starting at the
+// index first. It returns the index after these frames, and their total size.
 func adjacentFrames(appends []record.Append, first int) (end int, size int64) {
 	last := appends[first]
 	size = int64(last.Len)
@@ -249,8 +255,8 @@ func (r *bodyReader) visitFrame(i int, a record.Append, frame []byte, path strin
 	return nil
 }
 
-// prefetchFrames frames are prefetched before the first of them is used. Only the first
-// prefetchBytes of each frame are loaded; after that, the CPU detects the sequential read and
+// readMapped prefetches up to prefetchFrames frames before it uses any of them. Only the first
+// prefetchBytes of each frame are loaded. After that, the CPU detects the sequential read and
 // prefetches the rest.
 const (
 	prefetchFrames = 32
@@ -261,8 +267,8 @@ const (
 // mapSegments prepares the segments that hold the appends of a window: their paths, and their
 // mappings where possible. It does nothing if there are too many segments.
 //
-// The open segment is mapped up to the end of the last applied frame: bytes below that never
-// change, and the file only grows.
+// The segment that still receives appends is mapped up to the end of its last frame. That is safe,
+// because those bytes never change and the file only grows.
 func (r *bodyReader) mapSegments(ctx context.Context, appends []record.Append) {
 	low := appends[0].Seg
 	high := appends[0].Seg
@@ -273,7 +279,7 @@ func (r *bodyReader) mapSegments(ctx context.Context, appends []record.Append) {
 	if high-low >= maxMappingsPerCall {
 		return
 	}
-	var ends [maxMappingsPerCall]int64 // end of the part that is needed of each segment
+	var ends [maxMappingsPerCall]int64 // for each segment, the end of the last frame that is needed
 	for i := range appends {
 		a := &appends[i]
 		ends[a.Seg-low] = max(ends[a.Seg-low], int64(a.Off)+int64(a.Len))
@@ -304,7 +310,7 @@ func (r *bodyReader) readMapped(appends []record.Append, first int) (end int, er
 		if src.mapping == nil {
 			break
 		}
-		r.frames[n] = src.mapping.data[a.Off:][:a.Len:a.Len] // inside the mapping: mapSegments has checked that
+		r.frames[n] = src.mapping.data[a.Off:][:a.Len:a.Len] // mapSegments has checked these bounds
 	}
 	for _, frame := range r.frames[:n] {
 		r.prefetched ^= prefetch(frame)
@@ -326,7 +332,8 @@ func prefetch(frame []byte) (sum byte) {
 	return sum
 }
 
-// faultToError converts a fault on a mapped page to an error. It panics again with anything else.
+// faultToError converts a fault on a mapped page to an error. If p is any other panic value,
+// faultToError panics again.
 func (r *bodyReader) faultToError(p any) error {
 	fault, ok := p.(interface {
 		error

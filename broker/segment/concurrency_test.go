@@ -12,10 +12,13 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. The tail is the
+// position at which a queue's log ends.
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // runUntilStopped calls each function in a loop, in a goroutine of its own, until stop is called.
-// stop waits for them.
+// stop waits for the goroutines.
 func runUntilStopped(t *testing.T, fs ...func() error) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -38,15 +41,15 @@ func runUntilStopped(t *testing.T, fs ...func() error) (stop func()) {
 }
 
 // While the writer, readers and Sync run concurrently, a view always shows exactly the frames up to
-// its tail, and all of them can be read.
+// its tail, and all these frames can be read.
 func TestViewsAreConsistentDuringAppends(t *testing.T) {
 	const calls, queues = 400, 2
 	s := openStore(t, vfs.NewMem(), 9000)
 	gen := newFrameGenerator(6, 4)
 	var all [calls][]Frame
 	var flat []Frame
-	// mu plays the role of the state's lock: an append and its entry in count become visible
-	// together.
+	// mu plays the role of the state's lock. It makes an append and the matching element of count
+	// visible together.
 	var mu sync.Mutex
 	count := map[Tail]int{{}: 0} // number of frames up to each tail
 	for i := range all {
@@ -115,7 +118,7 @@ func TestConcurrentSyncMakesEarlierAppendsDurable(t *testing.T) {
 				case <-done:
 					return
 				case checks <- c:
-				default: // enough samples
+				default: // the channel already has enough samples
 				}
 			}
 		})

@@ -22,9 +22,9 @@ func lastFrameByPartition(frames []Frame) map[record.PartitionID]Frame {
 	return last
 }
 
-// With one flipped bit in any file, before startup or while the store is open, every read is
-// either correct or fails with an error that names the file. Wrong data is never returned, and
-// nothing is silently left out.
+// The test flips one bit in a file, either before startup or while the store is open. Every read
+// must then be correct, or fail with an error that names the file. A read must never return wrong
+// data, or silently leave data out.
 func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 	fsys := vfs.NewMem()
 	s := openStore(t, fsys, 8_000)
@@ -40,7 +40,7 @@ func TestBitFlipNeverReturnsWrongData(t *testing.T) {
 	if tail.Seg < 3 {
 		t.Fatal(tail)
 	}
-	flips := rounds.Of(200, 20) // in each file: enough to hit every kind of field
+	flips := rounds.Of(200, 20) // flips per file, enough to hit every kind of field
 	files := []string{"00000001.seg", "00000002.idx", "00000001.idx", segmentName(tail.Seg)}
 	for _, name := range files {
 		t.Run(name, func(t *testing.T) {
@@ -100,8 +100,8 @@ func readFlipped(
 	return err
 }
 
-// readEachWay checks every way of reading separately, so that an error of one does not hide a wrong
-// result of another.
+// readEachWay checks each read method separately, so that an error from one method does not hide a
+// wrong result from another.
 func readEachWay(v View, want []Frame) error {
 	var errs []error
 	for i, f := range want {
@@ -115,7 +115,7 @@ func readEachWay(v View, want []Frame) error {
 			errs = append(errs, compareHeader(h, f))
 		}
 		if i%3 > 0 {
-			continue // it reads the same as Find
+			continue // sample First, because it reads the same bytes as Find
 		}
 		h, ok, err = v.First(f.Partition, record.Beginning, f.Base)
 		switch {

@@ -12,8 +12,11 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// writeHook calls before ahead of every operation that modifies the disk. Each is a possible crash
-// point.
+// A frame is one append as a segment file stores it: a header and the records. The tail is the
+// position at which a queue's log ends.
+
+// writeHook runs a callback before every operation that modifies the disk. Each such operation is a
+// possible crash point.
 type writeHook struct{ before func(op errorfs.Op) }
 
 func (*writeHook) String() string { return "writeHook" }
@@ -56,9 +59,9 @@ type checkpoint struct {
 	tail   Tail
 }
 
-// crashImage is a disk after a crash, with the checkpoints it may be recovered to: all whose tail
-// had been synced. Pebble would hold the latest one, or an earlier one if its own flush did not
-// finish.
+// crashImage is a disk after a crash. synced lists the checkpoints whose frames were durable at the
+// crash, and recovery to each of them must work. In a real broker, pebble holds the latest of these
+// checkpoints, or an earlier one if pebble's flush did not finish.
 type crashImage struct {
 	disk   *vfs.MemFS
 	synced []checkpoint
@@ -109,8 +112,8 @@ func collectCrashImages(t *testing.T, seed uint64, seal int64, payload int) ([]F
 	return all, crashes
 }
 
-// After a crash at any moment, every state whose tail was synced finds all its frames, whatever
-// else the disk kept, and the log continues normally.
+// After a crash at any moment, recovery to any synced tail must find all frames up to that tail,
+// whatever else the disk kept. New appends must then work normally.
 func TestSyncedFramesSurviveAnyCrash(t *testing.T) {
 	for _, c := range []struct {
 		seed    uint64
@@ -130,7 +133,7 @@ func TestSyncedFramesSurviveAnyCrash(t *testing.T) {
 				continue
 			}
 			for i, st := range cr.synced {
-				disk := cr.disk.CrashClone(vfs.CrashCloneCfg{}) // each gets its own copy
+				disk := cr.disk.CrashClone(vfs.CrashCloneCfg{}) // recovery modifies the disk, so use a copy
 				if err := recoverAt(t, disk, c.seal, st, all); err != nil {
 					t.Fatalf("seed %d, crash before %s, synced state %d of %d (%v): %v",
 						c.seed, cr.at, i, len(cr.synced), st.tail, err)

@@ -43,12 +43,12 @@ func (d DroppedSet) With(segs ...uint32) DroppedSet {
 // Removal names files for Remove: segments of a queue, or the whole queue.
 type Removal struct {
 	Queue    record.QueueID
-	Segments []uint32 // nil: the whole directory
+	Segments []uint32 // nil means the queue's whole directory
 }
 
-// Drop removes segments from a queue's log: new Views do not show them. An open segment that is
-// dropped is sealed without an index. Drop must not run concurrently with Append. The files stay
-// until Remove.
+// Drop removes segments from a queue's log: new Views do not show them. If the segment that
+// receives appends is dropped, it gets no index file, and the next append starts a new segment.
+// Drop must not run concurrently with Append. The files stay until Remove.
 func (s *Store) Drop(queue record.QueueID, segs []uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,9 +82,10 @@ func (s *Store) Detach(queue record.QueueID) {
 	delete(s.queues, queue)
 }
 
-// Remove deletes the files of dropped segments or detached queues. No state on disk may refer to
-// them. A reader that has a file open or mapped can finish; a reader that opens the file later gets
-// record.ErrStaleRef. If a crash leaves some files, the next Reconcile removes them.
+// Remove deletes the files of dropped segments or detached queues. The caller has made sure that no
+// state on disk refers to these files. A reader that has a file open or mapped can finish; a reader
+// that opens the file later gets record.ErrStaleRef. If a crash leaves some files, the next
+// Reconcile removes them.
 func (s *Store) Remove(removals []Removal) error {
 	for _, r := range removals {
 		dir := s.queueDir(r.Queue)

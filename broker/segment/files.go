@@ -17,6 +17,9 @@ import (
 	"queen/stages/record"
 )
 
+// A sealed segment is full and has an index file. The open segment still receives appends. The tail
+// is the position at which a queue's log ends.
+
 // writeCategory is the category under which a vfs counts the writes of this package.
 const writeCategory vfs.DiskWriteCategory = "queen-segment"
 
@@ -47,27 +50,29 @@ func parseName(name string) (seg uint32, ext string, ok bool) {
 }
 
 // evictBatch is how many files are closed when too many are open for appending. If these files were
-// written since the last sync, all pushes wait for their fsyncs. The limit on open files should
-// therefore exceed the number of queues written within a few seconds.
+// written since the last sync, they are synced first, and all pushes wait meanwhile. The limit on
+// open files should therefore exceed the number of queues written within a few seconds.
 const evictBatch = 64
 
-// appendFile is a segment file that is open for appending, or a sealed segment or its index that is
-// not durable yet. A segment has two handles, because a vfs.File allows only one Write or Sync at a
-// time, and Sync runs concurrently with Append. The second handle is opened before the first write,
-// so that this handle receives every write-back error. Store.mu guards the flags.
+// appendFile is a segment file that is open for appending. It may also be a sealed segment or an
+// index file that is not durable yet. Store.mu guards the flags.
+//
+// A segment has two handles, because Sync runs concurrently with Append, and a vfs.File allows only
+// one call at a time. The syncer handle is opened before the first write, so that it receives every
+// write-back error.
 type appendFile struct {
 	path     string
-	writer   vfs.File // used by the writer; nil: the file is complete
+	writer   vfs.File // used by Append; nil for an index file, which is already complete
 	syncer   vfs.File // only used while holding Store.syncMu
 	dirty    bool     // written to since the last fsync began
-	sealed   bool     // sealed: to be closed when durable
+	sealed   bool     // the file is complete, and is closed once it is durable
 	lastUsed uint64
 	owner    *queueLog
 }
 
 // writebackBytes is the interval at which the kernel is asked to start writing a segment back to
-// disk. Sync runs only every few seconds, and fsyncs of the raft log wait for everything that Sync
-// has to write. Without early write-back, p99 push latency was 50% higher.
+// disk. Sync runs only every few seconds, so it could have much to write, and the raft log's fsyncs
+// would wait behind those writes. Without early write-back, p99 push latency was 50% higher.
 const writebackBytes = 1 << 20
 
 func (f *appendFile) close() error {
@@ -115,8 +120,8 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 	}
 	path := s.opts.FS.PathJoin(q.dir, segmentName(tail.Seg))
 	if tail.Len == 0 {
-		// An existing file was never truncated to the state's tail; overwriting the file would mix
-		// two histories.
+		// A new segment must not exist yet. An existing file is left over from before a restart,
+		// and recovery did not remove it. Overwriting the file would mix old and new records.
 		if _, err := s.opts.FS.Stat(path); err == nil {
 			return fmt.Errorf("create %s: file already exists and was not attached", path)
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -143,8 +148,8 @@ func (s *Store) openForAppend(q *queueLog, tail Tail) error {
 
 // evictAppendFiles limits the number of files open for appending by closing the least recently used
 // files. Dirty files are synced first, because a handle that is opened later would miss their
-// write-back errors. A Sync may use the files for seconds; meanwhile twice as many files may be
-// open.
+// write-back errors. A running Sync may need the files for seconds. Rather than wait for that Sync,
+// the store opens up to twice the usual number of files.
 func (s *Store) evictAppendFiles() error {
 	s.mu.Lock()
 	open := len(s.files)
@@ -202,7 +207,7 @@ func (s *Store) makeDir(dir string) error {
 
 // markDirDirty records that names in dir have changed. Call it after the change. If the mark came
 // first, a concurrent Sync could take the mark and sync the directory without the new name, and no
-// later Sync would repeat that.
+// later Sync would sync the directory again.
 func (s *Store) markDirDirty(dir string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -264,8 +269,8 @@ func (s *Store) closeSealed() error {
 
 func (s *Store) syncDir(dir string) error { return durable.SyncDir(s.opts.FS, dir) }
 
-// writeFile writes a file of the queue's directory atomically: after a crash it is complete or does
-// not exist. The next Sync syncs the directory.
+// writeFile writes a file of the queue's directory atomically: after a crash, the file is complete
+// or does not exist. The next Sync syncs the directory.
 func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	if err := durable.Replace(s.opts.FS, q.dir, name, data, writeCategory); err != nil {
 		return err
@@ -274,9 +279,9 @@ func (s *Store) writeFile(q *queueLog, name string, data []byte) error {
 	return nil
 }
 
-// writeIndex writes the index of a segment that is being sealed. Every push waits for this, so the
-// fsync is left to the next Sync. If a crash comes first, the partial file fails its checksum and
-// recovery rebuilds the index.
+// writeIndex writes the index of a segment that is being sealed. Every push waits for this write,
+// so the fsync is left to the next Sync. If a crash comes first, the partial file fails its
+// checksum and recovery rebuilds the index.
 func (s *Store) writeIndex(q *queueLog, seg uint32, index []byte) error {
 	if err := s.evictAppendFiles(); err != nil {
 		return err
@@ -331,8 +336,8 @@ func (s *Store) removeUnattached() error {
 	return s.syncDir(s.opts.Dir)
 }
 
-// truncate durably shortens a file to size bytes, which vfs does not support. An OS file is
-// truncated directly; after a crash it has either the old or the new length. On other file systems
+// truncate durably shortens a file to size bytes. vfs has no such operation. An OS file is
+// truncated directly, and after a crash has either the old or the new length. On other file systems
 // the prefix is copied to a new file that atomically replaces the old one.
 func (s *Store) truncate(dir, path string, size int64) error {
 	f, err := s.opts.FS.OpenReadWrite(path, writeCategory)

@@ -11,6 +11,10 @@ import (
 	"queen/stages/record"
 )
 
+// A segment file is a header followed by frames. A frame is one append: a header, one checksum per
+// block of the body, and the body with the records. An index entry describes one frame, including
+// where the frame is in the file.
+
 // Format version and sizes in bytes; see docs/reference/formats.md section 4.
 const (
 	formatVersion = 1
@@ -21,7 +25,8 @@ const (
 	indexHeaderLen   = 32
 	entryLen         = 48
 
-	// DefaultSealBytes is the length at which a segment is sealed.
+	// DefaultSealBytes is the length at which a segment is sealed: the segment gets an index file,
+	// and takes no more appends.
 	DefaultSealBytes = 64 << 20
 
 	maxBodyLen    = 1 << 30        // a greater length indicates corruption
@@ -35,7 +40,8 @@ const (
 	frameMagic   = "QFR1"
 )
 
-// checksum returns the CRC32C of b. MakeTable returns the same shared table each time.
+// checksum returns the CRC32C of b. Calling crc32.MakeTable each time is cheap, because it returns
+// a shared table.
 func checksum(b []byte) uint32 { return extendChecksum(0, b) }
 
 // extendChecksum continues a checksum with b.
@@ -54,8 +60,8 @@ func appendSegmentHeader(dst []byte, queue record.QueueID, seg uint32) []byte {
 	return binary.BigEndian.AppendUint32(dst, checksum(dst[start:]))
 }
 
-// checkSegmentHeader verifies the header of a segment file. An unknown version has its own message,
-// so that a newer format is not mistaken for corruption.
+// checkSegmentHeader verifies the header of a segment file. An unknown version has its own error
+// message, so that a newer format is not mistaken for corruption.
 func checkSegmentHeader(b []byte, queue record.QueueID, seg uint32) error {
 	if checksum(b[:28]) != binary.BigEndian.Uint32(b[28:]) {
 		return errors.New("segment header: checksum mismatch")
@@ -122,9 +128,10 @@ func fullHeaderLen(b []byte) (int, error) {
 	return frameHeaderLen + 4*blockCount(int(body)), nil
 }
 
-// fingerprintEnd is the end of the part of a frame header that index entries repeat. The
-// fingerprint of a frame is the checksum up to here. The header's own checksum begins with the same
-// bytes, so verifying a header yields the fingerprint as well.
+// fingerprintEnd is the end of the header fields that an index entry repeats. A frame's fingerprint
+// is the checksum of these fields, and shows whether the frame matches its index entry. The
+// header's own checksum begins with the same bytes, so verifying a header yields the fingerprint as
+// well.
 const fingerprintEnd = 56
 
 // decodeFrameHeader verifies and decodes a frame header with its block checksums. b must have
@@ -200,8 +207,8 @@ func decodeFrame(b []byte) (frameHeader, []byte, error) {
 	return h, body, nil
 }
 
-// appendEntry encodes the entry of a frame as in the index file. The open segment keeps its headers
-// in memory in the same form.
+// appendEntry encodes a frame's index entry. The index file and the in-memory index of the newest
+// segment use the same encoding.
 func appendEntry(dst []byte, h frameHeader, off, length uint32) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.ts))
 	dst = binary.BigEndian.AppendUint64(dst, uint64(h.partition))

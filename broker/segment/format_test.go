@@ -10,6 +10,8 @@ import (
 	"queen/internal/testutil/hostile"
 )
 
+// A frame is one append as a segment file stores it: a header and the records.
+
 // A segment header and a frame match the example in docs/reference/formats.md section 4. The
 // expected checksums come from an independent CRC32C implementation.
 func TestFrameEncodingMatchesSpec(t *testing.T) {
@@ -86,9 +88,9 @@ func TestTruncatedOrFlippedFrameIsRejected(t *testing.T) {
 	}
 }
 
-// FuzzFrame checks that arbitrary bytes never cause a panic. With corrected checksums (otherwise
-// hardly any would pass), those that decode encode back to the same bytes, and are rejected with
-// one bit changed. Decoding allocates almost nothing.
+// FuzzFrame checks that arbitrary bytes never cause a panic. It then corrects the checksums,
+// because hardly any input would decode otherwise. An input that decodes must encode back to the
+// same bytes, and must be rejected once a bit is flipped. Decoding allocates almost nothing.
 func FuzzFrame(f *testing.F) {
 	f.Add([]byte(nil), uint32(0))
 	f.Add(appendFrame(nil, 7, newFrameGenerator(1, 3).frame(40)), uint32(1000))
@@ -125,9 +127,9 @@ func FuzzFrame(f *testing.F) {
 	})
 }
 
-// FuzzIndex checks that arbitrary bytes with a corrected checksum never cause a panic. What is
-// accepted encodes back to the same bytes, and is rejected with one bit changed. An index in memory
-// is smaller than its file.
+// FuzzIndex checks that arbitrary bytes with a corrected checksum never cause a panic. An input
+// that decodes must encode back to the same bytes, and must be rejected once a bit is flipped. The
+// decoded index must take less memory than its file.
 func FuzzIndex(f *testing.F) {
 	entries := appendEntry(nil, frameHeader{partition: 8, ts: 100, base: 1, count: 2}, 32, 100)
 	entries = appendEntry(entries, frameHeader{partition: 4, ts: 101, base: 0, count: 1}, 132, 90)
@@ -160,12 +162,12 @@ func TestSortedPositions(t *testing.T) {
 		f := gen.frame(0)
 		p := f.Partition
 		if i%3 == 0 {
-			p |= 1 << 40 // IDs that differ in a high byte
+			p |= 1 << 40 // make some IDs differ in a high byte
 		}
 		entries = appendEntry(entries, frameHeader{partition: p, base: f.Base, count: f.Count}, uint32(i), 1)
 	}
 	checkSorted(t, entries)
-	for i := range 50 { // decreasing bases force the comparison sort
+	for i := range 50 { // decreasing offsets force the fallback from radix sort to comparison sort
 		entries = appendEntry(entries, frameHeader{partition: 1, base: int64(50 - i), count: 1}, uint32(5000+i), 1)
 	}
 	checkSorted(t, entries)

@@ -9,7 +9,7 @@ import (
 )
 
 // handleCache caches files that are open for reading, by path. All readers of a file share one
-// handle. An unused handle is closed when more than limit are open.
+// handle. An unused handle is closed when the number of open handles exceeds limit.
 type handleCache struct {
 	fs       vfs.FS
 	limit    int
@@ -24,7 +24,7 @@ type handle struct {
 	path     string
 	refs     int
 	lastUsed uint64
-	evicted  bool // the file was removed: the last release closes it
+	evicted  bool // the file was removed, and the last release closes the handle
 }
 
 func (c *handleCache) acquire(path string) (*handle, error) {

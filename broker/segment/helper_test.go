@@ -18,8 +18,8 @@ import (
 
 const maxMicros = record.Micros(math.MaxInt64)
 
-// frameGenerator generates frames as the state machine would: timestamps never decrease, and the
-// offsets of a partition are contiguous.
+// frameGenerator generates frames (appends to be stored) as the state machine would: timestamps
+// never decrease, and the offsets of a partition are contiguous.
 type frameGenerator struct {
 	rng        *rand.Rand
 	partitions int
@@ -62,7 +62,8 @@ func (gen *frameGenerator) frame(payload int) Frame {
 	return f
 }
 
-// batch returns the frames of one Append: one to three, with one or two timestamps.
+// batch returns one to three frames for one call of Append. Consecutive frames may share a
+// timestamp.
 func (gen *frameGenerator) batch(payload int) []Frame {
 	var fs []Frame
 	for range 1 + gen.rng.IntN(3) {
@@ -164,8 +165,8 @@ func compareBody(b record.Body, f Frame) error {
 	return nil
 }
 
-// verifyView reads a queue in every way and compares it with what was appended. The error wraps
-// errWrongData if wrong data was returned.
+// verifyView reads a queue with Headers, After, List, Bodies and Find, and compares the results
+// with what was appended. The error wraps errWrongData if wrong data was returned.
 func verifyView(v View, q record.QueueID, want []Frame) error {
 	hs, err := collectHeaders(v.Headers(record.Beginning, maxMicros))
 	if err != nil {

@@ -9,25 +9,32 @@ import (
 	"queen/stages/record"
 )
 
-// Each sealed segment has two sparse tables in memory. The first has 16 bytes per chunkEntries
-// frames, and finds a chunk of the index file by timestamp or position. The second has 24 bytes per
-// runEntries sorted positions, and finds a run by (partition, offset). Each element includes the
-// CRC of its part of the file. Together the tables take 1.25 bytes per frame: 200 KB for a segment
-// of 400-byte frames. Larger chunks would slow down Appends, which reads and verifies one chunk per
-// step of its search in a run.
+// A frame is one append as a segment file stores it: a header and the records. A full segment is
+// sealed, and gets an index file with two lists:
+//   - The entries describe the frames, in file order. A chunk is chunkEntries consecutive entries.
+//   - The positions are the numbers of the entries, sorted by (partition, offset). A run is
+//     runEntries consecutive positions.
+
+// Each sealed segment has two sparse tables in memory. The chunk table has 16 bytes per chunk, and
+// finds a chunk by timestamp or file offset. The run table has 24 bytes per run, and finds a run by
+// (partition, offset). Each element includes the CRC of its part of the index file.
+//
+// Together the tables take 1.25 bytes per frame: 200 KB for a segment of 400-byte frames. Larger
+// chunks would slow down View.Appends, which reads and verifies one chunk per step of its binary
+// search.
 const (
 	chunkEntries = 32
 	runEntries   = 32
 )
 
-// indexChunk summarizes chunkEntries consecutive index entries by the first of them.
+// indexChunk describes a chunk by its first entry.
 type indexChunk struct {
 	firstTS record.Micros
 	off     uint32
 	crc     uint32
 }
 
-// sortedRun summarizes runEntries consecutive sorted positions by the key of the first.
+// sortedRun describes a run by the partition and offset of its first entry.
 type sortedRun struct {
 	partition record.PartitionID
 	base      int64
@@ -40,7 +47,7 @@ type sealedSegment struct {
 	frames          int   // number of frames
 	size            int64 // length of the .seg file
 	firstTS, lastTS record.Micros
-	maxWeight       int32 // of its frames
+	maxWeight       int32 // highest Frame.Weight in the segment
 	chunks          []indexChunk
 	runs            []sortedRun
 	partitions      partitionFilter
@@ -102,7 +109,7 @@ func newSealedSegment(seg uint32, index []byte) *sealedSegment {
 	return s
 }
 
-// maxWeight returns the highest weight of some entries, or 0.
+// maxWeight returns the highest Frame.Weight among the entries, or 0 if there are none.
 func maxWeight(entries []byte) (weight int32) {
 	for ; len(entries) > 0; entries = entries[entryLen:] {
 		weight = max(weight, entryWeight(entries))
@@ -137,8 +144,8 @@ func decodeIndex(b []byte, queue record.QueueID, seg uint32) (*sealedSegment, er
 	return newSealedSegment(seg, b), nil
 }
 
-// checkEntries verifies what the writer guarantees: the frames are contiguous from the header on,
-// and timestamps never decrease.
+// checkEntries verifies what the writer guarantees: the frames are contiguous from the segment
+// header on, and timestamps never decrease.
 func checkEntries(entries []byte) error {
 	end := int64(segmentHeaderLen)
 	last := record.Beginning
@@ -153,9 +160,9 @@ func checkEntries(entries []byte) error {
 	return nil
 }
 
-// checkPositions verifies that the positions are sorted and unique. Strictly increasing (partition,
-// base, file offset) implies both. The random access to the entries dominates startup time, so the
-// previous key is cached instead of being read again.
+// checkPositions verifies that the positions are sorted and unique. Both hold if the key
+// (partition, base, file offset) strictly increases. Random access to the entries dominates startup
+// time, so the previous key is cached instead of being read again.
 func checkPositions(entries, positions []byte) error {
 	n := len(entries) / entryLen
 	var lastPartition record.PartitionID
@@ -199,8 +206,8 @@ func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int)
 	if s.lastTS < from || s.firstTS >= before {
 		return 0, 0
 	}
-	// The chunk before the first one that starts at or after from may also contain matching
-	// appends.
+	// Start one chunk before the first chunk with firstTS >= from, because the end of that earlier
+	// chunk may match too.
 	first = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= from })
 	last = sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].firstTS >= before })
 	return max(first-1, 0), last
@@ -211,9 +218,9 @@ func (s *sealedSegment) chunkRange(from, before record.Micros) (first, last int)
 type sortedReader struct {
 	file      *handle
 	sealed    *sealedSegment
-	run       int // the run in positions; -1: none
+	run       int // number of the run that is cached in positions, or -1
 	positions [runEntries * 4]byte
-	chunk     int // the chunk in entries; -1: none
+	chunk     int // number of the chunk that is cached in entries, or -1
 	entries   [chunkEntries * entryLen]byte
 }
 

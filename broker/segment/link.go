@@ -15,18 +15,20 @@ import (
 // LinkedFile is a file of a queue's log that was hard-linked into a directory.
 type LinkedFile struct {
 	Name   string // name in that directory (docs/reference/formats.md section 6.1)
-	Length int64  // bytes that belong to the log; the file of an open segment may be longer
+	Length int64  // bytes that belong to the log; the last segment's file may be longer
 }
 
-// Link hard-links the segments and indexes of an attached queue, up to a current or earlier tail,
-// into an existing directory. Dropped segments are skipped. Link may run concurrently with Append:
-// bytes before the tail never change, and bytes after the tail are truncated when the links are
-// used (Attach, Reconcile). The caller must have synced everything up to the tail, and must sync
-// the directory afterwards.
+// Link hard-links the segments and indexes of an attached queue into an existing directory. tail
+// says where the linked log ends, and may be earlier than the current end. Dropped segments are
+// skipped. The caller must have synced everything up to the tail, and must sync the directory
+// afterwards.
 //
-// Index files can be rebuilt, so a missing index is left out. The index of a segment that was
-// sealed after the tail is left out too: that index may not be durable, and covers more frames than
-// the tail.
+// Link may run concurrently with Append. Bytes before the tail never change, and bytes after the
+// tail are truncated when the links are used (Attach, Reconcile).
+//
+// Index files can be rebuilt, so a missing index is left out. If the last segment became full only
+// after the tail, its index is left out too. That index may not be durable, and it covers appends
+// after the tail.
 func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
 	var links []LinkedFile
 	dir := s.queueDir(queue)

@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// TestLinksRestoreLogUpToTail checks that hard links made while a log grows can be restored to
-// exactly the log up to the tail for which they were made.
+// TestLinksRestoreLogUpToTail notes where a log ends (its tail), and links the log's files while
+// the log keeps growing. Restoring the links must give exactly the log up to that tail.
 func TestLinksRestoreLogUpToTail(t *testing.T) {
 	disk := vfs.NewMem()
 	s, err := Open(Options{FS: disk, Dir: "/live", SealBytes: 2000, Generation: 1})
@@ -34,7 +34,7 @@ func TestLinksRestoreLogUpToTail(t *testing.T) {
 	if err != nil || tail.Seg < 3 || !s.queues[7].open {
 		t.Fatal(tail, err)
 	}
-	grow(1 + 25) // the last segment grows and is sealed
+	grow(1 + 25) // fill the last segment, so that it gets an index after the tail
 	if err := disk.MkdirAll("/links", 0o755); err != nil {
 		t.Fatal(err)
 	}

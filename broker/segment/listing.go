@@ -7,7 +7,7 @@ import (
 )
 
 // NewListing makes a listing of a few appends, so that their bodies can be read. The appends must
-// belong to one queue and one generation of the store.
+// belong to one queue and one Options.Generation of the store.
 func NewListing(queue record.QueueID, headers []record.Header) record.Listing {
 	l := newListingBuilder(queue, 0, len(headers))
 	var e []byte
@@ -26,12 +26,13 @@ func NewListing(queue record.QueueID, headers []record.Header) record.Listing {
 	return l.finish()
 }
 
-// listingBuilder converts entries to a listing.
+// listingBuilder converts index entries to a listing. Each entry describes one frame, which is an
+// append as a segment file stores it.
 type listingBuilder struct {
 	list          record.Listing // Partitions is filled in by finish
 	seen          partitionMap
 	numPartitions uint32
-	prefixCRC     uint32   // checksum of the prefix shared by the queue's frames: magic, queue ID
+	prefixCRC     uint32   // checksum of the magic and the queue ID, which begin every fingerprint
 	fields        [40]byte // scratch space for the header fields from partition ID to body length
 }
 
@@ -73,7 +74,7 @@ func (l *listingBuilder) add(seg uint32, entries []byte) {
 	}
 }
 
-// finish returns the listing. It allocates Partitions last, once their number is known.
+// finish returns the listing. It allocates Partitions last, once the number of partitions is known.
 func (l *listingBuilder) finish() record.Listing {
 	if l.numPartitions > 0 {
 		l.list.Partitions = make([]record.Partition, l.numPartitions)
@@ -82,8 +83,8 @@ func (l *listingBuilder) finish() record.Listing {
 	return l.list
 }
 
-// fingerprint computes the fingerprint of an entry's frame. decodeFrameHeader computes the same
-// value from the frame itself.
+// fingerprint computes the checksum of a frame's header fields from the frame's index entry.
+// decodeFrameHeader computes the same value from the frame itself.
 func (l *listingBuilder) fingerprint(e []byte) uint32 {
 	b := &l.fields
 	copy(b[:8], e[8:16])

@@ -20,8 +20,9 @@ func TestAppendSizeMatchesBudget(t *testing.T) {
 	}
 }
 
-// Partitions take no more memory than the budget assumes, even if their IDs are so far apart that a
-// map is needed. The map and the Partitions are what remains when the listing is done.
+// The partitions of a listing take no more memory than the sink's budget assumes, even if their IDs
+// are so far apart that partitionMap needs a Go map. The test measures that map and
+// Listing.Partitions together.
 func TestPartitionSizeFitsBudget(t *testing.T) {
 	if n := unsafe.Sizeof(record.Partition{}); n >= record.PartitionBytes {
 		t.Errorf("a partition takes %d bytes: PartitionBytes is %d", n, record.PartitionBytes)
@@ -54,8 +55,8 @@ func TestPartitionSizeFitsBudget(t *testing.T) {
 	}
 }
 
-// Any range gives the same listing as its headers, and memory is allocated once, with little to
-// spare.
+// For any range of timestamps, List must return the same appends as Headers. List must allocate its
+// slice once, with little capacity to spare.
 func TestListMatchesHeadersForAnyRange(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 20_000)
 	gen := newFrameGenerator(3, 50)
@@ -105,7 +106,7 @@ func TestListMatchesHeadersForAnyRange(t *testing.T) {
 	}
 }
 
-// The length of a body follows from that of its frame.
+// bodyLen is the inverse of frameLen.
 func TestBodyLen(t *testing.T) {
 	for _, n := range []int{
 		1, 2, blockLen - 1, blockLen, blockLen + 1, blockLen + 4, 2*blockLen - 1, 2 * blockLen, 2*blockLen + 1,
@@ -117,8 +118,8 @@ func TestBodyLen(t *testing.T) {
 	}
 }
 
-// Each ID maps to the value that was set, whatever the IDs are, and a table never exceeds its
-// limit.
+// Each ID maps to the value that was set, whatever the IDs are, and the partitionMap's slice never
+// exceeds its limit.
 func TestPartitionMapMatchesBuiltinMap(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	for name, next := range map[string]func(i int) record.PartitionID{

@@ -13,7 +13,8 @@ import (
 
 // maxMappings is how many unused segments may stay mapped: 16 GiB of address space, at most 32 MiB
 // of page tables. maxMappingsPerCall is how many segments one call of Bodies may map. A call that
-// needs more reads the files instead, so that a large window does not map and unmap all the time.
+// needs more segments uses plain file reads instead, so that a large window does not map and unmap
+// all the time.
 const (
 	maxMappings        = 256
 	maxMappingsPerCall = maxMappings / 4
@@ -22,8 +23,9 @@ const (
 // mmapCache caches memory mappings of segments for readers.
 //
 // A mapping stays valid until it is both evicted and released by its last reader. The kernel can
-// reclaim mapped pages under memory pressure. The store truncates files only in Reconcile, before
-// anything is mapped, and files removed later (Store.Remove) stay readable while they are mapped.
+// reclaim mapped pages under memory pressure. A mapped file never shrinks, because the store
+// truncates files only in Reconcile, before anything is mapped. Files that Store.Remove deletes
+// stay readable while they are mapped.
 type mmapCache struct {
 	fs          vfs.FS
 	mu          sync.Mutex
@@ -44,17 +46,17 @@ type mapping struct {
 	key      mapKey
 	size     int64
 	mapOnce  sync.Once
-	data     []byte // size bytes; nil if the file cannot be mapped
+	data     []byte // the first size bytes of the file; nil if the file cannot be mapped
 	path     string
 	refs     int
 	lastUsed uint64
-	evicted  bool // no longer cached: the last release unmaps it
+	evicted  bool // the mapping has left the cache, and the last release unmaps it
 }
 
 // acquire returns a mapping of at least the first minSize bytes of a segment, and loads the pages.
 // size is the segment's current length. The result is nil if the segment cannot be mapped: the
-// caller then reads the file, and gets the error there. The first caller creates the mapping, and
-// only callers for the same segment wait meanwhile.
+// caller then uses plain file reads, which report any error. The first caller creates the mapping,
+// and only callers for the same segment wait meanwhile.
 func (c *mmapCache) acquire(ctx context.Context, key mapKey, path string, minSize, size int64) *mapping {
 	c.mu.Lock()
 	if c.closed || c.unsupported {
@@ -93,7 +95,7 @@ func (c *mmapCache) tryMap(path string, size int64) []byte {
 	if err != nil {
 		return nil
 	}
-	defer f.Close() // the mapping is valid even if this fails
+	defer f.Close() // the mapping stays valid even if Close fails
 	data, err := mapOpenFile(f, size)
 	if errors.Is(err, errors.ErrUnsupported) {
 		c.mu.Lock()

@@ -27,10 +27,10 @@ func mapFile(fd uintptr, size int64) ([]byte, error) {
 	return data, nil
 }
 
-// tryPopulate loads the pages of a mapping into memory. A slow disk then blocks only this system
-// call, which does not occupy a processor of the Go runtime. A page fault during later use would
-// instead stop every goroutine on its processor. This is only advice: pages that the kernel does
-// not load are left to page faults.
+// tryPopulate loads the pages of a mapping into memory ahead of their use. A page fault on a slow
+// disk would block a processor (P) of the Go runtime, and every goroutine queued there. A system
+// call does not, because the runtime hands the processor to another thread. The call is only
+// advice: a page that the kernel does not load causes a page fault later.
 func tryPopulate(ctx context.Context, data []byte) {
 	for ; len(data) > 0 && ctx.Err() == nil; data = data[min(len(data), populateStep):] {
 		step := data[:min(len(data), populateStep)]

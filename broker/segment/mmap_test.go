@@ -20,6 +20,8 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records.
+
 // newDiskStore returns an on-disk store after the given number of Append calls, and the appended
 // frames.
 func newDiskStore(t *testing.T, seal int64, calls, payload int) (*Store, []Frame) {
@@ -46,7 +48,8 @@ func newDiskStore(t *testing.T, seal int64, calls, payload int) (*Store, []Frame
 	return s, all
 }
 
-// listAsWindow returns everything in queue 1 as a window.
+// listAsWindow lists all appends of queue 1. It marks the listing as a sink's window (K > 0), so
+// that Bodies maps the segments.
 func listAsWindow(t *testing.T, s *Store) record.Listing {
 	t.Helper()
 	list, err := s.View(1).List(t.Context(), record.Beginning, maxMicros)
@@ -79,8 +82,8 @@ func mappingCount(s *Store) int {
 	return len(s.mmaps.open)
 }
 
-// Reading from mapped segments, with plain reads and from memory gives the same results, in any
-// order.
+// Mapped reads, plain file reads and reads from an in-memory file system give the same results,
+// even if the appends are not read in file order.
 func TestMappedAndPlainReadsAgree(t *testing.T) {
 	s, all := newDiskStore(t, 30_000, 900, 60)
 	requireFrames(t, s, 1, all)
@@ -100,7 +103,7 @@ func TestMappedAndPlainReadsAgree(t *testing.T) {
 	if n, all := mappingCount(s), int(s.View(1).Tail().Seg); n != all || n < 5 {
 		t.Errorf("%d segments mapped of %d", n, all)
 	}
-	for n := range 70 { // groups of any size
+	for n := range 70 { // also compare slices of every length up to 69 appends
 		part := window.Appends[n : 2*n]
 		want, err := dumpBodies(s, &unmapped, part)
 		if err != nil {
@@ -152,8 +155,8 @@ func TestLargeFrameIsMapped(t *testing.T) {
 	})
 }
 
-// The open segment is mapped at its current size, and remapped when a reader needs more of it while
-// another still uses the shorter mapping.
+// The segment that still receives appends is mapped at its current size. When a reader needs newer
+// bytes, the segment is mapped again, while an earlier reader still uses the shorter mapping.
 func TestGrowingSegmentIsRemapped(t *testing.T) {
 	s, all := newDiskStore(t, 0, 50, 60)
 	gen := newFrameGenerator(3, 5)
@@ -186,7 +189,8 @@ func TestGrowingSegmentIsRemapped(t *testing.T) {
 	}
 }
 
-// A flipped bit in a mapped file is detected and the file named. The data is never returned.
+// A flipped bit in a mapped file gives an error that names the file. The corrupt data is never
+// returned.
 func TestMappedCorruptionIsDetected(t *testing.T) {
 	s, _ := newDiskStore(t, 30_000, 100, 60)
 	window := listAsWindow(t, s)
@@ -219,8 +223,8 @@ func TestMappedCorruptionIsDetected(t *testing.T) {
 	}
 }
 
-// newLargeFrameStore returns a store with one sealed segment of three frames of 400 KB, and its
-// window.
+// newLargeFrameStore returns a store with one full segment of three 400 KB frames. It also returns
+// the listing of these frames, and the segment's path.
 func newLargeFrameStore(t *testing.T) (s *Store, window record.Listing, file string) {
 	t.Helper()
 	s, _ = newDiskStore(t, 1_000_000, 0, 0)
@@ -231,8 +235,8 @@ func newLargeFrameStore(t *testing.T) (s *Store, window record.Listing, file str
 	return s, listAsWindow(t, s), filepath.Join(s.queueDir(1), segmentName(1))
 }
 
-// An unreadable page gives an error with the file and offset instead of crashing the process, both
-// before the frame is verified and while the callback copies from it.
+// An unreadable page gives an error with the file and offset, instead of crashing the process. The
+// test causes the fault before a frame is verified, and also while the callback copies a record.
 func TestPageFaultBecomesError(t *testing.T) {
 	for name, at := range map[string]int64{"all": 0, "the second frame": 600_000, "the last page": 1_196_000} {
 		t.Run(name, func(t *testing.T) {
@@ -248,7 +252,8 @@ func TestPageFaultBecomesError(t *testing.T) {
 			if !errors.Is(err, record.ErrCorrupt) || !strings.Contains(err.Error(), file+" at byte ") {
 				t.Errorf("%v", err)
 			}
-			// Now the file is known to be short: another store does not map it again.
+			// Empty the cache, as in a new store. The file is now too short, so it must not be
+			// mapped again.
 			s.mmaps.close()
 			s.mmaps.closed, s.mmaps.open = false, make(map[mapKey]*mapping)
 			if _, err := dumpBodies(s, &window, window.Appends); !errors.Is(err, record.ErrCorrupt) ||
@@ -300,7 +305,8 @@ func TestCallbackPanicPropagates(t *testing.T) {
 	}
 }
 
-// Close does not unmap a segment under a reader: the reader finishes first.
+// Close does not unmap a segment that a reader is using. The segment is unmapped when the reader
+// has finished.
 func TestCloseKeepsMappingForActiveReader(t *testing.T) {
 	s, window, _ := newLargeFrameStore(t)
 	var x *mapping
@@ -332,8 +338,8 @@ func TestCloseKeepsMappingForActiveReader(t *testing.T) {
 	}
 }
 
-// The number of mapped segments is limited, however many are read. A call that needs very many
-// reads them without mapping.
+// The number of mapped segments is limited, however many segments are read. A call that needs too
+// many segments uses plain file reads instead.
 func TestMappingsAreBounded(t *testing.T) {
 	s, all := newDiskStore(t, 200, 600, 30)
 	window := listAsWindow(t, s)
@@ -402,7 +408,8 @@ func (f failingCloseFile) Close() error {
 	return errors.Join(f.File.Close(), errors.New("close failed"))
 }
 
-// A mapping that the cache does not know about would never be unmapped.
+// A mapping must enter the cache even if closing its file fails. Otherwise the mapping would never
+// be unmapped.
 func TestMappingIsCachedIfCloseFails(t *testing.T) {
 	s, window, _ := newLargeFrameStore(t)
 	s.mmaps.evict(mapKey{queue: window.Queue, seg: window.Appends[0].Seg})

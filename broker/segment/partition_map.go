@@ -12,8 +12,8 @@ import (
 type partitionMap struct {
 	limit    uint64
 	min, max record.PartitionID // lowest and highest ID that was set
-	low      record.PartitionID // ID of the first table entry
-	table    []uint32           // number + 1; 0: none
+	low      record.PartitionID // the ID that table[0] stands for
+	table    []uint32           // each value plus 1, so that 0 means not set
 	sparse   map[record.PartitionID]uint32
 }
 
@@ -56,8 +56,8 @@ func (p *partitionMap) forEach(fn func(id record.PartitionID, index uint32)) {
 	}
 }
 
-// grow extends the table to cover ID, doubling its span in that direction. It returns false if the
-// table would exceed the limit.
+// grow extends the table to cover id, and leaves as much room again for further IDs in the same
+// direction. grow returns false if the table would exceed the limit.
 func (p *partitionMap) grow(id record.PartitionID) bool {
 	if id > math.MaxInt64 { // no ID gets that high, and the sums below would overflow
 		return false

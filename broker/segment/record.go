@@ -10,14 +10,14 @@ import (
 	"queen/stages/record"
 )
 
-// Message is one record of a record block (docs/reference/formats.md section 3). The slices of a
-// decoded Message alias the block.
+// Message is one record of a block. A block is the encoded records of one append
+// (docs/reference/formats.md section 3). The slices of a decoded Message alias the block.
 type Message struct {
 	ID       [16]byte
-	TxID     []byte // empty: the producer sent none
+	TxID     []byte // empty if the producer sent no transaction ID
 	Trace    []byte // nil or 16 bytes
-	Producer []byte // empty: none
-	Payload  []byte // as the producer sent it; empty: no payload
+	Producer []byte // empty if the record names no producer
+	Payload  []byte // as the producer sent it; may be empty
 }
 
 const (
@@ -53,9 +53,9 @@ func appendString(dst, s []byte) []byte {
 	return append(dst, s...)
 }
 
-// Messages yields the records of a block in offset order. Decoding is strict: every yielded record
-// would be encoded to the same bytes again. Any other input ends the sequence with an error that
-// wraps record.ErrCorrupt.
+// Messages yields the records of a block in offset order. Decoding is strict: a record is accepted
+// only if encoding it again gives the same bytes. Any other input ends the sequence with an error
+// that wraps record.ErrCorrupt.
 func Messages(block []byte) iter.Seq2[Message, error] {
 	return func(yield func(Message, error) bool) {
 		for rest := block; len(rest) > 0; {
@@ -73,8 +73,8 @@ func Messages(block []byte) iter.Seq2[Message, error] {
 	}
 }
 
-// MessagesOf yields the records of a Body from Bodies, including the fields that a record.Record
-// does not have.
+// MessagesOf yields the records of a Body that Store.Bodies has passed to its callback, including
+// the fields that a record.Record does not have.
 func MessagesOf(b record.Body) iter.Seq2[Message, error] { return Messages(b.(*frameBody).block) }
 
 var (
@@ -222,7 +222,8 @@ func countMessages(block []byte) (int, error) {
 	return n, nil
 }
 
-// load verifies that frame matches the listed append and points b at its records.
+// load verifies that frame, the stored form of an append, matches the append in the listing. It
+// then points b at the frame's records.
 func (b *frameBody) load(frame []byte, list *record.Listing, a record.Append) error {
 	h, block, err := decodeFrame(frame)
 	if err != nil {

@@ -61,8 +61,8 @@ func TestMalformedRecordBlockIsRejected(t *testing.T) {
 	}
 }
 
-// FuzzMessages checks that arbitrary bytes never cause a panic, that what decodes encodes back to
-// the same bytes, and that walking and counting agree.
+// FuzzMessages checks that arbitrary bytes never cause a panic. The records that decode must encode
+// back to the same bytes, and Messages and countMessages must agree.
 func FuzzMessages(f *testing.F) {
 	f.Add([]byte(nil))
 	f.Add(AppendMessage(nil, Message{ID: testID, Payload: []byte(`{"a":1}`)}))

@@ -15,10 +15,14 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. The tail is the
+// position at which a queue's log ends. The replicated state stores each tail. A sealed segment is
+// full and has an index file. The open segment still receives appends.
+
 // queueRecovery recovers one queue at startup. Attach verifies everything up to the tail without
 // modifying the disk. Reconcile makes the changes below, once the caller knows that the raft log
-// contains the data to be removed. After a crash between any two steps, a restart with the same
-// tail reaches the same result.
+// can replay everything after the tail. After a crash between any two steps, a restart with the
+// same tail reaches the same result.
 //
 //  1. Remove temporary files.
 //  2. Rebuild missing indexes: write to a temporary name, sync, rename.
@@ -29,7 +33,7 @@ type queueRecovery struct {
 	log            *queueLog
 	tail           Tail
 	dropped        DroppedSet
-	segments       map[uint32]int64 // number -> length of the .seg file
+	segments       map[uint32]int64 // length of each .seg file, by segment number
 	indexes        map[uint32]bool
 	tempFiles      []string       // names of temporary files
 	missingIndexes []missingIndex // indexes that must be rebuilt
@@ -40,15 +44,16 @@ type queueRecovery struct {
 // missingIndex identifies a sealed segment without a usable index.
 type missingIndex struct {
 	seg uint32
-	end int64 // end of its frames
+	end int64 // file offset at which the segment's frames end
 }
 
-// Attach loads and verifies the files of a queue at startup, without modifying them. tail and
-// dropped come from the state. The files may contain more data, which Reconcile removes along with
-// dropped segments. If the files contain less, the error is ErrShort. Corruption in the scanned
-// data before the tail, or a tail that is not at a frame boundary, gives an error that wraps
-// record.ErrCorrupt and names the file and offset. Until Reconcile, only the queue's last timestamp
-// can be read.
+// Attach loads and verifies the files of a queue at startup, without modifying them. The arguments
+// tail and dropped come from the state. Until Reconcile, only the queue's last timestamp can be
+// read.
+//   - If the files go on after the tail, Reconcile removes the rest, along with dropped segments.
+//   - If the files end before the tail, the error is ErrShort.
+//   - If the scanned data is corrupt, or the tail is inside a frame, the error wraps
+//     record.ErrCorrupt and names the file and offset.
 func (s *Store) Attach(queue record.QueueID, tail Tail, dropped DroppedSet) error {
 	s.mu.Lock()
 	known := s.queues[queue]
@@ -96,8 +101,8 @@ func (s *Store) LastTimestamp(queue record.QueueID) record.Micros {
 
 // Reconcile makes the disk match what was attached. In each attached queue it removes everything
 // after the tail and writes missing indexes. The directories of all other queues are removed: these
-// queues were created by entries that the state will apply again. Call Reconcile once, after the
-// last Attach and before the first Append.
+// queues were created by raft entries that the state will apply again. Call Reconcile once, after
+// the last Attach and before the first Append.
 func (s *Store) Reconcile() error {
 	if err := s.makeDir(s.opts.Dir); err != nil {
 		return err
@@ -203,10 +208,10 @@ func (r *queueRecovery) verify() error {
 type loadedSegment struct {
 	seg             uint32
 	firstTS, lastTS record.Micros
-	sealed          *sealedSegment // nil: the segment is open
-	needsIndex      bool           // its index must be rebuilt
-	end             int64          // end of its frames
-	entries         []byte         // only of the open segment
+	sealed          *sealedSegment // nil if the segment is open
+	needsIndex      bool           // the segment's index must be rebuilt
+	end             int64          // file offset at which the segment's frames end
+	entries         []byte         // index entries; set only for the open segment
 }
 
 // addSegment adds a segment to the log. Segments must be added in ascending order.
@@ -304,8 +309,8 @@ func (r *queueRecovery) readIndex(seg uint32) (*sealedSegment, error) {
 	return sealed, nil
 }
 
-// readFile reads a whole file into a reused buffer: there are thousands of files, of megabytes
-// each.
+// readFile reads a whole file into a reused buffer, because there may be thousands of index files
+// of several megabytes each.
 func (r *queueRecovery) readFile(f vfs.File) ([]byte, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -349,7 +354,7 @@ func (r *queueRecovery) buildIndex(seg uint32, entries []byte) []byte {
 }
 
 // rebuildIndex rewrites the index of a sealed segment. It scans the segment a second time, because
-// keeping all rebuilt indexes since Attach would take too much memory.
+// keeping all indexes from Attach's scan would take too much memory.
 func (r *queueRecovery) rebuildIndex(missing missingIndex) error {
 	entries, err := r.scan(missing.seg, missing.end)
 	if err != nil {
@@ -378,9 +383,10 @@ func (r *queueRecovery) loadOpen(seg uint32) (loadedSegment, error) {
 	}, nil
 }
 
-// truncateToTail removes everything after the tail, and makes this and the rebuilt indexes durable.
+// truncateToTail removes everything after the tail, and makes the removals and the rebuilt indexes
+// durable.
 func (r *queueRecovery) truncateToTail() error {
-	// Indexes first, then segments, each from the highest number down.
+	// Remove the indexes first and then the segments, each from the highest number down.
 	slices.SortFunc(r.obsolete, func(x, y string) int { return compareNames(y, x) })
 	for i, name := range r.obsolete {
 		if i > 0 && isIndex(r.obsolete[i-1]) && !isIndex(name) {

@@ -13,6 +13,9 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. The tail is the
+// position at which a queue's log ends.
+
 func readFile(t testing.TB, fsys vfs.FS, path string) []byte {
 	t.Helper()
 	f, err := fsys.Open(path)
@@ -41,8 +44,8 @@ func putFile(t testing.TB, fsys vfs.FS, path string, b []byte) {
 
 const queue1Dir = "data/segments/0000000000000001/"
 
-// A torn write may end at any byte of the last frame. Recovery to the tail before that frame
-// truncates the file; recovery to the tail after it reports the missing data.
+// A torn write may end at any byte of the last frame. If the state's tail is before that frame,
+// recovery truncates the file. If the tail is after the frame, recovery reports the missing data.
 func TestTornTailIsTruncatedOrReported(t *testing.T) {
 	fsys := vfs.NewMem()
 	s := openStore(t, fsys, 0)
@@ -90,8 +93,8 @@ func TestTornTailIsTruncatedOrReported(t *testing.T) {
 	}
 }
 
-// Attach can go back to every earlier tail, in memory and on disk: it truncates the file and
-// removes higher segments.
+// Recovery can go back to any earlier tail: it truncates the tail's segment, and removes later
+// segments. The test runs on an in-memory file system and on a real disk.
 func TestAttachToEveryTail(t *testing.T) {
 	for _, kind := range []string{"memory", "disk"} {
 		t.Run(kind, func(t *testing.T) {
@@ -229,8 +232,8 @@ func TestAttachReportsMissingData(t *testing.T) {
 	}
 }
 
-// An index from an earlier incarnation of the segment (same name, other frames) is detected and
-// rebuilt.
+// An index file may be left from an earlier segment that had the same name but different frames.
+// Recovery detects such an index and rebuilds it.
 func TestStaleIndexIsRebuilt(t *testing.T) {
 	a, b := vfs.NewMem(), vfs.NewMem()
 	sa := openStore(t, a, 600)
@@ -255,9 +258,9 @@ func TestStaleIndexIsRebuilt(t *testing.T) {
 	requireFrames(t, s, 1, want)
 }
 
-// Attach alone changes nothing, because the caller checks between Attach and Reconcile whether the
-// log has the data after the tails. Reconcile then removes the temporary file and the unknown
-// queue, rebuilds the lost index, and truncates the file at the tail.
+// Attach alone changes nothing, because the caller must first check that the raft log can replay
+// the data after the tails. Reconcile then removes the temporary file and the unknown queue,
+// rebuilds the lost index, and truncates the file at the tail.
 func TestAttachChangesNothing(t *testing.T) {
 	fsys := vfs.NewMem()
 	s := openStore(t, fsys, 600)

@@ -10,7 +10,11 @@ import (
 	"queen/stages/record"
 )
 
-// scanBufferSize is how much a scan reads at once. Longer bodies are skipped without reading them.
+// A frame is one append as a segment file stores it: a header and the records. An index entry
+// describes one frame, including where the frame is in the file.
+
+// scanBufferSize is how much a scan reads at once. A scan needs only the frame headers, so it skips
+// the rest of a longer frame.
 const scanBufferSize = 256 << 10
 
 // scanner reads a file at increasing offsets through one buffer.
@@ -53,9 +57,9 @@ func readFull(f io.ReaderAt, path string, b []byte, off int64) error {
 	return corruptionError(path, off+int64(n), err)
 }
 
-// scanSegment reads all frame headers below size and returns their entries. size must be the end of
-// a frame: a frame that extends beyond size gives a ShortError. Bodies are not read or verified
-// here; their readers do that.
+// scanSegment reads the frame headers in the first size bytes of a segment, and returns their index
+// entries. size must be the end of a frame: a frame that extends beyond size gives a ShortError.
+// The records are not verified here, but later, when they are read.
 func scanSegment(fs vfs.FS, path string, size int64, queue record.QueueID, seg uint32) ([]byte, error) {
 	f, err := fs.Open(path)
 	if err != nil {

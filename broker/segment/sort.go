@@ -8,12 +8,16 @@ import (
 	"queen/stages/record"
 )
 
-// sortedBlockLen is how many entries of the open segment share one sorted list. The value limits
-// the linear part of a lookup in memory.
+// An entry describes one append of a segment, and its base is the offset of the append's first
+// record. Entries are in file order, and a position is an entry's number in that order.
+
+// sortedBlockLen is the number of entries in a block. The segment that still receives appends gets
+// one sorted list of positions per full block. So a lookup scans at most this many unsorted
+// entries.
 const sortedBlockLen = 4096
 
-// sortBlocks adds, for each block of entries that has become full, a list of its positions sorted
-// by (partition, base).
+// sortBlocks extends sorted with one list for each block that has become full. A list has the
+// block's positions, sorted by (partition, base).
 func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 	n := len(entries) / entryLen
 	for first := len(sorted) * sortedBlockLen; n-first >= sortedBlockLen; first += sortedBlockLen {
@@ -27,9 +31,10 @@ func sortBlocks(sorted [][]uint32, entries []byte) [][]uint32 {
 }
 
 // sortedPositions returns the positions of the entries, sorted by (partition, base). Bases already
-// increase within a partition, so a stable sort by partition is enough. A radix sort over the bytes
-// in which the partition IDs differ takes 5 to 20 ns per entry, against 100 ns for a comparison
-// sort, which is the fallback if the bases do not increase.
+// increase within a partition, so a stable sort by partition is enough. The function uses a radix
+// sort over the bytes in which the partition IDs differ. That takes 5 to 20 ns per entry, against
+// 100 ns for a comparison sort. If the bases do not increase after all, it falls back to the
+// comparison sort.
 func sortedPositions(entries []byte) []uint32 {
 	n := len(entries) / entryLen
 	positions := make([]uint32, n)

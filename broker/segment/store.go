@@ -17,10 +17,11 @@ import (
 type Options struct {
 	FS  vfs.FS
 	Dir string // holds one directory per queue; Reconcile creates it if missing
-	// SealBytes is the size at which a segment is sealed; 0 means DefaultSealBytes. It may change
-	// between restarts.
+	// SealBytes is the size at which a segment is sealed: the segment gets an index file, and
+	// appends go to a new open segment. 0 means DefaultSealBytes. The size may change between
+	// restarts.
 	SealBytes  int64
-	Generation uint32 // part of every Ref; must change with each startup, restore and rewrite
+	Generation uint32 // part of every record.Ref; must change with each startup, restore and rewrite
 }
 
 // Tail is the end of a queue's log: the number of the last segment and the length of its file in
@@ -35,8 +36,8 @@ type Frame struct {
 	Partition record.PartitionID
 	TS        record.Micros
 	Base      int64 // offset of the first record
-	Count     int32 // records, at least 1
-	Weight    int32 // bytes, see record.Weight
+	Count     int32 // number of records, at least 1
+	Weight    int32 // size of the records in bytes, as record.Weight counts it
 	Flags     uint32
 	Body      []byte
 }
@@ -66,10 +67,10 @@ func corruptionError(file string, off int64, cause error) error {
 
 // Store holds the segment logs of all queues of one node.
 //
-// One goroutine, the state machine, calls Attach, Reconcile and Append. Sync, View, Bodies and all
-// methods of a View may run concurrently on any goroutine. mu guards what they share: the map of
-// queues, and the fields of each log that View copies. The writer reads these fields without mu,
-// because only the writer changes them.
+// One goroutine, the writer, belongs to the state machine and calls Attach, Reconcile and Append.
+// Sync, View, Bodies and all methods of a View may run concurrently on any goroutine. mu guards
+// what the writer shares with the other goroutines: the map of queues, and the fields of each log
+// that View copies. The writer reads these fields without mu, because only the writer changes them.
 //
 //	Append: encode frames -> one WriteAt -> mark dirty -> publish under mu -> seal when full
 //	Sync:   take the dirty lists under mu -> fsync files, then directories -> close sealed files
@@ -101,8 +102,8 @@ type Store struct {
 	startWriteback func(f vfs.File, from, length int64) // durable.StartWriteback, except in tests
 }
 
-// queueLog is the log of one queue. Views hold shorter copies of its slices, so the slices only
-// grow or are replaced (Drop).
+// queueLog is the log of one queue. Views share the memory of its slices, so existing elements must
+// never change. A slice may only grow, or be replaced as a whole.
 type queueLog struct {
 	id        record.QueueID
 	dir       string
@@ -110,12 +111,12 @@ type queueLog struct {
 	sealed    []*sealedSegment // all sealed segments except the dropped ones
 	dropped   DroppedSet
 	open      bool   // segment tail.Seg accepts appends
-	entries   []byte // of the open segment: entryLen bytes per frame, in file order
+	entries   []byte // index of the open segment: entryLen bytes per frame, in file order
 	sorted    [][]uint32
 	lastTS    record.Micros // timestamp of the last frame, or record.Beginning if there is none
 	maxWeight int32         // see View.MaxWeight
 	tail      Tail
-	file      *appendFile // of the open segment; nil until the first append
+	file      *appendFile // the open segment's file; nil until the first append
 }
 
 // Open returns a Store without accessing the disk. Call Attach for each queue and then Reconcile
@@ -232,7 +233,8 @@ func framesLen(frames []Frame) (n int64) {
 	return n
 }
 
-// sortedFor returns the sorted blocks to extend when frames are appended to this segment.
+// sortedFor returns the sorted lists of index entries (sort.go) that an append to segment seg must
+// extend. A new segment has none.
 func (q *queueLog) sortedFor(seg uint32) [][]uint32 {
 	if q.tail.Seg != seg {
 		return nil

@@ -19,6 +19,11 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. A sealed segment is
+// full and has an index file. The open segment still receives appends. The open segment's index is
+// in memory. It consists of sorted blocks, followed by the newest entries, which are not sorted
+// yet.
+
 func TestRoundTripSealReopen(t *testing.T) {
 	for seal, calls := range map[int64]int{1 << 30: 3000, 30_000: 1000, 1: 60} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -105,7 +110,7 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 			t.Errorf("Find(%d, 0) in an unknown partition: %v %v", p+1, ok, err)
 		}
 	}
-	for h, err := range v.Headers(0, maxMicros) { // a consumer that stops early
+	for h, err := range v.Headers(0, maxMicros) { // also check that the loop can stop early
 		if err != nil || h != all[0] {
 			t.Error(h, err)
 		}
@@ -113,8 +118,8 @@ func TestLookupsMatchLinearSearch(t *testing.T) {
 	}
 }
 
-// First gives the same results as a plain search, over sealed and open segments, sorted blocks and
-// recent entries.
+// First gives the same results as a linear search. The test covers sealed segments, and both the
+// sorted and the unsorted entries of the open segment.
 func TestFirstMatchesLinearSearch(t *testing.T) {
 	for seal, calls := range map[int64]int{60_000: 2500, 1 << 30: 5000, 1: 80} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -147,8 +152,8 @@ func TestFirstMatchesLinearSearch(t *testing.T) {
 	}
 }
 
-// TestFirstAppendsMatchesFirst checks that a search for several partitions gives the same as one
-// for each of them, whether they appear early or late.
+// TestFirstAppendsMatchesFirst checks that FirstAppends gives the same results as one call of First
+// per partition, whether a partition appears early or late in the log.
 func TestFirstAppendsMatchesFirst(t *testing.T) {
 	for seal, calls := range map[int64]int{60_000: 2500, 600_000: 7000, 1 << 30: 5000} {
 		t.Run(fmt.Sprint(seal), func(t *testing.T) {
@@ -183,7 +188,7 @@ func TestFirstAppendsMatchesFirst(t *testing.T) {
 	}
 }
 
-// Find searches the recent entries and the sorted blocks of the open segment.
+// Find searches both the sorted and the unsorted entries of the open segment.
 func TestFindInOpenSegment(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 1<<30)
 	gen := newFrameGenerator(2, 300)
@@ -271,7 +276,8 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 		t.Errorf("generation: %v", err)
 	}
 	list := NewListing(1, hs)
-	// A frame of another partition is rejected even if its fingerprint happens to match.
+	// A frame of another partition is rejected even if the checksum of its header matches the
+	// listing.
 	list.Partitions[list.Appends[2].Partition].ID++
 	if err := s.Bodies(t.Context(), &list, list.Appends[2:3], discard); !errors.Is(err, record.ErrCorrupt) {
 		t.Errorf("another partition in the table: %v", err)
@@ -290,8 +296,8 @@ func TestBodiesRejectsMismatchedListing(t *testing.T) {
 	}
 }
 
-// A body whose number of records is not Count is rejected although its checksums are correct,
-// whether all, some or none of its records are read.
+// A frame with more or fewer records than its Count is rejected, although its checksums are
+// correct. That holds whether the callback reads all, some or none of the records.
 func TestWrongRecordCountIsDetected(t *testing.T) {
 	for _, delta := range []int32{1, -1} {
 		s := openStore(t, vfs.NewMem(), 0)
@@ -383,8 +389,9 @@ func TestWriteErrorIsPermanent(t *testing.T) {
 	}
 }
 
-// An fsync that fails during eviction must fail the very next Sync, even before the append has
-// returned, because Linux reports the error only once.
+// When too many files are open, an append syncs and closes some of them. If such an fsync fails,
+// the very next Sync must fail too, even before the append has returned. The store has to remember
+// the error, because Linux reports it only once.
 func TestFsyncErrorDuringEvictionFailsNextSync(t *testing.T) {
 	disk := &faultInjector{kind: errorfs.OpFileSync, name: ".seg"}
 	s := openStore(t, errorfs.Wrap(vfs.NewMem(), disk), 1<<20)
@@ -401,12 +408,12 @@ func TestFsyncErrorDuringEvictionFailsNextSync(t *testing.T) {
 	}
 }
 
-// Write-back of each MiB of a segment is started once, by the append that fills it.
+// Write-back of each MiB of a segment is started once, by the append that completes that MiB.
 func TestWritebackStartsOncePerMiB(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 5*writebackBytes)
 	gen := newFrameGenerator(1, 3)
 	var file vfs.File
-	var end int64 // end of the range of file for which write-back was started
+	var end int64 // write-back of the current file was started up to this offset
 	s.startWriteback = func(f vfs.File, from, length int64) {
 		if f != file {
 			file, end = f, 0
@@ -459,8 +466,8 @@ func TestOpenFilesAreBounded(t *testing.T) {
 	}
 }
 
-// Neither sealing a segment nor creating a queue causes an fsync, because every push waits for the
-// one that is being applied.
+// Neither sealing a segment nor creating a queue causes an fsync. Such an fsync would delay all
+// pushes, because pushes are applied one at a time.
 func TestAppendDoesNotFsync(t *testing.T) {
 	const queues = 2 * testAppendFiles
 	var syncs []string
@@ -487,8 +494,8 @@ func TestAppendDoesNotFsync(t *testing.T) {
 	}
 }
 
-// When the limit on open files is reached, an append waits for the fsync of a few files, not of
-// all, and not for a concurrent Sync.
+// When the limit on open files is reached, an append waits for the fsync of only a few files. The
+// append does not wait for a concurrent Sync.
 func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	var syncs atomic.Int64
 	started, resume := make(chan struct{}), make(chan struct{})
@@ -547,7 +554,7 @@ func TestEvictionDelaysAppendOnlyBriefly(t *testing.T) {
 	}
 }
 
-// Sealed segments leave the list of append files once they are durable.
+// Sync closes the files of sealed segments once they are durable.
 func TestSyncClosesSealed(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 1)
 	gen := newFrameGenerator(1, 3)

@@ -10,7 +10,8 @@ import (
 // verifyBatch is about how many appends Verify lists at once, which bounds its memory.
 const verifyBatch = 1 << 16
 
-// Verify reads every frame of an attached queue, with the checks and errors of Bodies.
+// Verify reads every append of an attached queue. It makes the same checks as Bodies, and returns
+// the same errors.
 func (s *Store) Verify(ctx context.Context, queue record.QueueID) error {
 	view := s.View(queue)
 	from := record.Beginning

@@ -14,6 +14,11 @@ import (
 	"queen/stages/record"
 )
 
+// A frame is one append as a segment file stores it: a header and the records. A sealed segment is
+// full and has an index file. The open segment still receives appends. An index entry describes one
+// frame, including where the frame is in the file. Index files are verified in chunks of 32
+// entries.
+
 // View is a snapshot of a queue's log. It is a value, and does not change while the log grows. Many
 // goroutines may use it until the store is closed.
 //
@@ -26,14 +31,14 @@ type View struct {
 	queue   record.QueueID
 	dir     string
 	sealed  []*sealedSegment
-	entries []byte     // of the open segment, whose number is tail.Seg
-	sorted  [][]uint32 // each block has sortedBlockLen positions
+	entries []byte     // index entries of the open segment, whose number is tail.Seg
+	sorted  [][]uint32 // for each full block of entries, the entry numbers by partition (sort.go)
 	tail    Tail
 	weight  int32 // see MaxWeight
 }
 
-// MaxWeight returns an upper bound for the weight of any append in the view. The bound may come
-// from an append that was removed, so nodes can have different values.
+// MaxWeight returns an upper bound for the size (Frame.Weight) of any append in the view. The bound
+// may come from an append that was removed, so nodes can have different values.
 func (v View) MaxWeight() int32 { return v.weight }
 
 // Tail returns the end of the view.
@@ -208,13 +213,12 @@ type FirstAppend struct {
 // for one partition.
 const searchCost = 1000
 
-// FirstAppends finds, for each of these partitions, the oldest append timestamped at or after from.
+// FirstAppends finds, for each of these partitions, the oldest append with a timestamp >= from.
 // Every partition must have such an append.
 //
 // Most partitions of a busy queue appear early, so FirstAppends scans the entries in timestamp
-// order. It switches to First for the remaining partitions as soon as that is cheaper. The scan
-// ends after searchCost entries per partition at the latest, so the cost does not grow with the
-// log.
+// order. It switches to First for the remaining partitions as soon as First is cheaper. The scan
+// reads at most searchCost entries per partition, so the cost does not grow with the log.
 func (v View) FirstAppends(parts []FirstAppend, from record.Micros) error {
 	missing := partitionMap{limit: uint64(2*len(parts)) + 1024}
 	for i := range parts {
@@ -269,10 +273,10 @@ func (v View) List(ctx context.Context, from, before record.Micros) (record.List
 }
 
 // ListSpans lists the appends of some spans, which are in order and do not overlap. The caller
-// fills in K, Start, End, Lost and the names of the partitions.
+// fills in the listing's fields K, Start, End and Lost, and the names of the partitions.
 //
-// This is the inner loop of a window's listing: it takes about 20 ns per append, allocates its
-// memory once, and keeps nothing but the list.
+// ListSpans is the inner loop when a sink lists a window. It takes about 20 ns per append,
+// allocates its memory once, and keeps nothing but the list.
 func (v View) ListSpans(ctx context.Context, spans []retention.Span) (record.Listing, error) {
 	capacity := 0
 	for _, span := range spans {
@@ -315,8 +319,8 @@ func (v View) openEntriesInRange(from, before record.Micros) []byte {
 	return v.entries[first*entryLen : max(first, index(before))*entryLen]
 }
 
-// scanRange calls fn with the entries of from <= TS < before in timestamp order, in pieces of one
-// segment each, until fn returns false or an error.
+// scanRange calls fn with the entries that have from <= TS < before, in timestamp order, until fn
+// returns false or an error. Each call gets entries of only one segment.
 func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries []byte) (more bool, err error)) error {
 	for _, sealed := range v.sealed {
 		first, last := sealed.chunkRange(from, before)
@@ -340,9 +344,10 @@ func (v View) scanRange(from, before record.Micros, fn func(seg uint32, entries 
 	return err
 }
 
-// DeadSegments returns the segments that lie below a position and hold no live append. live gets
-// the first and the last timestamp of a segment, and reports whether anything between them is still
-// needed. The open segment is included only if the whole segment lies below the position.
+// DeadSegments returns the segments that end at or before the position below, and hold no append
+// that is still needed. The callback live gets the first and the last timestamp of a segment, and
+// reports whether anything between them is still needed. The open segment is included only if the
+// whole segment lies below the position.
 func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool) (segs []uint32) {
 	for _, sealed := range v.sealed {
 		if (sealed.seg < below.Seg || (sealed.seg == below.Seg && sealed.size <= below.Len)) &&
@@ -357,7 +362,7 @@ func (v View) DeadSegments(below Tail, live func(first, last record.Micros) bool
 	return segs
 }
 
-// OldestTimestamp returns the timestamp of the first append at or after from. It reads at most one
+// OldestTimestamp returns the timestamp of the first append with TS >= from. It reads at most one
 // chunk of an index file.
 func (v View) OldestTimestamp(from record.Micros) (record.Micros, bool, error) {
 	i := sort.Search(len(v.sealed), func(i int) bool { return v.sealed[i].lastTS >= from })
