@@ -7,11 +7,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// ErrBackupRunning means that a node is already sending a backup, which is the stream of Send.
+// ErrBackupRunning means that a node is already sending a backup. A backup is the stream that Send
+// returns.
 var ErrBackupRunning = errors.New("this node is already sending a backup")
 
-// Verify reads the stream of Send to its end, and returns its manifest if the stream is complete
-// and all its checksums match. It stores nothing.
+// Verify reads a stream from Send to the end. If the stream is complete and all its checksums
+// match, Verify returns the snapshot's manifest. Verify stores nothing.
 func Verify(stream io.Reader) (*Manifest, error) {
 	r := &Receiver{create: func(string) (syncWriter, error) { return discardFile{}, nil }}
 	if _, err := io.Copy(r, stream); err != nil {

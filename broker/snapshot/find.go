@@ -18,16 +18,16 @@ import (
 // pendingName is the directory of a snapshot that is being taken.
 const pendingName = "new"
 
-// VerifyDir is a scratch directory in the snapshot root, where a snapshot can be restored to verify
-// it. Clean removes it.
+// VerifyDir is a scratch directory in the snapshot root, where a snapshot can be restored as a
+// test. Clean removes the directory.
 const VerifyDir = "trial"
 
 // Info describes a snapshot on disk.
 type Info struct {
 	Dir      string
 	Name     string    // directory name, made from the index
-	Index    uint64    // last index that its state has applied
-	Manifest *Manifest // nil if it cannot be read
+	Index    uint64    // last raft index that the snapshot's state has applied
+	Manifest *Manifest // nil if the manifest cannot be read
 	Err      error     // why the snapshot must not be used; names the file
 }
 
@@ -40,8 +40,8 @@ func parseDirName(name string) (index uint64, ok bool) {
 
 // Find returns the snapshots in a directory, newest first, and checks each one
 // (docs/reference/formats.md section 6.2). The check reads only the small files, and compares the
-// lengths of all other files. A missing directory has no snapshots. A cluster ID of zeros belongs
-// to a node that does not know its cluster ID yet, and matches any snapshot.
+// lengths of all other files. A missing directory has no snapshots. A node that does not know its
+// cluster ID yet passes zeros, which match any snapshot.
 func Find(disk vfs.FS, root string, clusterID [16]byte) ([]Info, error) {
 	names, err := listDir(disk, root)
 	if err != nil {
@@ -135,10 +135,10 @@ func (f File) check(disk vfs.FS, path string) error {
 	return err
 }
 
-// PinnedBytes returns the size of the files that only the snapshot keeps on disk: files that pebble
-// has since rewritten, and segments whose records were removed, as reported by gone. PinnedBytes is
-// called every few seconds, and there may be ten thousand queues, so it lists only the state's
-// directory.
+// PinnedBytes returns the size of the files that only the snapshot keeps on disk. These are the
+// files that pebble has since rewritten, and the segments that the callback gone reports as
+// removed. PinnedBytes does not list the segment directories, because it is called every few
+// seconds and there may be ten thousand queues.
 func (m *Manifest) PinnedBytes(
 	disk vfs.FS, stateDir string, gone func(queue record.QueueID, seg uint32) bool,
 ) (n int64, err error) {

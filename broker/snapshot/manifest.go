@@ -24,7 +24,7 @@ type Manifest struct {
 	ClusterID    [16]byte // stored as "seed"
 	Applied      uint64   // raft index of the last entry that the state has applied
 	Term         uint64   // term of that entry
-	MembersIndex uint64   // index of the latest configuration entry
+	MembersIndex uint64   // raft index of the latest configuration entry, which lists the members
 	Members      []byte   // data of that entry
 	Files        []File   // in path order
 }
@@ -32,8 +32,8 @@ type Manifest struct {
 // File is one file of a snapshot.
 type File struct {
 	Path        string // relative to the snapshot's directory, with slashes
-	Length      int64  // bytes; a segment may be longer
-	HasChecksum bool   // false: the file format has its own checksums
+	Length      int64  // in bytes; a segment file may have grown since the snapshot
+	HasChecksum bool   // false if the file's format has its own checksums
 	Checksum    uint32 // CRC32C of the whole file
 }
 

@@ -53,8 +53,8 @@ func TestManifestMatchesDocumentedFormat(t *testing.T) {
 	}
 }
 
-// TestCorruptManifestIsRejected checks that a truncated manifest and one with a flipped bit are
-// rejected.
+// TestCorruptManifestIsRejected checks that a manifest is rejected if it is truncated or has a
+// flipped bit.
 func TestCorruptManifestIsRejected(t *testing.T) {
 	for i := range exampleText {
 		if _, err := decode([]byte(exampleText[:i])); err == nil {
@@ -74,8 +74,8 @@ func TestCorruptManifestIsRejected(t *testing.T) {
 	}
 }
 
-// FuzzManifest checks that an accepted manifest, with its checksum corrected, is exactly what would
-// be written.
+// FuzzManifest corrects the checksum of each input, and then decodes the input. Any manifest that
+// decodes must encode back to the same bytes.
 func FuzzManifest(f *testing.F) {
 	f.Add([]byte(exampleText))
 	f.Add([]byte("queen snapshot 1\nseed \napplied -1\nterm 1\nmembers 1 \nfile 1 - ../x\n"))

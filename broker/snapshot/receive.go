@@ -19,14 +19,14 @@ import (
 const incomingName = "incoming"
 
 // Receiver receives the stream of Send and builds a snapshot from it. If anything goes wrong, no
-// snapshot was added, and the existing snapshots are unchanged.
+// snapshot is added, and the existing snapshots are unchanged.
 //
 // The manifest and checksums are collected in buf until they are complete; file content is written
 // to disk as it arrives.
 type Receiver struct {
 	disk vfs.FS
 	root string
-	want Manifest // the expected ClusterID (zeros: any), Applied (0: any) and Term
+	want Manifest // the expected ClusterID, Applied and Term; a zero ClusterID or Applied matches any
 	// create creates a file, given its path in the manifest.
 	create func(path string) (syncWriter, error)
 
@@ -38,7 +38,7 @@ type Receiver struct {
 	// scratch holds a copy of the caller's bytes, because vfs.File.Write may modify its argument.
 	scratch []byte
 	sum     hash.Hash32
-	err     error // the first error: nothing is accepted after it
+	err     error // the first error; no more bytes are accepted afterwards
 }
 
 // syncWriter is the part of a file that a Receiver needs.
@@ -47,7 +47,8 @@ type syncWriter interface {
 	Sync() error
 }
 
-// Receive begins to receive the snapshot of an entry. It removes the remains of an earlier attempt.
+// Receive begins to receive the snapshot with the given raft index (applied) and term. It removes
+// the remains of an earlier attempt.
 func Receive(disk vfs.FS, root string, clusterID [16]byte, applied, term uint64) (*Receiver, error) {
 	if err := disk.MkdirAll(root, 0o755); err != nil {
 		return nil, fmt.Errorf("receive snapshot: %w", err)

@@ -28,7 +28,7 @@ func Restore(disk vfs.FS, f Info, stateDir, segmentsDir string) error {
 		switch {
 		case subdir == segmentsName:
 			links = append(links, name)
-		case subdir != stateName: // FORMAT
+		case subdir != stateName: // the FORMAT file is not restored
 		case isImmutable(name):
 			err = disk.Link(from, to)
 		default:

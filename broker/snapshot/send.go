@@ -12,9 +12,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The stream that carries a snapshot to another node (docs/reference/formats.md section 9.2): the
-// magic, the manifest, then each file up to its recorded length, followed by a checksum. The
-// checksums protect the transfer; the manifest has checksums for only some files.
+// A snapshot travels to another node as one stream (docs/reference/formats.md section 9.2). The
+// stream has the magic, the manifest, and then the files. Each file is sent up to its recorded
+// length, and is followed by a checksum. The transfer needs these checksums, because the manifest
+// has checksums for only some files.
 const (
 	streamMagic      = "QSNAP\x01"
 	checksumLen      = 4

@@ -11,8 +11,7 @@ import (
 	"queen/internal/durable"
 )
 
-// exampleStream returns the directory of a snapshot with some content, and the stream that Send
-// makes of it.
+// exampleStream creates a small snapshot, and returns its Info and the stream that Send produces.
 func exampleStream(t *testing.T) (Info, []byte) {
 	t.Helper()
 	disk := vfs.NewMem()
@@ -82,8 +81,8 @@ func receive(t *testing.T, disk vfs.FS, text []byte, chunkSize int) error {
 	return err
 }
 
-// TestSendAndReceive checks that a received snapshot is the one that was sent, in pieces of any
-// size, and passes its checks.
+// TestSendAndReceive checks that the received snapshot equals the sent snapshot and passes the
+// checks of Find. The stream may arrive in pieces of any size.
 func TestSendAndReceive(t *testing.T) {
 	_, text := exampleStream(t)
 	for _, chunkSize := range []int{1, 3, 100, 1 << 20} {
@@ -107,7 +106,7 @@ func TestSendAndReceive(t *testing.T) {
 }
 
 // TestCorruptStreamIsRejected checks that a stream that is truncated or has a flipped bit adds no
-// snapshot, and leaves the existing one.
+// snapshot, and leaves the existing snapshot intact.
 func TestCorruptStreamIsRejected(t *testing.T) {
 	_, text := exampleStream(t)
 	disk := vfs.NewMem()

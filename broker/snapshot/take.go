@@ -22,7 +22,7 @@ type Source struct {
 	FS       vfs.FS
 	Format   string // path of the data directory's FORMAT file
 	Root     string // directory of the snapshots; created if missing
-	Latest   uint64 // index of its newest complete snapshot, which is not taken again; 0: none
+	Latest   uint64 // raft index of the newest complete snapshot, or 0; Take does not repeat it
 	State    *state.State
 	Segments *segment.Store
 	Meta     func(index uint64) (raftnode.SnapshotMeta, error) // describes an entry of the raft log
@@ -34,8 +34,9 @@ var ErrNoLinks = errors.New("snapshots and raft log truncation are disabled beca
 	"support hard links: move the data directory to one that does")
 
 // Take takes a snapshot of everything that is applied at the time of the call, or a little later.
-// It returns the manifest once the snapshot is durable, or nil if nothing is new. Take copies no
-// records, and may run concurrently with everything else. After an error, no snapshot was added.
+// It returns the manifest once the snapshot is durable, or nil if nothing was applied since
+// Source.Latest. Take copies no records, and may run concurrently with everything else. After an
+// error, no snapshot was added.
 func Take(s Source) (*Manifest, error) {
 	m, err := s.take()
 	if m == nil || err != nil {
@@ -126,7 +127,7 @@ func (s Source) listState(dir string, m *Manifest) error {
 		return fmt.Errorf("snapshot: %w", err)
 	}
 	for _, name := range names {
-		if name == "LOCK" { // left by opening the checkpoint
+		if name == "LOCK" { // pebble created this file when ReadPosition opened the checkpoint
 			continue
 		}
 		f, err := s.describe(s.FS.PathJoin(dir, stateName, name))
@@ -179,7 +180,8 @@ func (s Source) finish(dir string, m *Manifest) error {
 		return err
 	}
 	to := s.FS.PathJoin(s.Root, dirName(m.Applied))
-	// An existing snapshot at this index is corrupt, or it would not have been taken again.
+	// Any existing snapshot at this index is corrupt. Otherwise it would be Source.Latest, and Take
+	// would have stopped earlier.
 	if err := s.FS.RemoveAll(to); err != nil {
 		return fmt.Errorf("snapshot: %w", err)
 	}
