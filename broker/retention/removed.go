@@ -5,9 +5,9 @@
 //
 // A queue's log is ordered by timestamp and retention is by age, so the removed records are those
 // below a cutoff. The exception is a window with an open intent, which neither retention nor a
-// delete may change (design invariant 2). When the cutoff passes such a window, its span is kept
-// until the window is committed. Records removed before the intent was written are listed in the
-// window's `lost` field, so every listing of the window is the same.
+// delete may change (design invariant 2). When the cutoff passes such a window, the window's
+// records are kept until the window is committed. Records removed before the intent was written are
+// listed in the window's `lost` field, so every listing of the window is the same.
 //
 // Read this file, then rules.go.
 package retention
@@ -27,11 +27,11 @@ func (s Span) Empty() bool { return s.From >= s.To }
 
 func (s Span) intersect(o Span) Span { return Span{From: max(s.From, o.From), To: min(s.To, o.To)} }
 
-// Removed describes what was removed from a queue: all timestamps below Below, except the
-// timestamps in the spans of Kept.
+// Removed describes which records were removed from a queue: all records with a timestamp < Below,
+// except the records within the spans in Kept.
 //
-// Invariant: the spans of Kept are not empty, are in order, do not touch, and end at or below
-// Below. Below only increases.
+// Invariants: the spans in Kept are sorted, are not empty, do not touch, and have To <= Below.
+// Below only increases.
 type Removed struct {
 	Below record.Micros // 0 means nothing was ever removed
 	Kept  []Span
@@ -61,13 +61,13 @@ func contains(spans []Span, ts record.Micros) bool {
 	return slices.ContainsFunc(spans, func(s Span) bool { return s.From <= ts && ts < s.To })
 }
 
-// Removable returns the spans that will be removed, in order, if everything below before is removed
-// except what is frozen.
+// Removable returns, in order, the spans that Remove would remove with the same arguments.
 func (r Removed) Removable(before record.Micros, frozen []Span) []Span {
 	return subtract(r.Live(record.Beginning, before), frozen)
 }
 
-// Remove returns the state after that removal.
+// Remove returns r after removing all records with a timestamp < before, except the records within
+// the frozen spans.
 func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 	var kept []Span
 	for _, k := range r.Kept {
@@ -83,7 +83,7 @@ func (r Removed) Remove(before record.Micros, frozen []Span) Removed {
 	return Removed{Below: max(r.Below, before), Kept: union(kept)}
 }
 
-// subtract returns the parts of spans that are in none of others. spans must be in order.
+// subtract returns the parts of spans that overlap no span in others. spans must be sorted.
 func subtract(spans, others []Span) []Span {
 	for _, o := range union(others) {
 		var rest []Span

@@ -21,7 +21,7 @@ func TestCutoff(t *testing.T) {
 	for name, tc := range map[string]struct {
 		rules retention.Rules
 		sinks []retention.Sink
-		end   int64 // end of the pointer that the queue is held for; 0 = not known
+		end   int64 // commit pointer of the sink in rules.Hold, in seconds; 0 means unknown
 		want  int64
 	}{
 		"nothing is set":           {retention.Rules{}, nil, 0, 0},
@@ -54,8 +54,8 @@ func TestCutoff(t *testing.T) {
 	}
 }
 
-// TestRemovedMatchesModel compares Removed with a plain set of timestamps: what exists and what is
-// removed.
+// TestRemovedMatchesModel compares Removed with a simple model: an array that says for each
+// timestamp whether it still exists.
 func TestRemovedMatchesModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	const top = 60

@@ -9,8 +9,8 @@ import (
 const (
 	second = record.Micros(1_000_000)
 
-	// holdSlack is the safety margin of a sink hold: records are kept from this long before the
-	// sink's commit pointer.
+	// holdSlack is the safety margin for Rules.Hold. Records are kept from this long before the
+	// sink's commit pointer onwards.
 	holdSlack = 60 * second
 
 	// Forever is a cutoff above every timestamp. It is used for a deleted queue.
@@ -19,13 +19,14 @@ const (
 
 // Rules are the retention options of a queue.
 type Rules struct {
-	Seconds int64  // records older than this are removed; 0 means never
-	MaxWait int64  // the same, but without regard to the hold; 0 means never
-	Hold    string // name of the sink that Seconds and Completed wait for; "" means none
+	Seconds int64  // records older than this many seconds are removed; 0 means never
+	MaxWait int64  // like Seconds, but ignores Hold
+	Hold    string // Seconds and Completed remove only what this sink has committed; "" means no sink
 	HoldMax int64  // the longest wait for that sink, in seconds
 
-	// Records older than Completed seconds are removed if they are also below CompletedBelow, up to
-	// which all consumer groups have completed everything. 0 means never.
+	// Records older than Completed seconds are removed if all consumer groups have completed them.
+	// The groups have completed every record with a timestamp < CompletedBelow. If Completed is 0,
+	// this rule is off.
 	Completed      int64
 	CompletedBelow record.Micros
 }
@@ -39,13 +40,13 @@ type Sink struct {
 	Position record.Micros // earlier records are in the lake or were skipped; initially record.Beginning
 	Open     Span          // the open window, which begins at Position; empty means none
 	Wait     record.Micros // how long all kinds of retention wait for this sink (contract S10)
-	// Retired means that no registration covers the queue any more. Wait is then 0. Losses are
-	// still recorded, so that the lake has no unexplained gap if the sink comes back.
+	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
+	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool
 }
 
-// Cutoff returns the timestamp below which records are removed. end is the tEnd of the commit
-// pointer of the sink named by Hold, and is valid only if known is true.
+// Cutoff returns the timestamp below which records are removed. end is where the last committed
+// window of the sink r.Hold ends. end is valid only if known is true.
 func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
