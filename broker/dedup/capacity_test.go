@@ -6,9 +6,9 @@ import (
 	"queen/stages/record"
 )
 
-// TestFiltersFitMemoryBudget checks the filters for 360 million IDs an hour. With an eighth of the
-// memory of a 16 GiB machine, each ID gets at least 8 bits; with a quarter of that there are still
-// some. Expired filters return their memory, and unused ones take none.
+// TestFiltersFitMemoryBudget sizes the Bloom filters for 360 million IDs an hour. With a budget of
+// 2 GiB (an eighth of a 16 GiB machine), each ID must get at least 8 bits. With 512 MiB, each ID
+// must still get 1.5 bits. Releasing the filters must return all their memory to the budget.
 func TestFiltersFitMemoryBudget(t *testing.T) {
 	const hourly, batch = 360_000_000, 16 << 10
 	for memory, minBits := range map[int64]float64{2 << 30: 8, 512 << 20: 1.5} {
@@ -52,7 +52,7 @@ func TestFiltersFitMemoryBudget(t *testing.T) {
 	}
 }
 
-// bytes returns the size of a bucket's filters.
+// bytes returns the size of the filters for one hour of IDs.
 func (b *bucket) bytes() (n int64) {
 	for i := range b.levels {
 		for _, f := range b.levels[i].filter {

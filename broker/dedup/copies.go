@@ -6,20 +6,23 @@ import (
 	"queen/stages/record"
 )
 
-// While deduplication is off, a producer may push one ID any number of times, and all its copies
-// belong to the same entry. Only the newest copy is ever found, so the older copies are removed in
-// two places:
+// While deduplication is off, a producer may push one transaction ID any number of times. All
+// copies of the ID go to the same storage entry, which could grow without bound. A search only ever
+// returns the newest copy, so the older copies are removed in two places:
 //
-//   - Store leaves out the copies that are superseded in memory. That leaves one copy per Store.
-//   - A search rewrites an entry above maxGroupBytes, which an older version may have written.
+//   - Store skips each copy that has a newer copy in memory. So each call of Store writes at most
+//     one copy per bucket (one hour of IDs).
+//   - A search rewrites any entry that is larger than maxGroupBytes. An older build may have
+//     written such an entry.
 //
-// Which entries a node reads depends on its filters and its clients. So nodes may differ in the
-// superseded copies that they still have, but a search finds the same record on every node.
+// Which entries a node reads depends on its Bloom filters and its clients. So nodes may differ in
+// the older copies that they still have, but a search finds the same record on every node.
 
-// maxGroupBytes is twice the size of a full group of distinct IDs: 114 KiB.
+// maxGroupBytes is twice the size of an entry with groupIDs distinct IDs: 114 KiB.
 const maxGroupBytes = 2 * groupIDs * recordSize
 
-// supersededOffset marks a record in memory that has a newer copy in the same bucket.
+// supersededOffset replaces the offset of a record in memory once the same bucket has a newer copy
+// of the record's ID.
 const supersededOffset = -1
 
 // Canonical returns the value of a state entry in the form that all nodes agree on: without
@@ -31,7 +34,7 @@ func Canonical(key, value []byte) []byte {
 	return withoutCopies(value)
 }
 
-// withoutCopies returns the last record of each ID in an entry, in their order.
+// withoutCopies returns the last record of each ID in an entry, in the entry's order.
 func withoutCopies(value []byte) []byte {
 	type id struct {
 		partition record.PartitionID

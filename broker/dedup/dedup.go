@@ -8,11 +8,13 @@
 // (repeated IDs), filter.go (Bloom filters), load.go (startup) and rebuild.go (rebuilding filters
 // in the background).
 //
-// One storage entry per ID would dominate the cost of a record. The newest few thousand IDs are
-// therefore buffered in memory, recovered from the segments at startup, and periodically stored
-// together. An entry holds a group of IDs whose hashes share a prefix. As a bucket grows, new IDs
-// go to levels with longer prefixes, so entries stay small even at hundreds of millions of IDs per
-// hour.
+// Writing one storage entry per ID would dominate the cost of storing a record. So the newest few
+// thousand IDs are buffered in memory, and periodically stored together. Startup recovers the
+// buffered IDs from the segments.
+//
+// A storage entry holds a group of IDs whose hashes share a prefix. All groups with the same prefix
+// length form a level. As a bucket grows, new IDs go to levels with longer prefixes. So entries
+// stay small, even at hundreds of millions of IDs per hour.
 package dedup
 
 import (
@@ -68,10 +70,10 @@ type Tx interface {
 // ID is inserted.
 type Shared struct {
 	ClusterID    [16]byte // salts the hash so that producers cannot choose an ID's group
-	FilterBudget int64    // bytes still available for filters; a level whose filter does not fit has none
+	FilterBudget int64    // bytes still available for Bloom filters; a filter that does not fit is not built
 
 	heapBytes int64 // bytes of filters on the Go heap
-	recent    int   // IDs that are only in memory
+	recent    int   // number of IDs that are only in memory
 }
 
 // RecentCount returns how many IDs of all queues are only in memory.
@@ -80,10 +82,12 @@ func (s *Shared) RecentCount() int { return s.recent }
 // Index finds the IDs of one queue.
 //
 // Invariants:
-//   - An ID is either in recent or in storage, and every recent ID is newer than any stored ID.
-//   - Between raft entries, all recent IDs belong to the newest bucket. The recent IDs are the IDs
-//     of the frames after the queue's dedup marker (table U): broker/state calls Store in the raft
-//     entry that starts a new bucket.
+//   - An ID is either in the field recent or in storage, and every recent ID is newer than any
+//     stored ID.
+//   - Between raft entries, all recent IDs belong to the newest bucket, because broker/state calls
+//     Store in each raft entry that starts a bucket. broker/state also records how much of the
+//     queue's log has its IDs in storage (table U). The recent IDs are those of the records after
+//     that point.
 //   - Only an insert starts a bucket, so the buckets can be derived from storage.
 //   - Filters are only an optimization: the same IDs are found without them.
 type Index struct {
@@ -96,11 +100,11 @@ type Index struct {
 
 type bucket struct {
 	number uint32
-	stored uint64  // IDs in its levels; only known for the newest bucket
+	stored uint64  // number of IDs in the levels; after startup, known only for the newest bucket
 	levels []level // in ascending order, the order in which they were filled
-	legacy *level  // entries with one ID each, older than the levels; nil if there are none
+	legacy *level  // entries of older builds, with one ID each; nil if there are none
 
-	loadedBytes int64 // estimated size of its levels at startup
+	loadedBytes int64 // size of the levels at startup, estimated
 }
 
 // level is a set of groups with the same hash prefix length.
@@ -120,7 +124,8 @@ func NewIndex(queue record.QueueID, shared *Shared) *Index {
 func (x *Index) Reserve(ids int) { x.recent.reserve(ids) }
 
 // Insert records an ID with its record, which must be the newest of the queue. If the record begins
-// a new bucket, buckets that ended at least a horizon ago are dropped.
+// a new bucket, the expired buckets are dropped. horizon is how long a bucket is kept after its
+// end.
 func (x *Index) Insert(tx Tx, p record.PartitionID, h Hash, r Record, horizon record.Micros) error {
 	if err := x.advanceBucket(tx, r.TS, horizon); err != nil {
 		return err
@@ -134,8 +139,8 @@ func (x *Index) addRecent(p record.PartitionID, h Hash, r Record) {
 	x.shared.recent++
 }
 
-// Restore adds an ID that was in memory only at shutdown and has been recovered from its frame. The
-// index must be loaded, and the ID must belong to the newest bucket.
+// Restore adds an ID that was only in memory at shutdown, and that startup has read back from the
+// queue's log. The index must be loaded, and the ID must belong to the newest bucket.
 func (x *Index) Restore(p record.PartitionID, h Hash, r Record) error {
 	if n := len(x.buckets); n == 0 || x.buckets[n-1].number != BucketOf(r.TS) {
 		return fmt.Errorf("unindexed transaction IDs at timestamp %d are not in the newest dedup bucket: %w",
@@ -207,8 +212,8 @@ func (b *bucket) release(shared *Shared) {
 // bits within the block.
 type mixedHash struct{ high, low uint64 }
 
-// mixHash mixes a partition and a hash with the cluster ID: 128-bit products, with both halves
-// xored.
+// mixHash mixes a partition and a hash with the cluster ID. Each half of the result is a 128-bit
+// product, folded to 64 bits with xor.
 func (s *Shared) mixHash(p record.PartitionID, h Hash) mixedHash {
 	a := binary.BigEndian.Uint64(h[:8]) ^ binary.BigEndian.Uint64(s.ClusterID[:8])
 	b := binary.BigEndian.Uint64(h[8:]) ^ binary.BigEndian.Uint64(s.ClusterID[8:]) ^ uint64(p)*0x9e3779b97f4a7c15

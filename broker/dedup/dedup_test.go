@@ -15,8 +15,12 @@ import (
 	"queen/stages/record"
 )
 
-// TestWindowEndIsExclusive checks the edge of the dedup window: a record exactly as old as the
-// window is outside, one a microsecond younger is inside, also across buckets.
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. The horizon is how long a bucket is kept after its end.
+
+// TestWindowEndIsExclusive checks the edge of the dedup window. A record exactly as old as the
+// window is not found, but a record that is a microsecond younger is. That also holds if the window
+// spans several buckets.
 func TestWindowEndIsExclusive(t *testing.T) {
 	for _, m := range modes() {
 		for _, ts := range []record.Micros{1, hour - 1, hour, 5*hour + 17} {
@@ -33,11 +37,11 @@ func TestWindowEndIsExclusive(t *testing.T) {
 	}
 }
 
-// TestNewestRecordWins checks that the younger record decides if an ID was stored again after its
-// window, wherever the two are.
+// TestNewestRecordWins stores the same ID several times. A lookup must return the newest record,
+// whether the copies are in memory, in storage or in the entries of an older build.
 func TestNewestRecordWins(t *testing.T) {
 	for i, first := range modes() {
-		for _, then := range modes()[:i+1] { // an in-memory ID is never followed by a legacy entry
+		for _, then := range modes()[:i+1] { // an older build never writes after this build
 			if first == inMemory {
 				then = inStorage
 			}
@@ -83,9 +87,9 @@ func TestIDsAreScopedToQueueAndPartition(t *testing.T) {
 	}
 }
 
-// TestBucketIsDroppedAfterHorizon checks that a bucket is dropped when the queue starts a new one
-// and the old one ended a full horizon ago, not earlier. Other queues keep theirs, and entries of
-// an older version are dropped in the same way.
+// TestBucketIsDroppedAfterHorizon checks when a bucket is dropped. The queue must start a new
+// bucket, and the old bucket must have ended a full horizon ago. Other queues keep their buckets.
+// The entries of an older build are dropped in the same way.
 func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 	for _, m := range modes() {
 		horizon := 2 * hour
@@ -99,7 +103,7 @@ func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 		if len(s.tx.n) != 4 {
 			t.Fatalf("%s: %d entries", m, len(s.tx.n))
 		}
-		s.insert("d", 5, 3*hour, horizon) // now it is that long ago
+		s.insert("d", 5, 3*hour, horizon) // now bucket 0 ended 2 h ago
 		if len(s.tx.n) != 4 {
 			t.Fatalf("%s: %d entries", m, len(s.tx.n))
 		}
@@ -113,8 +117,9 @@ func TestBucketIsDroppedAfterHorizon(t *testing.T) {
 	}
 }
 
-// TestRecentIDsAreDroppedWithBucket checks that an in-memory ID is dropped with its bucket, both
-// before and after Store, and is stored if its bucket remains.
+// TestRecentIDsAreDroppedWithBucket drops the bucket of an ID that is only in memory. The ID must
+// not be found, either before or after Store. If the bucket is not dropped, Store must write the
+// ID.
 func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 	s := newFixture(t, inMemory, newTx(), 1)
 	s.insert("first", 0, 1, hour)
@@ -146,7 +151,7 @@ func TestRecentIDsAreDroppedWithBucket(t *testing.T) {
 }
 
 // TestLoadedIndexFindsSameIDs checks that an index loaded from storage finds the same IDs as the
-// one that wrote them, with all, some or none of the filters.
+// original index, with all, some or none of the Bloom filters.
 func TestLoadedIndexFindsSameIDs(t *testing.T) {
 	for _, m := range []mode{inStorage, inLegacy} {
 		s := newFixture(t, m, newTx(), 2)
@@ -268,8 +273,8 @@ func TestLargeBucketStaysWithinBounds(t *testing.T) {
 	}
 }
 
-// TestEncodingMatchesSpec compares entries with docs/reference/formats.md section 5, spelled out by
-// hand.
+// TestEncodingMatchesSpec compares entries with bytes that were written by hand from
+// docs/reference/formats.md section 5.
 func TestEncodingMatchesSpec(t *testing.T) {
 	s := newFixture(t, inStorage, newTx(), 0x0102030405060708)
 	s.shared.ClusterID = [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}
@@ -286,7 +291,8 @@ func TestEncodingMatchesSpec(t *testing.T) {
 		s.insert(fmt.Sprint(i), int64(i), hour+2, hour)
 	}
 	s.store()
-	// 5,001 IDs are in level 4, whose entries share 4 bits.
+	// With 5,001 IDs, the bucket has reached level 4. That level has 16 entries, selected by the
+	// first 4 bits of the mixed hash.
 	at := "I\x01\x02\x03\x04\x05\x06\x07\x08\x00\x00\x00\x01\x04\x00\x00\x00"
 	for group := range 16 {
 		value := s.tx.n[at+string(byte(group))]
@@ -307,7 +313,7 @@ func referenceGroup(clusterID [16]byte, value string) int {
 	u64 := func(s string) uint64 { return binary.BigEndian.Uint64([]byte(s)) }
 	a := u64(value[9:17]) ^ u64(string(clusterID[:8])) ^ 0x2d358dccaa6c78a5
 	b := u64(value[17:25]) ^ u64(string(clusterID[8:])) ^ u64(value[1:9])*0x9e3779b97f4a7c15 ^ 0x8bb84b93962eacc9
-	// 128-bit product in 32-bit digits
+	// Compute the 128-bit product from 32-bit digits.
 	a0, a1, b0, b1 := a&0xffffffff, a>>32, b&0xffffffff, b>>32
 	mid := a1*b0 + a0*b0>>32
 	mid2 := mid&0xffffffff + a0*b1

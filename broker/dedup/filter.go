@@ -6,25 +6,28 @@ import (
 	"sync/atomic"
 )
 
+// The transaction IDs of one hour are divided into levels of growing size (dedup.go). Each level
+// has its own filter. All filters take their memory from one budget, Shared.FilterBudget.
+
 // filter reports whether an ID may be in a level. The filter avoids disk lookups, which would
 // dominate the cost of storing a record. A filter either contains every ID of its level or is nil,
 // in which case each new ID is looked up on disk.
 //
 // A small level has one Bloom filter. A large level may never fill up, so it has several Bloom
 // filters that are allocated on demand. IDs are added to the last Bloom filter. When the budget
-// runs out, that filter receives all further IDs, and its false positive rate increases.
+// runs out, the last Bloom filter receives all further IDs, and its false positive rate increases.
 type filter []*bloom
 
-// bloomCapacity is the number of IDs for which one Bloom filter of a large level is created: a
-// quarter of the level, within limits. The upper limit exists because a quarter of the largest
-// levels seen in practice would take half a gigabyte. The lower limit exists because checking
-// twenty small filters for each ID would take too long.
+// bloomCapacity returns how many IDs one Bloom filter of a large level is sized for. The result is
+// a quarter of the level, but between 16 and 64 million. Without the upper limit, one filter for
+// the largest levels seen in practice would take half a gigabyte. Without the lower limit, each
+// lookup would have to check twenty small filters.
 func bloomCapacity(number uint8) uint64 {
 	return min(max(levelLimit(max(number, 1)-1), 1<<24), 1<<26)
 }
 
-// grow ensures capacity for more IDs. remaining is the total that the level still expects; any
-// excess goes to the last Bloom filter.
+// grow makes room for the given number of IDs (more) in the filter of level number. remaining is
+// how many IDs the level still expects in total. IDs beyond that total go to the last Bloom filter.
 func (f *filter) grow(shared *Shared, number uint8, more, remaining uint64) {
 	if n := len(*f); n > 0 && ((*f)[n-1].capacity >= more || remaining == 0) {
 		return
@@ -72,8 +75,9 @@ type block [8]uint64 // 512 bits
 
 const blockBytes = 64
 
-// densities lists the memory per ID, in bits, with the number of bits that an ID sets. The optimum
-// would be about 0.7 times the memory; fewer bits are faster to read.
+// densities lists the choices for a filter: bits of memory per ID, and the number of bits that each
+// ID sets (probes). The fewest false positives would need about 0.7 probes per bit of memory. The
+// table uses fewer probes, because lookups are then faster.
 var densities = []struct {
 	bits   uint64
 	probes int
@@ -135,8 +139,8 @@ func (b *bloom) has(mixed mixedHash) bool {
 	return true
 }
 
-// block returns the block of an ID, and the word that selects its bits: each probe uses nine bits
-// of low. The number of the block comes from high.
+// block returns the block of an ID, which mixed.high selects. It also returns mixed.low, which
+// selects the bits within the block. Each probe uses nine bits of mixed.low.
 func (b *bloom) block(mixed mixedHash) (blk *block, bit uint64) {
 	i, _ := bits.Mul64(mixed.high, uint64(len(b.blocks)))
 	return &b.blocks[i], mixed.low

@@ -9,8 +9,10 @@ import (
 	"queen/stages/record"
 )
 
-// FuzzEntry checks that a valid group re-encodes to the same bytes and that the last record of an
-// ID wins. A legacy entry must have the right length and version. Decoding allocates only errors.
+// FuzzEntry decodes arbitrary bytes as a storage entry with many IDs. A valid entry must encode
+// back to the same bytes, and a search must find the last record of each ID. The bytes are also
+// decoded as a legacy entry, which has one ID and needs the right length and version. checkGroup
+// must allocate nothing but its error.
 func FuzzEntry(f *testing.F) {
 	e := idRecord{
 		idKey: idKey{partition: 3, hash: HashOf([]byte("tx"))}, record: Record{Offset: 7, TS: 9, ID: [16]byte{1}},
@@ -60,8 +62,8 @@ func findNewest(value []byte, p record.PartitionID, h Hash) (Record, bool) {
 	return s.stored.find(key)
 }
 
-// isWellFormed reports whether an entry of many IDs is as docs/reference/formats.md says: records
-// of one size, each with the version.
+// isWellFormed reports whether an entry has the format in docs/reference/formats.md: a sequence of
+// fixed-size records that each begin with the version byte.
 func isWellFormed(value []byte) bool {
 	for i := range value {
 		if i%recordSize == 0 && value[i] != formatVersion {

@@ -66,9 +66,9 @@ const (
 type mode string
 
 const (
-	inMemory  mode = "ids in memory" // except for the first of a bucket, as in broker/state
+	inMemory  mode = "ids in memory" // as in broker/state, the first ID of each hour is stored at once
 	inStorage mode = "ids in storage"
-	inLegacy  mode = "entries of an older version" // for IDs that are inserted while it is set
+	inLegacy  mode = "entries of an older version" // IDs are written with one entry each
 )
 
 func modes() []mode { return []mode{inMemory, inStorage, inLegacy} }

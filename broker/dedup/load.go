@@ -8,13 +8,17 @@ import (
 	"queen/stages/record"
 )
 
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. Each level has a Bloom filter. A storage entry holds a group of IDs,
+// except for the legacy entries of older builds, which hold one ID each.
+
 // ScanFunc reads the state at startup. It calls fn for the entries with lower <= key < upper, in
 // byte order, until fn returns false. Keys and values are only valid until fn returns.
 type ScanFunc func(lower, upper []byte, fn func(key, value []byte) bool) error
 
 // Load reads the index of a queue from storage. stored is the value of StoredCount after the last
-// Store. Filters are rebuilt for the buckets from since onward until budget, a number of IDs shared
-// by all queues, is exhausted.
+// Store. Load also rebuilds the filters of the buckets that reach past the timestamp since. budget
+// is how many IDs may still be read for filters, and is shared by all queues.
 func Load(
 	queue record.QueueID, shared *Shared, scan ScanFunc, since record.Micros, budget *int, stored uint64,
 ) (*Index, error) {
@@ -41,7 +45,8 @@ func Load(
 	return x, nil
 }
 
-// nextBucket returns the first bucket at or after a number, without filters.
+// nextBucket returns the first stored bucket whose number is >= from. It does not load the bucket's
+// filters.
 func (x *Index) nextBucket(scan ScanFunc, from uint32) (b bucket, found bool, err error) {
 	for _, table := range []byte{tableLegacy, tableGroup} {
 		err := scan(bucketKey(table, x.queue, from), bucketKey(table, x.queue+1, 0), func(key, _ []byte) bool {
@@ -128,7 +133,7 @@ const legacyReadCost = 8
 // loadFilter rebuilds the filter of a level.
 func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) error {
 	if x.estimateIDs(b, l) > max(*budget, 0) {
-		return nil // the budget would end halfway, and an incomplete filter is useless
+		return nil // the budget would run out partway, and an incomplete filter is useless
 	}
 	var f filter
 	from, end := levelBounds(x.queue, b.number, l.number)
@@ -161,9 +166,9 @@ func (x *Index) loadFilter(b *bucket, l *level, scan ScanFunc, budget *int) erro
 	return nil
 }
 
-// filterCapacity is the number of IDs for which the filter of a level is sized. The first batch
-// that is stored in a level may contain IDs that still count for the level before; maxStoreBatch
-// covers these IDs.
+// filterCapacity returns how many IDs the filter of a level is sized for. A level may have more IDs
+// than estimateIDs says, because a batch that overflows the previous level is stored entirely in
+// this level. Adding maxStoreBatch makes up for those IDs.
 func (x *Index) filterCapacity(b *bucket, l *level) uint64 {
 	limit := levelLimit(l.number)
 	if n := x.estimateIDs(b, l); n > 0 {
@@ -184,7 +189,7 @@ func (x *Index) estimateIDs(b *bucket, l *level) int {
 	switch last := l == &b.levels[len(b.levels)-1]; {
 	case !last:
 		return int(levelLimit(l.number) - before)
-	case b.stored > before: // only known for the newest bucket
+	case b.stored > before: // b.stored is known only for the newest bucket
 		return int(b.stored - before)
 	}
 	return 0

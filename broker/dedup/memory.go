@@ -7,14 +7,14 @@ import (
 	"unsafe"
 )
 
-// maxHeapBytes limits the filter memory on the Go heap, across all queues. Filters may total
-// gigabytes, and the heap may double between collections, so the rest is memory-mapped. The first
-// filters stay on the heap because the collector would otherwise run more often, making pushes 3 to
-// 7 % more expensive.
+// maxHeapBytes limits the memory of Bloom filters on the Go heap, across all queues. Further
+// filters are memory-mapped, because filters may total gigabytes, and the heap may grow to twice
+// its live size between collections. The first filters stay on the heap on purpose. With a smaller
+// heap, the collector would run more often, and pushes would cost 3 to 7 % more.
 const maxHeapBytes = 64 << 20
 
 // minMappedBytes is the size below which a filter is always on the heap: a mapping takes whole
-// pages, and a process may have only some ten thousand mappings.
+// pages, and a process may have only tens of thousands of mappings.
 const minMappedBytes = 1 << 20
 
 // allocate gives a filter the given number of zeroed blocks. It returns false if there is no memory
@@ -38,7 +38,7 @@ func (b *bloom) allocate(shared *Shared, blocks uint64) bool {
 
 func unmap(memory []byte) {
 	if err := syscall.Munmap(memory); err != nil {
-		// Cannot fail: it is a whole mapping that we created.
+		// This cannot happen, because memory is a whole mapping that allocate created.
 		panic(fmt.Sprintf("dedup: munmap %d bytes: %v", len(memory), err))
 	}
 }

@@ -2,14 +2,17 @@ package dedup
 
 import "fmt"
 
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. Each level has a filter, which consists of one or more Bloom filters.
+
 // Rebuild reconstructs the filter of one level from storage in the background. A filter is missing
 // if startup skipped the level or if there was no memory when the level was created. Without a
 // filter, each new ID is looked up on disk until the bucket expires.
 //
 // The owner of the index calls StartRebuild, Grow, Needed and Finish under the lock that guards
 // inserts and lookups. In between, the owner scans storage and calls Add without the lock, so
-// pushes are not blocked. Store adds concurrently stored IDs to the new filter, so the scan need
-// not see these IDs. The filter is not used before Finish.
+// pushes are not blocked. IDs that are stored during the scan need not be seen by the scan, because
+// Index.Store adds them to the new filter. The filter is not used before Finish.
 type Rebuild struct {
 	index     *Index
 	filter    filter // has at least one element
@@ -18,16 +21,16 @@ type Rebuild struct {
 	From, To  []byte // range of the entries to read: From <= key < To
 }
 
-// HasMissingFilter reports whether some level has no filter, in a bucket that is not older than
-// since.
+// HasMissingFilter reports whether some level has no filter. It ignores buckets whose number is
+// less than since.
 func (x *Index) HasMissingFilter(since uint32) bool {
 	_, l := x.findUnfiltered(since)
 	return l != nil
 }
 
 // StartRebuild starts to rebuild one missing filter. It picks the newest bucket that lacks a
-// filter, and in that bucket the smallest such level. Buckets older than since are ignored. The
-// result is nil if no filter is missing, or if there is no memory.
+// filter, and in that bucket the smallest such level. Buckets whose number is less than since are
+// ignored. The result is nil if no filter is missing, or if there is no memory.
 func (x *Index) StartRebuild(since uint32) *Rebuild {
 	b, l := x.findUnfiltered(since)
 	if l == nil {
@@ -59,7 +62,7 @@ func (x *Index) findUnfiltered(since uint32) (*bucket, *level) {
 // Full reports whether Grow must be called. It needs no lock.
 func (r *Rebuild) Full() bool { return r.filter[len(r.filter)-1].capacity == 0 && r.remaining > 0 }
 
-// Grow adds capacity for more IDs. If there is no memory for that, the last filter takes all
+// Grow adds capacity for more IDs. If there is no memory for that, the last Bloom filter takes all
 // remaining IDs.
 func (r *Rebuild) Grow() {
 	n := len(r.filter)

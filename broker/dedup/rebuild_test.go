@@ -7,6 +7,9 @@ import (
 	"queen/stages/record"
 )
 
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. Each level has a Bloom filter.
+
 // newUnfilteredFixture returns an index of n IDs that was loaded without filters.
 func newUnfilteredFixture(t *testing.T, n int) *fixture {
 	s := newFixture(t, inMemory, newTx(), 1)
@@ -27,8 +30,8 @@ func (s *fixture) insertMany(from, end int) {
 	}
 }
 
-// countFalsePositives looks up n IDs that exist and n that don't, and returns the number of entries
-// read for the latter.
+// countFalsePositives looks up n IDs that exist and n IDs that do not. It returns how many entries
+// were read for the IDs that do not exist.
 func (s *fixture) countFalsePositives(n int) int {
 	s.t.Helper()
 	for i := range n {
@@ -59,9 +62,9 @@ func (s *fixture) entriesToRead(r *dedup.Rebuild) (keys, values []string) {
 	return keys, values
 }
 
-// TestRebuildIncludesConcurrentInserts checks filters that are built in the background after
-// startup. They hold the IDs stored before and during that time, are used only once they are
-// complete, and return their memory.
+// TestRebuildIncludesConcurrentInserts checks the filters that are built in the background after
+// startup. A filter must contain the IDs that were stored before and during its rebuild, and must
+// not be used until it is complete.
 func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 	const before, step = 3000, 100
 	s := newUnfilteredFixture(t, before)
@@ -81,7 +84,7 @@ func TestRebuildIncludesConcurrentInserts(t *testing.T) {
 			break
 		}
 		keys, values := s.entriesToRead(r)
-		s.insertMany(all, all+step) // into the last level, which is built last
+		s.insertMany(all, all+step) // these IDs go to the last level, whose filter is rebuilt last
 		all += step
 		if got := s.countFalsePositives(all); got < all {
 			t.Fatalf("%d lookups with half a filter, for %d ids", got, all)
@@ -116,7 +119,7 @@ func TestDroppedBucketCancelsRebuild(t *testing.T) {
 		if s.shared.FilterBudget >= left {
 			t.Fatal("the filter takes no memory")
 		}
-		if dropQueue { // the queue is deleted
+		if dropQueue {
 			err = s.index.Drop(s.tx)
 		} else {
 			err = s.index.Insert(s.tx, s.p, nthHash(0), dedup.Record{TS: 100 * hour}, hour)

@@ -20,15 +20,16 @@ type idRecord struct {
 	record Record
 }
 
-// recentIDs holds the IDs of a queue that are not stored yet: a list in arrival order, indexed by
-// an open-addressing hash table. A slot also holds some hash bits, so a lookup rarely compares the
-// wrong record.
+// recentIDs holds the IDs of a queue that are not stored yet. They are in a list in arrival order,
+// which an open-addressing hash table indexes. A slot also holds some hash bits, so a lookup rarely
+// compares the wrong record.
 type recentIDs struct {
 	records []idRecord
 	slots   []slot // length is a power of two, at least twice the number of records
 }
 
-// slot packs 32 bits of the mixed hash with the record's index plus one. Zero marks a free slot.
+// slot has 32 bits of the mixed hash in its upper half, and the record's index plus one in its
+// lower half. Zero marks a free slot.
 type slot uint64
 
 func slotOf(mixed mixedHash, n int) slot { return slot(mixed.high<<32) | slot(n) }

@@ -11,9 +11,13 @@ import (
 	"queen/stages/record"
 )
 
-// MaxEntries is the number of entries with matches that one push may read: up to 230 MB, or about a
-// sixth of a second. A push reaches the limit only if it repeats more than 4,096 IDs, and the index
-// has several million IDs.
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. Each level has a Bloom filter. Within a level, the IDs whose hashes
+// share a prefix form a group, which is one storage entry.
+
+// MaxEntries limits how many entries one push may read. Only entries that contain one of the push's
+// IDs count. The limit allows up to 230 MB, or about a sixth of a second. A push reaches the limit
+// only if it repeats at least 4,096 IDs, and the index has several million IDs.
 const MaxEntries = 4096
 
 // ErrLimit means that a search has read as many entries as it may. Find then knows only some of the
@@ -21,8 +25,9 @@ const MaxEntries = 4096
 var ErrLimit = errors.New("dedup search reached its limit")
 
 // Search looks up many IDs of one queue. An entry holds up to a thousand IDs, so reading an entry
-// for each record of a repeated push would cost several times as much as storing the push. A Search
-// reads each entry at most once: 256 reads for a repeated push of 100,000 records.
+// is expensive. If a producer repeats a push, one read per record would cost several times as much
+// as storing the push. A Search reads each entry at most once: 256 reads for a repeated push of
+// 100,000 records.
 //
 // Call Add for each ID, then Run, then Find. IDs may be inserted between the calls of Find, but the
 // Search must not be used after Index.Store.
@@ -39,8 +44,8 @@ type candidate struct {
 	found bool
 }
 
-// NewSearch begins a search for IDs that were stored less than window ago; a record exactly as old
-// as the window does not count.
+// NewSearch begins a search for IDs whose age is less than window. An ID whose age equals window is
+// not found.
 func (x *Index) NewSearch(now, window record.Micros) Search {
 	return Search{index: x, now: now, window: window, oldest: BucketOf(max(now-window, 0))}
 }
@@ -92,9 +97,9 @@ func (b *bucket) mayHave(mixed mixedHash) bool {
 func (l *level) mayHave(mixed mixedHash) bool { return l.filter == nil || l.filter.has(mixed) }
 
 // Run reads the entries that may have the IDs, newest first. Each entry with a match decrements
-// *entries, and Run returns ErrLimit when that count reaches 0. Entries without a match are not
-// counted: which of them are read depends on a node's filters, and all nodes must stop at the same
-// point.
+// *entries, and Run returns ErrLimit when that count reaches 0. All nodes must stop at the same
+// point. So entries without a match are not counted, because a node's filters decide which of those
+// entries it reads.
 func (s *Search) Run(tx Tx, entries *int) error {
 	// A group is a prefix of mixed.high, so this sorts by group in every level.
 	slices.SortFunc(s.candidates, func(a, b candidate) int { return cmp.Compare(a.mixed.high, b.mixed.high) })
@@ -116,7 +121,8 @@ func (s *Search) Run(tx Tx, entries *int) error {
 	return nil
 }
 
-// Find returns the newest record of an ID that was passed to Add, or inserted since.
+// Find returns the newest record of an ID that was passed to Add, or that was inserted into the
+// index later.
 func (s *Search) Find(p record.PartitionID, h Hash) (Record, bool) {
 	x := s.index
 	key := idKey{mixed: x.shared.mixHash(p, h), partition: p, hash: h}
@@ -176,7 +182,10 @@ func (s *Search) searchGroup(value []byte, candidates []candidate) {
 		b := value[end-recordSize : end]
 		p, h := recordAt(b)
 		high := s.index.shared.mixHash(p, h).high
-		if high-lowest > span { // also if high < lowest; with one candidate, this is all the work
+		// Skip a record outside the candidates' range of hashes. If high < lowest, the difference
+		// wraps around and also exceeds span. With one candidate, this check rejects nearly every
+		// record.
+		if high-lowest > span {
 			continue
 		}
 		i := sort.Search(len(candidates), func(i int) bool { return candidates[i].mixed.high >= high })
@@ -212,7 +221,7 @@ func (s *Search) searchLegacy(tx Tx, b *bucket) error {
 }
 
 func (s *Search) markFound(c *candidate, r Record) {
-	if len(s.stored.records) == 0 { // most likely the others are duplicates too
+	if len(s.stored.records) == 0 { // after one duplicate, the other candidates are most likely duplicates too
 		s.stored.reserve(len(s.candidates))
 	}
 	c.found = true

@@ -28,7 +28,7 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 	const ids = 20_000
 	f := newFixture(t, inMemory, newTx(), 1)
 	want := make(map[int]int64)
-	for offset := range ids + ids/2 { // some IDs have a copy in another level or bucket
+	for offset := range ids + ids/2 { // a third of the inserts repeat an ID that was inserted much earlier
 		f.insertHash(nthHash(offset%ids), offset, hour-ids+record.Micros(offset)-1000)
 		want[offset%ids] = int64(offset)
 		if _, newBucket := f.index.Pending(); newBucket || offset%700 == 0 {
@@ -55,7 +55,8 @@ func TestSearchReadsEachEntryOnce(t *testing.T) {
 	}
 }
 
-// A search that reaches its limit stores nothing, so all nodes must agree on whether it does.
+// A push stores nothing if its search reaches the limit. So all nodes must reach the limit at the
+// same point, whichever Bloom filters they have.
 func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
 	const ids, limit = 60_000, 40
 	f := newFixture(t, inMemory, newTx(), 1)
@@ -67,7 +68,7 @@ func TestSearchStopsAtTheSamePointWithAnyFilters(t *testing.T) {
 	}
 	foundIDs := func(filterBytes int64) (found []int) {
 		search := f.load(1, 0, filterBytes, ids).NewSearch(hour, hour)
-		for i := 0; i < 2*ids; i += 500 { // half of them are new
+		for i := 0; i < 2*ids; i += 500 { // half of these IDs were never inserted
 			search.Add(f.p, nthHash(i))
 		}
 		entries := limit
@@ -116,7 +117,7 @@ func TestOversizedEntryIsReadOnlyOnce(t *testing.T) {
 	f.insert("a", 3, hour, hour)
 	var key string
 	for key = range f.tx.n {
-		f.tx.n[key] = strings.Repeat(f.tx.n[key], 20_000) // as older versions stored copies
+		f.tx.n[key] = strings.Repeat(f.tx.n[key], 20_000) // older builds stored every copy of an ID
 	}
 	before := string(dedup.Canonical([]byte(key), []byte(f.tx.n[key])))
 	f.wantOffset("a", hour, hour, 3)

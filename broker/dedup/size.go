@@ -29,8 +29,9 @@ func (x *Index) Size(now, horizon record.Micros) Size {
 	return size
 }
 
-// estimateLevelBytes returns the size of a level, given one of the level's entries. The estimate is
-// exact up to 1,024 IDs. Larger levels spread their IDs evenly over the entries.
+// estimateLevelBytes estimates the size of a level (see the package comment) from one of the
+// level's storage entries. A level of up to 1,024 IDs has only one entry, so the estimate is exact.
+// Larger levels spread their IDs evenly over the entries.
 func estimateLevelBytes(number uint8, entry []byte) int64 {
 	return min(int64(len(entry))<<groupBits(number), int64(levelLimit(number))*recordSize)
 }

@@ -9,9 +9,13 @@ import (
 	"queen/stages/record"
 )
 
+// A bucket holds the transaction IDs of one hour. A bucket is divided into levels of growing size,
+// which are filled in order. Within a level, the IDs whose hashes share a prefix form a group,
+// which is one storage entry.
+
 const (
 	tableGroup    = 'I'
-	tableLegacy   = 'D' // written by older versions
+	tableLegacy   = 'D' // written by older builds, with one entry per ID
 	formatVersion = 1
 
 	recordSize      = 1 + 8 + 16 + 8 + 8 + 16
@@ -24,7 +28,7 @@ const (
 	groupIDs      = 1024 // target number of IDs per group
 )
 
-// levelOf returns the level that receives new IDs once a bucket holds the given number.
+// levelOf returns the level that receives new IDs once a bucket holds this many IDs.
 func levelOf(ids uint64) (number uint8) {
 	for number < 18 && levelLimit(number) < ids {
 		number++
@@ -35,8 +39,8 @@ func levelOf(ids uint64) (number uint8) {
 // levelLimit returns the combined capacity of a level and all lower levels.
 func levelLimit(number uint8) uint64 { return firstLevelIDs << (2 * number) }
 
-// groupBits returns how many leading bits the IDs in an entry of this level share. That gives one
-// entry per groupIDs IDs.
+// groupBits returns how many leading hash bits the IDs in an entry of this level share. The number
+// is chosen so that an entry holds at most about groupIDs IDs.
 func groupBits(number uint8) int { return max(0, 2*int(number)-4) }
 
 // group returns the number of the ID's group within a level.
@@ -67,10 +71,12 @@ func (x *Index) StoredCount() uint64 {
 func (x *Index) Store(tx Tx) error {
 	records := x.recent.records
 	keep := len(records) > minReuseRecords && len(records) <= maxReuseRecords
-	if !keep { // nothing more is looked up, and encoding a large number of entries needs the memory
+	// Free the hash table early. No more lookups follow, and encoding many entries needs the
+	// memory.
+	if !keep {
 		x.recent.slots = nil
 	}
-	for i := range x.buckets { // this leaves out IDs of dropped buckets
+	for i := range x.buckets { // IDs whose bucket was dropped match no bucket, and are not stored
 		b := &x.buckets[i]
 		from, _ := slices.BinarySearchFunc(records, int64(b.number), compareBucket)
 		end, _ := slices.BinarySearchFunc(records, int64(b.number)+1, compareBucket)
@@ -104,8 +110,8 @@ func (x *Index) Drop(tx Tx) error {
 	return nil
 }
 
-// minReuseRecords is the size above which a queue keeps its buffer after Store, since such a busy
-// queue needs the buffer again immediately. Only a few queues can be that busy.
+// minReuseRecords is the number of buffered IDs above which a queue keeps its buffer after Store.
+// Such a busy queue needs the buffer again immediately, and only a few queues can be that busy.
 const minReuseRecords = 4 << 10
 
 // maxReuseRecords is the size above which the buffer is released anyway, so that one huge push does
@@ -116,15 +122,18 @@ func compareBucket(e idRecord, number int64) int {
 	return cmp.Compare(int64(BucketOf(e.record.TS)), number)
 }
 
-// storeInBucket writes IDs to the entries of their bucket. Superseded copies are not written, but
-// count towards the level as they do in older versions, so all nodes choose the same level.
+// storeInBucket writes IDs to the entries of their bucket. It skips the older copies of a repeated
+// ID (copies.go). These copies still count towards the size of the level, because older builds
+// count them, and all nodes must choose the same level.
 func (x *Index) storeInBucket(tx Tx, b *bucket, records []idRecord) error {
 	l := x.levelFor(b, uint64(len(records)))
 	var value []byte
 	order := sortByGroup(records, l.number)
 	for i, o := range order {
 		e := &records[uint32(o)]
-		if e.record.Offset != supersededOffset { // its newest copy follows, so no value is empty
+		// Skipping an older copy cannot leave value empty, because the newest copy follows in the
+		// same group.
+		if e.record.Offset != supersededOffset {
 			value = appendRecord(value, e)
 		}
 		if l.filter != nil {
@@ -155,7 +164,9 @@ func (x *Index) levelFor(b *bucket, more uint64) *level {
 		b.levels = append(b.levels, level{number: number})
 	}
 	l := &b.levels[len(b.levels)-1]
-	if isNew || l.filter != nil { // a filter that lacks some IDs would be wrong
+	// An existing level without a filter gets no filter here, because that filter would lack the
+	// level's earlier IDs.
+	if isNew || l.filter != nil {
 		l.filter.grow(x.shared, l.number, more, levelLimit(l.number)-min(b.stored, levelLimit(l.number)))
 	}
 	return l
