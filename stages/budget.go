@@ -10,24 +10,25 @@ import (
 // Budget limits the total memory of all sinks of a node, in bytes (contract B3).
 //
 // A window holds its memory until the bucket has stored the window, so a sink whose bucket hangs
-// could keep the memory from all other sinks. Each sink therefore has an Account, and the budget is
-// fair between accounts. To rule out deadlock, a caller acquires all the memory for a piece of work
-// in one request, and asks for no more while it holds that memory.
+// could keep all other sinks waiting for memory. Each sink therefore has an Account, and the budget
+// is fair between accounts. To rule out deadlock, a caller acquires all the memory for a piece of
+// work in one request, and asks for no more while it holds that memory.
 //
 // The rules, with examples for a limit of 100:
 //
 //  1. Used is the sum of what was granted and not released. Used never exceeds Limit.
 //  2. A request larger than Limit counts as a request for Limit. A request for 150 is granted when
 //     nothing else is held.
-//  3. The account that was served least recently is next, and each account's requests are served in
-//     order. If the next request does not fit yet, the requests behind it wait too, so that large
-//     requests do not starve.
+//  3. The next turn goes to the account that was served least recently. Each account's requests are
+//     served in order. If the next request does not fit yet, the requests behind it wait too, so
+//     that large requests do not starve.
 //  4. An account is slow while its sink's bucket hangs (see SetSlow). All slow accounts together
 //     may hold half of Limit, so healthy sinks always have the other half. A single larger request
 //     is still granted if no slow account holds anything.
-//  5. While several accounts are active (see SetActive), half of the memory that slow accounts do
-//     not hold is kept for accounts that hold nothing. So one sink with many queues cannot fill the
-//     budget: of four requests for 20, two are granted.
+//  5. One sink with many queues must not fill the budget. So while several accounts are active (see
+//     SetActive), an account that already holds memory is limited. It gets more only if the healthy
+//     accounts would then use at most half of what the slow accounts leave. Of one account's four
+//     requests for 20, two are granted.
 //
 // A request that rule 4 or 5 holds back does not delay the requests of healthy accounts.
 type Budget struct {
@@ -51,7 +52,7 @@ type Account struct {
 	active    bool
 	slow      bool
 	requests  []*request // waiting, oldest first
-	lastGrant uint64     // budget.grants after the account's last grant
+	lastGrant uint64     // the value of budget.grants when the account was last served
 }
 
 type request struct {
@@ -59,8 +60,9 @@ type request struct {
 	granted chan struct{} // closed when the request is granted
 }
 
-// NewBudget returns a budget of limit bytes, at least 1. onChange, if not nil, is called with the
-// bytes in use after every change, under the budget's lock.
+// NewBudget returns a budget of limit bytes, at least 1. If onChange is not nil, the budget calls
+// it after every change, with the number of bytes in use. The budget's lock is held during the
+// call.
 func NewBudget(limit int64, onChange func(bytes int64)) *Budget {
 	if onChange == nil {
 		onChange = func(int64) {}
@@ -167,8 +169,8 @@ func (a *Account) OthersWaiting() bool {
 	return slices.ContainsFunc(b.waiting, func(other *Account) bool { return other != a && !other.slow })
 }
 
-// SetActive says whether the account may need memory at any moment, so that the budget keeps some
-// free (rule 5). An account that is not active can still acquire memory.
+// SetActive says whether the account may need memory at any moment. The budget keeps some memory
+// free for such accounts (rule 5). An account that is not active can still acquire memory.
 func (a *Account) SetActive(active bool) {
 	b := a.budget
 	b.mu.Lock()
@@ -211,8 +213,8 @@ func (b *Budget) grant() {
 	}
 }
 
-// nextAccount returns the least recently served account whose first request is admitted, or nil.
-// The caller holds the lock.
+// nextAccount returns the account whose turn it is, or nil. Among the accounts whose first request
+// passes rules 4 and 5, it picks the least recently served. The caller holds the lock.
 func (b *Budget) nextAccount() *Account {
 	var nextSlow *Account // slow accounts do not overtake each other
 	for _, a := range b.waiting {
@@ -235,7 +237,7 @@ func (a *Account) servedBefore(other *Account) bool {
 	return other == nil || a.lastGrant < other.lastGrant
 }
 
-// admits applies rules 4 and 5 to a request. The caller holds the lock.
+// admits reports whether rules 4 and 5 allow a request. The caller holds the lock.
 func (b *Budget) admits(a *Account, bytes int64) bool {
 	if a.slow {
 		return b.slowBytes == 0 || b.slowBytes+bytes <= b.limit/2

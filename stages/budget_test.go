@@ -37,8 +37,8 @@ func startAcquire(t *testing.T, a *stages.Account, bytes int64, then func()) *re
 	return x
 }
 
-// Requests for one bucket may pile up, but one for another bucket is served as soon as memory is
-// returned.
+// One account's requests may pile up, but another account's request is served as soon as memory is
+// released.
 func TestBudgetIsFairBetweenAccounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)
@@ -119,8 +119,8 @@ func TestBudgetCancel(t *testing.T) {
 	})
 }
 
-// In random sequences of requests, cancels and returns, the limit is never exceeded, every request
-// is served, and in the end nothing is held.
+// In random sequences of requests, cancellations and releases, the limit is never exceeded, every
+// request ends, and in the end nothing is held.
 func TestBudgetNeverExceedsLimit(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) {
@@ -195,7 +195,7 @@ func TestSlowAccountsShareHalfOfTheBudgetInTurn(t *testing.T) {
 		large.SetSlow(true)
 		startAcquire(t, small, 20, nil)
 		startAcquire(t, large, 60, nil)
-		startAcquire(t, small, 20, nil) // it would fit, but must not overtake
+		startAcquire(t, small, 20, nil) // this request would fit, but must not overtake the large one
 		if b.Used() != 20 || fast.OthersWaiting() || !fast.TryAcquire(30) || small.TryAcquire(1) {
 			t.Errorf("%d bytes are used: slow accounts must wait, and must not delay a fast account", b.Used())
 		}
@@ -206,8 +206,7 @@ func TestSlowAccountsShareHalfOfTheBudgetInTurn(t *testing.T) {
 	})
 }
 
-// What an account holds counts towards the share of slow accounts exactly while the account is
-// slow.
+// An account's memory counts towards the limit for slow accounts only while that account is slow.
 func TestSetSlowTakesEffectAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := stages.NewBudget(100, nil)

@@ -44,14 +44,14 @@ func (p forwardingStage) Do(_ context.Context, in Chunk, emit func(Chunk) error)
 
 func (forwardingStage) Drain(context.Context, func(Chunk) error) error { return nil }
 
-// However a pipeline ends, elements between the stages and those that cannot be passed on are
-// released exactly once.
+// No matter how a pipeline ends, every element is released exactly once. That includes the elements
+// in the channels, and the elements that emit could not send.
 func TestDiscardedElementsAreReleased(t *testing.T) {
 	boom := errors.New("boom")
 	for name, c := range map[string]struct {
-		stage  error // of the middle stage
-		end    error // of the sink
-		cancel bool  // while the sink is blocked
+		stage  error // the error that the second stage returns
+		end    error // the error that the sink returns
+		cancel bool  // cancel the pipeline while the sink is blocked
 	}{"cancelled": {cancel: true}, "a stage fails": {stage: boom}, "the end fails": {end: boom}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

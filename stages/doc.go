@@ -15,8 +15,8 @@
 //	commit  commit              store in the log that the window is complete
 //
 // This package defines the values in the third column, and the Budget that limits the memory of all
-// pipelines together. The values speak of appends: an append is the records that one push put into
-// one partition.
+// pipelines together. Some of these values describe appends. An append is the records that one push
+// put into one partition.
 //
 // The package example shows the runtime alone. examples/csv composes the seven stages with a format
 // of its own, and docs/stages.md gives the two rules that keep such a pipeline exactly-once.

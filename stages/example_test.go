@@ -10,8 +10,8 @@ import (
 )
 
 // This example is the S3 sink in miniature: it reads records, groups them into windows, encodes
-// each window and uploads it. Every step runs on its own goroutine, yet none of them handles a
-// channel, and order is preserved.
+// each window and uploads it. Every step runs on its own goroutine, yet no step handles a channel,
+// and order is preserved.
 func Example() {
 	upload := func(_ context.Context, object string) error {
 		fmt.Println("uploaded", object)
@@ -20,7 +20,7 @@ func Example() {
 
 	p := stages.NewPipeline(context.Background())
 	stages.Source(p, "source", readRecords).
-		Via(stages.Via(p, "window", &windowStage{size: 2}, 1)). // 1 is the size of its input buffer
+		Via(stages.Via(p, "window", &windowStage{size: 2}, 1)). // 1 is the size of the stage's input buffer
 		Via(stages.Via(p, "encode", encodeStage{}, 0)).
 		To(stages.Sink(p, "upload", upload)) // starts the pipeline
 	fmt.Println("error:", p.Wait())

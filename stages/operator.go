@@ -16,13 +16,14 @@ var errGoexit = errors.New("called runtime.Goexit")
 // operator runs one source, stage or sink on its own goroutine, and owns its input channel. Source,
 // Via and Sink return it as the go-streams interface for its role.
 type operator struct {
-	pipeline        *Pipeline
-	name            string
-	inType, outType reflect.Type // nil: a source has no input, a sink no output
-	in              chan any     // nil for a source
-	out             chan<- any   // the input of the next operator; nil for a sink
-	external        chan any     // the same channel as out, if Out created it
-	prev, next      *operator    // nil if the neighbor is not an operator of this package
+	pipeline *Pipeline
+	name     string
+	// inType is nil for a source, and outType is nil for a sink.
+	inType, outType reflect.Type
+	in              chan any   // nil for a source
+	out             chan<- any // the input of the next operator; nil for a sink
+	external        chan any   // the same channel as out, if Out created it
+	prev, next      *operator  // nil if the neighbor is not an operator of this package
 	work            func(ctx context.Context) error
 	done            chan struct{} // closed when the operator has ended
 	started         atomic.Bool
@@ -34,9 +35,11 @@ var (
 	_ streams.Sink   = (*operator)(nil)
 )
 
-// In returns the input channel, for an external sender, which must close the channel. In starts a
-// sink, because the To method of an external flow only sends and waits. A stage is started later,
-// when its output is connected.
+// In returns the input channel for an external sender, that is, a go-streams flow from another
+// package. The sender must close the channel.
+//
+// If the operator is a sink, In also starts it, because the To method of an external flow would
+// never do so. Any other operator starts later, when its output is connected.
 func (op *operator) In() chan<- any {
 	if op.outType == nil {
 		op.start()
@@ -70,7 +73,8 @@ func (op *operator) Via(f streams.Flow) streams.Flow {
 func (op *operator) To(s streams.Sink) {
 	next, isOperator := s.(*operator)
 	if isOperator {
-		op.connect(next.in, next) // not In, which would start the sink before the wiring is checked
+		// Do not call In here. It would start the sink before connect has checked the wiring.
+		op.connect(next.in, next)
 	} else {
 		op.connect(s.In(), nil)
 	}
@@ -96,7 +100,8 @@ func (op *operator) connect(ch chan<- any, next *operator) {
 	case next.prev != nil:
 		op.pipeline.Fail(fmt.Errorf("pipeline: %s has two inputs: %s and %s",
 			next.name, next.prev.name, op.name))
-		ch = make(chan any) // unused: the pipeline has failed, so nothing is sent
+		// Nothing is sent on this channel, because the pipeline has failed.
+		ch = make(chan any)
 		next = nil
 	case next.pipeline != op.pipeline:
 		op.pipeline.Fail(fmt.Errorf("pipeline: %s and %s belong to different pipelines", op.name, next.name))

@@ -62,7 +62,7 @@ func TestWiringMistakes(t *testing.T) {
 	}
 }
 
-// A stage for an interface accepts elements of a wider interface, and nil is a valid element.
+// A stage whose input type is any accepts elements of another interface type, including nil.
 func TestInterfaceElements(t *testing.T) {
 	run := NewPipeline(t.Context())
 	gen := func(_ context.Context, emit func(error) error) error {
@@ -150,7 +150,7 @@ func TestCancelEndsForeignFlowDirectlyBeforeSink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		injected := errors.New("injected")
-		time.AfterFunc(time.Second, func() { cancel(injected) }) // when every goroutine is blocked
+		time.AfterFunc(time.Second, func() { cancel(injected) }) // the fake clock gets there once all goroutines block
 		run := NewPipeline(ctx)
 		Source(run, "numbers", countTo(0)).
 			Via(flow.NewMap(func(i int) int { return i }, 1)).
@@ -191,7 +191,7 @@ func TestStoppedStageDiscardsRemainingInput(t *testing.T) {
 	})
 }
 
-// A reader outside of the run that stopped reading does not block the end of a cancelled run.
+// A cancelled pipeline ends even if an external reader of its output has stopped reading.
 func TestStalledReaderDoesNotBlockCancel(t *testing.T) {
 	run, injected := NewPipeline(t.Context()), errors.New("injected")
 	out := Source(run, "numbers", countTo(0)).Out()

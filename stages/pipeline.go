@@ -47,9 +47,10 @@ type Stage[I, O any] interface {
 //     operator then discards its input until the channel is closed, so that no sender blocks
 //     forever. Elements that are discarded or cannot be sent are released.
 //  4. Wait returns nil only if every stage processed all of its input and completed Drain.
-//  5. Nothing runs before To. Element types are checked first, and a mismatch fails the pipeline
-//     with an error that names both stages. The exception is a go-streams flow: connecting the flow
-//     starts the operators before it, and its element types are checked only as elements arrive.
+//  5. Nothing runs before the call of To. Element types are checked first, and a mismatch fails the
+//     pipeline with an error that names both stages. A flow from package go-streams is an
+//     exception. Connecting such a flow starts all operators upstream, and the types of the flow's
+//     elements are checked only as the elements arrive.
 //
 // Passing an element between operators costs about a microsecond, so send batches and chunks, never
 // single records.
@@ -67,7 +68,8 @@ func NewPipeline(parent context.Context) *Pipeline {
 	return p
 }
 
-// Context returns the context that the stages receive. The cause is the pipeline's first error.
+// Context returns the context that the stages receive. After a failure, context.Cause returns the
+// pipeline's first error.
 func (p *Pipeline) Context() context.Context { return p.ctx }
 
 // Fail stops the pipeline with err. Fail does nothing if err is nil or the pipeline has already

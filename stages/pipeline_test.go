@@ -45,7 +45,7 @@ func countTo(n int) func(context.Context, func(int) error) error {
 	}
 }
 
-// passThrough returns a stage that forwards its input and emits marker when it drains.
+// passThrough returns a stage that forwards its input. In Drain, the stage emits the number marker.
 func passThrough(marker int) Stage[int, int] {
 	return funcStage[int, int]{
 		do:    func(_ context.Context, in int, emit func(int) error) error { return emit(in) },
@@ -78,8 +78,8 @@ func TestDrainKeepsAllInOrder(t *testing.T) {
 	}
 }
 
-// runWithFault runs a source through two stages into a sink. The operator named at calls inject for
-// element 100 or, if drains is set, in Drain.
+// runWithFault runs a source through two stages into a sink. The parameter at names the operator
+// that calls inject. The call happens at element 100 or, if drains is set, in Drain.
 func runWithFault(t *testing.T, parent context.Context, at string, drains bool, inject func() error) error {
 	run := NewPipeline(parent)
 	maybe := func(name string, n int) error {

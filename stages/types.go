@@ -8,7 +8,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// AppendSize is all that the window stage needs to know about an append.
+// AppendSize is all that the window stage needs to know about an append (the records that one push
+// put into one partition).
 type AppendSize struct {
 	TS     record.Micros
 	Weight int64
@@ -26,20 +27,21 @@ const (
 	Drain    Reason = "drain"
 	Flush    Reason = "flush" // a delete of the queue is waiting for the window
 	Loss     Reason = "loss"  // the window is empty, and only lists lost records
-	Redo     Reason = "redo"  // an existing intent fixes the end
+	Redo     Reason = "redo"  // the window is repeated after a failure, and its stored intent fixes the end
 )
 
 // Window is the K-th time range of a queue: the records with Start <= ts < End. K counts from 1.
 type Window struct {
 	K     uint64
 	Start record.Micros // the End of window K-1, or where the queue starts
-	// KeyStart is the start that keys and the manifest show. KeyStart equals Start unless whole
-	// hours or days without records were skipped: with hourly windows, a Start of 09:40 and a first
-	// record at 12:10 give 12:00. A Start of record.Beginning is replaced in the same way.
+	// KeyStart is the start time that appears in object keys and in the manifest. It equals Start,
+	// unless the window begins with whole hours or days without records. With hourly windows, a
+	// Start of 09:40 and a first record at 12:10 give a KeyStart of 12:00. If Start is
+	// record.Beginning, KeyStart is derived from the first record too.
 	KeyStart record.Micros
 	End      record.Micros
-	Weight   int64 // bytes, as seen while it filled; 0 in a redo
-	Appends  int64 // as seen while it filled; 0 in a redo
+	Weight   int64 // size in bytes, counted while the window filled; 0 if Reason is Redo
+	Appends  int64 // number of appends, counted while the window filled; 0 if Reason is Redo
 	Reason   Reason
 }
 
@@ -61,14 +63,14 @@ type Job struct {
 	// The encode stage modifies the slice.
 	Sorted   []record.Append
 	Finished *Uploaded // set if an earlier attempt uploaded everything, so only the commit remains
-	// Confirmed is nil unless the job is encoded ahead: during the upload of the previous window,
-	// and before its own intent is written. The channel is closed once this node has applied the
-	// intent and has found that Listing is still correct.
+	// Confirmed is nil unless the job is encoded ahead. Such a job is encoded during the upload of
+	// the previous window, before the job's own intent is written. The channel is closed once this
+	// node has applied that intent and has found that Listing is still correct.
 	Confirmed chan struct{}
 }
 
-// WaitConfirmed returns nil once the job may be sent to the bucket. If the job cannot be
-// confirmed, the pipeline fails, and WaitConfirmed returns the cause of ctx.
+// WaitConfirmed returns nil once the job may be sent to the bucket. If the job cannot be confirmed,
+// the pipeline fails, and WaitConfirmed returns context.Cause(ctx).
 func (j *Job) WaitConfirmed(ctx context.Context) error {
 	if j.Confirmed == nil {
 		return nil
@@ -91,13 +93,14 @@ type Object struct {
 // receiver owns a chunk, and calls Release when nothing reads Data any more.
 type Chunk struct {
 	Job *Job
-	// Object is nil if the window has a single object, or has none (EndOfJob without Data).
+	// Object is nil if the window has a single object or no object. A window without an object is
+	// one chunk that has EndOfJob set and no Data.
 	Object      *Object
 	Data        []byte
 	Buffer      *Buffer // backs Data; nil if there is nothing to release
 	EndOfObject bool    // the last chunk of its object, and another object follows; Stats is set
 	EndOfJob    bool    // the last chunk of the job, and of its object; Stats is set
-	Stats       Stats   // of the object
+	Stats       Stats   // describes the whole object
 }
 
 // ChunkBytes is the size of a chunk in bytes. Only the last chunk of an object may be shorter.
@@ -122,7 +125,8 @@ type Uploaded struct {
 // maxLossExamples is how many ranges a LossSummary keeps.
 const maxLossExamples = 10
 
-// LossSummary sums up the lost ranges of a window, of which there can be a million.
+// LossSummary sums up the ranges of records that were removed before the sink could mirror them. A
+// window can have a million such ranges.
 type LossSummary struct {
 	Records  int64
 	Ranges   int

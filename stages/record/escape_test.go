@@ -42,9 +42,9 @@ func TestEscapeName(t *testing.T) {
 	}
 }
 
-// FuzzEscapeName checks that an escaped name has only allowed bytes and % with two upper-case
-// digits. It decodes to the name, so no two names share it, and escaping the parts of a name gives
-// the same result.
+// FuzzEscapeName checks three properties. An escaped name has only allowed bytes and %XX escapes in
+// upper case. It decodes to the original name, so two names never collide. And escaping the two
+// halves of a name separately gives the same result.
 func FuzzEscapeName(f *testing.F) {
 	f.Add("a b/ключ%2F~\x00")
 	escaped := regexp.MustCompile(`^([A-Za-z0-9._-]|%[0-9A-F]{2})*$`)

@@ -21,10 +21,11 @@ func (m Micros) Time() time.Time { return time.UnixMicro(int64(m)).UTC() }
 // digits, which ParseISO rejects.
 func (m Micros) ISO() string { return string(m.AppendISO(make([]byte, 0, isoSize))) }
 
-// AppendISO appends what ISO returns.
+// AppendISO appends the text of m.ISO() to dst.
 func (m Micros) AppendISO(dst []byte) []byte {
 	day := floorDiv(int64(m), microsPerDay)
-	timeOfDay := int64(m) - day*microsPerDay // in [0, a day), also where day*microsPerDay wrapped around
+	// timeOfDay is between 0 and one day, even if day*microsPerDay overflows.
+	timeOfDay := int64(m) - day*microsPerDay
 	year, month, date := time.Unix(day*86400, 0).UTC().Date()
 	if year < 0 || year > 9999 {
 		dst = fmt.Appendf(dst, "%05d", year)
@@ -72,7 +73,7 @@ func ParseISO(s string) (Micros, error) {
 	}
 	t := time.Date(f[0], time.Month(f[1]), f[2], f[3], f[4], f[5], f[6]*1000, time.UTC)
 	m := MicrosOf(t)
-	if m.ISO() != s { // the 30th of February, hour 24, second 60
+	if m.ISO() != s { // time.Date accepts February 30, hour 24 and second 60, and normalizes them
 		return 0, fmt.Errorf("time %q: invalid date or time", s)
 	}
 	return m, nil

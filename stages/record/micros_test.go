@@ -50,7 +50,7 @@ func TestParseISORejects(t *testing.T) {
 	}
 }
 
-// FuzzISO checks that a time that can be read is written back unchanged, and that ISO agrees with
+// FuzzISO checks that ParseISO followed by ISO returns the original text, and that ISO agrees with
 // the time package.
 func FuzzISO(f *testing.F) {
 	f.Add("2026-10-03T06:37:37.501942Z", int64(0))

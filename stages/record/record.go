@@ -17,8 +17,8 @@ import (
 // which differs between nodes (contract S5).
 type Micros int64
 
-// Beginning precedes every timestamp. It is where a queue starts under `earliest`. Adding a
-// duration to Beginning gives Beginning.
+// Beginning precedes every timestamp. A sink with the start `earliest` reads each queue from
+// Beginning. Adding a duration to Beginning gives Beginning.
 const Beginning = Micros(math.MinInt64)
 
 // DefaultTenant is the tenant of a broker without tenancy.
@@ -44,8 +44,9 @@ type QueueID uint64
 // partition that is deleted and recreated gets a new id.
 type PartitionID uint64
 
-// Ref locates the frame of one append on this node. Gen changes at every startup, restore and
-// rewrite of the store, and reading through an older Ref fails with ErrStaleRef.
+// Ref locates one append in this node's segment files, where each append is stored as one frame: a
+// header and the records. Gen changes at every startup, restore and rewrite of the store, and
+// reading through an older Ref fails with ErrStaleRef.
 type Ref struct {
 	Gen uint32 // generation of the segment store
 	Seg uint32 // number of the segment file of the queue
@@ -56,9 +57,9 @@ type Ref struct {
 // Header describes one append (the records that one push put into one partition) without its body.
 type Header struct {
 	TS        Micros      // timestamp of the push, the same in all its partitions
-	Partition PartitionID // incarnation that received the append
+	Partition PartitionID // the partition that received the append
 	Base      int64       // offset of its first record
-	Count     int32       // records, at least 1; their offsets are Base .. Base+Count-1
+	Count     int32       // number of records, at least 1; their offsets are Base .. Base+Count-1
 	Weight    int32       // sum of the records' weights, bytes (see Weight)
 	Flags     uint32      // FlagLineBreaks and so on
 	Ref       Ref
@@ -74,7 +75,7 @@ const (
 // record.
 type Record struct {
 	Offset  int64
-	TxID    []byte // transaction id as text; the message id where the producer sent none
+	TxID    []byte // transaction id as text, or the message id if the producer sent no transaction id
 	Payload []byte // the producer's own text, byte for byte; empty means "no payload"
 	// Encrypted is set if this node could not decrypt the payload. Payload is then the stored
 	// envelope (contract S9).
@@ -99,15 +100,16 @@ type Body interface {
 	Records() iter.Seq2[Record, error]
 }
 
-// Range is an inclusive range of offsets of one partition that retention removed before they were
-// mirrored.
+// Range describes records of one partition that retention removed before they were mirrored. From
+// and To are offsets, both included.
 type Range struct {
 	Partition string
 	From, To  int64
 }
 
-// Append is one append of a Listing: where its frame is, and how to verify it. A window can
-// have millions of appends, so the header stays in the frame to save memory.
+// Append is one append of a Listing. It says where the append's frame is, and how to verify the
+// frame. A window can have millions of appends, so Append has no copy of the Header, to save
+// memory.
 type Append struct {
 	Partition uint32 // index into Listing.Partitions
 	Seg       uint32 // number of the segment file of the queue
@@ -128,28 +130,29 @@ type Partition struct {
 	Name string
 }
 
-// PartitionBytes is the peak memory per partition of a listing: the Partition, plus 48 bytes while
-// the listing is built (an index by id, if ids are sparse) or sorted. It excludes the name, whose
-// bytes are shared with the broker.
+// PartitionBytes is the peak memory per partition of a listing: the Partition, plus 48 bytes of
+// scratch space while the listing is built or sorted. The name does not count, because its bytes
+// are shared with the broker.
 const PartitionBytes = 24 + 48
 
-// Listing is the content of window K. It is read from a single view of this node's applied state in
-// which the intent of K is open, so every node lists the same records (design invariant 2). A
-// Listing can also be a preview, which is read before the intent is stored.
+// Listing lists the appends of window K. Every node must list the same records (design invariant
+// 2). So a Listing is read from one consistent view of this node's state, while the intent of K is
+// open: stored, but not yet committed. The exception is a preview, which is read before the intent
+// is stored.
 //
-// All timestamps satisfy Start <= TS < End. Until they
-// are sorted, Appends are in log order, (Seg, Off), which is also timestamp order.
+// All timestamps satisfy Start <= TS < End. Before the sort stage, Appends are in log order (by
+// Seg, then Off), which is also timestamp order.
 //
 // A Listing with K = 0 is not a window but an arbitrary selection of appends.
 type Listing struct {
 	K            uint64
-	Start, End   Micros // [position, intent.tEnd)
+	Start, End   Micros // from the end of the previous window to the end that the intent gives
 	Queue        QueueID
 	Gen          uint32 // generation of the segment store, see Ref
 	Appends      []Append
-	Partitions   []Partition // each incarnation that has an append, once
-	Records      int64       // in all appends
-	Weight       int64       // of all appends, bytes
+	Partitions   []Partition // every partition with an append in the listing, once per ID
+	Records      int64       // number of records in all appends
+	Weight       int64       // total weight of all appends, in bytes
 	MinTS, MaxTS Micros      // lowest and highest timestamp; meaningless when there is no append
 	Lost         []Range
 }

@@ -51,9 +51,9 @@ func (p Pointer) Encode() ([]byte, error) {
 	})
 }
 
-// ParsePointer parses a commit pointer. tEnd is in the format of Micros.ISO, or an integer of
-// microseconds as an earlier product wrote it. Unknown fields are ignored, because only the bounds
-// and the manifest matter.
+// ParsePointer parses a commit pointer. tEnd is in the format of Micros.ISO. It may also be an
+// integer number of microseconds, which is what an earlier product wrote. Unknown fields are
+// ignored, because only the bounds and the manifest matter.
 func ParsePointer(value []byte) (Pointer, error) {
 	members, err := parseObject(value)
 	if err != nil {
@@ -140,17 +140,18 @@ func ParseIntent(value []byte) (Intent, error) {
 type Start struct {
 	Start string         `json:"start"` // earliest or latest
 	T     *record.Micros `json:"t,omitempty"`
-	// Wait is how many microseconds past a record's deadline every kind of retention waits for this
-	// sink (contract S10). The value comes from the settings of the node that owns the queue.
+	// Wait is how long retention keeps an expired record that this sink has not mirrored yet, in
+	// microseconds. It applies to every kind of retention (contract S10). The value comes from the
+	// settings of the node that owns the queue.
 	Wait record.Micros `json:"wait"`
 }
 
-// DefaultWait is used for entries of an earlier build, which have no wait. It is the wait under the
-// default settings: two windows of 300 s, the guard of 5 s, and a minute.
+// DefaultWait applies to start entries from an earlier build, which have no Wait. It equals the
+// Wait under the default settings: two windows of 300 s, the guard of 5 s, and a minute.
 const DefaultWait = record.Micros((2*300 + 5 + 60) * 1_000_000)
 
-// StartAt returns the start entry of a queue that is read from t. Beginning means from its first
-// record.
+// StartAt returns the start entry for mirroring a queue from time t. If t is record.Beginning,
+// mirroring starts at the queue's first record.
 func StartAt(t, wait record.Micros) Start {
 	if t == record.Beginning {
 		return Start{Start: "earliest", Wait: wait}
@@ -158,7 +159,7 @@ func StartAt(t, wait record.Micros) Start {
 	return Start{Start: "latest", T: &t, Wait: wait}
 }
 
-// ParseWait returns the Wait of a start entry, or DefaultWait if it is missing or invalid.
+// ParseWait returns the Wait of a start entry, or DefaultWait if the field is missing or invalid.
 func ParseWait(value []byte) record.Micros {
 	members, err := parseObject(value)
 	wait := DefaultWait
@@ -168,8 +169,8 @@ func ParseWait(value []byte) record.Micros {
 	return wait
 }
 
-// ParseStart reads a start entry and returns where the queue starts: Beginning under earliest, the
-// entry's timestamp under latest.
+// ParseStart reads a start entry and returns where mirroring starts: record.Beginning for
+// "earliest", or the entry's timestamp for "latest".
 func ParseStart(value []byte) (record.Micros, error) {
 	members, err := parseObject(value)
 	if err != nil {

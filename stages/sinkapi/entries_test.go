@@ -9,8 +9,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// commit and the broker read the sink's entries with the same code: both accept and reject the
-// same.
+// The parsers accept valid entries and reject broken entries. Package commit and the broker both
+// use these parsers, so they agree on every entry.
 func TestParseEntries(t *testing.T) {
 	pointer := func(text string) (string, error) {
 		p, err := sinkapi.ParsePointer([]byte(text))
@@ -31,8 +31,8 @@ func TestParseEntries(t *testing.T) {
 	for _, c := range []struct {
 		read  func(string) (string, error)
 		entry string
-		want  string // for an entry that is accepted
-		err   string // for one that is rejected
+		want  string // the result, if the entry is accepted
+		err   string // part of the error, if the entry is rejected
 	}{
 		{pointer, `{"k":7,"tEnd":` + iso + `,"manifest":"m","records":1,"bytes":2,"committedAtMs":3}`,
 			"k=7 end=1795946400000005", ""},

@@ -9,27 +9,28 @@ import (
 	"queen/stages/record"
 )
 
-// A sink may take minutes or days to reach a queue: its bucket may be down, or it may be disabled.
-// Retention and deletes go on meanwhile. So a sink is registered in the log when it is configured,
-// before it touches its bucket. From then on the sink covers its queues, even queues that do not
-// exist yet. Retention waits for the sink in a covered queue, and records that are removed unread
-// are listed as lost (contract S10).
+// A sink may take minutes or days to reach a queue, because its bucket is down or the sink is
+// disabled. Retention and deletes go on meanwhile. So a sink is registered in the log as soon as it
+// is configured, before it touches its bucket. From then on the sink "covers" its queues, even
+// queues that do not exist yet. In a covered queue, retention waits for the sink, and any record
+// that is removed before the sink has read it is listed as lost (contract S10).
 
 // Registration is what the log knows about a configured sink (docs/reference/formats.md section 8).
 type Registration struct {
 	Name     string `json:"name"`
 	Endpoint string `json:"endpoint"`
 	Lake     string `json:"lake"` // s3://bucket/prefix
-	// Wait is how long retention waits for the sink past a record's deadline, in microseconds.
+	// Wait is how long retention keeps an expired record that the sink has not mirrored yet, in
+	// microseconds.
 	Wait       record.Micros `json:"wait"`
 	Selections []Selection   `json:"selections"` // oldest first
-	// Formerly has up to eight names under which the sink wrote to this lake before, oldest first.
+	// Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
 	Formerly []string `json:"formerly,omitempty"`
 }
 
 const maxFormerNames = 8
 
-// Selection is a set of queues that a sink has covered since the same time.
+// Selection is a set of queues that were added to a sink at the same time.
 type Selection struct {
 	All    bool          `json:"all,omitempty"` // every queue of the tenant
 	Queues []string      `json:"queues,omitempty"`
@@ -45,7 +46,7 @@ func (s Selection) Names() []string {
 	return s.Queues
 }
 
-// Coverage says from when a sink covers one queue.
+// Coverage says when a sink began to cover one queue, and where mirroring of the queue starts.
 type Coverage struct {
 	Since record.Micros // when the queue was first selected, by name or by *
 	Start record.Micros // where mirroring starts: Since, or record.Beginning for earliest
@@ -62,7 +63,7 @@ func (s Selection) coverage() Coverage {
 	return Coverage{Since: s.Since, Start: s.Since}
 }
 
-// Coverage returns from when the sink covers a queue. ok is false if the queue is not covered.
+// Coverage returns the sink's Coverage of a queue. ok is false if the queue is not covered.
 func (r Registration) Coverage(queue string) (c Coverage, ok bool) {
 	for _, s := range r.Selections {
 		if !s.All && !slices.Contains(s.Queues, queue) {
@@ -97,7 +98,7 @@ type SinkSpec struct {
 	Start                string // earliest or latest
 }
 
-// Registrations are the sinks of one tenant, sorted by name. Its methods do not modify it.
+// Registrations are the sinks of one tenant, sorted by name. The methods never modify the receiver.
 type Registrations []Registration
 
 // Find returns the registration of a sink.
@@ -121,15 +122,16 @@ func (rs Registrations) Add(spec SinkSpec, now record.Micros) Registrations {
 	return others.with(rs.newRegistration(spec, covered))
 }
 
-// Replace is like Add, but ends all coverage that spec does not select. Use it for settings that
-// supersede all earlier settings.
+// Replace is like Add, but the result has only this sink, and covers only the queues that spec
+// selects. Use Replace for settings that supersede all earlier settings.
 func (rs Registrations) Replace(spec SinkSpec, now record.Micros) Registrations {
 	_, covered := rs.split(spec)
 	return Registrations{rs.newRegistration(spec, covered.selectedBy(spec, now))}
 }
 
-// Remove ends the registration of a sink, or, if queue is not empty, only its selection of that
-// queue. The queue "*" is the selection of all queues. found is false if there is nothing to end.
+// Remove unregisters a sink. If queue is not empty, Remove takes only that queue out of the sink's
+// selections. The queue "*" stands for the selection of all queues. found is false if there is
+// nothing to remove.
 func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bool) {
 	r, found := rs.Find(sink)
 	if !found {
@@ -153,8 +155,8 @@ func (rs Registrations) Remove(sink, queue string) (rest Registrations, found bo
 	return rest.with(r), found
 }
 
-// split separates the registrations that spec continues, which have the same name or the same lake,
-// from the others. It returns the others, and the combined coverage of the continued registrations.
+// split finds the registrations with the same name or the same lake as spec, and returns their
+// combined coverage. others has the remaining registrations.
 func (rs Registrations) split(spec SinkSpec) (others Registrations, covered coverageByQueue) {
 	covered = coverageByQueue{}
 	for _, r := range rs {
@@ -189,8 +191,7 @@ func (rs Registrations) newRegistration(spec SinkSpec, covered coverageByQueue) 
 	}
 }
 
-// Covers reports whether the queues of spec are covered, under the name in spec or under a name
-// that replaced it.
+// Covers reports whether all queues of spec are covered, even if the sink has since been renamed.
 func (rs Registrations) Covers(spec SinkSpec) bool {
 	_, covered := rs.split(spec)
 	_, all := covered[allQueues]
@@ -227,7 +228,7 @@ func (m coverageByQueue) addAll(r Registration) {
 	}
 }
 
-// widen returns the union of c and the coverage under key, if there is one.
+// widen returns the union of c and m[key], or c if m lacks the key.
 func (m coverageByQueue) widen(key string, c Coverage) Coverage {
 	if known, ok := m[key]; ok {
 		return c.union(known)
@@ -275,19 +276,21 @@ const SinksPath = "/api/v1/sinks"
 // SinksResponse lists the registered sinks of a tenant, sorted by name.
 type SinksResponse struct {
 	Sinks []Registration `json:"sinks"`
-	// Deleted has the deleted queues that the lake does not account for yet, by sink and queue.
+	// Deleted has the deleted queues with records that the lake neither contains nor lists as lost.
+	// It is sorted by sink and queue.
 	Deleted []DeletedQueue `json:"deleted,omitempty"`
 }
 
-// DeletedQueue counts the records of a deleted queue that no committed window contains or lists as
-// lost. If Kept is set, the records are kept for an open window. Otherwise they are lost, and the
-// count includes any losses of a new queue with the same name.
+// DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest
+// lists as lost yet. If Kept is set, the broker keeps the records for a window that is being
+// uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with
+// the same name.
 type DeletedQueue struct {
 	Sink    string        `json:"sink"`
 	Queue   string        `json:"queue"`
 	Records int64         `json:"records"`
-	Oldest  record.Micros `json:"oldest"`         // timestamp of the first of them, in microseconds
-	Kept    bool          `json:"kept,omitempty"` // they are in an open window, and will be mirrored
+	Oldest  record.Micros `json:"oldest"`         // timestamp of the oldest record, in microseconds
+	Kept    bool          `json:"kept,omitempty"` // the records are in an open window, and will be mirrored
 }
 
 // UnregisterPath is the route that takes an UnregisterRequest by POST. It returns a SinksResponse
@@ -297,5 +300,5 @@ const UnregisterPath = "/api/v1/system/s3/unregister"
 // UnregisterRequest ends the registration of a sink of the default tenant.
 type UnregisterRequest struct {
 	Sink  string `json:"sink"`
-	Queue string `json:"queue,omitempty"` // end only the selection of this queue, or of *
+	Queue string `json:"queue,omitempty"` // if set, unregister only this queue, or only the selection *
 }

@@ -12,8 +12,8 @@ type ResumeRequest struct {
 	AcceptLoss bool `json:"acceptLoss,omitempty"`
 }
 
-// ResumeResponse lists the queues whose lake is ahead of the broker or could not be checked, sorted
-// by name.
+// ResumeResponse lists the queues that need a resume, because the lake has windows that the broker
+// does not know. It also lists the queues that could not be checked. Queues are sorted by name.
 type ResumeResponse struct {
 	DryRun  bool           `json:"dryRun"`
 	Checked int            `json:"checked"` // number of queues
@@ -27,14 +27,14 @@ type ResumedQueue struct {
 	BrokerK uint64 `json:"brokerK"`        // the last window that the broker had committed, or 0
 	LakeK   uint64 `json:"lakeK"`          // the last window in the lake
 	TEnd    string `json:"tEnd,omitempty"` // mirroring continues at this time; ISO 8601
-	// Skipped has the first MaxSkippedRanges ranges of the records that this broker has not
-	// committed and that are older than TEnd. Ranges that are in the lake come last. The counts
-	// cover all ranges.
+	// Skipped lists the records that a resume skips. They are older than TEnd, and this broker has
+	// not committed them. The list ends after MaxSkippedRanges ranges, and ranges that are in the
+	// lake come last. The counts below include the ranges that did not fit.
 	Skipped        []SkippedRange `json:"skipped"`
 	SkippedRanges  int            `json:"skippedRanges"`
 	SkippedRecords int64          `json:"skippedRecords"`
-	AbsentRecords  int64          `json:"absentRecords"`  // the part of SkippedRecords that is Absent
-	UnknownRecords int64          `json:"unknownRecords"` // and the part that is Unknown
+	AbsentRecords  int64          `json:"absentRecords"`  // skipped records that are not in the lake
+	UnknownRecords int64          `json:"unknownRecords"` // skipped records that may or may not be in the lake
 }
 
 // MaxSkippedRanges limits ResumedQueue.Skipped.
@@ -48,7 +48,7 @@ type SkippedRange struct {
 	InLake    Presence `json:"inLake"`
 }
 
-// Presence says whether the lake has some records.
+// Presence says whether the lake has the records of a range.
 type Presence string
 
 // The values of Presence.
@@ -56,8 +56,10 @@ const (
 	// Present means that the lake has the records. Either their count and their first and last
 	// timestamp match a manifest, or their offsets and timestamps are in the objects of a window.
 	Present Presence = "yes"
-	// Absent records have timestamps that no manifest covers, or that the window's objects lack.
+	// Absent means that the lake lacks the records. Either no manifest covers their timestamps, or
+	// the objects of that window do not contain them.
 	Absent Presence = "no"
-	// Unknown records lie within the timestamps of a window whose objects could not be compared.
+	// Unknown means that a window covers the timestamps of the records, but that its objects could
+	// not be compared with the records.
 	Unknown Presence = "unknown"
 )

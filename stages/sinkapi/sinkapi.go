@@ -20,7 +20,7 @@ type Intent struct {
 	K     uint64         `json:"k"`
 	Start record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
 	End   record.Micros  `json:"tEnd"`
-	From  *record.Micros `json:"from,omitempty"` // position the window was cut from; nil = the beginning
+	From  *record.Micros `json:"from,omitempty"` // end of the previous window, or the queue's start; nil = the beginning
 	// At is the wall-clock time of the intent, formatted like Micros.ISO. It becomes the manifest's
 	// committedAt.
 	At          string `json:"at"`
@@ -30,19 +30,20 @@ type Intent struct {
 	Layout      string `json:"layout"` // merged, per-partition
 	Align       string `json:"align"`  // hour, day, none
 	Prefix      string `json:"prefix"`
-	Bucket      string `json:"bucket"`   // recorded only: a redo goes where the settings now point
-	Endpoint    string `json:"endpoint"` // recorded only
-	Writer      string `json:"writer"`   // as in the manifest
-	Encoder     string `json:"encoder"`  // library, version and options: the same encoder writes the same bytes
+	// Bucket and Endpoint are only for information. A repeated upload uses the current settings.
+	Bucket   string `json:"bucket"`
+	Endpoint string `json:"endpoint"`
+	Writer   string `json:"writer"`  // as in the manifest
+	Encoder  string `json:"encoder"` // library, version and options: the same encoder writes the same bytes
 	// Key is the fingerprint of the queue's encryption key (QueueInfo.Key), or empty.
 	Key string `json:"key,omitempty"`
-	// OmitEmpty means that the window has no data object if it has no record, in any layout.
+	// OmitEmpty means that a window without records gets no data object, whatever the layout.
 	OmitEmpty bool `json:"omitEmpty,omitempty"`
 	// NotBefore is set when an intent is rewritten for another encoder. Uploads wait until the safe
-	// time reaches it, so that the previous owner's in-flight requests finish first.
+	// time reaches NotBefore, so that the previous owner's in-flight requests finish first.
 	NotBefore record.Micros `json:"notBefore,omitempty"`
-	// Unknown describes a field of the entry that this binary does not understand, for error
-	// messages, or is empty. Such a window is left to a node that understands it.
+	// Unknown is empty unless the entry has a field that this binary does not understand. It then
+	// describes that field, for error messages. The window is left to a node that knows the field.
 	Unknown string `json:"-"`
 }
 
@@ -50,7 +51,7 @@ type Intent struct {
 type Position struct {
 	Name   string
 	Offset int64
-	ID     [16]byte // of the incarnation, as users see it: a UUID
+	ID     [16]byte // the partition's UUID as users see it; a recreated partition gets a new UUID
 }
 
 // PositionBytes is the memory per Position. It excludes the name, whose bytes are shared with the
@@ -63,8 +64,8 @@ type QueueInfo struct {
 	Name       string
 	CreatedAt  record.Micros // earlier timestamps belong to a previous queue with this name
 	Partitions int           // how many there were at the time of the call
-	// Key is the fingerprint of the key that encrypts the queue's payloads, or empty if none is
-	// encrypted. Once set, it never changes.
+	// Key is the fingerprint of the key that encrypts the queue's payloads, or empty if no payload
+	// is encrypted. Once set, Key never changes.
 	Key string
 }
 
@@ -73,50 +74,49 @@ type Log interface {
 	// SafeTime returns this node's safe time: every append that the node has not applied yet will
 	// have a later timestamp. The safe time never decreases.
 	SafeTime() record.Micros
-	// ChangedQueues returns the queues that have an append with TS >= since, and the safe time as
-	// of before the search.
+	// ChangedQueues returns the queues that have an append with TS >= since. safe is the safe time
+	// just before the search began.
 	ChangedQueues(ctx context.Context, since record.Micros) (queues []record.QueueID, safe record.Micros, err error)
 	// Headers yields the appends with from <= TS < before in timestamp order. Bodies are not
 	// touched.
 	Headers(ctx context.Context, queue record.QueueID, from, before record.Micros) iter.Seq2[record.Header, error]
-	// Listing lists window k of a queue. It reads a single view of the state, in which the intent
-	// of (sink, queue, k) must be open. Listing fails with ErrNoIntent if this node has not applied
-	// that intent yet, or has already applied the window's commit pointer.
+	// Listing lists window k of a queue from one consistent view of the state. In that view, the
+	// sink's intent for the window must be open: applied, but not yet committed. Otherwise Listing
+	// fails with ErrNoIntent.
 	Listing(ctx context.Context, queue record.QueueID, sink string, k uint64) (record.Listing, error)
-	// Preview returns what Listing would if the intent of window k, from start to end, were open
-	// now. Until the intent is open, retention may remove the listed appends, and Bodies then
-	// fails.
+	// Preview is like Listing, for a window k from start to end whose intent is not written yet.
+	// Without an intent, retention may still remove the listed appends, and Bodies then fails.
 	Preview(
 		ctx context.Context, queue record.QueueID, sink string, k uint64, start, end record.Micros,
 	) (record.Listing, error)
 	// Positions returns the partitions of a queue that had a record with TS < at, sorted bytewise
-	// by name. Each has the offset of its first record with TS >= at, which may not exist yet. The
-	// result is the same on every node and at any time, provided that the safe time has reached at
-	// and retention has removed nothing with TS >= at.
+	// by name. Each Position has the offset of the partition's first record with TS >= at, even if
+	// that record does not exist yet. The result is the same on every node and at any time,
+	// provided that SafeTime() >= at and that retention has removed nothing with TS >= at.
 	Positions(ctx context.Context, queue record.QueueID, at record.Micros) ([]Position, error)
-	// Bodies calls into once for each append, in the order given; list is the listing that they
-	// belong to. A Body is valid until into returns.
+	// Bodies reads the appends in the order given, and passes each Body to the callback. The
+	// appends must belong to list. A Body is valid until the callback returns.
 	//
-	// Bodies never skips an append. It fails with ErrStaleRef if the listing is of another
-	// generation. It fails with ErrCorrupt if a frame is corrupt, is not the listed frame, or holds
-	// other records than its header says.
+	// Bodies never skips an append. It fails with ErrStaleRef if the store was reopened, restored
+	// or rewritten after the listing was made. It fails with ErrCorrupt if a stored append is
+	// damaged, is not the listed append, or holds other records than its header says.
 	Bodies(
 		ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
 	) error
 }
 
 // Queues finds the queues of one tenant for one sink, in this node's applied state. A deleted queue
-// is found until the sink has committed its open window and listed its losses.
+// stays visible until the sink has committed the queue's open window and listed its lost records.
 type Queues interface {
 	Find(name string) (QueueInfo, bool)
 	// List returns all queues in creation order, and then the deleted queues.
 	List() []QueueInfo
-	// Urgent returns the queues that are about to be deleted, or were deleted with losses. It is
-	// cheap enough to be polled.
+	// Urgent returns the queues that are about to be deleted, and the deleted queues with lost
+	// records. It is cheap enough to be polled.
 	Urgent() []UrgentQueue
-	// Start returns where the sink's registration says that mirroring of a queue starts. It is
-	// record.Beginning if nothing is to be skipped. It fails with ErrRenamed if another name has
-	// taken over the sink's lake.
+	// Start returns where mirroring of a queue starts, according to the sink's registration. The
+	// result is record.Beginning if no record is to be skipped. Start fails with ErrRenamed if a
+	// sink with another name has taken over the lake.
 	Start(name string) (record.Micros, error)
 	// UnreportedLosses returns the records of a queue that were removed before the sink read them,
 	// and that no committed window lists yet.
@@ -133,9 +133,9 @@ type UrgentQueue struct {
 // Losses describes lost records.
 type Losses struct {
 	Records int64
-	// Since is the timestamp of the oldest lost record. A window that ends after Since lists that
-	// record. Since is 0 if nothing is lost, or if the cluster version does not allow a window that
-	// only lists losses.
+	// Since is the timestamp of the oldest lost record. The next window that ends after Since lists
+	// that record as lost. Since is 0 if nothing is lost. It is also 0 while the cluster version is
+	// too old to allow an empty window that only lists losses.
 	Since record.Micros
 }
 
@@ -152,7 +152,8 @@ const (
 	OpDelete      OpKind = "delete"
 )
 
-// Op is one operation of a KV batch in the namespace queen-s3 of the sink's tenant.
+// Op is one operation of a KV batch in the namespace queen-s3 of the sink's tenant. The comment on
+// a field names the kinds of operation that use the field.
 type Op struct {
 	Kind     OpKind
 	Key      string   // getPrefix: the prefix
@@ -173,19 +174,20 @@ type Entry struct {
 	Version uint64
 }
 
-// Result is the outcome of the Op at the same index.
+// Result is the outcome of the Op at the same index. The comment on a field names the kinds of
+// operation that set the field.
 type Result struct {
 	Applied bool    // writes
 	Reason  string  // why a write was not applied: exists, absent, version
 	Entry   Entry   // get; writes: the entry as it is now (Version 0 = there is none)
 	Found   bool    // get
 	Entries []Entry // getMany, getPrefix
-	More    bool    // getPrefix: truncated
+	More    bool    // getPrefix: more entries follow
 }
 
 // Conflict reports that the precondition of a required operation failed, so the batch wrote
-// nothing. If several failed, Index is any one of them: read all the entries before deciding what
-// to do.
+// nothing. If several preconditions failed, Index may refer to any of them, so read all the entries
+// before deciding what to do.
 type Conflict struct {
 	Index   int
 	Reason  string
@@ -207,10 +209,10 @@ type LiveEntry struct {
 	TTL time.Duration // time until it expires, on the TTL clock; negative = not known, or never
 }
 
-// LocalKV reads KV entries, of the same namespace and tenant as a KV, in this node's applied state.
-// A read costs no log entry and never waits. The node may be behind, so the sink uses the result
-// only to decide when to send a KV batch through the log (contract S7). Expired entries are left
-// out. The caller owns the result.
+// LocalKV reads the same entries as KV, but from this node's applied state. A read costs no log
+// entry and never waits. The node may be behind, so the sink uses the result only to decide when to
+// send a KV batch through the log (contract S7). Expired entries are left out. The caller owns the
+// result.
 type LocalKV interface {
 	// Entries returns the live entries under keys, in any order; keys without an entry are left
 	// out.

@@ -14,8 +14,8 @@ import (
 // TableNamespace is the Iceberg namespace of all tables of a tenant.
 const TableNamespace = "queen"
 
-// TableKeyPrefix and the name of a table make the KV key of its Table entry. The key has no sink
-// name, because the table's location has none.
+// TableKeyPrefix, followed by the name of a table, is the KV key of the Table entry. The key has no
+// sink name, because the table's location in the bucket does not depend on the sink's name.
 const TableKeyPrefix = "iceberg:"
 
 // maxTableStem is how many bytes of a queue's name appear in the name of its table.
@@ -24,9 +24,9 @@ const maxTableStem = 100
 // TableName returns the name of a queue's Iceberg table. Some readers fail on characters other than
 // a-z, 0-9 and _, so a table name has only those.
 //
-// A queue name of such characters, like "orders", is kept, unless it is longer than 100 bytes or
-// contains "__". Any other name is converted and gets "__" and a hash, so that two queues never
-// share a table: "Orders.EU" becomes "orders_eu__" and 12 hex digits.
+// A queue name like "orders" is used as it is. A name is converted if it has other characters, is
+// longer than 100 bytes or contains "__". A converted name ends in "__" and a hash, so that two
+// queues never share a table: "Orders.EU" becomes "orders_eu__" and 12 hex digits.
 func TableName(queue string) string {
 	stem := strings.Map(func(r rune) rune {
 		switch {
@@ -51,7 +51,8 @@ func IsTableName(name string) bool {
 		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789_") == ""
 }
 
-// TableRoot returns the key, without a final slash, below which the metadata of a queue's table is.
+// TableRoot returns the directory in the bucket that holds the metadata of a queue's table, without
+// a final slash.
 func TableRoot(prefix, tenant, queue string) string {
 	return prefix + "/_queen/iceberg/" + strings.ReplaceAll(tenant, "-", "_") + "/" + TableName(queue)
 }
@@ -60,13 +61,15 @@ func TableRoot(prefix, tenant, queue string) string {
 type Table struct {
 	Queue    string `json:"queue"`
 	Location string `json:"location"` // s3://bucket/ and the TableRoot
-	// Published is the version that readers of the catalog see. Its Version is 0 if there is none.
+	// Published is the version that readers of the catalog see. Published.Version is 0 until the
+	// first version is published.
 	Published TableVersion `json:"published"`
-	// LastVersion is the highest version number that was given out. None is given out twice.
+	// LastVersion is the highest version number that was assigned. No number is assigned twice.
 	LastVersion int64 `json:"lastVersion"`
-	// Intent fixes the content of version LastVersion, while that is being written.
+	// Intent fixes the content of version LastVersion while that version is being written.
 	Intent *TableIntent `json:"intent,omitempty"`
-	// DropBefore is the UTC date, as 2006-01-02, before which an operator wants no records.
+	// DropBefore is a UTC date, formatted as 2006-01-02. An operator has asked to drop all earlier
+	// days from the table.
 	DropBefore string `json:"dropBefore,omitempty"`
 }
 
@@ -74,16 +77,19 @@ type Table struct {
 type TableVersion struct {
 	Version   int64         `json:"version"` // also the id and the sequence number of its snapshot
 	K         uint64        `json:"k"`       // the last window
-	End       record.Micros `json:"tEnd"`    // of the last window that had a manifest
+	End       record.Micros `json:"tEnd"`    // the end of the last window that had a manifest
 	Records   int64         `json:"records"`
 	Files     int64         `json:"files"`     // data objects
-	Bytes     int64         `json:"bytes"`     // of the data objects
+	Bytes     int64         `json:"bytes"`     // total size of the data objects
 	Manifests int64         `json:"manifests"` // Avro files in the manifest list
-	// ExcludedRecords are in windows that are not Parquet, or that span more than one UTC day.
+	// ExcludedRecords counts the records that the table leaves out, because their window is not
+	// Parquet or spans more than one UTC day.
 	ExcludedRecords int64 `json:"excludedRecords"`
-	// MissingWindows had no manifest in this bucket and prefix; their record count is unknown.
+	// MissingWindows counts the windows that had no manifest in this bucket and prefix. The number
+	// of their records is unknown.
 	MissingWindows int64 `json:"missingWindows"`
-	// DroppedRecords are older than DroppedBefore, a UTC date or "".
+	// DroppedRecords counts the records that were dropped for being older than DroppedBefore.
+	// DroppedBefore is a UTC date, or "".
 	DroppedRecords int64  `json:"droppedRecords"`
 	DroppedBefore  string `json:"droppedBefore,omitempty"`
 }
@@ -119,7 +125,7 @@ func (t Table) MetadataLocation() string {
 var (
 	// ErrNoTable means that a table does not exist, or has no published version yet.
 	ErrNoTable = errors.New("no such table")
-	// ErrNoIceberg means that this node runs no sink for the tenant that publishes tables.
+	// ErrNoIceberg means that this node runs no sink that publishes tables for the tenant.
 	ErrNoIceberg = errors.New("this node runs no sink that publishes Iceberg tables for the tenant: " +
 		"set QUEEN_S3_ICEBERG=true, or iceberg in the tenant's sink")
 )
@@ -141,8 +147,8 @@ type DropResponse struct {
 	Tables []DroppedTable `json:"tables"`
 }
 
-// DroppedTable is the result for one table. Unless Error is set or it was a dry run, readers no
-// longer see the days.
+// DroppedTable is the result for one table. Readers no longer see the dropped days, unless Error is
+// set or the request was a dry run.
 type DroppedTable struct {
 	Queue   string `json:"queue"`
 	Table   string `json:"table"`
