@@ -41,21 +41,23 @@ type OpenWindow interface {
 	From() record.Micros
 	// Fill takes the next appends and reports whether a window is due.
 	Fill(stages.Batch) (due bool, err error)
-	// HasPending reports whether time alone may make a window due.
+	// HasPending reports whether the window may become due just because time passes.
 	HasPending() bool
 }
 
-// Discovery polls the log for new appends, once per interval for all queues of a sink. It fills the
-// open windows of idle queues, which have no running pipeline, and starts a pipeline when a window
-// is due. So a queue that is only filling a window costs a Feed and the reads of its headers.
+// Discovery polls the log for new appends, once per interval for all queues of a sink. A queue is
+// idle while it has no running pipeline. Discovery adds new appends to the open window of each idle
+// queue, and starts a pipeline when that window is due to close. Until then, a queue costs only a
+// Feed and the reads of its append headers.
 //
 // Three rules make sure that no append is missed:
 //
-//   - Each poll asks for the queues with a timestamp after the previous poll's safe time. Every
+//   - Each poll asks for the queues that have an append after the previous poll's safe time. Every
 //     append that the previous poll could not see has such a timestamp.
-//   - A queue that a poll reports stays in unread until the watermark has passed that poll's safe
+//   - Appends are read only up to the watermark, which is the safe time minus the guard. So a queue
+//     that a poll reports stays in the set unread until the watermark has passed that poll's safe
 //     time. With a guard of 5 s, the queue is read at every poll for about 5 s.
-//   - A queue whose pipeline has ended joins unread at once. So does a new queue.
+//   - A queue is added to the set unread as soon as its pipeline ends. So is a new queue.
 type Discovery struct {
 	opts Options
 
@@ -63,7 +65,7 @@ type Discovery struct {
 	feeds  map[record.QueueID]*Feed
 	unread map[*Feed]struct{} // idle feeds that may have unread appends
 	open   map[*Feed]struct{} // idle feeds with a non-empty window, which may become due by age
-	safe   record.Micros      // safe time of the last poll: no earlier append is unreported
+	safe   record.Micros      // safe time of the last poll; polls have reported all earlier appends
 	polled bool               // safe is set
 }
 
@@ -142,7 +144,7 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	_, unread := d.unread[f]
 	d.mu.Unlock()
 	if f.window.From() > watermark {
-		return false // its last pipeline read beyond this poll's watermark
+		return false // the feed's last pipeline has already read beyond this watermark
 	}
 	due, err := f.fill(ctx, watermark, unread)
 	if due || err != nil {
@@ -161,16 +163,16 @@ func (d *Discovery) pollFeed(ctx context.Context, f *Feed, watermark record.Micr
 	return false
 }
 
-// SafeTime returns the safe time of the last poll; ok is false before the first.
+// SafeTime returns the safe time of the last poll. ok is false before the first poll.
 func (d *Discovery) SafeTime() (safe record.Micros, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.safe, d.polled
 }
 
-// Watch registers a queue, replacing the queue's earlier feed. The feed counts as running until
-// Done is called. After that, start is called when a window is due. start runs on the polling
-// goroutine and must not block.
+// Watch registers a queue, replacing the queue's earlier feed. The new feed counts as running, so
+// the caller owns the window until it calls Done. After that, Discovery calls start when a window
+// is due. start runs on the polling goroutine and must not block.
 func (d *Discovery) Watch(queue record.QueueID, window OpenWindow, start func()) *Feed {
 	since := d.since()
 	d.mu.Lock()
@@ -186,8 +188,8 @@ func (d *Discovery) Watch(queue record.QueueID, window OpenWindow, start func())
 // watermark returns the current watermark.
 func (d *Discovery) watermark() record.Micros { return d.opts.Log.SafeTime().Add(-d.opts.Guard) }
 
-// since returns the first timestamp that no poll has covered yet. The first poll begins right above
-// the present safe time: older timestamps are found when each new feed is read.
+// since returns the first timestamp that no poll has covered yet. The first poll begins just after
+// the current safe time. Older appends are not missed, because every new feed is read anyway.
 func (d *Discovery) since() record.Micros {
 	safe := d.opts.Log.SafeTime()
 	d.mu.Lock()
@@ -255,12 +257,13 @@ func (d *Discovery) removeFeed(f *Feed) {
 	}
 }
 
-// maxFillAppends is how many appends of a backlog a feed reads before its pipeline takes over.
+// maxFillAppends limits the appends that one fill reads. A larger backlog is left to the pipeline.
 const maxFillAppends = 4096
 
-// Fill reads appends into the window, up to the current watermark or about 4096 appends. Fill
-// reports whether the pipeline must run, because a window is due or there is more to read. Call
-// Fill only while the feed is running and no pipeline is.
+// Fill reads appends into the window. It stops at the current watermark, or after about 4096
+// appends. Fill reports whether the pipeline must run, because a window is due or there is more to
+// read. Call Fill only while you own the window (after Watch or start, and before Done), and not
+// during a pipeline run.
 func (f *Feed) Fill(ctx context.Context) (due bool, err error) {
 	return f.fill(ctx, f.d.watermark(), true) // read the safe time before the headers, so none is missed
 }
@@ -303,9 +306,10 @@ func (f *Feed) Done() {
 // CompleteThrough returns a time before which every record of an idle queue is either committed or
 // in the open window. ok is false while the queue's pipeline runs.
 //
-// A feed with nothing unread is complete up to the safe time of the last poll, which is one guard
-// after that poll's watermark. So the result can follow the current watermark between polls, and
-// the reported lake lag does not depend on when the log clock ticks.
+// If a feed has nothing unread, the queue has no unseen append up to the last poll's safe time.
+// That time is one guard ahead of the poll's watermark. So between polls, the result can follow the
+// current watermark up to that time. This keeps the reported lake lag independent of when the log
+// clock ticks.
 func (f *Feed) CompleteThrough() (through record.Micros, ok bool) {
 	from := f.window.From()
 	watermark := f.d.watermark()

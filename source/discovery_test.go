@@ -16,7 +16,8 @@ import (
 
 const guard = 5 * time.Microsecond
 
-// fixture is a Discovery that the test polls by hand. started lists the pipelines that it starts.
+// fixture is a Discovery that the test polls by hand. The field started lists the queues whose
+// pipelines the last poll started.
 type fixture struct {
 	*source.Discovery
 	log     *memLog
@@ -65,7 +66,7 @@ func (w *fixture) watch(q record.QueueID, from record.Micros) (*source.Feed, *fa
 	return f, b
 }
 
-// poll performs one poll at the given safe time, and returns what was started.
+// poll performs one poll at the given safe time, and returns the queues whose pipelines it started.
 func (w *fixture) poll(t *testing.T, safe record.Micros) []record.QueueID {
 	w.log.tick(safe)
 	w.started = nil
@@ -75,8 +76,8 @@ func (w *fixture) poll(t *testing.T, safe record.Micros) []record.QueueID {
 	return w.started
 }
 
-// Between two polls, an idle queue is complete up to the current watermark, but never beyond the
-// safe time of the last poll: a record may have come since.
+// Between two polls, an idle queue is complete up to the current watermark. It is never complete
+// beyond the safe time of the last poll, because a record may have arrived since that poll.
 func TestCompleteThroughAdvancesBetweenPolls(t *testing.T) {
 	log := newLog()
 	w := newFixture(t, log)
@@ -112,13 +113,17 @@ func TestDiscovery(t *testing.T) {
 			t.Errorf("filled with %s, want %s", got, want)
 		}
 	}
-	step(20, 1) // 10 is below the watermark 15, and is enough
+	// The append at 10 is below the watermark of 15, and fills the window of queue 1.
+	step(20, 1)
 	filled(second, "[<15]")
 	filled(third, "[<15]")
-	step(30) // queue 2 is below the target; 3 gets empty batches until the watermark passes its registration
+	// The window of queue 2 is not full yet. Queue 3 gets empty batches until the watermark has
+	// passed the time at which the queue was registered.
+	step(30)
 	filled(second, "[20:40 <25]")
 	filled(third, "[<25]")
-	step(40) // time passes for a window with content, and nothing is read
+	// Nothing is read. Only the window that has records is told the new watermark.
+	step(40)
 	filled(second, "[<35]")
 	filled(third, "")
 	if through, ok := three.CompleteThrough(); !ok || through != 35 {
@@ -127,7 +132,8 @@ func TestDiscovery(t *testing.T) {
 	if _, ok := one.CompleteThrough(); ok {
 		t.Error("running, but idle")
 	}
-	log.push(2, 41, 60) // not below the watermark yet, whatever a poll reports
+	// The next two polls do not read this append, because it is not below their watermarks.
+	log.push(2, 41, 60)
 	step(41)
 	step(46)
 	if through, ok := two.CompleteThrough(); !ok || through != 41 {
@@ -135,13 +141,13 @@ func TestDiscovery(t *testing.T) {
 	}
 	step(47, 2)
 	filled(second, "[<36][<41][41:60 <42]")
-	step(60) // its pipeline runs: nobody else fills the window
+	step(60) // the pipeline of queue 2 is running, so the poll leaves its window alone
 	filled(second, "")
 	if due, err := two.Fill(t.Context()); !due || err != nil {
 		t.Error(due, err)
 	}
 	filled(second, "[<55]")
-	second.weight = 0 // its pipeline has committed the window
+	second.weight = 0 // as if the pipeline had committed the window
 	two.Done()
 	one.Done()
 	step(61, 1)
@@ -163,8 +169,8 @@ func TestDiscovery(t *testing.T) {
 	}
 }
 
-// Discovery reads a backlog in whole timestamps, up to some thousand appends, and leaves the rest
-// to the pipeline.
+// Discovery reads about 4096 appends of a backlog, and leaves the rest to the pipeline. It never
+// stops between two appends with the same timestamp.
 func TestDiscoveryLeavesABacklog(t *testing.T) {
 	log := newLog()
 	for i := range record.Micros(5000) {
@@ -202,8 +208,8 @@ func TestStalePollHasNoEffect(t *testing.T) {
 	}
 }
 
-// After a failure, the records of a pipeline are still below the watermark. It is started again at
-// the poll after Done, not earlier.
+// If a pipeline ends without committing its window, the window is still due. The first poll after
+// Done starts the pipeline again, and no earlier poll does.
 func TestDiscoveryRestartsPipelineAfterDone(t *testing.T) {
 	log := newLog()
 	log.push(1, 10, 100)

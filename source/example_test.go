@@ -77,17 +77,17 @@ func ExampleDiscovery() {
 		}
 	}
 
-	poll(10) // nothing there: no pipeline
+	poll(10) // the log is empty, so no pipeline starts
 	log.push(1, 11, 70)
-	poll(20) // it is below the watermark, 15, and is read; its window is not due
+	poll(20) // the append is below the watermark of 15 and is read, but the window is not due
 	log.push(1, 21, 70)
-	poll(30) // together they are over the target
+	poll(30) // the two appends together exceed the target of 100 bytes
 	fmt.Println("ended:", <-ended)
 	q.feed.Done()
 	log.push(1, 31, 70)
 	poll(40)
-	poll(50) // not old enough
-	poll(60) // now it is
+	poll(50) // the third append is not MaxAge old yet
+	poll(60) // now it is old enough
 	fmt.Println("ended:", <-ended)
 	q.feed.Done()
 	// Output:

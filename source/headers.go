@@ -12,8 +12,8 @@ import (
 // DefaultBatchSize is the default for Headers.BatchSize.
 const DefaultBatchSize = 1024
 
-// Headers reads the append headers of one queue for one pipeline: everything from the queue's
-// position up to the watermark, once.
+// Headers is the source of one pipeline run. It reads the append headers of one queue from From up
+// to the watermark (the safe time minus Guard), and then ends.
 type Headers struct {
 	Log       sinkapi.Log
 	Queue     record.QueueID
@@ -21,7 +21,7 @@ type Headers struct {
 	Guard     time.Duration // how far the watermark stays below the safe time
 	BatchSize int           // maximum appends per batch; 0 means DefaultBatchSize
 
-	// Drain is closed to end the stream after what has been read so far.
+	// Drain stops the reading early when it is closed. What was already emitted is still processed.
 	Drain <-chan struct{}
 }
 
@@ -42,7 +42,7 @@ func (h Headers) Generate(ctx context.Context, emit func(stages.Batch) error) er
 	return context.Cause(ctx)
 }
 
-// draining reports whether the drain began.
+// draining reports whether Drain is closed.
 func (h Headers) draining() bool {
 	select {
 	case <-h.Drain:
@@ -52,8 +52,8 @@ func (h Headers) draining() bool {
 	}
 }
 
-// emitBatches emits the appends with From <= TS < watermark. A drain stops the reading early,
-// without the final watermark.
+// emitBatches emits the appends with From <= TS < watermark. If Drain is closed meanwhile,
+// emitBatches returns early, without emitting the final watermark.
 func (h Headers) emitBatches(ctx context.Context, watermark record.Micros, emit func(stages.Batch) error) error {
 	var appends []stages.AppendSize
 	if h.From < watermark {

@@ -50,7 +50,7 @@ func TestHeaders(t *testing.T) {
 		want string
 	}{
 		{30, "[10:0 10:1 20:2 <20][20:3 <25]"},
-		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // its own timestamp is never below the watermark
+		{35, "[10:0 10:1 20:2 <20][20:3 <30]"}, // the append at 30 is not below a watermark of 30
 		{36, "[10:0 10:1 20:2 <20][20:3 30:4 <31]"},
 		{100, "[10:0 10:1 20:2 <20][20:3 30:4 <95]"},
 	} {
@@ -74,7 +74,7 @@ func TestHeadersFrom(t *testing.T) {
 		{record.Beginning, 0, "[10:1 20:2 <30]"},
 		{20, 0, "[20:2 <30]"},
 		{21, 0, "[<30]"},
-		{1000, 0, "[<30]"}, // a redo ends above what this node has applied
+		{1000, 0, "[<30]"}, // From may be ahead of this node's safe time after a redo
 		{0, math.MaxInt64, fmt.Sprintf("[<%d]", 30-math.MaxInt64/1000)},
 	} {
 		if got := readBatches(t, source.Headers{Log: log, Queue: 1, From: c.from, Guard: c.guard}); got != c.want {
@@ -88,8 +88,8 @@ func TestHeadersFrom(t *testing.T) {
 	}
 }
 
-// A drain during a backlog ends the stream after the current batch. No batch claims more than was
-// read.
+// Closing Drain during a backlog ends the stream after the current batch. The last watermark does
+// not go beyond the appends that were read.
 func TestHeadersDrainInBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, drain := newLog(), make(chan struct{})

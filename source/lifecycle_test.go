@@ -16,9 +16,9 @@ import (
 	"queen/window"
 )
 
-// For an hour, a queue is busy at times and its pipeline sometimes fails. Every record is in
-// exactly one window, there is never more than one pipeline, none runs while the queue is idle, and
-// in the end nothing is left over.
+// For an hour, a queue alternates between busy and idle, and its pipeline sometimes fails. Every
+// record must end up in exactly one window. At most one pipeline may run at a time, and none while
+// the queue is idle.
 func TestEveryRecordIsInOneWindowDespiteFailures(t *testing.T) {
 	for seed := range uint64(20) {
 		synctest.Test(t, func(t *testing.T) { simulateQueue(t, rand.New(rand.NewPCG(seed, 3))) })
@@ -42,7 +42,7 @@ func simulateQueue(t *testing.T, rng *rand.Rand) {
 	q := &queue{log: log, id: 1, guard: guard}
 	rules := window.Rules{Target: 200, MaxAge: time.Minute, Align: window.Hour, MaxAppends: 50}
 	position, k := record.Beginning, uint64(1)
-	resetCutter := func() { // as after every failure: the filled window is dropped
+	resetCutter := func() { // like the sink after a failure, this drops the open window
 		if q.cutter, err = window.New(rules, position, k, nil); err != nil {
 			t.Error(err)
 		}
@@ -119,8 +119,8 @@ func checkWindows(t *testing.T, appends []record.Header, windows []stages.Window
 	}
 }
 
-// Ten thousand idle or filling queues need no goroutines, and a poll in which nothing changed reads
-// nothing.
+// Ten thousand queues whose windows are empty or not yet due need no goroutines. If nothing has
+// changed, a poll reads no headers.
 func TestIdleQueues(t *testing.T) {
 	log := newLog()
 	d, err := source.NewDiscovery(source.Options{Log: log, Interval: time.Second})
@@ -132,7 +132,7 @@ func TestIdleQueues(t *testing.T) {
 		log.push(q, record.Micros(q), 1)
 		position := record.Micros(q) + 1
 		if q%2 == 0 {
-			position-- // half of them have a record in a window that is not due
+			position-- // every second queue has a record, in a window that is not due
 		}
 		cutter, err := window.New(window.Rules{Target: 100, MaxAge: time.Hour, Align: window.None}, position, 1, nil)
 		if err != nil {

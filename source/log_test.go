@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // memLog is an in-memory log with only the methods that source needs.
 type memLog struct {
-	sinkapi.Log // nil = any other call is an error of the test
+	sinkapi.Log // left nil, so that a call of any other method panics
 
 	mu      sync.Mutex
 	safe    record.Micros
