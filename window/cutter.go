@@ -18,8 +18,8 @@ type Rules struct {
 	// Target is the size at which a window closes, at least 1. The size is counted in uncompressed
 	// bytes (see record.Weight).
 	Target int64
-	// MaxAge is the age of the first record at which a window closes, on the log clock. With a
-	// MaxAge of 0 or less, a window closes as soon as the source has read up to the watermark.
+	// MaxAge closes a window when its first record is this old, on the log clock. With a MaxAge of
+	// 0 or less, a window closes as soon as the source has read all available records.
 	MaxAge time.Duration
 	// Align sets the boundaries that no window crosses.
 	Align Align
@@ -50,7 +50,7 @@ func (a Align) unit() time.Duration {
 	}
 }
 
-// floor is the last boundary at or below t; without boundaries, t itself.
+// floor returns the last boundary at or below t. With the alignment None, it returns t.
 func (a Align) floor(t record.Micros) record.Micros {
 	if u := a.unit(); u > 0 {
 		return t.Floor(u)
@@ -62,23 +62,28 @@ func (a Align) floor(t record.Micros) record.Micros {
 // no I/O and no goroutine. Do adds appends and closes windows. Fill only adds appends, so that a
 // window can grow while no pipeline runs.
 //
+// Each batch has a watermark, which promises that all appends with an earlier timestamp have
+// arrived.
+//
 // A window may have millions of appends, but the cutter's memory is constant. For the appends below
-// the watermark the cutter keeps only totals, which suffice for every closing rule. A timestamp at
-// or above the watermark may still get more appends, so such a timestamp has separate totals.
-// Package source leaves at most one timestamp in that state.
+// the watermark, the cutter keeps only totals, which suffice for every closing rule. A timestamp at
+// or above the watermark may still get more appends, so each such timestamp has separate totals.
+// With batches from package source, there is at most one such timestamp.
 //
 // Invariants:
 //
 //  1. Windows are contiguous: window k+1 starts at the End of window k. Only a window with the
 //     reason Loss is empty.
-//  2. A new window never ends above the watermark. A redo keeps the end that its intent has.
+//  2. A new window never ends above the watermark. A redo (a window that is repeated after a
+//     failure) keeps the end that its intent has.
 //  3. A window never splits a timestamp: its records are exactly those with Start <= ts < End.
 //  4. Watermarks and timestamps never decrease. An append below an earlier watermark is an error,
 //     because its window may already be closed.
-//  5. Size, boundary and MaxAppends close the same windows however the appends are divided into
-//     batches. The other rules depend on when the watermark moves.
+//  5. The rules Target, Align and MaxAppends produce the same windows no matter how the appends are
+//     divided into batches. The other rules depend on when the watermark moves.
 //
-// For each timestamp s at or below the watermark, in order, and then for the watermark itself:
+// The cutter takes the following steps for each timestamp s at or below the watermark, in order.
+// Then it takes them once more, with the watermark as s.
 //
 //	boundary b in (start, s]:   close at b; if empty, move start to the last boundary <= s
 //	open weight >= Target:      close at s (or at b, with reason Size)
@@ -86,16 +91,16 @@ func (a Align) floor(t record.Micros) record.Micros {
 //	s below the watermark:      add s to the open window
 //	at the watermark only:      close there for age, pressure, drain, flush or loss
 //
-// The age rule is suspended while a timestamp equals the watermark. Such a timestamp means that the
-// source is still reading a backlog. All records of a backlog are old, so the age rule would cut
-// the backlog into one tiny window for each batch (contract B7).
+// All records of a backlog are old, so the age rule would cut a backlog into one tiny window for
+// each batch (contract B7). The age rule is therefore suspended while the source is still reading a
+// backlog. The cutter recognizes that state by an append whose timestamp equals the watermark.
 type Cutter struct {
 	rules Rules
 
 	mu         sync.Mutex // Do and Drain run on one goroutine; Status, Force and SetMaxAppends on others
 	k          uint64     // number of the next window
 	position   record.Micros
-	start      record.Micros // position, or the last boundary skipped; Beginning until the first append
+	start      record.Micros // the next window's KeyStart (see skipBoundaries); may be Beginning
 	boundary   record.Micros // the first boundary above start, or math.MaxInt64 if there is none
 	skipBefore record.Micros // earlier appends belong to windows that were already cut
 	redo       *sinkapi.Intent
@@ -104,7 +109,7 @@ type Cutter struct {
 	loss       record.Micros // see ReportLoss; 0 = none
 	paused     bool          // Do closes nothing
 	watermark  record.Micros
-	open       totals           // appends below the watermark
+	open       totals           // the open window; it has only appends below the watermark
 	pending    []timestampGroup // timestamps at or above the watermark, in order
 }
 
@@ -115,7 +120,7 @@ type totals struct {
 	appends int64
 }
 
-// timestampGroup sums the appends of one timestamp that is not in the open window yet.
+// timestampGroup sums the appends that share one timestamp and are not in the open window yet.
 type timestampGroup struct {
 	ts      record.Micros
 	weight  int64
@@ -125,8 +130,8 @@ type timestampGroup struct {
 var _ stages.Stage[stages.Batch, stages.Window] = (*Cutter)(nil)
 
 // New returns a cutter whose first window has the number nextK and starts at position. position is
-// Beginning for a queue that is read from its start. redo is the queue's open intent, or nil. An
-// open intent determines the first window, whatever the rules say.
+// Beginning for a queue that is read from its start. redo is the intent of a window that was begun
+// but not committed, or nil. Such an intent determines the first window, whatever the rules say.
 func New(rules Rules, position record.Micros, nextK uint64, redo *sinkapi.Intent) (*Cutter, error) {
 	switch {
 	case rules.Target < 1:
@@ -166,8 +171,8 @@ func (c *Cutter) From() record.Micros {
 	return max(c.skipBefore, c.watermark)
 }
 
-// Fill takes a batch like Do, but closes nothing: due reports whether the next call of Do will
-// emit a window. So a window can fill without a pipeline.
+// Fill takes a batch like Do, but closes no window. This lets a window grow while no pipeline runs.
+// due reports whether the next call of Do will emit a window.
 func (c *Cutter) Fill(in stages.Batch) (due bool, err error) {
 	if err := c.addBatch(in); err != nil {
 		return false, err
@@ -200,8 +205,9 @@ func (c *Cutter) Do(_ context.Context, in stages.Batch, emit func(stages.Window)
 	return nil
 }
 
-// SetPaused controls whether Do, like Fill, leaves windows open. After unpausing, the next batch
-// closes the windows that have become due. Pausing does not affect Drain.
+// SetPaused pauses or resumes the closing of windows. While paused, Do only adds appends, as Fill
+// does. After the pause, the next batch closes the windows that have become due. Pausing does not
+// affect Drain.
 func (c *Cutter) SetPaused(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -235,31 +241,32 @@ func (c *Cutter) Drain(_ context.Context, emit func(stages.Window) error) error 
 }
 
 // Force requests that the next batch or Drain close the window at the watermark, with the given
-// reason (Pressure or Drain). The request is cleared by any close, or if the window is empty.
+// reason (Pressure or Drain). The request is dropped when the window closes for any reason, or
+// turns out to be empty.
 func (c *Cutter) Force(reason stages.Reason) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.force = reason
 }
 
-// FlushThrough requests that the records up to and including the timestamp t do not wait for their
-// window to fill. The window closes as soon as the watermark has passed t.
+// FlushThrough requests that the records up to and including the timestamp t be mirrored soon.
+// Their window closes as soon as the watermark has passed t, even if the window is not full.
 func (c *Cutter) FlushThrough(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.flush = max(c.flush, t)
 }
 
-// ReportLoss requests a window that ends after t, the timestamp of a lost record, even if that
-// window is empty, so that a manifest lists the loss. Any window clears the request, and so does a
-// t of 0.
+// ReportLoss tells the cutter that a record with the timestamp t was lost. A manifest has to list
+// the loss, so the cutter emits a window that ends after t, even an empty one. The request is
+// dropped when any window is emitted, or by a call with a t of 0.
 func (c *Cutter) ReportLoss(t record.Micros) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.loss = t
 }
 
-// SetMaxAppends changes Rules.MaxAppends, also for the open window.
+// SetMaxAppends changes Rules.MaxAppends. The new limit applies to the open window too.
 func (c *Cutter) SetMaxAppends(appends int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -356,7 +363,7 @@ func (c *Cutter) takeRedo() stages.Window {
 }
 
 // cutBefore reports whether the open window must close before g is added. If the window is empty,
-// cutBefore skips the boundaries up to g.
+// cutBefore instead moves its start to the last boundary at or below g.ts.
 func (c *Cutter) cutBefore(g timestampGroup) (cut, bool) {
 	if c.open.appends == 0 {
 		c.skipBoundaries(g.ts)
@@ -371,8 +378,8 @@ func (c *Cutter) cutBefore(g timestampGroup) (cut, bool) {
 	return cut{}, false
 }
 
-// cutAtWatermark applies the rules that close at the watermark. reading means that the source may
-// have more appends with exactly that timestamp.
+// cutAtWatermark applies the rules that close a window at the watermark. reading means that the
+// source may send more appends whose timestamp equals the watermark.
 func (c *Cutter) cutAtWatermark(reading bool) (cut, bool) {
 	if c.open.appends == 0 {
 		if c.loss != 0 && c.watermark > max(c.loss, c.start) && !reading {
@@ -444,7 +451,7 @@ func (c *Cutter) addToWindow(g timestampGroup) {
 	c.open.appends += g.appends
 }
 
-// closeWindow returns the open window, ended at a cut, and opens the next window there.
+// closeWindow ends the open window at the cut x and returns it. The next window starts at the cut.
 func (c *Cutter) closeWindow(x cut) stages.Window {
 	w := stages.Window{
 		K:        c.k,
@@ -472,7 +479,7 @@ type Status struct {
 	First     record.Micros // timestamp of its first append; meaningless when Appends is 0
 	Weight    int64         // bytes of all appends received and not yet cut
 	Appends   int64         // the number of appends received and not yet cut
-	Watermark record.Micros // of the last batch
+	Watermark record.Micros // the watermark of the last batch
 }
 
 // Status returns the state of the cutter.
@@ -497,8 +504,8 @@ func (c *Cutter) Status() Status {
 	return s
 }
 
-// HasPending reports whether the cutter holds appends, a loss or a window that is to be redone:
-// time alone may make a window due.
+// HasPending reports whether a window may become due just because time passes. That is the case if
+// the cutter holds appends, a reported loss or a redo.
 func (c *Cutter) HasPending() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,8 +27,9 @@ import (
 //	loss at=<t>
 //	drain
 //
-// A <t> is microseconds, "begin", or hours:minutes[:seconds] of the day after the epoch, with "d+"
-// in front for later days. The output lists the windows and then what is open.
+// A <t> is a number of microseconds, "begin", or a time of day as hours:minutes[:seconds]. A time
+// of day is on 1970-01-01, unless it has a prefix such as "2d+" for two days later. The output
+// lists the closed windows, and then the state of the open window.
 func TestCutter(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		var c *Cutter
@@ -197,7 +198,7 @@ func TestNewRejectsInvalidArguments(t *testing.T) {
 	}
 }
 
-// An error of emit ends Do and is returned.
+// If emit fails, Do stops and returns the error.
 func TestEmitError(t *testing.T) {
 	stop := errors.New("stop")
 	c, err := New(Rules{Target: 1, Align: None}, 0, 1, nil)

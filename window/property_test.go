@@ -69,8 +69,8 @@ func (tr trial) sourceBatches(rng *rand.Rand) []stages.Batch {
 	return append(out, stages.Batch{Watermark: tr.watermark})
 }
 
-// arbitraryBatches splits the appends anywhere, with any watermark that a batch may have, even
-// below appends in it.
+// arbitraryBatches splits the appends at random, and gives each batch a random valid watermark. The
+// watermark may even be below the batch's own appends.
 func (tr trial) arbitraryBatches(rng *rand.Rand) []stages.Batch {
 	var out []stages.Batch
 	rest, low := tr.appends, record.Beginning
@@ -90,12 +90,13 @@ func (tr trial) arbitraryBatches(rng *rand.Rand) []stages.Batch {
 	return append(out, stages.Batch{Watermark: tr.watermark})
 }
 
-// run cuts windows and checks the rules for every window, whatever closed it.
+// run passes the batches to Cutter.Do, and checks the invariants of every window that closes.
 func (tr trial) run(t *testing.T, batches []stages.Batch) []stages.Window {
 	return tr.cut(t, batches, false)
 }
 
-// fill does the same, with a pipeline only when a window is due.
+// fill is like run, but passes the appends to Cutter.Fill, as happens while no pipeline runs. It
+// also checks that Fill predicts when Do emits a window.
 func (tr trial) fill(t *testing.T, batches []stages.Batch) []stages.Window {
 	return tr.cut(t, batches, true)
 }
@@ -180,7 +181,8 @@ func (tr trial) content(windows []stages.Window) [][]record.Micros {
 	return out
 }
 
-// want computes the windows by size, boundary and number of appends, without watermarks or batches.
+// want computes the expected timestamps of each window from the rules for size, boundary and number
+// of appends. It uses no Cutter and no batches.
 func (tr trial) want() [][]record.Micros {
 	var out [][]record.Micros
 	var open []record.Micros
@@ -242,9 +244,9 @@ func checkTrial(t *testing.T, seed uint64) {
 	}
 }
 
-// However a sequence is split into batches, windows are contiguous, have whole timestamps of one
-// calendar unit, and end below the watermark. If only size, boundary and number of appends close
-// them, they always have the same records.
+// No matter how the appends are split into batches, windows are contiguous, never split a
+// timestamp, stay within their hour or day, and never end above the watermark. Without the age
+// rule, the windows also always have the same records.
 func TestWindowsAreIndependentOfBatching(t *testing.T) {
 	for seed := range uint64(2000) {
 		checkTrial(t, seed)
@@ -254,8 +256,7 @@ func TestWindowsAreIndependentOfBatching(t *testing.T) {
 	}
 }
 
-// FuzzCutting checks the rules of TestWindowsAreIndependentOfBatching for any seed: windows are
-// contiguous, and have the same records however it is split into batches.
+// FuzzCutting runs the checks of TestWindowsAreIndependentOfBatching for any seed.
 func FuzzCutting(f *testing.F) {
 	f.Add(uint64(1))
 	f.Fuzz(checkTrial)

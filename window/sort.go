@@ -23,15 +23,17 @@ func (SortStage) Do(_ context.Context, job *stages.Job, emit func(*stages.Job) e
 // Drain does nothing, because the stage keeps no jobs.
 func (SortStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-// Sort puts a listing in object order: bytewise by partition name, then by timestamp and offset.
-// A partition that was deleted and created again has several ids (incarnations). All incarnations
-// of a name count as one partition, and their appends are ordered by timestamp. l.Partitions is
-// sorted too, by name and id, and the appends are updated to the new indexes.
+// Sort puts the appends of a listing in the order in which they are written to the bucket: bytewise
+// by partition name, then by timestamp and offset. A partition that was deleted and created again
+// has several ids with one name. These ids count as one partition, whose appends are ordered by
+// timestamp. Sort also sorts l.Partitions, by name and id, and updates the partition index in each
+// append.
 //
-// Sort works in place and returns l.Appends. The scratch space is 4 bytes per append and 36
-// per partition (see record.AppendBytes and record.PartitionBytes). A listing is already in
-// timestamp order, so Sort only ranks the names and does one stable counting sort by rank. A
-// listing in any other order is sorted correctly too, but more slowly.
+// Sort works in place and returns l.Appends. The scratch space is 4 bytes per append and 36 per
+// partition (see record.AppendBytes and record.PartitionBytes). A listing is already in timestamp
+// order. So Sort only gives each name a rank (its position among the sorted names), and does one
+// stable counting sort by rank. A listing in any other order is sorted correctly too, but more
+// slowly.
 func Sort(l record.Listing) []record.Append {
 	newIndex, ranks := rankPartitions(l)
 	next, inOrder := countByRank(l.Appends, newIndex, ranks)
@@ -49,17 +51,17 @@ func compareLogOrder(a, b record.Append) int {
 	return cmp.Or(cmp.Compare(a.Seg, b.Seg), cmp.Compare(a.Off, b.Off))
 }
 
-// nameKey is the sort key of a partition: the eight bytes of its name after the prefix common to
-// all names, and its original index. The key is an array because a uint64 would pad the struct to
-// 16 bytes.
+// nameKey stands for a partition during the sort. key is the first eight bytes of the name after
+// the prefix that all names share, and index is the partition's position before the sort. key is an
+// array because a uint64 would pad the struct to 16 bytes.
 type nameKey struct {
 	key   [8]byte
 	index uint32
 }
 
-// rankPartitions sorts the partitions by name and id. It returns the new index for each old index,
-// and the rank of the name at each new index. Names usually differ within a few bytes after a
-// common prefix, so sorting the keys does most of the work.
+// rankPartitions sorts the partitions by name and id. newIndex maps a partition's old index to its
+// new index, and ranks maps the new index to the rank of the name. Names usually differ within a
+// few bytes after a common prefix, so sorting the nameKeys does most of the work.
 func rankPartitions(l record.Listing) (newIndex, ranks []uint32) {
 	order := sortNames(l.Partitions)
 	newIndex = make([]uint32, len(order))
@@ -77,7 +79,7 @@ func rankPartitions(l record.Listing) (newIndex, ranks []uint32) {
 	return newIndex, ranks
 }
 
-// reorderPartitions applies order to parts in place, cycle by cycle, and overwrites order.
+// reorderPartitions moves parts[order[i].index] to parts[i], in place. It overwrites order.
 func reorderPartitions(parts []record.Partition, order []nameKey) {
 	for i := range order {
 		first := parts[i]
@@ -162,9 +164,9 @@ func commonPrefix(parts []record.Partition) int {
 	return len(common)
 }
 
-// countByRank updates the appends to the new partition indexes, and returns the sorted index of the
-// first append of each name. inOrder reports that the appends are in log order, so a stable sort by
-// name suffices.
+// countByRank updates the appends to the new partition indexes. next[r] is the index that the first
+// append of rank r will have after the sort. inOrder reports whether the appends are in log order,
+// in which case a stable sort by name suffices.
 func countByRank(appends []record.Append, newIndex, ranks []uint32) (next []uint32, inOrder bool) {
 	names := 0
 	if n := len(ranks); n > 0 {
@@ -198,7 +200,7 @@ func destinations(appends []record.Append, ranks, next []uint32) []uint32 {
 	return place
 }
 
-// permute moves append i to index place[i], cycle by cycle, and overwrites place.
+// permute moves append i to index place[i], in place. It overwrites the slice place.
 func permute(appends []record.Append, place []uint32) {
 	for i := range appends {
 		for place[i] != uint32(i) {

@@ -13,8 +13,9 @@ import (
 	"queen/stages/record"
 )
 
-// randomListing returns n appends in timestamp order over parts partitions. Every tenth name has
-// two incarnations, which Checksum distinguishes.
+// randomListing returns n appends in timestamp order, spread over the given number of partitions.
+// In every ten partitions, two share a name, as if a partition had been deleted and recreated. Each
+// append has a unique Checksum, which identifies it after the sort.
 func randomListing(rng *rand.Rand, n, parts int) record.Listing {
 	l := record.Listing{K: 1, Partitions: make([]record.Partition, parts)}
 	for i := range l.Partitions {
@@ -76,8 +77,8 @@ func TestSort(t *testing.T) {
 	}
 }
 
-// Names are compared as bytes. A partition that was deleted and recreated counts as one in the
-// object.
+// Names are compared as bytes. The appends of a deleted and recreated partition are sorted as if
+// they belonged to one partition.
 func TestSortNames(t *testing.T) {
 	for prefix, want := range map[string]string{
 		"": " 7, B 6, a 2, a\x00 9, b 1, b 3, b 5, b 8, bb 10, ä 4, ",
@@ -106,8 +107,8 @@ func TestSortNames(t *testing.T) {
 	}
 }
 
-// Names that share their first eight bytes, which are compared first, or that are shorter are
-// sorted correctly.
+// Sort compares the first eight bytes of the names first. It must also order names that are equal
+// in those bytes, and names that are shorter.
 func TestSortLongNames(t *testing.T) {
 	l := record.Listing{}
 	for i, name := range []string{"aaaaaaaaaaz", "b", "aaaaaaaaaay", "aaaaaaaa", "aaaaaaaa\x00", "aaaaaaa", ""} {
@@ -124,7 +125,7 @@ func TestSortLongNames(t *testing.T) {
 	}
 }
 
-// Names of any bytes and lengths are sorted correctly, also when many of them are equal.
+// Names of any bytes and lengths are sorted correctly, even if many names are equal.
 func TestSortRandomNames(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for _, prefix := range []string{"", "customer-"} {
