@@ -8,8 +8,8 @@ import (
 	"queen/internal/retry"
 )
 
-// maxShutdownDelay is the longest wait while the process is stopping: short, but not zero, which
-// would be a hot loop.
+// maxShutdownDelay is the longest wait while the process is stopping. It is not zero, because
+// retries would then spin.
 const maxShutdownDelay = 250 * time.Millisecond
 
 // Backoff is the sink's policy for unlimited retries. The delay doubles from First up to Max, and
@@ -18,11 +18,11 @@ const maxShutdownDelay = 250 * time.Millisecond
 // use.
 type Backoff struct {
 	First, Max time.Duration   // 0 means one second and one minute
-	Random     func() float64  // returns values in [0, 1), concurrently; nil means no jitter
+	Random     func() float64  // returns values in [0, 1); must be safe for concurrent use; nil = no jitter
 	Stopping   <-chan struct{} // closed when the process is stopping; nil = never
 }
 
-// Delay returns the delay before attempt n+1, n counted from 0.
+// Delay returns how long to wait after attempt n has failed. Attempts are counted from 0.
 func (b Backoff) Delay(n int) time.Duration {
 	if b.Random == nil {
 		b.Random = func() float64 { return 0.5 }

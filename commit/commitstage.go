@@ -17,7 +17,8 @@ type CommittedWindow struct {
 }
 
 // CommitStage is the last stage of the pipeline. It advances the commit pointer with a fenced
-// write, then releases the window's memory and the window lock.
+// write, which succeeds only while this process holds the sink lease. Then it releases the window's
+// memory and the WindowLock.
 type CommitStage struct {
 	opts   Options
 	ledger *Ledger
@@ -28,9 +29,9 @@ func NewCommitStage(opts Options) *CommitStage {
 	return &CommitStage{opts: opts.withDefaults(), ledger: opts.Ledger}
 }
 
-// Do commits a window. It notifies the listener directly, because a cancelled pipeline would drop
-// an emitted value. If the outcome is unknown and cannot be read back, the ledger's next Recover
-// notifies the listener instead.
+// Do commits a window and notifies the ledger's Listener. Do does not emit the result to a further
+// stage, because a cancelled pipeline would drop it. If Do cannot find out whether the write was
+// applied, the next Ledger.Recover finds out and notifies the Listener.
 func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	s.opts.Crash(PointBeforeCommit)
 	p := sinkapi.Pointer{
@@ -51,7 +52,8 @@ func (s *CommitStage) Do(ctx context.Context, up *stages.Uploaded) error {
 	if !applied {
 		return fmt.Errorf("commit window %d of %s: %w", p.K, s.ledger.queue.Name, err)
 	}
-	// The window is committed even if the lease is gone by now; the next write notices the loss.
+	// The window is committed, even if err says that the sink lease is gone. The next write will
+	// report the lost lease.
 	s.ledger.k = p.K
 	s.ledger.end = p.End
 	s.ledger.open = nil

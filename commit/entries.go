@@ -9,8 +9,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Keys are the keys of one queue of one sink (docs/reference/formats.md section 8). The keys are
-// built on demand, since a sink may have ten thousand idle queues.
+// Keys builds the KV keys for one queue of one sink (docs/reference/formats.md section 8). It
+// stores only their common prefix, since a sink may have ten thousand idle queues.
 type Keys struct {
 	base string // common prefix
 }
@@ -29,7 +29,7 @@ func (k Keys) Start() string { return k.of(startEntry) }
 // Intent is the key of the entry that fixes the next window.
 func (k Keys) Intent() string { return k.of(intentEntry) }
 
-// Committed is the key of the pointer.
+// Committed is the key of the commit pointer.
 func (k Keys) Committed() string { return k.of(pointerEntry) }
 
 func (k Keys) of(t target) string { return k.base + t.name() }
@@ -37,7 +37,8 @@ func (k Keys) of(t target) string { return k.base + t.name() }
 // MaxLen returns the length in bytes of the longest key; the KV store allows 512.
 func (k Keys) MaxLen() int { return len(k.Committed()) }
 
-// target is an entry of a queue that only fenced writes change.
+// target identifies the start entry, the intent or the commit pointer of a queue. Only the holder
+// of the sink lease writes these entries.
 type target int
 
 const (
@@ -56,7 +57,7 @@ type leaseValue struct {
 	SinceMs     int64  `json:"sinceMs"`
 }
 
-// parseLease reads a lease entry. An entry that cannot be read is held by "unknown".
+// parseLease reads a lease entry. If the entry cannot be parsed, the Instance is "unknown".
 func parseLease(value []byte) leaseValue {
 	var d leaseValue
 	if err := json.Unmarshal(value, &d); err != nil || d.Instance == "" {
@@ -65,8 +66,8 @@ func parseLease(value []byte) leaseValue {
 	return d
 }
 
-// HolderOf returns the name of the node that a lease entry or presence entry belongs to. An entry
-// that cannot be read is held by "unknown".
+// HolderOf returns the name of the node that a lease entry or presence entry belongs to, or
+// "unknown" if the entry cannot be parsed.
 func HolderOf(entry sinkapi.Entry) string { return parseLease(entry.Value).Instance }
 
 // sameJSON reports whether a and b are equal apart from whitespace, which the store removes.

@@ -11,7 +11,7 @@ type Kind uint8
 
 // Error kinds.
 const (
-	// Retry means that the queue should recover from its entries after Error.Delay.
+	// Retry means that the caller should wait for Error.Delay, call Ledger.Recover and try again.
 	Retry Kind = iota
 	// Fenced means that another process holds the lease. The caller may try again after a TTL.
 	Fenced
@@ -30,9 +30,9 @@ func (k Kind) String() string {
 // Error is an error with its kind.
 type Error struct {
 	Kind         Kind
-	Delay        time.Duration // Retry: negative means the caller's own backoff
-	Holder       string        // Fenced: who holds the queue now
-	SameInstance bool          // Fenced: the holder is another process with this node's name
+	Delay        time.Duration // for Retry; if negative, the caller uses its own backoff
+	Holder       string        // for Fenced: the node that holds the sink lease now
+	SameInstance bool          // for Fenced: the holder is another process with this node's name
 	Err          error
 }
 

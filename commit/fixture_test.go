@@ -22,7 +22,7 @@ import (
 
 const queueID = record.QueueID(7)
 
-// fixture is one store, one applied state and one bucket, and the processes that use them.
+// fixture simulates a KV store, a log and a bucket, and the processes that share them.
 type fixture struct {
 	kv       *committest.KV
 	out      strings.Builder
@@ -38,7 +38,9 @@ type fixture struct {
 }
 
 type fault struct {
-	entry string // the written entry that triggers it: lease (on its own), start, intent, committed; or read
+	// entry says which batch gets the fault: the batch that writes "start", "intent" or
+	// "committed", a batch that writes only the "lease", or a "read".
+	entry string
 	kind  committest.Fault
 }
 
@@ -102,7 +104,7 @@ func (fx *fixture) newProcess(t *testing.T, d *datadriven.TestData) *process {
 // errCrash is the panic value of a crash point.
 var errCrash = errors.New("crashed")
 
-// runWindow runs one window from intent to commit, with an uploader that prints what it would put.
+// runWindow runs one window from intent to commit. Instead of uploading, it prints the PUTs.
 func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 	win := stages.Window{K: p.pos.K + 1, Start: p.pos.At, Reason: stages.Size}
 	var end, keyStart int64
@@ -238,8 +240,8 @@ func (fx *fixture) Retrying(_, step string, err error) {
 }
 func (fx *fixture) EntryIgnored(_, key string) { fx.printf("event: %s ignored", key) }
 
-// SafeTime and the methods below implement sinkapi.Log over the entries: an intent in the store
-// counts as applied.
+// SafeTime and the methods below implement sinkapi.Log on top of the KV entries. An intent counts
+// as applied as soon as it is in the KV store.
 func (fx *fixture) SafeTime() record.Micros {
 	if fx.since.IsZero() {
 		return fx.safe
@@ -308,7 +310,8 @@ func formatError(err error) string {
 	return "error: " + err.Error()
 }
 
-// start returns the argument of Ledger.Recover for the start latest or earliest.
+// start returns the start function for Ledger.Recover. The queue starts at the safe time if latest
+// is set, and otherwise at its first record.
 func (fx *fixture) start(latest bool) func() (record.Micros, error) {
 	return func() (record.Micros, error) {
 		if latest {

@@ -7,9 +7,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// FuzzLease checks that every lease entry has a holder, whatever it contains, and that reading an
-// entry and writing it again keeps its meaning. A store that compacts JSON does not change an
-// entry.
+// FuzzLease checks that parseLease finds a holder in any bytes, and that an entry keeps its meaning
+// when it is parsed and written again. It also checks that sameJSON ignores white space, which the
+// store removes.
 func FuzzLease(f *testing.F) {
 	f.Add([]byte(`{"instance":"node-1","incarnation":"0123456789abcdef","sinceMs":1790935200000}`))
 	f.Add([]byte(`{"instance":"","incarnation":null}`))

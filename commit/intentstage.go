@@ -13,8 +13,8 @@ import (
 )
 
 // IntentStage turns a window into a job. The stage writes the window's intent, waits until this
-// node has applied the intent, and lists the window's appends. A redo uses the intent that is
-// already open.
+// node has applied the intent, and lists the window's appends. A redo (a window that is repeated
+// after a failure) uses the intent that is already stored.
 //
 // An intent has to wait for the commit of the previous window, which would leave the encoder idle
 // during each upload. So if memory is free, the stage emits the job early, with a preview of the
@@ -77,8 +77,9 @@ func (s *IntentStage) Do(ctx context.Context, w stages.Window, emit func(*stages
 // Drain has nothing left to emit.
 func (s *IntentStage) Drain(context.Context, func(*stages.Job) error) error { return nil }
 
-// preview prepares a job that is encoded ahead, or returns false. Errors are dropped, because the
-// window then takes the ordinary path and meets the same error there.
+// preview prepares a job that is encoded ahead, and reports whether it succeeded. It drops errors.
+// After a failed preview, Do handles the window in the ordinary way, and reports any error that
+// occurs again.
 func (s *IntentStage) preview(ctx context.Context, w stages.Window, job *stages.Job) bool {
 	if !s.opts.Memory.AcquireAhead(w) {
 		return false
@@ -209,8 +210,8 @@ func (s *IntentStage) redoWindow(ctx context.Context, w stages.Window, job *stag
 		return nil
 	}
 	if resolved != job.Intent {
-		// This encoder writes different bytes to the same keys. Record that first, then wait out
-		// any requests that the previous owner still has in flight.
+		// This binary's encoder will write different bytes to the same keys. Store the new encoder
+		// in the intent first. Then wait until the previous owner can have no request in flight.
 		resolved.NotBefore = s.ledger.store().Log.SafeTime().Add(s.opts.MaxRequestDuration)
 		job.Intent = resolved
 		if err := s.writeIntent(ctx, resolved); err != nil {
@@ -232,12 +233,13 @@ func (s *IntentStage) resolveIntent(in sinkapi.Intent) (sinkapi.Intent, error) {
 // waitNotBefore waits until the safe time reaches t, after which the previous owner can have no
 // request in flight.
 //
-// t is MaxRequestDuration after a safe time that was read after our claim of the lease. The
-// previous owner starts no request after that claim, so all of its requests have ended by t.
+// redoWindow computed t as the safe time plus MaxRequestDuration, after the sink lease had changed
+// hands. The previous owner starts no request once it has lost the lease, so all of its requests
+// have ended by t.
 //
 // t is on the log clock, so neither a restart nor a drain shortens the wait. But the log clock may
-// jump forward, so the wait must pass on the local clock too. If 90 s remained when this process
-// first saw t, the process waits at least 90 s.
+// jump forward, so the full wait must also elapse on the local clock. If 90 s remained when this
+// process first saw t, the process waits at least 90 s.
 //
 // The window's memory is released during the wait.
 func (s *IntentStage) waitNotBefore(ctx context.Context, w stages.Window, t record.Micros) error {
@@ -290,8 +292,8 @@ func (s *IntentStage) listWindow(ctx context.Context, in sinkapi.Intent) (record
 		if !errors.Is(err, sinkapi.ErrNoIntent) {
 			return l, fmt.Errorf("list: %w", err)
 		}
-		// Another owner may have committed the window in the meantime. The intent then never opens
-		// here, and the lease check ends the loop.
+		// Another owner may have committed the window in the meantime. Listing would then return
+		// ErrNoIntent forever, so the lease check has to end the loop.
 		if err := s.ledger.lease.Check(); err != nil {
 			return l, err
 		}

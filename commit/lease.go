@@ -15,19 +15,23 @@ import (
 )
 
 // Lease is this process's handle on the sink lease of one queue. The sink lease is a KV entry with
-// a TTL that names the only process that may mirror the queue. Refresh and every fenced write renew
-// the lease. If the owner dies, the entry expires and another node takes over (contract S3, S4).
+// a TTL that names the only process that may mirror the queue. If the owner dies, the entry expires
+// and another node takes over (contract S3, S4).
+//
+// The lease is renewed by Refresh, and by every fenced write. A fenced write is a KV batch that
+// also rewrites the lease entry, and that fails if the entry's version has changed.
 //
 // Invariants:
 //
-//   - Writes are serialized: writeLock is held from building a batch until its response is
-//     recorded, so a refresh and a fenced batch never fence each other.
+//   - Writes are serialized. writeLock is held from building a batch until its response is
+//     recorded. Otherwise a refresh could change the version, and make a fenced write of this same
+//     process fail.
 //   - version is the last version of the entry that this handle wrote or read. Versions are opaque
 //     and never computed.
-//   - deadline is the moment just before the last successful write was sent, plus the TTL, on this
-//     process's monotonic clock. The entry cannot expire before the deadline, because the store
-//     starts counting later than we do.
-//   - Once lost is set the handle writes nothing until Acquire succeeds again.
+//   - deadline is one TTL after the last successful write was sent, on this process's monotonic
+//     clock. The entry cannot expire before the deadline, because the store starts counting the TTL
+//     later, when it applies the write.
+//   - Once the field lost is set, the handle writes nothing until Acquire succeeds again.
 //
 // The KV entry is the source of truth for ownership; the handle is only a cache.
 type Lease struct {
@@ -43,7 +47,7 @@ type Lease struct {
 	lost             error
 	deadline         time.Time
 	unconfirmedSince time.Time // send time of the earliest write with an unknown outcome, or zero
-	claimed          bool      // a claim was sent since the last release, so the entry may be ours
+	claimed          bool      // Acquire has sent a write since the last release, so the entry may be ours
 }
 
 // Store holds the dependencies and settings shared by all leases and ledgers of a sink. Backoff and
@@ -86,8 +90,8 @@ type Claim struct {
 
 // Acquire takes the lease if the lease is free or already ours.
 //
-// Set atStart for the first claim after the process has started. Acquire then also takes over a
-// lease with this node's name, so that a restarted node does not wait for the TTL. Later claims
+// Set atStart for the first attempt after the process has started. Acquire then also takes over a
+// lease with this node's name, so that a restarted node does not wait for the TTL. Later attempts
 // must not do that, or two processes with the same name would take the lease from each other
 // forever.
 func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
@@ -95,7 +99,8 @@ func (l *Lease) Acquire(ctx context.Context, atStart bool) (Claim, error) {
 		return Claim{}, err
 	}
 	defer l.unlock()
-	// If the outcome of a claim is unknown, the next attempt's read shows the outcome.
+	// If a write has an unknown outcome, try again. Each attempt begins by reading the entry, which
+	// shows whether the write was applied.
 	var err error
 	for range 3 {
 		var c Claim
@@ -146,7 +151,8 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 			// The entry expired, or our own delayed write won. Read the entry again.
 			return Claim{}, fmt.Errorf("claim lease %s: %w", l.key(), sinkapi.ErrOutcomeUnknown)
 		}
-		l.observe(results[0].Entry) // the handle may have held the entry until now
+		// This handle may have held the lease until now, so mark the lease as lost.
+		l.observe(results[0].Entry)
 
 		// Losing the race is not an error.
 		return Claim{Holder: doc.Instance, SameInstance: doc.Instance == l.store.Instance}, nil
@@ -162,7 +168,7 @@ func (l *Lease) tryAcquire(ctx context.Context, atStart bool) (Claim, error) {
 
 // Check returns nil while this process may send requests for the queue: the process holds the
 // lease, and the deadline has not passed. The S3 client calls Check before each attempt. KV writes
-// rely on the fence instead.
+// need no Check, because they are fenced.
 func (l *Lease) Check() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -205,8 +211,8 @@ func (l *Lease) Lost() error {
 	return l.lost
 }
 
-// fence returns operation 0 of every batch: the lease entry, rewritten at the version this handle
-// knows. The caller holds writeLock.
+// fence returns the first operation of every fenced write. The operation rewrites the lease entry,
+// provided that the entry still has the version that this handle knows. The caller holds writeLock.
 func (l *Lease) fence() (sinkapi.Op, error) {
 	l.mu.Lock()
 	version := l.version

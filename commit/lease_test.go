@@ -92,8 +92,8 @@ func TestReleaseGivesUp(t *testing.T) {
 	})
 }
 
-// Releasing a lease that was never claimed sends no batch. A lease whose claim had no response may
-// have been acquired, so its entry is deleted.
+// If the response to Acquire was lost, the lease may have been acquired, so Release deletes the
+// entry. For a lease that is already released, Release sends no batch.
 func TestReleaseSkipsUnclaimedLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -118,8 +118,9 @@ func TestReleaseSkipsUnclaimedLeases(t *testing.T) {
 	})
 }
 
-// Concurrent refreshes and batches of one lease never fence each other (contract B2), even on a
-// slow store. A rejected write would cost two more batches to read the entries again.
+// A refresh and a commit both change the version of the lease. Even on a slow store, neither may
+// make the other's version check fail (contract B2). Each rejected write would cost two more
+// batches: one to read the entries, and one to write again.
 func TestLeaseNeverFencesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -174,7 +175,7 @@ func TestLeaseNeverFencesItself(t *testing.T) {
 	})
 }
 
-// A batch that hangs while it holds one lease does not hold up the refresh of the others.
+// If a batch for one lease hangs, the other leases are still refreshed.
 func TestRefreshSkipsBusyLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)

@@ -36,9 +36,9 @@ type Ledger struct {
 
 	versions [numTargets]uint64 // last seen; guarded by lease.writeLock
 
-	// The remaining fields need no lock. Recover writes the fields between pipeline runs. During a
-	// run, the fields belong to the holder of the WindowLock: IntentStage until its job may be
-	// uploaded, then CommitStage.
+	// The remaining fields need no lock. Between pipeline runs, Recover writes them. During a run,
+	// they belong to the holder of the WindowLock. That is IntentStage until the window may be
+	// uploaded, and CommitStage after that.
 	k         uint64        // last committed window, or 0
 	end       record.Micros // end of that window
 	start     record.Micros
@@ -63,8 +63,8 @@ type pendingCommit struct {
 	value  []byte // the encoded commit pointer
 }
 
-// redoDelay is the wait after an intent was rewritten for another encoder, on this process's own
-// clock.
+// redoDelay holds an intent's NotBefore, and the same moment on this process's own clock. See
+// IntentStage.waitNotBefore.
 type redoDelay struct {
 	notBefore record.Micros // Intent.NotBefore
 	until     time.Time
@@ -74,9 +74,9 @@ type redoDelay struct {
 type Listener interface {
 	// PreconditionLost is called when a batch was rolled back because the lease was lost.
 	PreconditionLost(queue string)
-	// Committed is called once per committed window. The call is missed only if the response was
-	// lost and, before the entry could be read back, the process exited, the queue was recreated or
-	// another owner advanced the pointer.
+	// Committed is called once per committed window. If the response to a commit is lost, the call
+	// waits until the ledger has read the pointer back. The call is missed only if, during that
+	// wait, the process exits, the queue is recreated or another owner advances the pointer.
 	Committed(window CommittedWindow)
 	// Retrying is called when a step failed and will be retried.
 	Retrying(queue, step string, err error)
@@ -107,9 +107,10 @@ func (l *Ledger) key(t target) string { return l.lease.keys.of(t) }
 // Recover reads the queue's entries and returns where mirroring continues. Call Recover after
 // acquiring the lease, and after a failed pipeline run.
 //
-// Only the first recovery of a queue calls start, after this node has caught up with the log. start
-// returns where the first window begins: record.Beginning, or a time no later than the safe time.
-// Recover stores the result, so that a restart cannot move the start and skip records.
+// If the queue has no start entry yet, Recover calls the function start, after this node has caught
+// up with the log. The function returns where the first window begins: record.Beginning, or a time
+// no later than the safe time. Recover stores the result, so that a restart cannot move the start
+// and skip records.
 func (l *Ledger) Recover(ctx context.Context, start func() (record.Micros, error)) (Position, error) {
 	r, err := l.loadEntries(ctx)
 	if err != nil {
@@ -169,8 +170,8 @@ func (l *Ledger) loadEntries(ctx context.Context) (queueEntries, error) {
 	return r, nil
 }
 
-// resolvePending reports a window as committed if this process sent its pointer, never got a
-// response, and the entry now holds that very pointer.
+// resolvePending finishes a commit whose response was lost. If the entry holds the pointer that
+// this process sent, resolvePending reports the window as committed.
 func (l *Ledger) resolvePending(pointer sinkapi.Entry) {
 	if d := l.pending; d != nil && pointer.Version != 0 && sameJSON(pointer.Value, d.value) {
 		l.listener.Committed(d.window)
@@ -219,7 +220,8 @@ func (l *Ledger) restorePosition(r queueEntries) (Position, error) {
 	}
 	p := Position{K: l.k, At: l.nextStart()}
 	if r.targets[intentEntry].Version == 0 {
-		p.Resumed = p.K > 0 // a commit leaves its intent in place
+		// A commit leaves its intent in place. Only a resume leaves a pointer without an intent.
+		p.Resumed = p.K > 0
 		return p, nil
 	}
 	in, err := sinkapi.ParseIntent(r.targets[intentEntry].Value)
@@ -277,8 +279,8 @@ func (l *Ledger) write(ctx context.Context, step string, t target, value []byte)
 	}
 }
 
-// errOwnVersion means that the fence failed against a newer version written by this process. That
-// version is now known, so the write can be retried immediately.
+// errOwnVersion means that a fenced write failed because this process itself had changed the
+// version of the lease. The new version is now known, so the write can be retried immediately.
 var errOwnVersion = errors.New("lease version changed by an earlier write of this process")
 
 // tryWrite makes one attempt. It returns a transientError if the write should be retried.

@@ -15,9 +15,10 @@ import (
 	"queen/stages/record"
 )
 
-// An intent that arrives late, after its pipeline run has ended, is not overwritten unread. The
-// next refresh learns the new version of the lease, so the fence of the next pipeline run matches:
-// only the changed intent entry reveals it.
+// An intent may reach the store late, after its pipeline run has ended. The next run must not
+// overwrite that intent without reading it. The fence (the check of the lease's version) does not
+// help here, because a refresh has learned the new version in between. Only the check of the intent
+// entry's own version reveals the late write.
 func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture()
@@ -44,7 +45,7 @@ func TestDelayedIntentIsNotOverwritten(t *testing.T) {
 		if err := begin(short, 2_000_000); err == nil {
 			t.Fatal("intent succeeded without a response")
 		}
-		recoverLedger() // it has not arrived yet, so the entries show none
+		recoverLedger() // the intent has not arrived yet, so Recover does not see it
 		fx.kv.ApplyDelayed()
 		if lost, err := commit.Refresh(t.Context(), fx.kv, []*commit.Lease{p.lease}); err != nil || len(lost) != 0 {
 			t.Fatalf("lost %d: %v", len(lost), err)

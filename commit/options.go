@@ -57,8 +57,8 @@ type Options struct {
 	Ledger     *Ledger
 	WindowLock WindowLock
 	Output     OutputSpec
-	// Uploads, if set, lets a redo skip a window that an earlier attempt uploaded completely.
-	// Without Uploads, a redo encodes the window again.
+	// Uploads, if set, lets a redo (a window that is repeated after a failure) skip the upload if
+	// an earlier attempt completed it. Without Uploads, a redo encodes the window again.
 	Uploads UploadFinder
 	// MaxRequestDuration is how long a request of the previous owner may stay in flight. A redo
 	// waits this long if ResolveIntent has changed the intent.
@@ -70,11 +70,11 @@ type Options struct {
 	// Crash, if set, is called at each crash point.
 	Crash func(point string)
 	// BeforeWindow, if set, is called once for each window, after the previous window is committed.
-	// The window holds no memory yet, unless the window is encoded ahead. An error ends the
-	// pipeline run without a write.
+	// The window holds no memory yet, unless it is encoded ahead (see IntentStage). An error ends
+	// the pipeline run without a write.
 	BeforeWindow func(ctx context.Context, w stages.Window) error
-	// BeforeIntent, if set, is called when a new intent is made and returns the queue's current
-	// metadata. An error ends the pipeline run without a write.
+	// BeforeIntent, if set, is called just before a new intent is built. It returns the queue's
+	// current metadata. An error ends the pipeline run without a write.
 	BeforeIntent func(ctx context.Context, w stages.Window) (sinkapi.QueueInfo, error)
 	// AfterIntent, if set, is called when a window may be uploaded.
 	AfterIntent func()
@@ -82,8 +82,8 @@ type Options struct {
 	// held.
 	AfterCommit func(ctx context.Context, c CommittedWindow)
 	// Memory, if set, limits the memory of windows. A window acquires all of its memory before its
-	// intent, so that no window waits while it holds memory, and releases the memory after its
-	// commit. Without Memory there is no limit, and no window is encoded ahead.
+	// intent is written, and releases the memory after its commit. So no window waits for more
+	// memory while it holds some. Without Memory there is no limit, and no window is encoded ahead.
 	Memory Reservation
 }
 
@@ -120,9 +120,10 @@ func (unlimitedMemory) Release(uint64)                               {}
 type Reservation interface {
 	// Acquire blocks until all the memory of a window is available.
 	Acquire(ctx context.Context, w stages.Window) error
-	// AcquireAhead acquires the memory of a window that is encoded ahead, including a second
-	// listing. AcquireAhead never waits. It returns false if the memory is not free, or if the
-	// previous window may call Acquire again, which could deadlock.
+	// AcquireAhead acquires the memory of a window that is encoded ahead. Such a window is listed
+	// twice, so it needs memory for two listings. AcquireAhead never waits, and returns false if
+	// the memory is not free. It also returns false if the previous window may call Acquire again,
+	// because the two windows could then deadlock.
 	AcquireAhead(w stages.Window) bool
 	// Release returns the memory of window k, if any is held.
 	Release(k uint64)

@@ -19,8 +19,8 @@ type Presence struct {
 	since       int64  // Unix milliseconds of the first heartbeat, or 0
 }
 
-// NewPresence returns the handle of a process whose entry is not written yet. incarnation is 16 hex
-// digits, new for each handle.
+// NewPresence returns the Presence of this process. It writes nothing until the first Heartbeat.
+// incarnation is 16 random hex digits that tell this process from others with the same name.
 func NewPresence(store *Store, incarnation string) *Presence {
 	return &Presence{store: store, incarnation: incarnation}
 }
@@ -33,8 +33,8 @@ func (p *Presence) key() string {
 	return PresencePrefix(p.store.Sink) + record.EscapeName(p.store.Instance)
 }
 
-// Heartbeat rewrites the entry and returns the entries of all live nodes, including this node. The
-// write and the first 1000 entries take one batch.
+// Heartbeat rewrites the entry and returns the entries of all live nodes, including this node. One
+// KV batch does the write and reads the first 1000 entries.
 func (p *Presence) Heartbeat(ctx context.Context) ([]sinkapi.Entry, error) {
 	if p.since == 0 {
 		p.since = p.store.Now().UnixMilli()

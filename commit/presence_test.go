@@ -73,8 +73,7 @@ func (f noCursorKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Resu
 	return f.KV.Batch(ctx, ops)
 }
 
-// A heartbeat ends with an error if the store returns the same page again. Otherwise it would read
-// forever.
+// Heartbeat fails if the store returns the same page again. Otherwise Heartbeat would read forever.
 func TestHeartbeatRejectsRepeatedPage(t *testing.T) {
 	kv := committest.New(time.Now)
 	for i := range 1500 {
@@ -118,8 +117,8 @@ func TestLeaveDeletesOnlyOwnEntry(t *testing.T) {
 	})
 }
 
-// Leave deletes the presence entry even if a delayed heartbeat arrives between its read and its
-// delete, and changes the version.
+// A delayed heartbeat may change the version of the presence entry after Leave has read it. Leave
+// must still delete the entry.
 func TestLeaveHandlesDelayedHeartbeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)

@@ -19,9 +19,9 @@ const maxBatchOps = 256
 const maxConcurrentBatches = 4
 
 // Refresh rewrites the entries of all held leases, 256 to a batch, and returns the leases that
-// turned out to be lost. Refresh skips a lease during a fenced write, because that write renews the
-// lease. The error covers the batches that failed. The next refresh finds out the state of the
-// leases in these batches.
+// turned out to be lost. Refresh skips a lease that is busy with another write, such as a commit,
+// because that write renews the lease too. err combines the errors of the batches that failed. The
+// next Refresh finds out the state of the leases in those batches.
 func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease, err error) {
 	batches := slices.Collect(slices.Chunk(leases, maxBatchOps))
 	losses := make([][]*Lease, len(batches))
@@ -39,7 +39,8 @@ func Refresh(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*Lease
 	_ = group.Wait() // each batch has its own error
 	for _, p := range panics {
 		if p != nil {
-			panic(p) // on the caller's goroutine, where the panic can be recovered
+			// Panic again on the caller's goroutine, where the panic can be recovered.
+			panic(p)
 		}
 	}
 	return slices.Concat(losses...), errors.Join(errs...)
@@ -93,9 +94,10 @@ func refreshBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) (lost []*
 	return lost, nil
 }
 
-// Release deletes the lease entries that belong to this incarnation and returns how many leases
-// remain. Release retries for up to 10 s, then leaves the rest to expire. Leases that were
-// never claimed, for example because this node lacks the queue's encryption key, are skipped.
+// Release deletes the lease entries that these handles own, and returns how many leases it could
+// not release. It retries for up to 10 s, then leaves the rest to expire. Release skips a lease
+// that this process never tried to take, for example because the node lacks the queue's encryption
+// key.
 func Release(ctx context.Context, kv sinkapi.KV, leases []*Lease) (left int, err error) {
 	leases = slices.DeleteFunc(slices.Clone(leases), func(l *Lease) bool { return !l.mayHold() })
 	err = retryCleanup(ctx, func(ctx context.Context) (lastErr error) {
@@ -144,9 +146,10 @@ func releaseBatch(ctx context.Context, kv sinkapi.KV, leases []*Lease) error {
 	return nil
 }
 
-// deleteEntries deletes entries at the versions that were just read. An entry with another version
-// is an error, so that the caller reads again. The entry may still be ours: an earlier write of
-// this process, whose response was lost, may have been applied in between.
+// deleteEntries deletes entries, provided that they still have the versions that were just read. If
+// a version has changed, the entry may still be ours, because a delayed write of this process may
+// have been applied in between. So deleteEntries returns an error, and the caller reads the entries
+// again.
 func deleteEntries(ctx context.Context, kv sinkapi.KV, ops []sinkapi.Op) error {
 	results, _, err := kv.Batch(ctx, ops)
 	if err != nil || len(results) != len(ops) {

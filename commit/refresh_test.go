@@ -14,7 +14,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// countingKV tracks peak concurrency. Each batch takes a second, and one that writes failKey fails.
+// countingKV records how many batches run at once. Each batch takes a second, and a batch that
+// writes failKey fails.
 type countingKV struct {
 	sinkapi.KV
 	failKey       string
@@ -96,7 +97,8 @@ func TestRefreshPropagatesPanic(t *testing.T) {
 	t.Errorf("%d lost, %v", len(lost), err)
 }
 
-// racingKV calls before ahead of each batch whose first operation has the given kind.
+// racingKV lets a test interfere with a batch. If the first operation has the given kind, racingKV
+// runs its callback before it sends the batch.
 type racingKV struct {
 	sinkapi.KV
 	kind   sinkapi.OpKind
@@ -110,8 +112,8 @@ func (r racingKV) Batch(ctx context.Context, ops []sinkapi.Op) ([]sinkapi.Result
 	return r.KV.Batch(ctx, ops)
 }
 
-// Release deletes a lease entry even if a delayed refresh arrives between its read and its delete,
-// and changes the version.
+// A delayed refresh may change the version of a lease entry after Release has read it. Release must
+// still delete the entry.
 func TestReleaseHandlesDelayedRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)
@@ -133,7 +135,8 @@ func TestReleaseHandlesDelayedRefresh(t *testing.T) {
 	})
 }
 
-// A node that loses the race to reacquire its lease marks it as lost.
+// If another node takes the lease just before a repeated Acquire writes it, the lease counts as
+// lost.
 func TestLostRaceIsNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		kv := committest.New(time.Now)

@@ -12,8 +12,8 @@ import (
 // ErrPositionChanged means that a queue's intent or commit pointer has changed since Inspect.
 var ErrPositionChanged = errors.New("the queue's position changed in the meantime: try again")
 
-// Inspection is the position of a queue as read without its lease. With an Inspection, any node can
-// move the commit pointer on behalf of an operator.
+// Inspection is the position of a queue, read without holding the queue's sink lease. With an
+// Inspection, any node can move the commit pointer on behalf of an operator.
 type Inspection struct {
 	Position
 	kv      sinkapi.KV
@@ -21,8 +21,8 @@ type Inspection struct {
 	entries queueEntries
 }
 
-// Inspect reads the position of a queue. An entry that cannot be parsed counts as missing. At is
-// record.Beginning for a queue without windows.
+// Inspect reads the position of a queue. An entry that cannot be parsed counts as missing. If the
+// queue has no committed window, the field At is record.Beginning.
 func Inspect(ctx context.Context, kv sinkapi.KV, keys Keys) (*Inspection, error) {
 	entries, err := readEntries(ctx, kv, keys)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"queen/internal/testutil/committest"
 )
 
-// TestTranscripts steps ledgers by hand and compares every KV batch, every object that would be
-// put, and every listing, in order. Regenerate the transcripts with -rewrite and review them.
+// TestTranscripts runs the commands in testdata/transcripts. Each transcript shows every KV batch,
+// every PUT and every listing, in order. Regenerate the transcripts with -rewrite and review them.
 func TestTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
