@@ -13,8 +13,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// The second run fails between its object and its manifest. The third run redoes that window, and
-// then writes its own record.
+// The second run of the program fails after it has uploaded a data object, and before the manifest.
+// The third run repeats that window, and then writes the new record.
 func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "secret"})
 	defer server.Close()

@@ -53,7 +53,7 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 		return fmt.Errorf("%s is mirroring the queue", claim.Holder)
 	}
 
-	// The ledger knows the last committed window, and the window that a failed run left open.
+	// The ledger knows the last committed window, and any window that a failed run left unfinished.
 	ledger := commit.NewLedger(lease, queue, nil)
 	position, err := ledger.Recover(ctx, func() (record.Micros, error) { return record.Beginning, nil })
 	if err != nil {
@@ -96,7 +96,8 @@ func mirror(ctx context.Context, b *broker.Broker, bucket s3client.Options, out 
 	})
 	defer uploader.Close()
 
-	// A go-streams operator. A parallelism of 1 keeps the windows in order.
+	// report shows that a go-streams operator can stand between two stages. A parallelism of 1
+	// keeps the windows in order.
 	report := flow.NewMap(func(up *stages.Uploaded) *stages.Uploaded {
 		fmt.Fprintf(out, "uploaded window %d: %d records\n", up.Job.Intent.K, up.Records)
 		return up
