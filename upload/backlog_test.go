@@ -12,7 +12,8 @@ import (
 )
 
 // During a backlog, an object is sent in as many parts at once as the stage has memory for. Each
-// request that carries data takes a second here, so the duration counts the rounds.
+// request that carries data takes one second here, so the duration in seconds is the number of
+// rounds of parallel requests.
 func TestBacklogIsSentInParallelParts(t *testing.T) {
 	for name, c := range map[string]struct {
 		part, threshold, size int64 // MiB
@@ -61,8 +62,8 @@ func TestBacklogIsSentInParallelParts(t *testing.T) {
 	}
 }
 
-// The PUTs of a window run in parallel and its multipart uploads do not, so a backlog lowers the
-// threshold only for a window with one object.
+// A backlog lowers the size limit for a single PUT only if the window has one object. With several
+// objects, single PUTs are faster, because they run in parallel and multipart uploads do not.
 func TestBacklogKeepsParallelPuts(t *testing.T) {
 	for objects, wantParts := range map[int]int{1: 2, 2: 0} {
 		synctest.Test(t, func(t *testing.T) {

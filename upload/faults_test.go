@@ -18,7 +18,7 @@ import (
 	"queen/upload/s3client"
 )
 
-// P36: errors name the missing permission. PutObject and GetObject are enough to upload a window.
+// Errors name the missing permission. s3:PutObject and s3:GetObject are enough to upload a window.
 func TestErrorNamesMissingPermission(t *testing.T) {
 	for op, permission := range map[string]string{
 		"put": "s3:PutObject", "multipart_create": "s3:PutObject", "multipart_part": "s3:PutObject",
@@ -50,8 +50,8 @@ func TestErrorNamesMissingPermission(t *testing.T) {
 	}
 }
 
-// P34: an attempt aborts only its own upload. Uploads of others stay, even for the same key, and
-// the next attempt starts a new one.
+// A failed attempt aborts only its own multipart upload. It leaves other uploads alone, even for
+// the same key. The next attempt starts a new upload.
 func TestForeignUploadsAreNotAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -90,8 +90,8 @@ func TestForeignUploadsAreNotAborted(t *testing.T) {
 	})
 }
 
-// P37: encryption headers are sent only where stores accept them, and not at all if no encryption
-// is set.
+// Encryption headers are sent only with the requests that create an object, and only if encryption
+// is configured.
 func TestEncryptionWorksWithStrictStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, c := range []struct{ sse, key string }{{"", ""}, {"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "key-1"}} {
@@ -116,9 +116,9 @@ func TestEncryptionWorksWithStrictStore(t *testing.T) {
 	})
 }
 
-// P56: the client uses only what works alike in all stores: no DELETE of an object, no condition,
-// no listing, and no key that is the directory of another, which a store on a file system could not
-// hold.
+// The client uses only what works alike in all stores. It sends no DELETE of an object, no
+// conditional request and no listing. It never uses a key as the directory of another key, because
+// a store that is backed by a file system could not hold both.
 func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -152,8 +152,8 @@ func TestOnlyPortableOperationsAreUsed(t *testing.T) {
 	})
 }
 
-// P57: when two completions race and a gateway fails one with 404 or 409, the stored object
-// determines whether the upload succeeded. Otherwise there is a new attempt.
+// If two requests race to complete an upload, a gateway may fail one of them with 404 or 409. The
+// upload then counts as complete if the object is stored. Otherwise it is attempted again.
 func TestRacingCompletionsConverge(t *testing.T) {
 	for name, rules := range map[string][]fakes3.Rule{
 		"response lost":         {{Op: "multipart_complete", Times: 1, Disconnect: fakes3.BeforeResponse}},
@@ -189,7 +189,7 @@ func TestRacingCompletionsConverge(t *testing.T) {
 	}
 }
 
-// P17: the whole window is stored despite fifty transient faults of all kinds.
+// The whole window is stored despite fifty transient faults of all kinds.
 func TestUploadSurvivesTransientFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -250,8 +250,8 @@ func TestInvalidSuccessResponseIsRetried(t *testing.T) {
 	}
 }
 
-// P26: when the store rejects the credentials, all sources are read again. The current window
-// continues with the new ones, its parts and its manifest, and nothing is restarted.
+// When the store rejects the credentials, the client reloads them. The upload in progress sends its
+// remaining parts and its manifest with the new credentials, and is not restarted.
 func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) {
@@ -283,7 +283,8 @@ func TestCredentialRotationDoesNotRestartUpload(t *testing.T) {
 	}
 }
 
-// P31: each attempt of each request needs a permit, also a retry. Without one it is not sent.
+// The check that was passed to WithPermit runs before every attempt, including retries. If the
+// check fails, the request is not sent.
 func TestPermitIsCheckedBeforeEachAttempt(t *testing.T) {
 	errDenied := errors.New("lease expired")
 	for _, c := range []struct {

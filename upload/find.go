@@ -13,17 +13,18 @@ import (
 // Identity identifies the sink and queue that a manifest belongs to.
 type Identity struct{ Sink, Tenant, Queue string }
 
-// FindUploaded looks for a manifest that matches id and the intent's window number, bounds, format,
-// compression, layout, writer and `at`. If such a manifest exists, the whole window is in the
-// bucket and only the commit remains. The result's Job is nil.
+// FindUploaded checks whether an earlier attempt has uploaded the whole window, so that only the
+// commit remains. It looks for a manifest that matches id and the intent. The window number,
+// bounds, format, compression, layout, writer and Intent.At must all be equal. The result's Job is
+// nil.
 //
 // A missing, unparsable or different manifest counts as not found, and so does 403 AccessDenied;
 // the window is then uploaded again to the same keys. A manifest with extra fields or white space
 // counts as different, because `queen lake verify` would reject it. Any other failure is returned,
 // because the manifest may exist.
 //
-// `at` is compared because an intent that is rewritten for another encoder gets a new `at`. The
-// manifest that the first encoder left must not be taken for the objects of the second encoder.
+// Intent.At is compared because it changes when an intent is rewritten for another encoder. This
+// keeps the first encoder's manifest from being mistaken for an upload by the second encoder.
 func FindUploaded(
 	ctx context.Context, c *s3client.Client, id Identity, in sinkapi.Intent,
 ) (*stages.Uploaded, bool, error) {
@@ -45,8 +46,8 @@ type manifestSummary struct {
 	hasExtraText bool // the manifest is longer than Append would write it
 }
 
-// fetchManifest reads a manifest of any length in about 200 KiB. m is nil if the object is not a
-// manifest.
+// fetchManifest reads a manifest of any length, using about 200 KiB of memory. m is nil if the
+// object is not a manifest.
 func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *manifestSummary, found bool, err error) {
 	found, err = c.Stream(ctx, key, func(body io.Reader) {
 		var losses stages.LossSummary
@@ -67,8 +68,8 @@ func fetchManifest(ctx context.Context, c *s3client.Client, key string) (m *mani
 	return m, found, err
 }
 
-// ignoreAccessDenied returns err, or nil for 403 AccessDenied, which may stand for an absent object
-// that the access key may not list.
+// ignoreAccessDenied returns nil for 403 AccessDenied, and otherwise err. If the access key may not
+// list the bucket, stores return that error for a missing object.
 func ignoreAccessDenied(err error) error {
 	if s3client.IsAccessDenied(err) {
 		return nil

@@ -14,8 +14,9 @@ import (
 	"queen/upload/s3client"
 )
 
-// The upload manager reads its first part into a growing buffer. That is over before the live heap
-// can be sampled, so this test counts the allocated bytes, which are at least the peak.
+// The upload manager reads its first part into a growing buffer. That peak is too short to catch by
+// sampling the live heap. So this test counts all allocated bytes, which are an upper bound for the
+// peak.
 func TestFirstPartStaysWithinOverhead(t *testing.T) {
 	data := make([]byte, MaxPart)
 	for part := int64(MinPart); part <= MaxPart; part += mib {
@@ -35,7 +36,8 @@ func TestFirstPartStaysWithinOverhead(t *testing.T) {
 			if overhead > MultipartOverhead(part) {
 				t.Errorf("a first part of %d MiB took %d KiB more", part/mib, overhead>>10)
 			}
-			// A sidecar starts with a part and a chunk, and has released the part at the peak.
+			// A Sidecar starts its upload with one part and one more chunk in memory. At the peak,
+			// it has released the chunks of that part, so only one chunk counts.
 			if part == MinPart && stages.ChunkBytes+part+overhead > SidecarMemory {
 				t.Errorf("the first part of a sidecar took %d KiB more", overhead>>10)
 			}

@@ -106,7 +106,8 @@ func describe(format, compression string) (string, string, error) {
 	return "jsonl.zst", "application/zstd", nil
 }
 
-// These are sizes of objects that a stage from newTestStage sends in so many parts.
+// twoParts and threeParts are object sizes that a stage from newTestStage sends in two and in three
+// parts.
 const (
 	twoParts   = MinPart + mib
 	threeParts = 2*MinPart + mib
@@ -120,8 +121,8 @@ func newTestStage(b *testBucket, threshold int64, hook func(string)) *Stage {
 	})
 }
 
-// uploadWindow uploads an object through the stage in chunks, as an encoder makes them, and returns
-// the result. Afterwards it checks that the stage holds no chunk.
+// uploadWindow passes data to the stage in chunks, as an encoder would, and returns the result.
+// Afterwards it checks that the stage holds no chunk.
 func uploadWindow(ctx context.Context, s *Stage, job *stages.Job, data []byte) (*stages.Uploaded, error) {
 	var out *stages.Uploaded
 	emit := func(u *stages.Uploaded) error {

@@ -14,8 +14,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// maxProbeDistance is how many windows ahead a History looks if it cannot list: decades of
-// five-minute windows, in under 40 requests.
+// maxProbeDistance is how many windows ahead a History searches if it cannot list the bucket. That
+// covers decades of five-minute windows, in under 40 requests.
 const maxProbeDistance = 1 << 22
 
 // historyPageSize is the number of keys in a listing. It is small because all queues may list at
@@ -38,16 +38,17 @@ func (h History) manifestKey(k uint64) string {
 	return ManifestKey(h.Prefix, h.Identity.Tenant, h.Identity.Queue, k)
 }
 
-// OwnsObject reports whether a key is under the queue's directory of data objects. Whoever can
-// write a manifest must not get other objects read with the sink's keys.
+// OwnsObject reports whether a key is under the queue's directory of data objects. Without this
+// check, a forged manifest could make the sink read any object that its credentials can reach.
 func (h History) OwnsObject(key string) bool {
 	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
 	return strings.HasPrefix(key, root) && !strings.Contains(key, "/../")
 }
 
-// Conflict returns the key of the manifest of window k if that manifest exists and must not be
-// overwritten, and otherwise "". own is the open intent of window k. If own is nil, any manifest
-// conflicts. Otherwise a manifest conflicts unless it describes the same window as own.
+// Conflict checks whether uploading window k would overwrite the manifest of a different window. If
+// so, it returns the manifest's key, and otherwise "". own is the caller's intent for window k. A
+// manifest that describes the same window as own is no conflict. If own is nil, any manifest
+// conflicts.
 func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (key string, err error) {
 	m, found, err := fetchManifest(ctx, h.Client, h.manifestKey(k))
 	if !found || (own != nil && m != nil && m.describesWindow(h.Identity, *own)) {
@@ -57,7 +58,7 @@ func (h History) Conflict(ctx context.Context, k uint64, own *sinkapi.Intent) (k
 }
 
 // AnyAfter returns the key of a manifest or data object of a window after k, or "" if it finds
-// none. Window k ends at end; k is 0 for a queue without windows.
+// none. end is the end of window k. k is 0 for a queue without windows.
 func (h History) AnyAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
 	for later, err := range h.manifestsAfter(ctx, k) {
 		if err != nil {
@@ -96,9 +97,10 @@ func (h History) invalidManifest(k uint64) error {
 		h.manifestKey(k))
 }
 
-// FirstEndingAfter returns the first manifest, without its objects, of a window that ends after ts.
-// It searches the windows after k up to last, which must end after ts. A window without a valid
-// manifest is assumed to have expired, and therefore to have ended before ts.
+// FirstEndingAfter finds the first window that ends after ts, and returns its manifest without the
+// objects. It searches from window k+1 to the window of the manifest last. That last window must
+// end after ts. A window without a valid manifest is assumed to have expired, and therefore to have
+// ended before ts.
 func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint64, last *Manifest) (*Manifest, error) {
 	// This is a binary search that tries the next window first, since that is the usual result.
 	for probe := k + 1; probe > k && probe < last.K; probe = k + (last.K-k)/2 {
@@ -115,9 +117,9 @@ func (h History) FirstEndingAfter(ctx context.Context, ts record.Micros, k uint6
 	return last, nil
 }
 
-// manifestsAfter yields numbers above k of windows that have a manifest, ending with the highest.
-// It doubles its step while it finds manifests and halves it otherwise, so the number of requests
-// is logarithmic in the number of windows.
+// manifestsAfter searches for the last window that has a manifest. It yields each window number
+// above k that it finds on the way, ending with the highest. The step doubles after a hit and
+// halves after a miss, so the number of requests is logarithmic in the number of windows.
 func (h History) manifestsAfter(ctx context.Context, k uint64) iter.Seq2[uint64, error] {
 	return func(yield func(uint64, error) bool) {
 		for step := uint64(1); step > 0; {
@@ -147,7 +149,7 @@ func (h History) NextAfter(ctx context.Context, k uint64) (uint64, error) {
 			return 0, err
 		}
 		var n uint64
-		_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // another kind of key leaves 0
+		_, _ = fmt.Sscanf(path.Base(object.Key), "%d", &n) // n stays 0 if the name has no leading number
 		if n > k && object.Key == h.manifestKey(n) {
 			return n, nil
 		}
@@ -164,7 +166,8 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 		return found, ignoreAccessDenied(err)
 	}
 	for {
-		// Objects expire in order, so a gap after an existing manifest is the end of the history.
+		// Old objects expire first. So once a manifest has been found, a missing later manifest
+		// marks the end of the history.
 		inHistory, err := exists(k)
 		last := k
 		for distance := uint64(1); distance <= maxProbeDistance && err == nil; distance += max(1, distance/2) {
@@ -189,13 +192,15 @@ func (h History) probeAfter(ctx context.Context, k uint64, yield func(uint64, er
 	}
 }
 
-// DataAfter returns the key of a data object of a window after k, which ends at end. It returns ""
-// if there is none, or if the bucket cannot be listed.
+// DataAfter returns the key of a data object of a window after k. end is the end of window k.
+// DataAfter returns "" if there is no such object, or if the bucket cannot be listed.
 func (h History) DataAfter(ctx context.Context, k uint64, end record.Micros) (key string, err error) {
 	root := dataRoot(h.Prefix, h.Identity.Tenant, h.Identity.Queue)
 	next := fmt.Sprintf("w-%010d", k+1)
 	after := ""
-	if k > 0 { // later windows do not start before end, and keys without hour= sort after this key
+	// No later window starts before end, so skip the keys of earlier hours. Keys that are aligned
+	// by day have no hour=, and are still listed, because "w-" sorts after "hour=".
+	if k > 0 {
 		after = root + time.UnixMicro(int64(end)).UTC().Format("dt=2006-01-02/hour=15/") + next
 	}
 listing:
@@ -220,8 +225,8 @@ listing:
 	}
 }
 
-// MarkResumed writes the marker that tells readers that offsets may repeat after window m
-// (docs/reference/formats.md 7.6). It can be repeated.
+// MarkResumed writes a small object that warns readers of the lake: offsets may repeat after the
+// window of manifest m (docs/reference/formats.md 7.6). It is safe to call twice.
 func (h History) MarkResumed(ctx context.Context, m *Manifest) error {
 	key := fmt.Sprintf("%sresume/%010d.json", metadataRoot(h.Prefix, m.Tenant, m.Queue), m.K)
 	marker := NewSidecar(StageOptions{Client: h.Client}, key, "application/json")

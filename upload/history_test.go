@@ -49,8 +49,9 @@ func TestLastWindowIsFoundWithAndWithoutListing(t *testing.T) {
 	}
 }
 
-// Listings are outside the memory budget. An empty entry is the worst case: parsed, it takes ten
-// times its size. Each response stalls before its end, and all are in flight at once.
+// Listings are outside the memory budget, so a hostile store must not be able to make them large.
+// The worst case is a page of empty entries, which takes ten times its size once parsed. In this
+// test, all listings are in flight at once, and each response stalls before its end.
 func TestHostileListingsTakeLittleMemory(t *testing.T) {
 	for _, size := range []int{39 << 10, 2000 << 10} { // just below the limit, and far above it
 		synctest.Test(t, func(t *testing.T) {

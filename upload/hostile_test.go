@@ -52,7 +52,7 @@ func TestLostRangesOfAManifestAreCountedButNotKept(t *testing.T) {
 
 func TestManifestWithAnOversizedStringIsInvalid(t *testing.T) {
 	for partition, valid := range map[string]bool{
-		strings.Repeat("\x01", 1024):         true, // six bytes each
+		strings.Repeat("\x01", 1024):         true, // each byte becomes six in JSON: \u0001
 		strings.Repeat("p", 2*maxValueBytes): false,
 	} {
 		synctest.Test(t, func(t *testing.T) {

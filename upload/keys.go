@@ -17,12 +17,12 @@ const (
 	maxSegment = 255
 )
 
-// longestExt is the longest extension of a data object that this or a later version writes.
+// longestExt is the longest file extension of a data object. Later versions must not exceed it.
 const longestExt = "jsonl.zst"
 
-// A partition name that needs more than maxPartition bytes in a key is truncated to
-// truncatedPartition bytes and followed by a hash. Producers choose partition names, and must not
-// be able to cause a key that the store rejects as too long.
+// Producers choose partition names, and must not be able to cause a key that the store rejects as
+// too long. So a name that needs more than maxPartition bytes in a key is cut to truncatedPartition
+// bytes, and a hash is appended.
 const (
 	maxPartition       = 120
 	truncatedPartition = 100
@@ -33,8 +33,8 @@ type KeyParams struct {
 	Tenant, Queue string
 	Ext           string         // extension of the format, without its dot
 	Object        *stages.Object // nil in the merged layout
-	// First is the window's lowest timestamp, or record.Beginning if it is empty. It is used only
-	// if the intent starts at record.Beginning.
+	// First is the window's lowest timestamp, or record.Beginning if the window is empty. First is
+	// used only if the intent starts at record.Beginning.
 	First record.Micros
 }
 
@@ -55,8 +55,8 @@ func DataKey(in sinkapi.Intent, params KeyParams) (string, error) {
 	return stem + "." + params.Ext, nil
 }
 
-// DataPattern returns a glob that matches the keys of all data objects of a window, and of no
-// other. It fails if DataKey would fail for any parameters.
+// DataPattern returns a glob that matches exactly the keys of a window's data objects. It fails if
+// the intent has an unknown layout or alignment.
 func DataPattern(in sinkapi.Intent, tenant, queue string) (string, error) {
 	stem, err := dataStem(in, KeyParams{Tenant: tenant, Queue: queue, First: record.Beginning})
 	if in.Layout == "per-partition" {
@@ -108,7 +108,7 @@ func dataRoot(prefix, tenant, queue string) string {
 	return fmt.Sprintf("%s/tenant=%s/queue=%s/", prefix, record.EscapeName(tenant), record.EscapeName(queue))
 }
 
-// metadataRoot returns the common prefix of a queue's other keys.
+// metadataRoot returns the common prefix of a queue's manifests, checkpoints and other metadata.
 func metadataRoot(prefix, tenant, queue string) string {
 	return dataRoot(prefix+"/_queen", tenant, queue)
 }

@@ -12,7 +12,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Keys are those of the published example and its variants.
+// Keys have the form that docs/reference/formats.md 7.1 specifies.
 func TestKeysMatchSpecification(t *testing.T) {
 	key := func(change func(*sinkapi.Intent)) string {
 		in := testIntent()
@@ -54,7 +54,7 @@ func TestKeysMatchSpecification(t *testing.T) {
 	}
 }
 
-// P14: names that other encoders confuse have different keys.
+// Names that other escaping schemes would confuse get different keys.
 func TestSimilarNamesHaveDistinctKeys(t *testing.T) {
 	seen := map[string]string{}
 	for _, name := range []string{"a b", "a%20b", "a/b", "a=b", "a:b", "a+b", "a~b", "..", "ключ", "a"} {
@@ -72,7 +72,7 @@ func TestSimilarNamesHaveDistinctKeys(t *testing.T) {
 	}
 }
 
-// P15 and contract B9: a queue whose keys are too long for stores is rejected up front.
+// A queue whose keys would be too long for a store is rejected before any upload (contract B9).
 func TestOverlongKeysAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		name          string
@@ -101,8 +101,8 @@ func TestOverlongKeysAreRejected(t *testing.T) {
 	}
 }
 
-// The keys of partitions match testdata/partitions.golden and never collide, even for long names
-// and names that other encoders confuse.
+// The keys of partitions match testdata/partitions.golden. They never collide, even for long names
+// and for names that other escaping schemes would confuse.
 func TestPartitionKeysDoNotCollide(t *testing.T) {
 	in := testIntent()
 	in.Layout = "per-partition"
@@ -139,8 +139,9 @@ func TestPartitionKeysDoNotCollide(t *testing.T) {
 	}
 }
 
-// The date in a key follows the alignment. If an intent starts before every timestamp, it is that
-// of the first record, or else of the window's end.
+// The date and hour in a key come from the window's start, and the alignment decides whether the
+// key has an hour. If the start is record.Beginning, the first record's timestamp is used instead.
+// If there is no record either, the window's end is used.
 func TestKeyDateFollowsAlignment(t *testing.T) {
 	const first, end = 1791003600000000, 1791093600000000 // 2026-10-03T05:00, 2026-10-04T06:00
 	for _, c := range []struct {

@@ -47,7 +47,7 @@ func windowWithPartitions(n int) *partitionedWindow {
 	return s
 }
 
-// upload pushes the window through a stage, and calls beforeChunk if it is not nil.
+// upload passes the window to a stage. If beforeChunk is not nil, it is called before each chunk.
 func (s *partitionedWindow) upload(
 	ctx context.Context, st *Stage, pool *stages.ChunkPool, beforeChunk func(),
 ) (up *stages.Uploaded, err error) {
@@ -122,8 +122,8 @@ func (s *partitionedWindow) checkStored(t *testing.T, b *testBucket, up *stages.
 	}
 }
 
-// Small objects are uploaded concurrently, large ones in parts and one at a time. The manifest
-// comes last and lists them in the order of the partitions.
+// Small objects are uploaded concurrently. Large objects are uploaded in parts, one object at a
+// time. The manifest comes last, and lists the objects in the order of their partitions.
 func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 	for name, sizes := range map[string][]int{
 		"none": {}, "one": {10}, "small": {10, 20, 30}, "large between": {10, 7 << 20, 20},
@@ -164,7 +164,7 @@ func TestPartitionedWindowUploadsManifestLast(t *testing.T) {
 // With a slow store, the number of concurrent objects is limited, and memory stays within Memory
 // and ManifestMemory, whatever the number and sizes of the objects.
 func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
-	// Sizes are in MiB; objects is the minimum expected concurrency.
+	// part and threshold are in MiB. objects is how many PUTs must be in flight at once, at least.
 	for _, c := range []struct{ part, threshold, objects int64 }{{5, 64, 12}, {5, 5, 12},
 		{16, 64, maxRequests}}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -215,9 +215,9 @@ func TestPartitionedWindowMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// If any object of a window cannot be stored, the window fails with the name of that object,
-// without a manifest, and releases everything. The next attempt puts the same bytes under the same
-// keys.
+// If any object of a window cannot be stored, the window fails with an error that names the object.
+// No manifest is written, and all memory is released. The next attempt puts the same bytes under
+// the same keys.
 func TestFailedObjectFailsWindow(t *testing.T) {
 	for _, n := range []int{0, 1, 20, 38, 39} {
 		for name, rule := range map[string]fakes3.Rule{
@@ -267,8 +267,8 @@ func TestFailedObjectFailsWindow(t *testing.T) {
 	}
 }
 
-// If a part of a long manifest or its completion fails, there is no manifest and no open upload,
-// and the next attempt stores it.
+// A long manifest is a multipart upload. If any of its requests fails, the bucket has neither a
+// manifest nor an open upload. The next attempt stores the manifest.
 func TestFailedMultipartManifestIsAborted(t *testing.T) {
 	for _, op := range []string{"multipart_create", "multipart_part", "multipart_complete"}[:rounds.Of(3, 1)] {
 		synctest.Test(t, func(t *testing.T) {
@@ -303,7 +303,7 @@ func TestFailedMultipartManifestIsAborted(t *testing.T) {
 }
 
 // A redo sends nothing if its window is already uploaded, even with hundreds of objects. If the
-// manifest is that of another window, it sends everything.
+// stored manifest belongs to another intent, the redo sends everything.
 func TestRedoSkipsUploadedPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

@@ -39,8 +39,8 @@ type Object struct {
 	Bytes   int64  `json:"bytes"` // stored, after compression
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"` // lower-case hex of the stored bytes
-	// Range holds partition, firstOffset and lastOffset. It is nil in the merged layout, where
-	// these fields are omitted.
+	// Range gives the JSON fields partition, firstOffset and lastOffset. It is nil in the merged
+	// layout, where one object has all partitions, and these fields are omitted.
 	Range *stages.Object `json:"-"`
 }
 
@@ -52,8 +52,8 @@ type LostRange struct {
 	To        int64  `json:"to"`
 }
 
-// describesWindow reports whether a manifest describes the window of an intent, in whatever format
-// it was written.
+// describesWindow reports whether the manifest and the intent describe the same window. The file
+// format may differ.
 func (m *Manifest) describesWindow(id Identity, in sinkapi.Intent) bool {
 	return m.Sink == id.Sink && m.Tenant == id.Tenant && m.Queue == id.Queue && m.K == in.K && m.Start == in.Start &&
 		m.End == in.End
@@ -65,8 +65,8 @@ func (m *Manifest) matchesIntent(id Identity, in sinkapi.Intent) bool {
 		m.Writer == in.Writer && m.CommittedAt == in.At
 }
 
-// Append writes the manifest as compact JSON, its fields in the order of docs/reference/formats.md
-// 7.3, without a newline.
+// Append appends the manifest to dst as compact JSON, without a newline. The fields are in the
+// order of docs/reference/formats.md 7.3.
 func (m *Manifest) Append(dst []byte) []byte {
 	dst = m.appendHead(dst)
 	for i, o := range m.Objects {
@@ -90,7 +90,7 @@ func (m *Manifest) appendHead(dst []byte) []byte {
 	return append(dst, `,"objects":[`...)
 }
 
-// append writes one entry of objects.
+// append writes one element of the array "objects".
 func (o *Object) append(dst []byte, first bool) []byte {
 	if !first {
 		dst = append(dst, ',')
@@ -128,7 +128,7 @@ func (m *Manifest) appendTotals(dst []byte) []byte {
 	return append(dst, `,"lost":[`...)
 }
 
-// append writes one entry of lost.
+// append writes one element of the array "lost".
 func (l LostRange) append(dst []byte, first bool) []byte {
 	if !first {
 		dst = append(dst, ',')
@@ -156,8 +156,8 @@ func appendIntField(dst []byte, name string, value int64) []byte {
 	return strconv.AppendInt(dst, value, 10)
 }
 
-// appendString writes s as a JSON string with the escapes of docs/reference/formats.md 7.2 and no
-// other.
+// appendString writes s as a JSON string. It uses only the escapes that docs/reference/formats.md
+// 7.2 lists.
 func appendString(dst []byte, s string) []byte {
 	return append(jsontext.AppendEscaped(append(dst, '"'), s), '"')
 }

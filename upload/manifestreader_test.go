@@ -53,7 +53,7 @@ func TestManifestIsReadInPages(t *testing.T) {
 		}
 	}
 
-	// A list that ends after a whole object must not pass for a shorter one.
+	// A manifest that is cut off right after an object must be an error, and not a shorter list.
 	r, _ := history.OpenManifest(t.Context(), 1)
 	server.Put(history.manifestKey(1), m.Objects[perPage].append(m.Append(nil)[:r.PageBytes], false))
 	for _, err = range r.All(t.Context()) {

@@ -3,7 +3,7 @@ package upload
 import "context"
 
 // manifestWriter streams a manifest while the window's objects are uploaded. With 100,000
-// partitions it is tens of megabytes long.
+// partitions, a manifest is tens of megabytes long.
 type manifestWriter struct {
 	sidecar *Sidecar
 	buf     []byte // scratch space
@@ -15,7 +15,7 @@ func newManifestWriter(o StageOptions, key string, m *Manifest) *manifestWriter 
 	return &manifestWriter{sidecar: NewSidecar(o, key, "application/json"), first: true, buf: m.appendHead(nil)}
 }
 
-// addObject writes an entry.
+// addObject adds a data object to the manifest's list.
 func (w *manifestWriter) addObject(ctx context.Context, o Object) error {
 	w.buf = o.append(w.buf, w.first)
 	w.first = false

@@ -23,8 +23,8 @@ import (
 
 const mib = 1 << 20
 
-// With a slow store, the encoder runs ahead as far as it may. The chunks and the part buffers of
-// the upload manager then fill most of the stage's memory, and never more than all of it.
+// With a slow store, the encoder runs ahead until the stage blocks. The chunks and the part buffers
+// of the upload manager must then fill most of the stage's memory limit, but never exceed it.
 func TestLiveHeapStaysWithinBound(t *testing.T) {
 	for _, c := range []struct {
 		part, size int64 // MiB
@@ -71,11 +71,12 @@ func TestLiveHeapOfSidecarStaysWithinBound(t *testing.T) {
 	})
 }
 
-// connectionBytes covers the buffers of both ends of the connections, which no bound includes.
+// connectionBytes allows for the buffers at both ends of the connections. Memory and SidecarMemory
+// do not include these buffers.
 const connectionBytes = 2 * mib
 
-// peakLiveHeap runs upload and returns by how much the live heap grew at most. It samples once per
-// second of simulated time, when all goroutines are blocked.
+// peakLiveHeap runs upload and returns the peak growth of the live heap. It samples once per second
+// of simulated time, when all goroutines are blocked.
 func peakLiveHeap(t *testing.T, upload func() error) int64 {
 	liveHeap := func() int64 {
 		synctest.Wait()
@@ -206,8 +207,8 @@ func TestInvalidPartSizeIsRejected(t *testing.T) {
 	}
 }
 
-// The MD5 of a single PUT is correct whether it was computed ahead or not. After an object in parts
-// it is not computed ahead.
+// The MD5 of a single PUT is correct, whether it was computed as the chunks arrived ("ahead") or
+// just before the PUT. It is computed ahead unless the previous object was a multipart upload.
 func TestMD5IsComputedSpeculatively(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -249,7 +250,7 @@ func TestMD5IsComputedSpeculatively(t *testing.T) {
 	})
 }
 
-// The manifest is written in pieces, however many records were lost.
+// The manifest is written in pieces, so a long list of lost records needs no large buffer.
 func TestLostRangesAreStreamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

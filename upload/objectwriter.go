@@ -17,9 +17,9 @@ import (
 
 // Limits of multipart uploads.
 const (
-	// MinPart and MaxPart are the limits for the size of every part but the last, in bytes: the
-	// protocol allows no smaller parts, and larger parts make no upload faster. The size does not
-	// change the object's bytes, only how they are sent.
+	// MinPart and MaxPart limit the size of every part but the last, in bytes. The protocol allows
+	// no smaller parts, and larger parts make no upload faster. The part size does not change the
+	// object's bytes, only how they are sent.
 	MinPart = 5 << 20
 	MaxPart = 16 << 20
 	// partsInMemory is how many parts of the configured size a stage has memory for.
@@ -35,8 +35,8 @@ const (
 //
 // Invariants:
 //   - Bytes are hashed in order as they arrive, so the object's hash does not depend on how the
-//     object is sent. Only a single PUT needs the MD5, so the MD5 is computed ahead only if the
-//     previous object fit in a single PUT.
+//     object is sent. Only a single PUT needs an MD5. So the MD5 is computed on arrival only if the
+//     previous object fit in a single PUT. Otherwise it is computed just before the PUT.
 //   - No request is sent before beforeSend has returned nil.
 //   - Chunks and part buffers together take at most limits.memory bytes, including the chunk that
 //     write is called with.
@@ -54,12 +54,12 @@ type objectWriter struct {
 	hook        func(point string)              // the crash point between two parts
 
 	sha     hash.Hash
-	md5     hash.Hash // only a single PUT needs it; nil = computed when the PUT is sent
+	md5     hash.Hash // nil unless the MD5 is computed as the chunks arrive
 	size    int64
 	pending []stages.Chunk   // kept for a single PUT
 	upload  *s3client.Upload // nil until size exceeds putLimit
 	// rejection is set if the store rejected a multipart upload to a key that exists. The remaining
-	// chunks are only hashed.
+	// chunks are then only hashed, so that finish can compare them with the existing object.
 	rejection error
 }
 
@@ -71,20 +71,20 @@ type objectLimits struct {
 }
 
 // MultipartOverhead returns how many bytes a multipart upload may need in addition to the object's
-// own bytes: one and a half parts. The peak is at the start, when s3client.Upload reads its first
-// part from chunks that are all still held.
+// own bytes: one and a half parts. The peak is at the start, when s3client.Upload copies the first
+// part while the writer still holds the chunks of that part.
 func MultipartOverhead(partSize int64) int64 { return partSize * 3 / 2 }
 
-// MaxSinglePut returns the size in bytes of the largest object that is sent in one PUT. That is the
-// threshold, capped so that Memory has room for MultipartOverhead if the object grows further. With
-// parts of 16 MiB the cap is 24 MiB.
+// MaxSinglePut returns the size in bytes of the largest object that is sent in one PUT. That is
+// threshold, up to a cap. An object that grows beyond the result becomes a multipart upload, so the
+// cap leaves room for MultipartOverhead within Memory. With parts of 16 MiB the cap is 24 MiB.
 func MaxSinglePut(partSize, threshold int64) int64 {
 	room := partsInMemory*partSize - MultipartOverhead(partSize)
 	return min(threshold, room/stages.ChunkBytes*stages.ChunkBytes)
 }
 
 // Memory returns how many bytes a stage with this part size holds at most: three parts, and the
-// chunk that it was called with. Not included are the memory of the encoder and of the input
+// chunk that is being passed to Do. This excludes the memory of the encoder and of the input
 // channel, and the buffers of connections (about 50 KB per request).
 func Memory(partSize int64) int64 { return partsInMemory*partSize + stages.ChunkBytes }
 
@@ -205,8 +205,8 @@ func (w *objectWriter) finish(ctx context.Context) (parts int, err error) {
 	return parts, err
 }
 
-// acceptExisting returns nil if the store already has exactly this object, and otherwise the
-// rejection of the write.
+// acceptExisting handles a write that the store has rejected. It returns nil if the store already
+// has exactly this object, and otherwise an error.
 func (w *objectWriter) acceptExisting(ctx context.Context, rejection error) error {
 	body, err := w.client.Open(ctx, w.key)
 	if err != nil {

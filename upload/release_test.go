@@ -38,8 +38,9 @@ func (e fakeEncoder) Do(_ context.Context, job *stages.Job, emit func(stages.Chu
 
 func (fakeEncoder) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
-// All chunks of a failed window are released when the pipeline has ended and the stage is closed,
-// wherever they were: in the encoder, between the stages, in a hanging part, or in a waiting one.
+// Once the pipeline has ended and the stage is closed, all chunks of a failed window are released.
+// That includes chunks in the encoder, between the stages, and in parts that hang or wait to be
+// sent.
 func TestFailedWindowReleasesAllChunks(t *testing.T) {
 	errLeaseLost := errors.New("the lease is lost")
 	for _, c := range []struct {
@@ -152,8 +153,8 @@ func TestFailedWindowReleasesAllChunks(t *testing.T) {
 	}
 }
 
-// A window that turns out to be uploaded already holds no memory, neither for earlier chunks nor
-// for later ones.
+// As soon as a redo finds that its window is already uploaded, the stage releases the chunks that
+// it holds. It keeps none of the remaining chunks.
 func TestFinishedWindowHoldsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -177,7 +178,8 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 		}
 		s.Close()
 	})
-	var pool stages.ChunkPool // same for a job that is already marked finished
+	// A job that is already marked as finished holds no chunk either.
+	var pool stages.ChunkPool
 	job := testJob()
 	job.Finished = &stages.Uploaded{}
 	if err := NewStage(StageOptions{}).Do(t.Context(), newChunk(&pool, job, []byte("x")), func(*stages.Uploaded) error {
@@ -188,8 +190,8 @@ func TestFinishedWindowHoldsNothing(t *testing.T) {
 	mustBeReleased(&pool)
 }
 
-// Memory is reused: consecutive windows take little more of it than one. (With the race detector, a
-// pool drops a quarter of what is put into it.)
+// Chunk buffers are reused, so three windows of 20 chunks need far fewer than 60 buffers. The limit
+// is generous because, with the race detector, a sync.Pool drops a quarter of what is put into it.
 func TestChunksAreReused(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection may empty the pool
 	synctest.Test(t, func(t *testing.T) {

@@ -16,8 +16,8 @@ const maxRequests = 16
 // errAborted cancels the requests of a group that is stopped.
 var errAborted = errors.New("upload aborted")
 
-// requestGroup sends the single PUTs of a window with several objects in parallel, within a memory
-// limit.
+// requestGroup uploads the objects of one window in parallel, within a memory limit. It handles
+// only objects that fit in a single PUT.
 //
 // Invariants:
 //   - Chunks in flight plus the chunks granted by waitForCapacity never exceed maxChunks.
@@ -51,7 +51,7 @@ func newRequestGroup(ctx context.Context, memory int64) *requestGroup {
 // start waits for a slot and calls send in the background. send must release its n chunks before
 // it returns. If start fails, send is not called.
 //
-// A panic in send fails the group and not the process; its chunks are left to the garbage
+// A panic in send fails the group and not the process. The n chunks are then left to the garbage
 // collector.
 func (g *requestGroup) start(n int64, send func(ctx context.Context) error) error {
 	if g.slots.Acquire(g.ctx, 1) != nil {
@@ -88,9 +88,11 @@ func (g *requestGroup) waitIdle() error {
 	return g.waitUntil(func(held int64) bool { return held == 0 })
 }
 
-// waitUntil waits until ready returns true or nothing is in flight. held must be read before the
-// check for failure, because a failed request cancels ctx before it decrements held. In the
-// opposite order, a request could fail between the two reads and be mistaken for a success.
+// waitUntil waits until ready returns true or nothing is in flight.
+//
+// A failed request first cancels ctx and then decrements held. So waitUntil reads held first and
+// checks ctx second. In the opposite order, a request could fail between the two reads and be
+// mistaken for a success.
 func (g *requestGroup) waitUntil(ready func(held int64) bool) error {
 	for {
 		g.mu.Lock()

@@ -21,8 +21,8 @@ func (b *hookContext) Err() error {
 	return err
 }
 
-// An object that fails while the window checks whether it has to wait must not count as sent: the
-// manifest would name it.
+// A PUT may fail at the very moment when the group checks whether it has to wait. That PUT must not
+// count as sent, or the manifest would list a missing object.
 func TestFailureDuringWaitIsReported(t *testing.T) {
 	for name, wait := range map[string]func(p *requestGroup) error{
 		"idle":     (*requestGroup).waitIdle,
@@ -31,7 +31,7 @@ func TestFailureDuringWaitIsReported(t *testing.T) {
 		p := newRequestGroup(t.Context(), mib)
 		errDenied := errors.New("rejected")
 		p.addHeld(1)
-		fail := func() { // as start's goroutine does
+		fail := func() { // the same steps as in requestGroup.start
 			p.cancel(errDenied)
 			p.addHeld(-1)
 			p.finished <- struct{}{}

@@ -11,8 +11,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// P6: requests have no default checksums, trailers or chunked bodies of the SDK, which some stores
-// reject.
+// By default, the SDK adds checksum headers, trailers and chunked bodies. Some stores reject these,
+// so no request may have them.
 func TestNoChecksumHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -39,7 +39,7 @@ func TestNoChecksumHeaders(t *testing.T) {
 	})
 }
 
-// P35: an ETag is an opaque string, whatever it looks like.
+// An ETag is an opaque string, whatever it looks like.
 func TestETagsAreOpaque(t *testing.T) {
 	for _, tag := range []string{`"abc-2"`, "unquoted", `"` + strings.Repeat("f", 32) + `"`, `W/"x<&>'y"`} {
 		synctest.Test(t, func(t *testing.T) {
@@ -55,7 +55,7 @@ func TestETagsAreOpaque(t *testing.T) {
 	}
 }
 
-// P37: encryption headers are sent with PUT and multipart create only.
+// Encryption headers are sent only with a PUT and with the creation of a multipart upload.
 func TestEncryptionHeadersOnlyOnCreation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *s3client.Options) { o.SSE, o.KMSKeyID = "aws:kms", "key-1" })
@@ -76,7 +76,7 @@ func TestEncryptionHeadersOnlyOnCreation(t *testing.T) {
 	})
 }
 
-// P38 and P39: objects have no Content-Encoding, and no request has an empty or unwanted header.
+// Objects have no Content-Encoding, and no request has an empty or unwanted header.
 func TestNoUnwantedHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

@@ -11,12 +11,13 @@ import (
 // takes almost 11 MiB to read a first part of 5 MiB.
 const SidecarMemory = 2*MinPart + 2*stages.ChunkBytes
 
-// ManifestMemory is what the manifest takes while a window with several objects is uploaded.
+// ManifestMemory is how many bytes the manifest needs while a window with several objects is
+// uploaded.
 const ManifestMemory = SidecarMemory
 
-// Sidecar writes a metadata object, such as a manifest or a checkpoint, sequentially and in at most
-// SidecarMemory. An object of up to 5 MiB is sent in one request, and a longer object in parts of 5
-// MiB, one part at a time. The object does not exist before Finish.
+// Sidecar streams a metadata object, such as a manifest or a checkpoint, to the bucket. It uses at
+// most SidecarMemory bytes. An object of up to 5 MiB is sent in one request. A longer object is
+// sent in parts of 5 MiB, one part at a time. The object does not exist before Finish.
 type Sidecar struct {
 	out    *objectWriter
 	chunks *stages.ChunkPool

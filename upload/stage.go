@@ -43,12 +43,12 @@ type StageOptions struct {
 	// Threshold is the size in bytes up to which an object is held in memory and sent in one PUT;
 	// MaxSinglePut caps it at one and a half parts.
 	Threshold int64
-	// KeepThreshold applies Threshold during a backlog too. Set it if the user has chosen
-	// Threshold.
+	// KeepThreshold keeps Threshold unchanged during a backlog (see Job.Backlog), when the stage
+	// would otherwise lower it to MinPart. Set KeepThreshold if the user has chosen Threshold.
 	KeepThreshold bool
-	// PartSize is the size in bytes of every part but the last, a whole number of chunks from
-	// MinPart to MaxPart; 0 = MaxPart. It decides how much the stage holds (Memory).
-	// During a backlog, the same memory is divided into parts of MinPart.
+	// PartSize is the size in bytes of every part but the last. It must be a whole number of chunks
+	// between MinPart and MaxPart, and 0 means MaxPart. PartSize determines how much memory the
+	// stage holds (see Memory). During a backlog, the same memory is divided into parts of MinPart.
 	PartSize int64
 	// Chunks provides the buffers for manifests. If nil, the stage uses its own pool.
 	Chunks *stages.ChunkPool
@@ -68,12 +68,12 @@ type StageOptions struct {
 //   - A redo (another attempt at a window) looks for the window's manifest right before its first
 //     request, because the previous holder of the sink lease may have finished the upload in the
 //     meantime. If the manifest exists, nothing is sent and that manifest is committed.
-//   - The manifest exists only after the store has confirmed all objects completely, and has the
-//     hashes of the bytes that were sent. The parts of a long manifest are sent earlier, but stay
-//     invisible until the manifest's upload is completed.
+//   - The manifest exists only after the store has confirmed all data objects. It has the hashes of
+//     the bytes that were sent. The parts of a long manifest are sent earlier, but stay invisible
+//     until the manifest's upload is completed.
 //   - Nothing is deleted. The stage aborts only its own failed uploads.
-//   - For a window with one object, the stage holds at most Memory. A window with several objects
-//     takes ManifestMemory in addition, however many objects there are.
+//   - For a window with one object, the stage holds at most Memory bytes. A window with several
+//     objects needs ManifestMemory bytes more, no matter how many objects there are.
 //   - Between windows, after a window that failed, and after Close the stage holds no chunk.
 //
 // Close must be called when the pipeline has ended: a pipeline that is cancelled calls neither Do
@@ -109,10 +109,10 @@ func (o *StageOptions) Validate() error {
 
 // limits returns how the objects of a window are sent.
 //
-// One connection to a distant store is slower than the encoder, so a backlog is sent in the
-// smallest parts, which puts the most requests in flight. A window with several objects keeps the
-// threshold, because single PUTs run in parallel, whereas multipart uploads run one after the
-// other.
+// One connection to a distant store is slower than the encoder. So a backlog is sent in the
+// smallest parts, which puts the most requests in flight, and the limit for a single PUT is lowered
+// to one part. A window with several objects keeps its limit, because single PUTs run in parallel,
+// whereas multipart uploads run one after the other.
 func (o *StageOptions) limits(backlog, singleObject bool) objectLimits {
 	l := objectLimits{
 		partSize: o.PartSize,

@@ -20,8 +20,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// The transcripts in testdata/stage list every request of a window in order of arrival, and
-// concurrent parts by number. DATA and MANIFEST stand for the two keys, which
+// The transcripts in testdata/stage list every request of a window in order of arrival. Concurrent
+// parts are sorted by number. DATA and MANIFEST stand for the two keys, which
 // TestKeysMatchSpecification checks. Commands:
 //
 //	upload bytes=<n> threshold=<n> [redo] [lost] [script=<name>]
@@ -73,7 +73,7 @@ func TestTranscripts(t *testing.T) {
 	})
 }
 
-// slowParts delays the responses to parts 1, 2 and so on by these seconds.
+// slowParts delays the response to part 1 by seconds[0], to part 2 by seconds[1], and so on.
 func slowParts(seconds ...int) []fakes3.Rule {
 	var out []fakes3.Rule
 	for i, d := range seconds {
@@ -82,8 +82,8 @@ func slowParts(seconds ...int) []fakes3.Rule {
 	return out
 }
 
-// scripts returns the rules of the store in the transcripts. Each part completes at a different
-// time, so that the transcript is always the same.
+// scripts returns the fake store's rules for a transcript's script=<name>. Each part completes at a
+// different time, so that the transcript is always the same.
 func scripts(name string) []fakes3.Rule {
 	switch name {
 	case "":
@@ -107,8 +107,8 @@ func scripts(name string) []fakes3.Rule {
 	panic("no script " + name)
 }
 
-// P8: a completion that returns 200 with an error document is retried. If the upload is gone then,
-// the stored object determines whether it succeeded.
+// A request to complete an upload is retried if it returns 200 with an error document. If the retry
+// finds that the upload is gone, the upload counts as complete only if the object is stored.
 func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 	const broken = `<?xml version="1.0" encoding="UTF-8"?>` +
 		"\n<Error><Code>InternalError</Code><Message>We encountered an internal error.</Message></Error>"
@@ -166,8 +166,8 @@ func TestCompletionWithErrorBodyIsRetried(t *testing.T) {
 	}
 }
 
-// P34: a cancelled upload is aborted even though its context has ended. Uploads of others are not
-// touched.
+// A cancelled upload is aborted even though its context has ended. Other uploads to the same key
+// are not touched.
 func TestAbortOutlivesTheCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -194,8 +194,8 @@ func TestAbortOutlivesTheCancel(t *testing.T) {
 	})
 }
 
-// P34: Close aborts the upload of a pipeline that was cancelled between two chunks, because its
-// stages are not called again.
+// If a pipeline is cancelled between two chunks, it does not call the stage again. So Close has to
+// abort the upload.
 func TestCloseAbortsUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -274,8 +274,8 @@ func TestRedoIsIdentical(t *testing.T) {
 	})
 }
 
-// If the old owner has finished a window meanwhile, its redo sends nothing and uses that manifest,
-// both for one PUT and for parts.
+// If the previous owner has finished a window meanwhile, the new owner's redo sends nothing and
+// uses the existing manifest. This holds for a single PUT and for a multipart upload.
 func TestRedoFindsAFinishedUpload(t *testing.T) {
 	for _, threshold := range []int64{64 << 20, 5 << 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -355,7 +355,7 @@ func TestFindUploadedRequiresMatchingManifest(t *testing.T) {
 	})
 }
 
-// P36: AccessDenied for a missing manifest counts as not found. Any other failure is an error.
+// AccessDenied for a missing manifest counts as not found. Any other failure is an error.
 func TestAccessDeniedCountsAsNotFound(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {
@@ -377,8 +377,9 @@ func TestAccessDeniedCountsAsNotFound(t *testing.T) {
 	})
 }
 
-// A manifest from another incarnation of the queue is a conflict. One with the same bounds as the
-// open intent comes from an earlier attempt and is not.
+// An existing manifest is a conflict if it describes another window than the intent does. A
+// manifest with the same sink and bounds as the intent comes from an earlier attempt, and is no
+// conflict.
 func TestConflictingManifestIsDetected(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}
 	synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 )
 
 // realStore returns a client of a running store, whose address and keys are in the environment.
-// test/e2e starts one and runs the tests of this file.
+// test/e2e starts such a store and runs the tests of this file.
 func realStore(t *testing.T, change func(*s3client.Options)) *s3client.Client {
 	t.Helper()
 	o := s3client.Options{
@@ -46,8 +46,8 @@ func hostileKeys() []string {
 	}
 }
 
-// P14: a real store accepts each key with its signature and returns it unchanged, with PUT, GET,
-// HEAD and in a listing in byte order.
+// A real store accepts the signature for each of the hostileKeys. PUT, GET and HEAD work, and a
+// listing returns each key unchanged.
 func TestRealStoreAcceptsEveryKey(t *testing.T) {
 	c := realStore(t, nil)
 	prefix := "names/"
@@ -82,8 +82,8 @@ func TestRealStoreAcceptsEveryKey(t *testing.T) {
 	}
 }
 
-// Stores normalize these keys, so the sink never produces them. Their signature must still be
-// valid.
+// Stores normalize keys like "x/../y", so the sink never produces them. A request for such a key
+// must still have a valid signature.
 func TestRealStoreVerifiesUnnormalizedKeys(t *testing.T) {
 	c := realStore(t, nil)
 	for _, key := range []string{"x/../y", "x//y", "./z", "..", "a/./b", "/lead"} {
@@ -95,7 +95,7 @@ func TestRealStoreVerifiesUnnormalizedKeys(t *testing.T) {
 	}
 }
 
-// B8: errors also explain the cause with a real store.
+// Errors explain their cause with a real store too, not only with the fake (contract B8).
 func TestRealStoreErrorsHaveHints(t *testing.T) {
 	for wantText, change := range map[string]func(*s3client.Options){
 		"there is no bucket \"other\"":          func(o *s3client.Options) { o.Bucket = "other" },
@@ -125,8 +125,8 @@ func TestRealStoreErrorsHaveHints(t *testing.T) {
 	}
 }
 
-// A real store accepts windows in parts with each encryption setting. Completing twice, aborting
-// and missing uploads work as expected.
+// A real store accepts multipart uploads with each encryption setting. A second upload overwrites
+// the first, an aborted upload takes no more parts, and a missing key is not an error.
 func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 	for i, sse := range []string{"", "AES256", "aws:kms"} {
 		c := realStore(t, func(o *s3client.Options) { o.SSE, o.Attempts = sse, 6 })
@@ -136,7 +136,7 @@ func TestRealStoreAcceptsMultipartWindows(t *testing.T) {
 		s := NewStage(StageOptions{
 			Client: c, Sink: "default", Tenant: testTenant, Threshold: 5 << 20, PartSize: MinPart, Describe: describe,
 		})
-		for range 2 { // the second one overwrites the first
+		for range 2 { // the second upload overwrites the first
 			up, err := uploadWindow(t.Context(), s, job, data)
 			if err != nil || up == nil {
 				t.Fatalf("sse %q: %v", sse, err)

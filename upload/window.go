@@ -23,8 +23,8 @@ type windowUpload struct {
 	stage            *Stage
 	job              *stages.Job
 	ext, contentType string
-	manifest         *Manifest // without its objects
-	multiObject      bool      // the layout may make several objects
+	manifest         *Manifest // Objects stays empty; manifestWriter streams that list
+	multiObject      bool      // the layout has one object per partition
 	limits           objectLimits
 	obj              *objectWriter // the object being written, or nil
 	puts             *requestGroup // whole objects in flight
@@ -70,7 +70,7 @@ func (s *Stage) startWindow(ctx context.Context, job *stages.Job) (*windowUpload
 		w.manifest.Lost = append(w.manifest.Lost, LostRange{Partition: l.Partition, From: l.From, To: l.To})
 	}
 	w.limits = s.opts.limits(job.Backlog, !w.multiObject || len(job.Listing.Partitions) == 1)
-	// One chunk is reserved for the caller of waitForCapacity.
+	// Subtract the chunk that the stage already holds while it waits in waitForCapacity.
 	w.puts = newRequestGroup(ctx, w.limits.memory-stages.ChunkBytes)
 	w.manifestWriter = newManifestWriter(s.opts, ManifestKey(in.Prefix, s.opts.Tenant, job.Queue.Name, in.K),
 		w.manifest)
@@ -137,8 +137,8 @@ func (w *windowUpload) openObject(offsetRange *stages.Object) error {
 	return nil
 }
 
-// waitForCapacity waits until the chunk can be held in addition to what is in flight. An object
-// that is sent in parts takes all the memory.
+// waitForCapacity waits until there is memory for the chunk besides the PUTs in flight. A multipart
+// upload needs all the memory, so it waits for all PUTs to end.
 func (w *windowUpload) waitForCapacity(in stages.Chunk) error {
 	if !w.multiObject {
 		return nil
@@ -175,7 +175,8 @@ func (w *windowUpload) beforeSend(ctx context.Context) error {
 func (w *windowUpload) closeObject(ctx context.Context, offsetRange *stages.Object, st stages.Stats) error {
 	obj := w.obj
 	s := obj.summary()
-	if s.bytes == 0 && w.job.Listing.Records > 0 { // only an empty, uncompressed window has no bytes
+	// Only a window without records, and without compression, may have an object of 0 bytes.
+	if s.bytes == 0 && w.job.Listing.Records > 0 {
 		return obj.client.WrapError(s3client.OpPut, obj.key,
 			fmt.Errorf("internal error: encoder produced an empty object for %d records",
 				w.job.Listing.Records))

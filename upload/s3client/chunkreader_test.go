@@ -16,8 +16,8 @@ import (
 )
 
 // earlyConn is a connection to a store that responds as soon as it has seen the start of a request.
-// Its writes are slow: the one with the first bytes of the body returns only when resume is closed,
-// and reports success although the connection was closed in between.
+// The first write returns at once. Later writes, which carry the body, block until resume is
+// closed. They then report success, even if the connection was closed in between.
 type earlyConn struct {
 	response string
 	resume   chan struct{}
@@ -75,9 +75,9 @@ func (*earlyConn) SetDeadline(time.Time) error      { return nil }
 func (*earlyConn) SetReadDeadline(time.Time) error  { return nil }
 func (*earlyConn) SetWriteDeadline(time.Time) error { return nil }
 
-// No byte of a body is read after the request has ended. A store may respond before it has read the
-// body, while the transport still sends it. The chunks are then reused for another window, whose
-// bytes must not go out under the first one's key.
+// A store may respond while the transport is still sending the body. The caller then reuses the
+// chunks for another window, whose bytes must not go out under the old key. So no byte of a body
+// may be read after the request has ended.
 func TestBodyIsNotReadAfterResponse(t *testing.T) {
 	const chunkSize = 1 << 20
 	const ok = "HTTP/1.1 200 OK\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
@@ -149,9 +149,8 @@ func TestDetachedReaderFails(t *testing.T) {
 	}
 }
 
-// FuzzChunkReaderSeek checks that a body can be read again from any offset, with any whence,
-// however it is split into chunks. A position outside of the object is rejected and changes
-// nothing.
+// FuzzChunkReaderSeek checks that a body can be read again from any offset, with any whence and any
+// chunk size. A seek to a position outside of the body is rejected and changes nothing.
 func FuzzChunkReaderSeek(f *testing.F) {
 	f.Add([]byte("hello world"), 3, 5)
 	f.Fuzz(func(t *testing.T, data []byte, size, at int) {

@@ -60,8 +60,8 @@ type Options struct {
 	SecretKey Secret
 	// SessionToken is required with temporary credentials.
 	SessionToken Secret
-	// UseDefaultCredentials selects the default AWS credential chain instead of the keys above.
-	// Those credentials belong to the operator: never use them for a bucket that somebody else
+	// UseDefaultCredentials selects the default AWS credential chain instead of the keys above. The
+	// chain's credentials belong to the operator, so never use them for a bucket that somebody else
 	// configures.
 	UseDefaultCredentials bool
 	PathStyle             bool // put the bucket in the URL path instead of the host name
@@ -69,11 +69,11 @@ type Options struct {
 	SSE      string // "", AES256 or aws:kms
 	KMSKeyID string // with aws:kms
 
-	// Dial opens connections. The default has a timeout of 5 s. The proxy variables and
-	// AWS_CA_BUNDLE apply only with the default.
+	// Dial opens connections. The default has a timeout of 5 s. HTTP_PROXY, HTTPS_PROXY and
+	// AWS_CA_BUNDLE apply only if Dial is nil.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
-	// Policy must be set if a tenant has chosen the endpoint. It restricts the default Dial, and
-	// errors then do not quote what a server other than an S3 store has sent.
+	// Policy must be set if a tenant has chosen the endpoint. It restricts where the default Dial
+	// may connect. With a Policy, errors also quote nothing from a server that is not an S3 store.
 	Policy *EndpointPolicy
 	// Observe is called with the HTTP status of each attempt, or 0 if there was no response.
 	Observe  func(op Op, code int)

@@ -25,11 +25,11 @@ import (
 
 // credentialSource provides a client's credentials.
 //
-// They are either static or come from the SDK's default chain: AWS_ variables, a web identity
-// token, the shared files (static keys, a role, a credential_process), the container endpoint and
-// the instance profile. Temporary credentials are refreshed a minute before they expire. When the
-// store rejects the credentials, the whole chain is reloaded, because keys in a file are rotated
-// without an expiry date.
+// The credentials are either static or come from the SDK's default chain: AWS_ variables, a web
+// identity token, the shared files (static keys, a role, a credential_process), the container
+// endpoint and the instance profile. Temporary credentials are refreshed a minute before they
+// expire. When the store rejects the credentials, the whole chain is reloaded, because keys in a
+// file are rotated without an expiry date.
 type credentialSource struct {
 	load func(ctx context.Context) (aws.CredentialsProvider, error) // nil for static credentials
 
@@ -44,8 +44,8 @@ type credentialSource struct {
 
 var _ aws.CredentialsProvider = (*credentialSource)(nil)
 
-// expiryWindow is how long before their expiry temporary credentials are fetched again: a request
-// is signed once and may wait a little before it is sent.
+// expiryWindow is how long before their expiry temporary credentials are refreshed. The margin is
+// needed because a signed request may wait a little before it is sent.
 const expiryWindow = time.Minute
 
 // credentialsError means that a request could not be signed.
@@ -120,8 +120,8 @@ func (t trimmedIdentityToken) GetIdentityToken() ([]byte, error) {
 	return bytes.TrimSpace(token), err
 }
 
-// retrieveTrimmed returns credentials without surrounding white space, which the store would report
-// as a wrong key. It fails if a control character remains.
+// retrieveTrimmed retrieves credentials and trims the white space around them. With the white
+// space, the store would report a wrong key. retrieveTrimmed fails if a control character remains.
 func retrieveTrimmed(ctx context.Context, provider aws.CredentialsProvider) (aws.Credentials, error) {
 	creds, err := provider.Retrieve(ctx)
 	if err != nil {
@@ -186,7 +186,8 @@ func (s *credentialSource) setProvider(provider aws.CredentialsProvider) {
 	s.loads++
 }
 
-// generation returns the value that renew needs.
+// generation returns a counter that grows when the credentials are replaced. Read it before a
+// request, and pass it to renew if the store rejects the request.
 func (s *credentialSource) generation() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -40,8 +40,8 @@ func writeFile(t *testing.T, dir, name, text string) {
 	}
 }
 
-// B11: requests are signed with credentials from every source of the AWS SDK, including the session
-// token. White space around the values is ignored.
+// Requests are signed with credentials from every source of the AWS SDK, including the session
+// token (contract B11). White space around the values is ignored.
 func TestDefaultChainSupportsEverySource(t *testing.T) {
 	want := fakes3.Credentials{Access: "AKIDSOURCE", Secret: "source-secret", Token: "source-token"}
 	for name, prepare := range map[string]func(t *testing.T, dir string){
@@ -120,7 +120,8 @@ func serveHTTP(t *testing.T, h http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-// newFakeSTS starts a server that exchanges a web token for issue(n); n counts calls from 1.
+// newFakeSTS starts a fake AWS token service. It responds to the n-th request with the credentials
+// issue(n), where n counts from 1.
 func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Duration) *httptest.Server {
 	t.Helper()
 	var n atomic.Int64
@@ -141,8 +142,8 @@ func newFakeSTS(t *testing.T, issue func(n int) fakes3.Credentials, ttl time.Dur
 	})
 }
 
-// B11: configured keys take precedence over all other credentials of the process, and temporary
-// ones include their token.
+// Configured keys take precedence over all other credentials of the process, and a configured
+// session token is sent with them (contract B11).
 func TestStaticKeysTakePrecedence(t *testing.T) {
 	fakes3.IsolateCredentials(t)
 	t.Setenv("AWS_ACCESS_KEY_ID", "other")
@@ -158,8 +159,8 @@ func TestStaticKeysTakePrecedence(t *testing.T) {
 	}
 }
 
-// B11: without credentials, the error says what is missing and what to do. They are used as soon as
-// they exist.
+// Without credentials, the error says what is missing and what to do. Credentials that appear later
+// are used at once (contract B11).
 func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	b := newDefaultCredentialsBucket(t, fakes3.Credentials{Access: "A", Secret: "S"})
@@ -179,8 +180,7 @@ func TestMissingCredentialsAreReportedAndReloaded(t *testing.T) {
 	}
 }
 
-// P26: temporary credentials are renewed before they expire, so that no request is rejected, and
-// not for each request.
+// Temporary credentials are renewed before they expire, so that no request is rejected.
 func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 	dir := fakes3.IsolateCredentials(t)
 	var mu sync.Mutex
@@ -189,13 +189,13 @@ func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 		return fakes3.Credentials{Access: fmt.Sprint("A", n), Secret: fmt.Sprint("S", n), Token: fmt.Sprint("T", n)}
 	}
 	var b *testBucket
-	ttl := expiryWindow - time.Second // they count as expired when they arrive
+	ttl := expiryWindow - time.Second // the credentials are due for renewal as soon as they arrive
 	server := newFakeSTS(t, func(n int) fakes3.Credentials {
 		mu.Lock()
 		defer mu.Unlock()
 		issued = n
 		if n == 3 {
-			n = 2 // from now on they stay the same
+			n = 2 // issue the previous credentials again
 		}
 		b.s3.SetCredentials(creds(n))
 		return creds(n)
@@ -217,8 +217,8 @@ func TestCredentialsAreRefreshedBeforeExpiry(t *testing.T) {
 	}
 }
 
-// P26: a rejection because of credentials is always reported as such. Nothing is dropped, and the
-// same request succeeds once they are right.
+// If the store rejects the credentials, the error has a hint for the operator. Once the credentials
+// file is corrected, the same request succeeds on the same client.
 func TestRejectedCredentialsAreReloaded(t *testing.T) {
 	for name, to := range map[string]fakes3.Credentials{
 		"unknown key": {Access: "A2", Secret: "S2"}, "wrong secret": {Access: "A1", Secret: "S2"},
@@ -251,7 +251,7 @@ func TestRejectedCredentialsAreReloaded(t *testing.T) {
 	}
 }
 
-// hangingProvider is a source that only returns when the caller's context ends.
+// hangingProvider is a credentials provider that blocks until the caller's context ends.
 type hangingProvider struct{}
 
 func (hangingProvider) Retrieve(ctx context.Context) (aws.Credentials, error) {
@@ -259,7 +259,8 @@ func (hangingProvider) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	return aws.Credentials{}, context.Cause(ctx)
 }
 
-// A hung provider blocks a request only until its own context ends, regardless of other requests.
+// A hung provider blocks each request only until that request's context ends, even if another
+// request is still waiting.
 func TestHungProviderRespectsContext(t *testing.T) {
 	k := &credentialSource{
 		renewing: semaphore.NewWeighted(1),

@@ -30,7 +30,7 @@ type Error struct {
 	Cause      Cause         // "" unless the failure has a common, known cause
 	Retryable  bool          // the same request may succeed later
 	RetryAfter time.Duration // from the Retry-After header, at most 60 s
-	Err        error         // cause; not printed if the store returned an error
+	Err        error         // the underlying error; not printed if the store sent an error response
 
 	// skew is how far the signing clock is ahead of the store's clock, or 0 if unknown.
 	skew time.Duration

@@ -121,7 +121,7 @@ func TestServerMessageIsSanitized(t *testing.T) {
 	})
 }
 
-// P36: hints name the IAM permission that the operation needs.
+// Hints name the IAM permission that the operation needs.
 func TestRequiredPermission(t *testing.T) {
 	for op, want := range map[Op]string{
 		OpPut:            "s3:PutObject",

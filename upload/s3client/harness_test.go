@@ -62,7 +62,7 @@ func (b *testBucket) count(what string) int {
 	return b.counts[what]
 }
 
-// checkDuration fails the test if fn took less than atLeast or more than d of simulated time.
+// checkDuration fails the test unless fn takes between atLeast and d of simulated time.
 func checkDuration(t *testing.T, atLeast, d time.Duration, fn func()) {
 	t.Helper()
 	start := time.Now()

@@ -51,7 +51,8 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	case "PermanentRedirect", "IllegalLocationConstraintException", "TemporaryRedirect":
 		return c.regionHint(e, resp)
 	case "AuthorizationHeaderMalformed":
-		if mentions(e, "region") && !mentions(e, "mal-formed") { // the latter is about the access key
+		// A message with "mal-formed" is about the access key, even if it mentions the region.
+		if mentions(e, "region") && !mentions(e, "mal-formed") {
 			return c.regionHint(e, resp)
 		}
 	case "KMS.NotFoundException", "KMS.DisabledException", "KMS.KMSInvalidStateException":
@@ -72,7 +73,8 @@ func (c *Client) hint(e *Error, resp *smithyhttp.ResponseError) string {
 	return c.statusHint(e, resp)
 }
 
-// mentions reports whether the store's message contains a lower-case text, in any case.
+// mentions reports whether the store's message contains text, ignoring case. text must be in lower
+// case.
 func mentions(e *Error, text string) bool { return strings.Contains(strings.ToLower(e.Message), text) }
 
 func accessDeniedHint(e *Error) string {
@@ -144,7 +146,9 @@ func (c *Client) transportHint(e *Error) string {
 		return "cannot connect to the proxy: correct HTTPS_PROXY or HTTP_PROXY, or bypass it with NO_PROXY"
 	case errors.As(e.Err, new(*credentialsError)):
 		e.Cause = CauseCredentials
-		if strings.Contains(text, "no EC2 IMDS role found") { // the last source, so no other is configured
+		// The SDK tries the EC2 metadata service last, so this error means that no other source of
+		// credentials is configured.
+		if strings.Contains(text, "no EC2 IMDS role found") {
 			return "set QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, or give this process AWS credentials: " +
 				"see docs/deploy.md"
 		}
@@ -163,13 +167,14 @@ func (c *Client) transportHint(e *Error) string {
 	case op != nil && op.Op == "dial" && !errors.Is(op, syscall.EMFILE):
 		return "check that " + c.opts.Endpoint + " can be reached from here"
 	case e.Retryable:
-		return "endpoint " + c.opts.Endpoint // no advice, but the error itself may not name the endpoint
+		// There is no advice. Name the endpoint, because the error itself may not.
+		return "endpoint " + c.opts.Endpoint
 	}
 	return ""
 }
 
-// pathStyleHint returns a clause to append to a hint if the request had the bucket in its host
-// name, which AWS supports and many other stores do not.
+// pathStyleHint returns advice to append to a hint if the request had the bucket in its host name,
+// and otherwise "". AWS supports such host names, but many other stores do not.
 func (c *Client) pathStyleHint(host string) string {
 	if c.opts.PathStyle || !strings.HasPrefix(host, c.opts.Bucket+".") || strings.Contains(host, ".amazonaws.com") {
 		return ""

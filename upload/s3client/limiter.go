@@ -11,8 +11,8 @@ import (
 // adaptiveLimiter limits concurrent requests to one bucket once the store starts throttling.
 // Backoff slows down a single request; the limiter slows down all requests to the bucket.
 //
-// Each 503 or 429 halves the limit, to no less than 1, and each success adds 1 (AIMD). Above
-// maxLimit the limit is removed. Waiters are served in FIFO order.
+// Each 503 or 429 halves the limit, to no less than 1, and each success adds 1 (AIMD). Once the
+// limit exceeds maxLimit, requests are unlimited again. Waiters are served in FIFO order.
 type adaptiveLimiter struct {
 	mu       sync.Mutex
 	limit    int // 0 = unlimited
@@ -49,7 +49,8 @@ func (l *adaptiveLimiter) acquire(ctx context.Context, timeout time.Duration) er
 	}
 }
 
-// cancelWait removes a waiter and returns cause, or nil if it has just been granted a slot.
+// cancelWait removes a waiter and returns cause. If the waiter has just been granted a slot,
+// cancelWait returns nil instead.
 func (l *adaptiveLimiter) cancelWait(ready chan struct{}, cause error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -30,8 +30,8 @@ func (b *testBucket) putUntilSuccess(t *testing.T, key string, data []byte) {
 	}
 }
 
-// P27: when nine of ten requests get 503 for 2 minutes, the rate drops sharply and everything still
-// arrives. Afterwards the client uses the whole bandwidth again.
+// For 2 minutes, nine of ten requests get a 503. The request rate drops sharply, and every object
+// still arrives. Afterwards the client removes its limit again.
 func TestThrottlingLowersRequestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 0.5 } })
@@ -71,7 +71,7 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 		if n := len(b.s3.Keys()); n != 400 {
 			t.Errorf("%d objects of 400", n)
 		}
-		// Without the limit there are 340 to 400 in each.
+		// Without the limiter, each half minute has 340 to 400 requests.
 		if len(rates) < 4 || rates[0] > 100 || rates[1] > 50 || rates[3] > 50 {
 			t.Errorf("requests in each half minute: %v", rates)
 		}
@@ -87,8 +87,8 @@ func TestThrottlingLowersRequestRate(t *testing.T) {
 	})
 }
 
-// P27: after many requests got a 503, they are sent one by one, and with each success one more at a
-// time.
+// After many 503 responses, only one request is in flight at a time. Each success then raises that
+// limit by one.
 func TestLimitRecoversAdditively(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Random = func() float64 { return 1 } })
@@ -125,7 +125,8 @@ func TestWaitForSlotTimesOut(t *testing.T) {
 		if err := b.Put(t.Context(), "k", "text/plain", []byte("x")); err != nil { // throttled once: the limit is 2 now
 			t.Fatal(err)
 		}
-		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})}) // each holds its slot for the 120 s of an attempt
+		// Each of the next two requests holds its slot for the 120 s of an attempt.
+		b.s3.Script(fakes3.Rule{Stall: make(chan struct{})})
 		var group sync.WaitGroup
 		for range 2 {
 			group.Go(func() { _ = b.Put(t.Context(), "k", "text/plain", fakes3.Pattern(1<<20)) })

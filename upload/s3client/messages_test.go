@@ -36,7 +36,7 @@ func TestErrorMessages(t *testing.T) {
 	section := func(title string, lines []string) {
 		fmt.Fprintf(&b, "# %s\n", title)
 		for _, line := range lines {
-			// The text depends on which end closed first.
+			// The error for a closed connection depends on which end closed first.
 			line = strings.ReplaceAll(line, "io: read/write on closed pipe", "unexpected EOF")
 			fmt.Fprintf(&b, "%s\n", ports.ReplaceAllString(line, "127.0.0.1:PORT"))
 		}
@@ -199,7 +199,7 @@ func (b *testBucket) failureOf(t *testing.T, op Op) error {
 	})
 }
 
-// invalidResponseErrors returns the errors for responses from a broken store, or of something that
+// invalidResponseErrors returns the errors for responses from a broken store, or from a server that
 // is not a store.
 func invalidResponseErrors(t *testing.T) []string {
 	var out []string
@@ -268,7 +268,8 @@ func completeMultipart(b *testBucket) error {
 	return b.CompleteMultipart(context.Background(), testKey, "upload-1", []string{"x"}, 1)
 }
 
-// transportErrors returns the errors for requests without a response. Network faults are real here.
+// transportErrors returns the errors for requests without a response. The TLS cases use real
+// connections.
 func transportErrors(t *testing.T) []string {
 	var out []string
 	put := func(c *Client) string {

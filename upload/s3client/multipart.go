@@ -49,8 +49,9 @@ func (c *Client) CreateMultipart(ctx context.Context, key, contentType string) (
 // UploadPart sends part n, counted from 1, and returns its opaque ETag. The chunks are not read
 // after UploadPart returns.
 //
-// The signature already covers the SHA-256, so Content-MD5 is sent only after the store has asked
-// for it, as AWS does in a bucket with object lock.
+// The signature already covers the SHA-256, so Content-MD5 is normally left out. Some stores
+// require it, as AWS does in a bucket with object lock. After the first such rejection, the client
+// sends Content-MD5 with every part.
 func (c *Client) UploadPart(
 	ctx context.Context, key, id string, n int32, chunks [][]byte, sha256Hex string,
 ) (etag string, err error) {
@@ -137,8 +138,8 @@ func (c *Client) CompleteMultipart(ctx context.Context, key, id string, etags []
 	return nil
 }
 
-// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most are a digest and
-// the number of parts. If that number is wrong, the store has not completed what was sent.
+// checkCompleted checks the ETag of a completed upload. ETags are opaque, but most have the form
+// "<digest>-<number of parts>". If that number is wrong, the store has not completed what was sent.
 func checkCompleted(etag string, parts int) error {
 	if etag == "" {
 		return &badResponseError{status: http.StatusOK, err: errNoETag}

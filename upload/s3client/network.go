@@ -22,8 +22,8 @@ func CheckCABundle() error {
 	return err
 }
 
-// loadCABundle returns the certificates in AWS_CA_BUNDLE, or nil if it is not set. As in other AWS
-// tools, they replace the system's certificates.
+// loadCABundle returns the certificates in the file that AWS_CA_BUNDLE names, or nil if the
+// variable is not set. As in other AWS tools, these certificates replace the system's certificates.
 func loadCABundle() (*x509.CertPool, error) {
 	path := os.Getenv("AWS_CA_BUNDLE")
 	if path == "" {
@@ -84,7 +84,8 @@ func (e *tunnelError) Error() string {
 	return fmt.Sprintf("proxy %s responded to CONNECT with %d %s", e.proxy, e.status, http.StatusText(e.status))
 }
 
-// checkTunnel replaces the error of net/http, which is only the status text.
+// checkTunnel returns a tunnelError if the proxy has rejected a CONNECT request. The error of
+// net/http would have only the status text.
 func checkTunnel(_ context.Context, proxy *url.URL, _ *http.Request, resp *http.Response) error {
 	if resp.StatusCode != http.StatusOK {
 		return &tunnelError{proxy: proxy.Host, status: resp.StatusCode}

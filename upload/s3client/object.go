@@ -167,8 +167,8 @@ func (c *Client) List(ctx context.Context, prefix, after string) iter.Seq2[Objec
 	return c.ListPaged(ctx, prefix, after, 1000)
 }
 
-// ListPaged is like List, with pageSize keys per request. A response may take 32 KiB, and 2 KiB
-// more for each key.
+// ListPaged is like List, with pageSize keys per request. The size of a response is limited to 32
+// KiB plus 2 KiB for each requested key.
 func (c *Client) ListPaged(ctx context.Context, prefix, after string, pageSize int32) iter.Seq2[ObjectInfo, error] {
 	return func(yield func(ObjectInfo, error) bool) {
 		for {

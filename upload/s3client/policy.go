@@ -12,18 +12,19 @@ import (
 )
 
 // EndpointPolicy says where a client may connect if a tenant has chosen the endpoint. Without a
-// policy, a tenant could have the node send requests to anything that the node can reach.
+// policy, a tenant could make the node send requests to any service that the node can reach.
 //
 // The policy is applied to the address of each connection, after the name has been resolved, so
 // changing a DNS record does not get around the policy. The zero value denies only reserved
 // addresses.
 type EndpointPolicy struct {
-	// If there are Networks or Hosts, the address must be in one of the networks, or its name must
-	// be one of the hosts or a subdomain. They never allow a reserved address or one of our own.
+	// Networks and Hosts form an allow list, unless both are empty. The address must be in one of
+	// the Networks, or the host name must be one of the Hosts or a subdomain of one. Reserved
+	// addresses and OwnAddresses are denied even if they are on the list.
 	Networks []netip.Prefix
 	Hosts    []string // in lower case
-	// OwnAddresses returns host:port of every port of this node and the other members. It may be
-	// nil.
+	// OwnAddresses returns host:port for every port on which this node and the other nodes of the
+	// cluster listen. It may be nil.
 	OwnAddresses func() []string
 
 	lookup func(ctx context.Context, network, host string) ([]netip.Addr, error) // nil except in tests
@@ -62,7 +63,8 @@ var reservedNetworks = []netip.Prefix{
 // nat64 has the IPv6 addresses that a gateway translates to the IPv4 address in their last bytes.
 var nat64 = netip.MustParsePrefix("64:ff9b::/96")
 
-// canonical returns the one form of an address that the rules are written for.
+// canonical removes the zone from ip, and unwraps an IPv4 address that is embedded in an IPv6
+// address. The rules are written for this form.
 func canonical(ip netip.Addr) netip.Addr {
 	ip = ip.WithZone("").Unmap()
 	if nat64.Contains(ip) {
@@ -90,7 +92,7 @@ func (p *EndpointPolicy) CheckEndpoint(ctx context.Context, endpoint string) err
 	return p.check(ctx, u.Hostname(), netip.AddrPortFrom(ip, portOf(u)))
 }
 
-// portOf returns the port of an http:// or https:// URL, or 0 if it is out of range.
+// portOf returns the port of an http:// or https:// URL, or 0 if the port is out of range.
 func portOf(u *url.URL) uint16 {
 	switch {
 	case u.Port() == "" && u.Scheme == "https":
@@ -105,7 +107,8 @@ func portOf(u *url.URL) uint16 {
 	return uint16(port)
 }
 
-// check decides about a connection to addr, which host has resolved to.
+// check returns an error if the policy denies a connection to addr. host is the name that resolved
+// to addr.
 func (p *EndpointPolicy) check(ctx context.Context, host string, addr netip.AddrPort) error {
 	ip := canonical(addr.Addr())
 	restricted := len(p.Networks)+len(p.Hosts) > 0
@@ -120,8 +123,9 @@ func (p *EndpointPolicy) check(ctx context.Context, host string, addr netip.Addr
 	return nil
 }
 
-// checkProxied decides about a request that goes through the operator's proxy. The proxy resolves
-// the name itself, so this can only check the addresses that this node finds.
+// checkProxied is like check, for a request that goes through the operator's proxy. The proxy
+// resolves the name itself and may get other addresses. checkProxied can only check the addresses
+// that this node's own lookup returns.
 func (p *EndpointPolicy) checkProxied(ctx context.Context, target *url.URL) error {
 	host := target.Hostname()
 	ips := p.resolve(ctx, host)

@@ -82,7 +82,7 @@ func newTenantClient(t *testing.T, endpoint string, policy *EndpointPolicy) *Cli
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.transport.Proxy = nil // whatever the environment says
+	c.transport.Proxy = nil // ignore any proxy in the environment
 	t.Cleanup(c.Close)
 	return c
 }
@@ -111,7 +111,8 @@ func TestPolicyAppliesToTheResolvedAddress(t *testing.T) {
 	}
 }
 
-// The proxy is on loopback, which the policy does not list.
+// The policy checks the request's target, and not the proxy. Here the proxy is on loopback, which
+// the policy would deny.
 func TestPolicyAppliesToTheTargetBehindAProxy(t *testing.T) {
 	proxy, requests := newCountingServer(t)
 	policy := &EndpointPolicy{
@@ -124,7 +125,7 @@ func TestPolicyAppliesToTheTargetBehindAProxy(t *testing.T) {
 		"http://outside.test":    "",
 		"http://169.254.169.254": reasonReserved,
 		"https://evil.test":      reasonReserved,
-		"http://2852039166":      reasonUnknown, // 169.254.169.254 to some proxies
+		"http://2852039166":      reasonUnknown, // some proxies read this number as 169.254.169.254
 		"http://10.0.0.1":        reasonUnlisted,
 	} {
 		c := newTenantClient(t, endpoint, policy)
@@ -185,7 +186,8 @@ func TestTenantsErrorsDoNotQuoteAnotherService(t *testing.T) {
 				o.Attempts = 1
 				o.Policy = policy
 			})
-			// The operator does see the banner, which shows that the case is a real one.
+			// Without a policy, the error must quote the banner. That proves that the case could
+			// leak it.
 			if text := allErrors(t.Context(), b.Client); strings.Contains(text, banner) != (policy == nil) {
 				t.Errorf("%q, for a tenant: %v:\n%s", response, policy != nil, text)
 			}

@@ -16,16 +16,19 @@ import (
 const probeSendTimeout = 5 * time.Second
 
 // Probe checks that the bucket is accessible, so that a wrong setting is reported before the first
-// upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response has no error code,
-// so a 404 or a rejection is followed by a GET of the same key to detect a missing bucket or an
-// unknown access key. These requests are not retried; the caller decides when to probe again.
+// upload. It sends a HEAD of "<prefix>/", which need not exist. A HEAD response has no error code.
+// So after a 404 or a rejection, Probe sends a GET of the same key, whose error code reveals a
+// missing bucket or an unknown access key. These requests are not retried; the caller decides when
+// to probe again.
 //
 // If this machine's clock is wrong, the SDK learns the store's time from the response and signs
 // later requests with the store's time. A HEAD that was rejected for clock skew is therefore sent
 // once more.
 func (c *Client) Probe(ctx context.Context, prefix string) error {
 	key := prefix + "/"
-	limit := c.opts.ResponseTimeout + probeSendTimeout // longer, so that a response timeout is reported as such
+	// The limit is longer than ResponseTimeout, so that a missing response is reported as a
+	// response timeout.
+	limit := c.opts.ResponseTimeout + probeSendTimeout
 	attemptCtx, cancel := context.WithTimeoutCause(ctx, limit, errAttemptTimeout)
 	defer cancel()
 	gen := c.creds.generation()
@@ -67,7 +70,7 @@ func (c *Client) Probe(ctx context.Context, prefix string) error {
 	return get
 }
 
-// ProbeWrite is Probe, and also checks that objects may be written under the prefix. It starts a
+// ProbeWrite calls Probe, and also checks that objects may be written under the prefix. It starts a
 // multipart upload and aborts it, which leaves no object.
 func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 	if err := c.Probe(ctx, prefix); err != nil {
@@ -82,9 +85,9 @@ func (c *Client) ProbeWrite(ctx context.Context, prefix string) error {
 }
 
 // probeWithMarker distinguishes a missing key from missing read permission. AWS returns 403 for
-// both if the access key lacks s3:ListBucket, which the sink does not need. probeWithMarker creates
-// the key as an empty directory marker and reads the marker back. Later probes find the marker with
-// their first request.
+// both if the access key lacks s3:ListBucket, a permission that the sink does not need. So
+// probeWithMarker writes an empty object (a directory marker) under the key, and reads it back.
+// Later probes find that object with their first request.
 func (c *Client) probeWithMarker(ctx context.Context, key string, denied *Error) error {
 	if err := c.Put(ctx, key, "application/x-directory", nil); err != nil {
 		return err

@@ -11,8 +11,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P36: the probe needs no more permissions than the sink, and tells a rejected request from an
-// absent object.
+// The probe needs no more permissions than the sink. It distinguishes a rejected request from a
+// missing object.
 func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -22,7 +22,8 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 		if r := b.s3.Requests(); len(r) != 2 || r[0].Op != "head" || r[0].Key != "queen/" || r[1].Op != "get" {
 			t.Errorf("requests: %s", fakes3.Transcript(r))
 		}
-		// A HEAD cannot distinguish these from a missing key.
+		// A HEAD response has no error code, so only the GET distinguishes these errors from a
+		// missing key.
 		for _, code := range []string{"NoSuchBucket", "UnknownAccessKey"} {
 			b.s3.Script(fakes3.Rule{Op: "get", Status: 404, Code: code, Times: 1})
 			if err := b.Probe(t.Context(), "queen"); err == nil || !strings.Contains(err.Error(), code) {
@@ -52,9 +53,9 @@ func TestProbeDistinguishesMissingKeyFromRejection(t *testing.T) {
 	})
 }
 
-// P36: an access key that may not list gets 403 for every key that does not exist. That is enough
-// for the sink. Without permission to read or to write it is not, and the probe names what is
-// missing.
+// An access key without s3:ListBucket gets 403 for every missing object. The sink can work with
+// such a key, so the probe succeeds. If the key may not read or write either, the probe fails and
+// names the missing permission.
 func TestProbeWorksWithoutListPermission(t *testing.T) {
 	for op, permission := range map[string]string{"put": "s3:PutObject", "head": "s3:GetObject"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -79,7 +80,8 @@ func TestProbeWorksWithoutListPermission(t *testing.T) {
 	})
 }
 
-// B8: the probe names the bucket's region, although the response to its first request has no body.
+// The probe names the bucket's region, although the response to its first request has no body
+// (contract B8).
 func TestProbeNamesTheRegion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

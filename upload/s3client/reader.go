@@ -13,8 +13,8 @@ import (
 )
 
 // Open streams an object. If the body is truncated or stalls for ResponseTimeout, the reader
-// resumes with a range request, provided that the last response made progress. A long audit thus
-// survives dropped connections. Use IsNotFound to detect a missing object.
+// resumes with a range request, provided that the last response delivered at least one byte. So a
+// long read survives dropped connections. Use IsNotFound to detect a missing object.
 func (c *Client) Open(ctx context.Context, key string) (io.ReadCloser, error) {
 	return c.OpenAt(ctx, key, 0)
 }
@@ -28,7 +28,7 @@ func (c *Client) OpenAt(ctx context.Context, key string, offset int64) (io.ReadC
 	return &objectReader{client: c, ctx: ctx, key: key, body: first, offset: offset}, nil
 }
 
-// ReadAt fills p with the bytes of an object from an offset on.
+// ReadAt fills p with the bytes of an object, starting at offset.
 func (c *Client) ReadAt(ctx context.Context, key string, p []byte, offset int64) (int, error) {
 	body, err := c.openAt(ctx, key, offset, nil)
 	if err != nil {
@@ -54,7 +54,7 @@ func (r *objectReader) Read(p []byte) (int, error) {
 		return n, err
 	}
 	if n > 0 {
-		return n, nil // a broken body returns its error again
+		return n, nil // the next Read gets the same error, and handles it
 	}
 	if r.offset == r.body.from || r.ctx.Err() != nil {
 		return 0, err

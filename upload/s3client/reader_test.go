@@ -13,7 +13,7 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P18: reading an opened object has no total timeout, but fails if no byte comes within the limit.
+// Reading an opened object has no total timeout, but fails if no byte arrives for ResponseTimeout.
 func TestOpenHasIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -44,8 +44,8 @@ func TestOpenHasIdleTimeout(t *testing.T) {
 	})
 }
 
-// A truncated body is resumed at the same offset, but not if the object has changed, and not
-// forever.
+// A truncated body is resumed at the same offset. The read fails if the object has changed, or if a
+// response delivers no byte.
 func TestOpenResumesTruncatedBody(t *testing.T) {
 	want := fakes3.Pattern(1000)
 	half := fakes3.Rule{Op: "get", Disconnect: fakes3.MidResponse}
@@ -58,7 +58,8 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 		wantErr   string
 	}{
 		"truncated twice": {rules: []fakes3.Rule{twice}, gets: 3},
-		// 500, 750, ... 999 bytes, then a response without progress.
+		// Each response delivers half of the rest, so the read reaches 500, 750, ... 999 bytes.
+		// Then a response delivers nothing.
 		"always truncated": {rules: []fakes3.Rule{half}, gets: 11, wantErr: "EOF"},
 		"overwritten":      {rules: []fakes3.Rule{once}, overwrite: true, gets: 2, wantErr: "412 PreconditionFailed"},
 		"range ignored": {
@@ -97,7 +98,7 @@ func TestOpenResumesTruncatedBody(t *testing.T) {
 	}
 }
 
-// Open is retried like any other request, so that one transient error does not end a long audit.
+// Open is retried like any other request, so that one transient error does not end a long read.
 func TestOpenIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)

@@ -23,15 +23,16 @@ var errAttemptTimeout = errors.New("request timed out")
 // retry calls attempt until it succeeds, fails permanently, ctx ends or the attempts are exhausted.
 // Each attempt has its own deadline.
 //
-// While Options.Contended returns true, a timeout is not retried: a hung store would otherwise tie
-// up the caller's resources for minutes per attempt. Fast failures are still retried. Their delays
-// total 31 s unless Retry-After asks for more, and abandoning a multipart upload over one 503 would
-// mean resending every part.
+// While Options.Contended returns true, a timeout is not retried. A hung store would otherwise tie
+// up the caller's resources for minutes per attempt. Fast failures are still retried, because
+// giving up after one 503 could mean resending every part of a multipart upload. The delays between
+// those retries total at most 31 s, unless Retry-After asks for more.
 //
 // A permanent error gets one immediate retry if the credentials have changed or the clock skew has
 // been corrected.
 //
-// It returns nil, the wrapped error of ctx or the permit, or the *Error of the last attempt.
+// retry returns nil, or the *Error of the last attempt. If ctx ends or the permit check fails (see
+// WithPermit), retry returns that error, wrapped.
 func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx context.Context) error) error {
 	if watch, ok := ctx.Value(watchKey{}).(func() func()); ok {
 		defer watch()()
@@ -70,8 +71,8 @@ func (c *Client) retry(ctx context.Context, op Op, key string, attempt func(ctx 
 
 type watchKey struct{}
 
-// WithWatch returns a context in which each call of a Client first calls watch, and calls its
-// result after the last attempt.
+// WithWatch returns a context that reports the start and the end of each request. A Client calls
+// watch before a request's first attempt, and calls done after the last attempt.
 func WithWatch(ctx context.Context, watch func() (done func())) context.Context {
 	return context.WithValue(ctx, watchKey{}, watch)
 }
@@ -110,9 +111,9 @@ func (c *Client) notSentError(op Op, key string, cause error) *Error {
 	return e
 }
 
-// refreshSigning reloads rejected credentials and reports whether a retry would be signed
-// differently: with new credentials, or with the store's time, which the SDK takes from the
-// response.
+// refreshSigning reloads rejected credentials, and reports whether a retry would be signed
+// differently. That is the case if the credentials have changed. It is also the case if this
+// machine's clock is wrong, because the SDK has then learned the store's time from the response.
 func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
 	if e.Code == "RequestTimeTooSkewed" || !isCredentialsRejected(e) {
 		return e.skew.Abs() > skewThreshold
@@ -122,8 +123,8 @@ func (c *Client) refreshSigning(ctx context.Context, e *Error, gen int) bool {
 	return c.creds.renew(ctx, gen)
 }
 
-// checkPermit checks the permit for one attempt. Aborts are exempt: they affect only this client's
-// uploads and are needed precisely when the permit is lost.
+// checkPermit runs the check that was passed to WithPermit. Aborts are exempt, because they affect
+// only this client's uploads, and are needed precisely when the check has begun to fail.
 func (c *Client) checkPermit(op Op) error {
 	if c.permit == nil || op == OpMultipartAbort {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P18: an attempt has a timeout if the store accepts it and never responds, never reads, or stops
-// reading in the middle of a body.
+// An attempt times out if the store never responds, never reads the request, or stops reading in
+// the middle of the body.
 func TestHungAttemptTimesOut(t *testing.T) {
 	for _, c := range []struct {
 		name      string
@@ -53,7 +53,7 @@ func TestHungAttemptTimesOut(t *testing.T) {
 	}
 }
 
-// P18: when its context ends, a hanging request ends at once.
+// A hanging request ends as soon as its context ends.
 func TestCancelEndsHungRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -69,8 +69,8 @@ func TestCancelEndsHungRequest(t *testing.T) {
 	})
 }
 
-// P27: a client gets through ten minutes of 503 with growing waits, and the SDK adds no retries of
-// its own.
+// A client that gets 503 for ten minutes keeps retrying with growing delays, and finally succeeds.
+// The SDK adds no retries of its own.
 func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -102,7 +102,8 @@ func TestRetriesOutlastTenMinutesOf503(t *testing.T) {
 	})
 }
 
-// P27: delays are random in [d/10, d]. Retry-After is a lower bound, capped at one minute.
+// Each delay is random, between a tenth of the nominal delay and all of it. A Retry-After header
+// sets a minimum for the delay, and that minimum is capped at one minute.
 func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 	for _, c := range []struct {
 		random     float64
@@ -141,7 +142,7 @@ func TestDelaysHonorJitterAndRetryAfter(t *testing.T) {
 	}
 }
 
-// P40: a retry sends the whole body again from its first byte, with its length.
+// A retry sends the whole body again from its first byte, with the right Content-Length.
 func TestRetryResendsWholeBody(t *testing.T) {
 	for _, cut := range []fakes3.DisconnectPoint{fakes3.BeforeBody, fakes3.MidBody, fakes3.BeforeResponse} {
 		synctest.Test(t, func(t *testing.T) {
@@ -163,8 +164,8 @@ func TestRetryResendsWholeBody(t *testing.T) {
 	}
 }
 
-// B8: if the clock is off by an hour, the client learns the store's time from the first rejection.
-// Later requests are signed with it and accepted.
+// If the clock is off by an hour, the client learns the store's time from the first rejection.
+// Later requests are signed with the store's time, and are accepted (contract B8).
 func TestClockSkewIsCorrected(t *testing.T) {
 	for _, ahead := range []time.Duration{time.Hour, -time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
@@ -184,8 +185,8 @@ func TestClockSkewIsCorrected(t *testing.T) {
 	}
 }
 
-// B8: if the store rejects even its own time, the client retries only once, and the error gives the
-// difference of the clocks.
+// If the store also rejects a request that is signed with the store's own time, the client retries
+// only once. The error says how far the two clocks are apart (contract B8).
 func TestPersistentClockSkewIsReported(t *testing.T) {
 	for ahead, wantText := range map[time.Duration]string{
 		2 * time.Hour:     "this machine's clock is 2h0m0s behind the store's",
@@ -203,8 +204,7 @@ func TestPersistentClockSkewIsReported(t *testing.T) {
 	}
 }
 
-// P18: a response that arrives byte by byte is subject to RequestTimeout, for every kind of
-// request.
+// A response that arrives byte by byte is subject to RequestTimeout, for every kind of request.
 func TestSlowResponseTimesOut(t *testing.T) {
 	for name, c := range map[string]struct {
 		rule fakes3.Rule
@@ -246,7 +246,7 @@ func TestSlowResponseTimesOut(t *testing.T) {
 	}
 }
 
-// Under contention a timeout is not retried, but a fast failure is.
+// While Options.Contended returns true, a timeout is not retried, but a fast failure is.
 func TestTimeoutIsNotRetriedWhenContended(t *testing.T) {
 	for _, c := range []struct {
 		name      string

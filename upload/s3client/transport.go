@@ -83,18 +83,19 @@ func (o *observingTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	return resp, nil
 }
 
-// These are limits in bytes on all of a response but an object's body. It takes memory outside the
-// budget, for each request in flight.
+// These constants limit the size of a response in bytes, except for the body of an object. Each
+// request in flight can hold this much memory outside the sink's memory budget.
 const (
 	maxHeaders = 32 << 10
 	// The largest valid document, other than a listing, is an error that quotes the request.
 	maxDocument = 32 << 10
-	// A listing may take this much more for each key that was requested: 1 KiB, and its metadata.
+	// A listing may be this much longer for each requested key: 1 KiB for the key, and 1 KiB for
+	// its metadata.
 	maxListEntry = 2 << 10
 )
 
 // maxIdentifier limits a key in a listing and the ETag of a part, in bytes, because callers keep
-// thousands of keys and ETags after the request has ended. S3 allows no longer key.
+// thousands of keys and ETags after the request has ended. S3 itself limits keys to this length.
 const maxIdentifier = 1 << 10
 
 // checkIdentifier returns an error for a key or an ETag that is too long.
@@ -106,9 +107,11 @@ func checkIdentifier(noun, value string) error {
 	return &badResponseError{status: http.StatusOK, err: err}
 }
 
-// readDocument reads and closes body. The result yields the same bytes and error, but fails beyond
-// limit bytes. A parsed document takes many times its size in memory. If the SDK parsed a document
-// as it arrived, a store could pin that memory by stalling just before the end.
+// readDocument reads body into memory and closes it. The returned reader yields the same bytes and
+// error, but fails after limit bytes.
+//
+// A parsed document takes many times its size in memory. If the SDK parsed a document as it
+// arrived, a store could pin that memory by stalling just before the end.
 func readDocument(body io.ReadCloser, limit int) io.ReadCloser {
 	defer body.Close()
 	data, err := io.ReadAll(io.LimitReader(body, int64(limit)))
@@ -140,8 +143,8 @@ func apiOptions() []func(*middleware.Stack) error {
 	}
 }
 
-// withPayloadHash makes a request carry and sign this hash of its body, over TLS too. The SDK then
-// does not hash the body again for each attempt.
+// withPayloadHash makes the SDK send and sign sha256Hex as the hash of the request's body, even
+// over TLS. The SDK then does not hash the body again for each attempt.
 func withPayloadHash(sha256Hex string) func(*s3.Options) {
 	return func(o *s3.Options) {
 		o.APIOptions = append(o.APIOptions, func(s *middleware.Stack) error {

@@ -12,7 +12,7 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// P7: Accept-Encoding is not signed, because some front ends rewrite it on the way.
+// Accept-Encoding is not signed, because some proxies rewrite that header on the way.
 func TestAcceptEncodingIsNotSigned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{Proxy: func(r *http.Request) {
@@ -41,7 +41,7 @@ func TestAcceptEncodingIsNotSigned(t *testing.T) {
 	})
 }
 
-// P14: a key is percent-encoded once more on the wire, including `=` and `%`.
+// A key is percent-encoded once more on the wire, including `=` and `%`.
 func TestKeyIsEscapedOnTheWire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newTestBucket(t, fakes3.Options{}, nil)
@@ -88,7 +88,8 @@ func TestFullPageOfTheLongestKeysFitsTheLimit(t *testing.T) {
 	})
 }
 
-// The client reads at most 32 KiB of a document, however much the store sends.
+// The client reads at most 32 KiB of an XML response or of the headers, no matter how much the
+// store sends.
 func TestResponseSizeIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long := strings.Repeat("x", maxDocument+1)
@@ -129,8 +130,8 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 	}
 }
 
-// P61: a thousand failures of every kind leave no connection and no goroutine behind (TestMain
-// checks for goroutines).
+// A thousand failures of every kind leave no connection and no goroutine behind. TestMain checks
+// for goroutines.
 func TestFailuresLeakNoConnections(t *testing.T) {
 	b := newTestBucket(t, fakes3.Options{}, func(o *Options) { o.Attempts, o.Dial = 1, nil })
 	endpoint, err := b.s3.ListenTCP()

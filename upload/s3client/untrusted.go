@@ -14,12 +14,13 @@ import (
 	"syscall"
 )
 
-// This file is for clients with an EndpointPolicy. Their endpoint may be any service on the node's
-// network, and a tenant reads their errors. So they check each connection, and their errors quote
-// nothing that the other side has sent, except for the code and message of an S3 error.
+// This file is for clients with an EndpointPolicy. A tenant chooses the endpoint of such a client
+// and reads its errors, so the tenant could use the client to explore the node's network. The
+// client therefore checks each connection. Its errors quote nothing that the server has sent,
+// except for the code and message of an S3 error.
 
-// proxiedKey marks the context of a request that goes through a proxy. Its value is the request's
-// URL. net/http passes the values of that context to the dial function.
+// proxiedKey is the context key that marks a request that goes through a proxy. The value is the
+// request's URL. net/http passes the request's context values on to the dial function.
 type proxiedKey struct{}
 
 // dial connects with dialer if the policy allows it.
@@ -37,7 +38,7 @@ func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, a
 	}
 	dialer.ControlContext = func(ctx context.Context, _, resolved string, _ syscall.RawConn) error {
 		addr, err := netip.ParseAddrPort(resolved)
-		if err != nil { // there is no host, which stands for this machine
+		if err != nil { // the address has no host, and so means this machine
 			return &deniedError{host: resolved, reason: reasonReserved}
 		}
 		return p.check(ctx, host, addr)
@@ -45,7 +46,8 @@ func (p *EndpointPolicy) dial(ctx context.Context, dialer net.Dialer, network, a
 	return dialer.DialContext(ctx, network, addr)
 }
 
-// untrustedTransport removes the text of other services from responses and errors.
+// untrustedTransport removes from responses and errors any text that may come from a service other
+// than an S3 store.
 type untrustedTransport struct {
 	next      http.RoundTripper
 	transport *http.Transport // the transport underneath next
@@ -69,8 +71,9 @@ func (t *untrustedTransport) RoundTrip(r *http.Request) (*http.Response, error) 
 	return resp, nil
 }
 
-// keepErrorDocument reads and closes body. The result is empty unless it is an S3 error: the SDK
-// takes a code and a message from any XML.
+// keepErrorDocument reads and closes body. It returns the same bytes if they are an S3 error
+// document, and otherwise an empty body. Without this filter, the SDK would take a code and a
+// message from any XML.
 func keepErrorDocument(body io.ReadCloser) io.ReadCloser {
 	defer body.Close()
 	var document struct {
@@ -98,7 +101,8 @@ func (b redactedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// redactedError replaces the text of an error. Hints still find the cause.
+// redactedError replaces the text of an error. It still wraps the cause, so that Client.hint can
+// inspect the cause.
 type redactedError struct {
 	text  string
 	cause error
@@ -107,11 +111,12 @@ type redactedError struct {
 func (e *redactedError) Error() string { return e.text }
 func (e *redactedError) Unwrap() error { return e.cause }
 
-// redact returns an error of net/http in a form that a tenant may read. It keeps only the kinds
-// that are known to quote nothing. Most others do, like `malformed HTTP response "SSH-2.0-..."`.
+// redact converts an error of net/http to a form that a tenant may read. Many such errors quote the
+// server, like `malformed HTTP response "SSH-2.0-..."`. So redact keeps only the kinds of error
+// that are known to quote nothing.
 func redact(ctx context.Context, err error) error {
 	if denied, ok := errors.AsType[*deniedError](err); ok {
-		return denied // without the address that the name has resolved to
+		return denied // drop the wrapping errors, which show the resolved address
 	}
 	if errors.As(err, new(*tls.CertificateVerificationError)) {
 		return &redactedError{text: "the server's TLS certificate is not valid for this endpoint", cause: err}
@@ -134,7 +139,7 @@ func redact(ctx context.Context, err error) error {
 	return &redactedError{text: "the connection broke, or the server does not speak HTTP", cause: err}
 }
 
-// redactParseError does the same for the SDK's error about a response with status 2xx.
+// redactParseError is like redact, for the SDK's error about an invalid response with status 2xx.
 func redactParseError(err error) error {
 	return &redactedError{text: "the response is truncated, or is not from an S3 store", cause: err}
 }

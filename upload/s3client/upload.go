@@ -30,8 +30,8 @@ type UploadOptions struct {
 	// Buffers is how many parts the upload may hold in memory, at least 2. One buffer is being
 	// filled while the others are sent.
 	Buffers int
-	// BetweenParts is called when the store has confirmed one part and not yet another. It is
-	// called from several goroutines, and may be nil.
+	// BetweenParts is called when the store has confirmed at least one part and another part is in
+	// flight. It is called from several goroutines, and may be nil.
 	BetweenParts func()
 }
 
@@ -75,8 +75,9 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 		m.Concurrency = o.Buffers - 1 // the manager's pool has Concurrency + 1 buffers
 		m.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 	})
-	// The manager does not watch ctx while it waits for input. The cause of ctx is not passed on,
-	// because a cause of io.EOF would look like the end of the object.
+	// The manager does not watch ctx while it waits for input, so close the pipe when ctx ends. Do
+	// not close it with the cause of ctx. If that cause were io.EOF, the manager would take it for
+	// the end of the object.
 	context.AfterFunc(ctx, func() { pipe.CloseWithError(errUploadAborted) })
 	go func() {
 		defer close(u.done)
@@ -86,7 +87,8 @@ func (c *Client) StartUpload(ctx context.Context, o UploadOptions) *Upload {
 			return err
 		})
 		if err != nil {
-			u.err = context.Cause(ctx) // the first failure; the manager reports the last
+			// The cause of ctx is the first failure, whereas err is the last failure.
+			u.err = context.Cause(ctx)
 		}
 	}()
 	return u
@@ -102,11 +104,13 @@ func (u *Upload) Write(data []byte) error {
 	return nil
 }
 
-// writeChunk copies at most one chunk. More data could include the end of the first part, and
-// writeChunk would then wait forever for a part that it has not passed on.
+// writeChunk copies at most one chunk. It may wait for the first part to be sent before it copies
+// anything. A larger piece of data could itself contain the end of the first part, and that wait
+// would never end.
 func (u *Upload) writeChunk(data []byte) error {
-	// The manager holds the first part outside of its pool. It allocates the pool's last buffer
-	// once it has read Buffers parts, so the first part must be gone by then.
+	// The manager holds the first part outside of its buffer pool, and allocates the pool's last
+	// buffer once it has read Buffers parts. To stay within Buffers parts, wait here until the
+	// first part has been sent and can be freed.
 	u.written += int64(len(data))
 	if u.written >= int64(u.requests.opts.Buffers)*u.requests.opts.PartSize {
 		select {
@@ -135,9 +139,10 @@ func (u *Upload) Abort() {
 	<-u.done
 }
 
-// uploadRequests is the S3 client that the manager calls for one Upload. Every call goes to a
-// method of Client, so it has the permit check, the retries and the error messages of all other
-// requests. The manager's request options, which add checksums and a user agent, are ignored.
+// uploadRequests is the S3 client that the manager calls for one Upload. It forwards every call to
+// a method of Client. So these requests get the same permit check (see WithPermit), retries and
+// error messages as all others. The manager's request options, which add checksums and a user
+// agent, are ignored.
 type uploadRequests struct {
 	client        *Client
 	opts          UploadOptions
@@ -152,8 +157,9 @@ type uploadRequests struct {
 
 var _ manager.UploadAPIClient = (*uploadRequests)(nil)
 
-// cancelOnFailure calls fn and cancels the upload if fn fails or panics. The manager would let the
-// other parts run through their retries, and a panic on its goroutines would end the process.
+// cancelOnFailure calls fn and cancels the upload if fn fails or panics. Without it, the manager
+// would let the other parts finish all their retries, and a panic on one of the manager's
+// goroutines would end the process.
 func (r *uploadRequests) cancelOnFailure(fn func() error) error {
 	err := stages.CatchPanic(fn)
 	if err != nil {

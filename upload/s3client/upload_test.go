@@ -11,8 +11,8 @@ import (
 	"queen/internal/testutil/fakes3"
 )
 
-// The upload manager completes an object when its input ends. An upload that is stopped early must
-// not look like that, whether the manager holds less than a part or has sent a part already.
+// The upload manager completes an object when its input ends. Stopping an upload early must not
+// look like the end of the input. The test stops an upload before and after its first part is sent.
 func TestStoppedUploadIsNeverCompleted(t *testing.T) {
 	const partSize = 5 << 20
 	data := make([]byte, partSize+1)
