@@ -15,9 +15,10 @@ import (
 // CheckpointType is the media type of a checkpoint.
 const CheckpointType = "application/zstd"
 
-// Checkpoint writes the next offset of each partition after window k, as compact JSON in one zstd
-// frame (docs/reference/formats.md 7.5). positions must be sorted by name. The output depends only
-// on the arguments. After an error, the caller must discard what was written.
+// Checkpoint writes a checkpoint, which lists the next offset of each partition after window k. The
+// output is compact JSON in one zstd frame (docs/reference/formats.md 7.5), and depends only on the
+// arguments. positions must be sorted by name. After an error, the caller must discard what was
+// written.
 func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions []sinkapi.Position) error {
 	z, err := r.checkpointCodec().Writer(w, 1)
 	if err != nil {
@@ -52,10 +53,11 @@ func (r Registry) Checkpoint(w io.Writer, k uint64, end record.Micros, positions
 // checkpointFlushBytes is roughly how much text is buffered before it goes to the compressor.
 const checkpointFlushBytes = 32 << 10
 
-// CheckpointMemory is the peak size in bytes of encoding a checkpoint.
+// CheckpointMemory returns how many bytes of memory Checkpoint needs at most.
 func (r Registry) CheckpointMemory() int64 { return r.checkpointCodec().Memory(1) }
 
-// checkpointCodec returns zstd at its default level, which shares its encoders with data objects.
+// checkpointCodec returns the registry's zstd codec at the default level. Checkpoints thus use the
+// same pool of encoders as data objects.
 func (r Registry) checkpointCodec() codec.Codec {
 	for _, f := range r {
 		if lines, ok := f.(jsonl.Format); ok && lines.Compression() == "zstd" {

@@ -31,15 +31,15 @@ func encodeCheckpoint(
 		t.Fatal(err)
 	}
 	defer z.Close()
-	plain, err := io.ReadAll(z) // one frame, otherwise the reader fails
+	plain, err := io.ReadAll(z) // fails if the checkpoint has more than one zstd frame
 	if err != nil {
 		t.Fatal(err)
 	}
 	return string(plain), out.Bytes()
 }
 
-// A checkpoint has exactly the text shown in docs/reference/formats.md 7.5. The id of an
-// incarnation is left out if it is unknown.
+// A checkpoint has exactly the text shown in docs/reference/formats.md 7.5. A partition's UUID is
+// left out if it is unknown.
 func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
 	got, _ := encodeCheckpoint(t, 20, 1791010800000000, sinkapi.Position{
 		Name: "cust-1", Offset: 12, ID: [16]byte{
@@ -61,8 +61,8 @@ func TestCheckpointMatchesDocumentedFormat(t *testing.T) {
 	}
 }
 
-// The same positions give the same bytes on any number of cores. A million of them, with ids, take
-// less than 39 MiB.
+// The same positions give the same bytes on any number of cores. A checkpoint of a million
+// positions, with UUIDs, takes less than 39 MiB.
 func TestCheckpointIsDeterministic(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	positions := make([]sinkapi.Position, rounds.Of(1_000_000, 50_000))

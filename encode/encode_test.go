@@ -33,7 +33,7 @@ func encode(t *testing.T, f Format, l *testWindow, readers int) ([]byte, stages.
 	return out.Bytes(), stats
 }
 
-// P1 and P25: lines have exactly these bytes.
+// Lines have exactly these bytes, even for unusual names, timestamps and payloads.
 func TestLinesHaveExactBytes(t *testing.T) {
 	f, err := Lookup("jsonl", "none")
 	if err != nil {
@@ -61,9 +61,9 @@ func TestLinesHaveExactBytes(t *testing.T) {
 	}
 }
 
-// golden has the hash of each encoder's output. If one of them changes, the Encoder id must change
-// too (contract B1). Otherwise nodes with the old and the new encoder would write different bytes
-// under one key.
+// golden has the hash of each encoder's output, by encoder id. If a hash changes, the encoder id
+// must change too (contract B1). Otherwise nodes with the old and the new encoder would write
+// different bytes under one key.
 var golden = map[string]string{
 	jsonlEncoder + "gzip 1 b512k":             "073463ad5f2da910e7c5abd675fd230c2f9df7719a64b26b453f88fb898e05e3",
 	jsonlEncoder + "gzip 2 b512k":             "0f00390be2095b04010ce0328d1f01796286f2fce96308b3f0850a7ab4c714cf",
@@ -89,8 +89,7 @@ const jsonlEncoder = "jsonl/1 klauspost/compress v1.20.4 "
 const parquetEncoder = "parquet/2 groups 100000 rows 16777216 weight, pages 20000 rows 1048576 bytes, " +
 	"arrow-go v18.8.0, klauspost/compress v1.20.4 "
 
-// P19: the same rows give the same bytes, equal to the golden ones, for any number of workers and
-// cores.
+// The output has the hash in golden, for any number of workers and cores.
 func TestOutputMatchesGoldenBytes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	l := largeWindow(7, 6_000)
@@ -117,8 +116,8 @@ func TestOutputMatchesGoldenBytes(t *testing.T) {
 	}
 }
 
-// Encoder ids have the versions of the linked libraries, and manifests have the major version of
-// the import path.
+// Encoder ids contain the versions of the libraries in this build. The `writer` field of a Parquet
+// manifest contains the major version of arrow-go.
 func TestEncoderNamesTheLinkedLibrary(t *testing.T) {
 	compress, arrow := linkedVersion(t, "github.com/klauspost/compress"),
 		linkedVersion(t, "github.com/apache/arrow-go/v18")
@@ -235,7 +234,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// The zstd command can read an object that two encoders made concurrently.
+// The zstd command can read an object that two workers compressed in parallel.
 func TestZstdCommandReadsOutput(t *testing.T) {
 	bin, err := exec.LookPath("zstd")
 	switch {
@@ -290,7 +289,8 @@ func TestUnsortedAppendsAreRejected(t *testing.T) {
 	}
 }
 
-// smallWindow returns a window with two appends of partition a and two incarnations of b.
+// smallWindow returns a window with two appends to partition a, and two to partition b. Partition b
+// is deleted and created again between its appends, so it has two incarnations.
 func smallWindow() *testWindow {
 	l := &testWindow{}
 	l.add(1, "a", 10, 0, testRecord("x", "1"), testRecord("x", "1"))
@@ -300,8 +300,8 @@ func smallWindow() *testWindow {
 	return l
 }
 
-// Timestamps and offsets that are out of order fail the window, even across two read-ahead tasks
-// and in whatever order the workers read them.
+// Timestamps and offsets that are out of order fail the window. That also holds if the two appends
+// are in different read-ahead tasks, which the workers may read in any order.
 func TestHeadersOutOfOrder(t *testing.T) {
 	for name, change := range map[string]func(l *testWindow){
 		"timestamps": func(l *testWindow) { l.bodies[1].H.TS = 9 },
@@ -329,8 +329,8 @@ func TestHeadersOutOfOrder(t *testing.T) {
 	}
 }
 
-// Bodies that differ from their headers fail the window: nothing is ever skipped (design invariant
-// 2).
+// If the records of an append differ from its header, the window fails. No record is ever skipped
+// (invariant 2 in docs/DESIGN.md).
 func TestBodiesAreChecked(t *testing.T) {
 	for name, change := range map[string]func(l *testWindow, r *Rows){
 		"one record less": func(l *testWindow, _ *Rows) { l.bodies[1].All = l.bodies[1].All[:1] },
@@ -366,8 +366,8 @@ func TestBodiesAreChecked(t *testing.T) {
 	}
 }
 
-// An error of a reader, the writer or the context ends the encoding, which returns it and leaves no
-// goroutine behind.
+// Encode stops if a read or a write fails, or if the context is cancelled. It returns that error,
+// and leaves no goroutine behind.
 func TestErrorsEndTheEncoding(t *testing.T) {
 	boom := errors.New("boom")
 	l := largeWindow(1, 4_000)
@@ -468,8 +468,9 @@ func (g *blockingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// A payload that could not be decrypted is written as a JSON string of the stored bytes in every
-// format, even if these are an envelope. A decrypted payload is written unchanged (contract S9).
+// In every format, a payload that could not be decrypted is written as a JSON string of the stored
+// bytes. That holds even if the bytes are an encryption envelope, which is valid JSON. A decrypted
+// payload is written unchanged (contract S9).
 func TestUndecryptedPayloadsBecomeStrings(t *testing.T) {
 	const envelope = `{"encrypted":"AA==","iv":"AAAAAAAAAAAAAAAAAAAAAA==","authTag":"AAAAAAAAAAAAAAAAAAAAAA=="}`
 	for _, f := range formats(t) {

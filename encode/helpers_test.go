@@ -29,7 +29,8 @@ func (l *testWindow) rows(readers int) Rows {
 	return Rows{Appends: list.Appends, List: &list, Read: l.read, Workers: readers, Queue: "orders", Tenant: "t"}
 }
 
-// listing returns the sorted listing of the window. Appends are located by their index in bodies.
+// listing returns the sorted listing of the window. The Off field of each append is the append's
+// index in l.bodies.
 func (l *testWindow) listing() record.Listing {
 	var list record.Listing
 	for i, b := range l.bodies {
@@ -135,10 +136,11 @@ func collect(t *testing.T, seq iter.Seq2[decodetest.Row, error]) []decodetest.Ro
 	return out
 }
 
-// oneReader is the readers argument of New for sequential reads.
+// oneReader is a value for the workers argument of New. It makes the stage read sequentially.
 func oneReader(*stages.Job) int { return 1 }
 
-// Formats returns every format that this binary can write at its default level, the default first.
+// Formats returns every format that this binary can write, each at its default level. The default
+// format comes first.
 func Formats() []Format {
 	return slices.CompactFunc(NewRegistry(), func(a, b Format) bool {
 		return a.Name() == b.Name() && a.Compression() == b.Compression()

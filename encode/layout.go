@@ -9,7 +9,8 @@ import (
 )
 
 // Layout is how the records of a window are spread over data objects. The objects and their order
-// depend only on the window's listing, so a redo writes the same objects.
+// depend only on the window's listing (the list of its appends). So a second attempt at the window
+// writes the same objects.
 type Layout struct {
 	Name string // as in settings, intents and manifests
 	// next returns how many of the remaining sorted appends form the next object. rest is not
@@ -50,7 +51,8 @@ func samePartition(list *record.Listing, rest []record.Append) int {
 	return len(rest)
 }
 
-// encodeObjects writes the objects of a job sequentially, so peak memory is that of the largest.
+// encodeObjects writes the objects of a job one after another, so the job needs only as much memory
+// as its largest object.
 func (s *Stage) encodeObjects(ctx context.Context, f Format, w *chunker) error {
 	job := w.job
 	layout, err := findLayout(job.Intent.Layout)
@@ -104,8 +106,8 @@ func (s *Stage) encodeObject(
 }
 
 // subListing returns a listing of only the given appends and their partitions, so that the encoding
-// of an object is independent of the rest of the window. It renumbers the appends' partitions in
-// place to avoid a copy, which is safe because a job is encoded only once.
+// of an object is independent of the rest of the window. To avoid a copy, it changes the partition
+// indexes in appends in place. That is safe because a job is encoded only once.
 func subListing(whole *record.Listing, appends []record.Append) *record.Listing {
 	low := appends[0].Partition
 	high := appends[0].Partition
@@ -124,9 +126,9 @@ func subListing(whole *record.Listing, appends []record.Append) *record.Listing 
 	return &list
 }
 
-// measureObject returns the offset range of one object and fills in the totals of its listing. The
+// measureObject returns the offset range of one object, and fills in the totals of list. The
 // object's key contains the offsets and is needed before the upload starts. Listings omit offsets
-// to save memory, so this takes an extra pass over the frame headers.
+// to save memory, so measureObject must read the header of each append from the log.
 func (s *Stage) measureObject(ctx context.Context, list *record.Listing) (*stages.Object, error) {
 	object := &stages.Object{Partition: list.Partitions[list.Appends[0].Partition].Name}
 	n := 0

@@ -57,8 +57,8 @@ func objectsOf(t *testing.T, l *testWindow, f Format, layout string, readers int
 	return all
 }
 
-// randomWindow returns a window of random partitions, some of which were deleted and recreated
-// within it.
+// randomWindow returns a window of random partitions. Some of the partitions are deleted and
+// created again during the window.
 func randomWindow(seed uint64) *testWindow {
 	r := rand.New(rand.NewPCG(seed, 7))
 	l := &testWindow{}
@@ -66,7 +66,7 @@ func randomWindow(seed uint64) *testWindow {
 	names := []string{"", "a", "a b", "a-b", "a~", "a/b", "ключ", "é", "e\u0301", "\x00", "a\"", "zz"}
 	ts := record.Micros(1791007200000000)
 	for _, name := range names[:r.IntN(len(names)+1)] {
-		for range 1 + r.IntN(3) { // incarnations
+		for range 1 + r.IntN(3) { // how often a partition of this name is created
 			id++
 			base := int64(0)
 			if r.IntN(2) == 0 {
@@ -90,9 +90,9 @@ func randomWindow(seed uint64) *testWindow {
 	return l
 }
 
-// Both layouts have the same records in the same order. With one object per partition, each object
-// has only that partition and gives its offsets. The numbers of cores and readers do not change a
-// byte.
+// Both layouts have the same records in the same order. In the per-partition layout, each object
+// has the records of only one partition, and reports their offset range. The output does not depend
+// on the number of cores or readers.
 func TestLayoutsContainSameRecords(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for seed := range uint64(25) {
@@ -170,8 +170,8 @@ func (s *recordingFormat) Encode(ctx context.Context, w io.Writer, r Rows) (stag
 	return s.Format.Encode(ctx, w, r)
 }
 
-// For each object, a format gets the same as for a window of that partition alone: no other names,
-// and exact sums.
+// In the per-partition layout, the format gets a separate listing for each object. That listing
+// must equal the listing of a window with only that partition, including the totals.
 func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 	for seed := range uint64(25) {
 		l := randomWindow(seed)
@@ -211,7 +211,8 @@ func TestObjectListingHasOnlyItsPartition(t *testing.T) {
 	}
 }
 
-// An unknown layout, from a later version, is rejected by name before a body is read.
+// An intent may name a layout from a later version of Queen. The stage fails before it reads any
+// record, and the error names the layout.
 func TestUnknownLayout(t *testing.T) {
 	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "gzip")
@@ -228,8 +229,8 @@ func TestUnknownLayout(t *testing.T) {
 	}
 }
 
-// While an object is measured, a read that returns too few bodies or another append fails the
-// window.
+// measureObject reads the appends of an object to find its offset range. The window fails if that
+// read returns too few appends, or a wrong append.
 func TestMeasureRejectsIncompleteReads(t *testing.T) {
 	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "none")

@@ -17,9 +17,10 @@ import (
 	"queen/stages/record"
 )
 
-// sizedWindow returns a window with the given number of appends and records per append. Frame
-// lengths match the broker's, where a record without a transaction id has 19 bytes of overhead; in
-// a line, its message id expands to text.
+// sizedWindow returns a window with the given number of appends and records per append. Each append
+// has the length that it would have in the broker's log. There, a record without a transaction id
+// has only 19 bytes of overhead. Its line is much longer, because the line has the message id as
+// text.
 func sizedWindow(appends, records int, payload string) (*testWindow, []record.Append) {
 	l := &testWindow{}
 	for i := range appends {
@@ -36,8 +37,8 @@ func sizedWindow(appends, records int, payload string) (*testWindow, []record.Ap
 	return l, listed
 }
 
-// memoryCases are windows that are hard to split into small tasks, with the length of their longest
-// line.
+// memoryCases are windows that are hard to split into small tasks. The field line is the length of
+// the window's longest line, or 0 if all lines are short.
 var memoryCases = map[string]struct {
 	appends, records int
 	payload          string
@@ -95,7 +96,7 @@ func TestReadAheadReusesBuffers(t *testing.T) {
 			t.Fatal(name, err)
 		}
 		runtime.ReadMemStats(&after)
-		perAppend := int64(256 * w.appends) // the bodies of the test and their iterators
+		perAppend := int64(256 * w.appends) // what the test's own reader allocates
 		allocated := int64(after.TotalAlloc - before.TotalAlloc)
 		if limit := rows.Memory(readers) + w.line + perAppend + 256<<10; allocated > limit {
 			t.Errorf("%s: %d bytes were allocated, expected at most %d", name, allocated, limit)
@@ -103,8 +104,8 @@ func TestReadAheadReusesBuffers(t *testing.T) {
 	}
 }
 
-// The lines are the same however a window is split into pieces. The size of a piece is bounded,
-// unless it is a single record.
+// The lines are the same, no matter how the output is split into writes (pieces). The size of a
+// piece is bounded, unless the piece is a single record.
 func TestOutputIsIndependentOfBuffering(t *testing.T) {
 	f, _ := Lookup("jsonl", "none")
 	for name, w := range memoryCases {
@@ -135,7 +136,8 @@ func TestOutputIsIndependentOfBuffering(t *testing.T) {
 			if limit := max(rows.Memory(0), w.line); got.longest > limit {
 				t.Errorf("%s, %d readers: a piece of %d bytes, expected at most %d", name, readers, got.longest, limit)
 			}
-			if w.records == 1 && got.n != runs.Load() { // otherwise readers would wait for each other
+			// Each task must fit into one piece, or the readers would wait for each other.
+			if w.records == 1 && got.n != runs.Load() {
 				t.Errorf("%s, %d readers: %d pieces for %d tasks", name, readers, got.n, runs.Load())
 			}
 		}

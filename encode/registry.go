@@ -31,14 +31,15 @@ type Rows = rows.Rows
 // identical on every node, for any number of workers and cores. So a window that is redone gets the
 // same bytes (contract B1).
 type Format interface {
-	Name() string        // jsonl, parquet
-	Compression() string // the effective codec: zstd, gzip, none; zstd, snappy
-	Level() int          // of the codec
-	Ext() string         // of keys, without the leading dot: jsonl.zst
+	Name() string        // jsonl or parquet
+	Compression() string // zstd, gzip or none for jsonl; zstd or snappy for parquet
+	Level() int          // the compression level
+	Ext() string         // the extension of object keys, such as jsonl.zst
 	ContentType() string
-	Writer() string  // as in manifests: queen-s3/2.0.0 jsonl+zstd
+	Writer() string  // the manifest's `writer`, such as "queen-s3/2.0.0 jsonl+zstd"
 	Encoder() string // library, version and every option that affects the output
-	// Memory is the peak size in bytes of encoding one object, excluding read-ahead.
+	// Memory is the peak memory for encoding one object, in bytes, excluding the read-ahead
+	// buffers.
 	Memory(workers int) int64
 	// Encode writes one object. Rows out of order are rejected before the first byte.
 	Encode(ctx context.Context, w io.Writer, r Rows) (stages.Stats, error)
@@ -65,7 +66,7 @@ func NewRegistry() Registry {
 // not support. Such a window is left to a node that supports it.
 type UnknownError struct {
 	Format, Compression string
-	Layout              string // empty if the format is what is unknown
+	Layout              string // set only if the layout is unknown
 }
 
 func (e *UnknownError) Error() string {

@@ -9,14 +9,15 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// ReadFunc reads bodies of appends of a listing, as sinkapi.Log.Bodies does.
+// ReadFunc reads the records of the given appends, which belong to list, as sinkapi.Log.Bodies
+// does.
 type ReadFunc func(
 	ctx context.Context, list *record.Listing, appends []record.Append, into func(i int, body record.Body) error,
 ) error
 
-// EncoderError reports that a window's intent specifies an encoder that this binary does not have,
-// so this binary would write different bytes under the same key. The intent must first be rewritten
-// with a fenced write (contract B1).
+// EncoderError reports that a window's intent specifies an encoder that this binary does not have.
+// Using another encoder would write different bytes under the same key. So the holder of the sink
+// lease must first rewrite the intent (contract B1).
 type EncoderError struct {
 	K          uint64
 	Want, Have string // encoder ids of the intent and of this binary
@@ -26,15 +27,16 @@ func (e *EncoderError) Error() string {
 	return fmt.Sprintf("window %d: the intent requires encoder %q, but this version has %q", e.K, e.Want, e.Have)
 }
 
-// Stage encodes one job at a time and emits the job's objects in order (layout.go), in chunks of
-// stages.ChunkBytes. The format and the layout come from the intent and never from a setting, so a
-// redo writes the same bytes after the settings have changed. Besides the encoder and the
-// read-ahead buffers, a Stage holds only the chunk that is being filled or emitted.
+// Stage encodes one job (a window) at a time, and emits the job's objects in order (layout.go), in
+// chunks of stages.ChunkBytes. The format and the layout come from the window's intent and never
+// from a setting. So a second attempt writes the same bytes, even if the settings have changed.
+// Besides the encoder and the read-ahead buffers, a Stage holds only the chunk that is being filled
+// or emitted.
 //
 // The chunks of a job are emitted in order. The last chunk of an object has Stats and either
-// EndOfObject or EndOfJob set, and may be short or empty. A job that is already uploaded becomes
-// one such chunk without data. emit may be called from the encoder's goroutine, but never
-// concurrently or after Do returns.
+// EndOfObject or EndOfJob set, and may be short or empty. For a job that is already uploaded, Stage
+// emits a single empty chunk with EndOfJob. emit may be called from the encoder's goroutine, but
+// never concurrently or after Do returns.
 type Stage struct {
 	formats Registry
 	read    ReadFunc
@@ -45,9 +47,9 @@ type Stage struct {
 
 var _ stages.Stage[*stages.Job, stages.Chunk] = (*Stage)(nil)
 
-// New returns the stage for the queues of a tenant. workers is called before each object and
-// returns Rows.Workers. Chunk memory comes from chunks, and emit takes ownership of a chunk even if
-// it fails.
+// New returns the stage for the queues of a tenant. The stage calls workers before each object, to
+// get the value of Rows.Workers. It takes its buffers from the pool chunks. The emit function of Do
+// owns each chunk that it receives, even if emit returns an error.
 func New(
 	formats Registry, read ReadFunc, workers func(*stages.Job) int, chunks *stages.ChunkPool, tenant string,
 ) *Stage {
@@ -87,7 +89,7 @@ func (s *Stage) Do(ctx context.Context, job *stages.Job, emit func(stages.Chunk)
 	return nil
 }
 
-// Drain has nothing to emit: Do ends each object.
+// Drain has nothing to emit, because Do completes every object.
 func (s *Stage) Drain(context.Context, func(stages.Chunk) error) error { return nil }
 
 // chunker splits an encoder's output into chunks of stages.ChunkBytes. Each chunk owns its buffer
@@ -96,8 +98,8 @@ type chunker struct {
 	job    *stages.Job
 	emit   func(stages.Chunk) error
 	chunks *stages.ChunkPool
-	object *stages.Object // being written
-	buf    *stages.Buffer // being filled; nil = none yet
+	object *stages.Object // the object that is being written
+	buf    *stages.Buffer // the buffer that is being filled, or nil
 	n      int            // bytes in buf
 }
 

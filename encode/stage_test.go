@@ -38,7 +38,7 @@ func newStage(t *testing.T, l *testWindow, chunks *stages.ChunkPool) *Stage {
 		}, func(*stages.Job) int { return 2 }, chunks, "t")
 }
 
-// The chunks of a job form its object, cut at each MiB, with the statistics in the last one.
+// The stage cuts an object into chunks of 1 MiB. The last chunk has the statistics.
 func TestStageChunks(t *testing.T) {
 	for _, f := range formats(t) {
 		l := largeWindow(11, 12_000)
@@ -71,7 +71,8 @@ func TestStageChunks(t *testing.T) {
 	}
 }
 
-// A chunk belongs to its receiver until it is released. Nothing writes to it before that.
+// A chunk belongs to its receiver until it is released. The stage does not reuse the chunk's buffer
+// before that.
 func TestChunksAreNotShared(t *testing.T) {
 	l := largeWindow(11, 12_000)
 	f, _ := Lookup("jsonl", "none")
@@ -91,7 +92,7 @@ func TestChunksAreNotShared(t *testing.T) {
 	}
 }
 
-// A window that is already in the bucket passes as a single empty chunk.
+// For a window that is already in the bucket, the stage emits a single empty chunk.
 func TestStageFinishedJob(t *testing.T) {
 	j := &stages.Job{Finished: &stages.Uploaded{}}
 	n := 0
@@ -107,8 +108,8 @@ func TestStageFinishedJob(t *testing.T) {
 	}
 }
 
-// The intent decides the encoder. If this binary does not have it, the error names it, and no body
-// is read.
+// The window's intent decides which encoder to use. If this binary lacks that encoder, the stage
+// reads no records, and returns an error that names the encoder.
 func TestStageRejectsOtherEncoders(t *testing.T) {
 	l := edgeCaseWindow()
 	f, _ := Lookup("jsonl", "gzip")

@@ -21,11 +21,11 @@ import (
 	"queen/window"
 )
 
-// These tests take a window from a real segment store through listing, sort, reader and format, as
-// a backfill does.
+// These tests list, sort, read and encode a window from a real segment store, as the sink does when
+// it catches up with a backlog.
 
-// newStore returns a log with this number of appends, records per append (of about 300 bytes) and
-// partitions.
+// newStore returns a log with the given numbers of appends, records per append, and partitions. A
+// record has about 300 bytes.
 func newStore(t testing.TB, o segment.Options, appends, records, partitions int) *segment.Store {
 	t.Helper()
 	o.Generation = 3
@@ -72,7 +72,8 @@ func newStore(t testing.TB, o segment.Options, appends, records, partitions int)
 	return s
 }
 
-// rowsOf lists and sorts the whole store as window k.
+// rowsOf lists and sorts the whole store as window k. The store memory-maps its files if k > 0, and
+// reads them with system calls if k is 0.
 func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 	t.Helper()
 	list, err := s.View(1).List(context.Background(), record.Beginning, 1<<62)
@@ -90,8 +91,8 @@ func rowsOf(t testing.TB, s *segment.Store, k uint64) encode.Rows {
 		}}
 }
 
-// The bytes of an object do not depend on how its bodies were read: mapped, read from the same
-// files, or from an in-memory file system.
+// The bytes of an object do not depend on how its records were read: from memory-mapped files, with
+// read calls on the same files, or from an in-memory file system.
 func TestMappedAndReadBytes(t *testing.T) {
 	appends, seal := rounds.Of(30_000, 3_000), int64(rounds.Of(4<<20, 400<<10))
 	const records, partitions = 3, 500
@@ -119,8 +120,9 @@ func TestMappedAndReadBytes(t *testing.T) {
 	}
 }
 
-// Listing and sorting a window of one append per partition takes no more memory than is charged for
-// its appends and partitions, garbage included. The names belong to the state.
+// Listing and sorting a window allocates at most record.AppendBytes per append and
+// record.PartitionBytes per partition, including garbage. The partition names are not counted,
+// because a listing shares them with the broker's state.
 func TestListingMemory(t *testing.T) {
 	const n = 100_000
 	s := newStore(t, segment.Options{FS: vfs.Default, Dir: t.TempDir()}, n, 1, n)
@@ -157,8 +159,9 @@ func cpuTime() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkWindow reports the processor time of listing, of sorting, and of reading and formatting.
-// Each is the minimum of all rounds, because other programs use caches and cores too.
+// BenchmarkWindow reports the CPU time of three phases: listing, sorting, and reading with
+// formatting. Each time is the minimum over all rounds, because other programs disturb the
+// measurement.
 func BenchmarkWindow(b *testing.B) {
 	for _, records := range []int{1, 10, 100} {
 		for _, partitions := range []int{100, 100_000} {

@@ -21,15 +21,20 @@ const Library = "klauspost/compress v1.20.4"
 
 // Codec is one way to compress an object.
 type Codec interface {
-	Name() string        // as in settings, intents and manifests: zstd, gzip, none
-	Suffix() string      // what follows the format in a key's extension: ".zst", ".gz" or nothing
-	ContentType() string // of a compressed object; "" when the format decides
-	Level() int          // the level as recorded in an intent
-	Encoder() string     // library, version and every option that affects the output
-	// Memory is the peak size of one Writer in bytes, reached when the output blocks and the data
-	// is incompressible.
+	// Name is the name in settings, intents and manifests: zstd, gzip or none.
+	Name() string
+	// Suffix is the end of an object key's extension: ".zst", ".gz" or "".
+	Suffix() string
+	// ContentType is the media type of a compressed object, or "" if the codec does not compress.
+	ContentType() string
+	// Level is the compression level, as an intent records it.
+	Level() int
+	// Encoder names the library, its version and every option that affects the output.
+	Encoder() string
+	// Memory is the peak memory of one Writer, in bytes. The peak is reached when the data is
+	// incompressible and writes to the destination are blocked.
 	Memory(workers int) int64
-	// Writer starts an object that is compressed on up to this many goroutines. Nothing else may
+	// Writer starts an object that is compressed on up to workers goroutines. Nothing else may
 	// write to w until Close or Abort has returned.
 	Writer(w io.Writer, workers int) (Writer, error)
 }
@@ -37,12 +42,12 @@ type Codec interface {
 // Writer compresses one object. Close and Abort wait for its goroutines to exit.
 type Writer interface {
 	io.Writer
-	Close() error // ends the frame
-	Abort()       // writes nothing more and frees what it holds
+	Close() error // completes the object
+	Abort()       // stops all output and frees the writer's memory
 }
 
-// List returns all codecs at all levels, the defaults first. They pool their encoders, so reuse the
-// list across objects.
+// List returns every codec at every level. Each codec's default level comes first. The codecs pool
+// their encoders, so reuse the list for many objects.
 func List() []Codec {
 	var all []Codec
 	for _, level := range ZstdLevels() {

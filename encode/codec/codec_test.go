@@ -19,7 +19,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// sampleText returns n bytes that compress like lines.
+// sampleText returns n bytes that compress about as well as JSON lines.
 func sampleText(n int) []byte {
 	r := rand.New(rand.NewPCG(1, 2))
 	var b bytes.Buffer
@@ -67,8 +67,8 @@ func decompress(c Codec, data []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// P19: neither the size of the writes nor the number of workers changes the bytes, also with
-// io.Copy.
+// The output does not depend on the size of the writes, on the number of workers, or on whether the
+// caller uses io.Copy.
 func TestOutputIsIndependentOfWriteSizes(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	for _, n := range []int{0, 1, 1000, 128 << 10, 128<<10 + 1, 2 << 20, 5<<20 + 77}[:rounds.Of(7, 6)] {
@@ -137,7 +137,8 @@ func TestStrictReaders(t *testing.T) {
 	}
 }
 
-// An aborted writer writes nothing more and leaves no goroutine behind, however far it was.
+// An aborted writer writes nothing more and leaves no goroutine behind, however much input it had
+// received.
 func TestAbort(t *testing.T) {
 	for _, c := range defaults() {
 		for _, n := range []int{0, 1000, 3 << 20} {
@@ -168,14 +169,14 @@ func TestGzipHeader(t *testing.T) {
 	}
 }
 
-// P19: FuzzChunks checks that the bytes do not depend on the pieces in which the data is written,
-// that they are one frame, and that they decompress to the data.
+// FuzzChunks checks that the output does not depend on how the data is split into writes. The
+// output must also be a single frame, and must decompress to the data.
 func FuzzChunks(f *testing.F) {
 	f.Add(sampleText(1000), []byte{1, 200, 7})
 	f.Add([]byte{}, []byte{0})
 	f.Add(bytes.Repeat([]byte("a"), 5000), []byte{255})
 	f.Fuzz(func(t *testing.T, piece, sizes []byte) {
-		// up to a few blocks of the encoders
+		// Repeat the piece, so that the data can fill a few of the encoders' blocks.
 		data := bytes.Repeat(piece, 1+min(len(sizes)*len(sizes), 1<<20/(1+len(piece))))
 		for _, c := range defaults() {
 			want := compress(t, c, data, nil)
@@ -202,8 +203,8 @@ func FuzzChunks(f *testing.F) {
 	})
 }
 
-// FuzzReaders checks that a reader ends on any input, with data or an error, and accepts only one
-// frame: an extra byte after it is rejected.
+// FuzzReaders checks that a reader terminates on any input, with data or an error. If the reader
+// accepts an input, it must reject the same input with an extra byte at the end.
 func FuzzReaders(f *testing.F) {
 	for i, c := range defaults() {
 		f.Add(i, compress(f, c, sampleText(1000), nil))
@@ -247,7 +248,8 @@ func TestWriterPanicBecomesError(t *testing.T) {
 type panickingWriter struct{}
 
 func (panickingWriter) Write(p []byte) (int, error) {
-	if len(p) > 100 { // not the header, which the caller writes
+	// Let the short gzip header pass, so that the panic happens in a later write.
+	if len(p) > 100 {
 		panic("in the object")
 	}
 	return len(p), nil

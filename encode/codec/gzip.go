@@ -14,13 +14,14 @@ import (
 )
 
 const (
-	// gzipBlockBytes affects the output. Blocks are compressed in parallel, as in pigz: each block
-	// uses the end of the previous block as its dictionary, and ends at a byte boundary.
+	// gzipBlockBytes is the size of the input blocks, which are compressed in parallel, as in pigz.
+	// Changing the size changes the output. Each block uses the end of the previous block as its
+	// dictionary, and its output ends at a byte boundary.
 	gzipBlockBytes = 512 << 10
 	gzipDictBytes  = 32 << 10
 	// gzipHeader has no time, file name or operating system (RFC 1952, section 2.3).
 	gzipHeader = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
-	// flateMemory is the size of an encoder's tables and window.
+	// flateMemory is the size in bytes of an encoder's hash tables and sliding window.
 	flateMemory = 5 << 18
 )
 
@@ -61,7 +62,8 @@ type gzipBlock struct {
 	output      bytes.Buffer
 }
 
-// newBlock returns an empty block that follows the given input.
+// newBlock returns an empty block whose dictionary is the end of previous, the input of the
+// previous block.
 func (c gzipCodec) newBlock(previous []byte) *gzipBlock {
 	b, ok := c.blocks.Get().(*gzipBlock)
 	if !ok {
@@ -100,7 +102,7 @@ type gzipWriter struct {
 	queue *ordered.Queue
 	block *gzipBlock // being filled; nil once the object has ended
 	crc   uint32
-	size  uint32 // of the input, modulo 2^32
+	size  uint32 // bytes of input, modulo 2^32
 }
 
 func (w *gzipWriter) Write(p []byte) (n int, err error) {

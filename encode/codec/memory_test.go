@@ -14,7 +14,8 @@ import (
 	"queen/internal/testutil/rounds"
 )
 
-// blockingWriter accepts some bytes, then blocks until wait is closed, and fails.
+// blockingWriter accepts some bytes. After that, Write blocks until the channel wait is closed, and
+// then fails.
 type blockingWriter struct {
 	pass int64 // bytes accepted before it blocks
 	wait chan struct{}
@@ -68,15 +69,15 @@ func checkMemory(t *testing.T, c Codec, workers int, data []byte) {
 	close(object.wait)
 	<-done
 	w.Abort()
-	// Pooled gzip encoders do not survive the collections of heaptest.Live.
+	// There is no lower limit for gzip, because heaptest.Live runs the garbage collector, which
+	// frees the pooled gzip encoders.
 	if limit := c.Memory(workers); used > limit+64<<10 || (used < limit*3/4 && c.Name() != "gzip") {
 		t.Errorf("%s %d with %d workers took %d bytes, Memory says %d", c.Name(), c.Level(), workers, used, limit)
 	}
 	runtime.KeepAlive(data)
 }
 
-// Encoders are reused: later objects allocate almost nothing, and after a while without objects
-// nothing is kept.
+// Encoders are reused, so later objects allocate almost nothing. Encoders that stay idle are freed.
 func TestEncodersArePooled(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only this test runs the garbage collector
 	data := sampleText(3 << 20)
@@ -99,7 +100,8 @@ func TestEncodersArePooled(t *testing.T) {
 		before := heaptest.Live()
 		first := allocated(one)
 		least := first
-		// with the race detector, a pool drops a quarter of what is put into it
+		// Try several times, because under the race detector a pool drops a quarter of the items
+		// that are put into it.
 		for i := 0; i < 50 && least > first/10; i++ {
 			least = min(least, allocated(one))
 		}
@@ -139,7 +141,7 @@ func TestReusedEncoders(t *testing.T) {
 	}
 }
 
-// failObjects starts two objects: one is aborted, and the writes of the other fail.
+// failObjects starts two objects. It aborts the first, and makes the writes of the second fail.
 func failObjects(t *testing.T, c Codec, data []byte) {
 	t.Helper()
 	w, err := c.Writer(io.Discard, 2)
@@ -159,8 +161,8 @@ func failObjects(t *testing.T, c Codec, data []byte) {
 	}
 }
 
-// An encoder writes the same bytes after its position counter wraps around, which happens after
-// about 1.5 GiB or 3,000 objects of any size.
+// A reused encoder has an internal position counter, which wraps around after about 1.5 GiB, or
+// after 3,000 objects of any size. The encoder must still write the same bytes afterwards.
 func TestOutputSurvivesCounterWraparound(t *testing.T) {
 	data := sampleText(700)
 	for i, c := range defaults() {
@@ -205,7 +207,7 @@ func TestClosedWriterCannotAffectNextObject(t *testing.T) {
 	}
 }
 
-// BenchmarkObjects measures the cost of an object beyond its bytes.
+// BenchmarkObjects measures the fixed cost per object, by compressing objects of several sizes.
 func BenchmarkObjects(b *testing.B) {
 	for _, n := range []int{1000, 200_000, 24 << 20} {
 		for _, c := range defaults() {

@@ -8,8 +8,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// NewReader decompresses an object that the codec of this name has written. The object may be
-// hostile: memory stays within a few MiB, but the output can be endless.
+// NewReader decompresses an object that was written by the named codec. Even for a malicious
+// object, the reader needs only a few MiB of memory, but its output can be endless.
 func NewReader(name string, object io.Reader) (io.ReadCloser, error) {
 	switch name {
 	case "none":

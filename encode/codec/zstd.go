@@ -8,15 +8,16 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// zstdWindow affects the output. The library splits a frame into jobs of four windows, and
-// compresses the jobs in parallel.
+// zstdWindow is the size of zstd's sliding window. Changing it changes the output. The library
+// splits the input into jobs of zstdJobBytes, and compresses the jobs in parallel.
 const (
 	zstdWindow   = 512 << 10
 	zstdJobBytes = 4 * zstdWindow
 )
 
-// ZstdLevels returns the zstd levels at which the library's output changes, the default first.
-// docs/tuning.md compares them.
+// ZstdLevels returns the supported zstd levels, the default first. The levels in between are left
+// out, because the library treats them like the next lower level. docs/tuning.md compares the
+// levels.
 func ZstdLevels() []int { return []int{1, 3, 6} }
 
 type zstdCodec struct {
@@ -92,7 +93,7 @@ type zstdWriter struct {
 	out      *abortableWriter
 	pool     *sync.Pool
 	serial   bool // wait for each job before filling the next
-	buffered int  // input bytes of the next job
+	buffered int  // input bytes written to the current job
 }
 
 func (w *zstdWriter) Write(p []byte) (n int, err error) {
@@ -104,7 +105,9 @@ func (w *zstdWriter) Write(p []byte) (n int, err error) {
 		n += m
 		w.buffered = (w.buffered + m) % zstdJobBytes
 		if err == nil && w.serial && w.buffered == 0 {
-			err = w.z.Flush() // between two jobs, this only waits and does not change the output
+			// Between two jobs, Flush only waits for the compression and does not change the
+			// output.
+			err = w.z.Flush()
 		}
 		if err != nil {
 			return n, err

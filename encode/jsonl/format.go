@@ -18,8 +18,8 @@ import (
 // version identifies the line format in encoder ids. Increment it when any byte of a line changes.
 const version = "jsonl/1"
 
-// writerID names the build family in manifests and intents; it does not change with the compression
-// library.
+// writerID begins the `writer` field of manifests and intents. Unlike the encoder id, it stays the
+// same when the compression library is upgraded.
 const writerID = "queen-s3/2.0.0 jsonl"
 
 // Format is JSONL with one codec.
@@ -31,13 +31,13 @@ func New(c codec.Codec) Format { return Format{codec: c} }
 // Name is the format as settings, intents and manifests spell it.
 func (Format) Name() string { return "jsonl" }
 
-// Compression is the effective codec: zstd, gzip or none.
+// Compression is the name of the codec: zstd, gzip or none.
 func (f Format) Compression() string { return f.codec.Name() }
 
 // Level is the codec's level as an intent records it.
 func (f Format) Level() int { return f.codec.Level() }
 
-// Ext is the extension of keys, without its leading dot.
+// Ext is the extension of object keys, without the leading dot.
 func (f Format) Ext() string { return "jsonl" + f.codec.Suffix() }
 
 // ContentType is the media type of the stored bytes. Only the media type and the extension show the
@@ -62,15 +62,15 @@ func (f Format) Writer() string {
 // the same bytes for the same rows. A node that redoes a window relies on that (contract B1).
 func (f Format) Encoder() string { return version + " " + f.codec.Encoder() }
 
-// Memory is the peak memory for encoding one object, in bytes, which is that of the compressor.
+// Memory is the peak memory for encoding one object, in bytes. Only the compressor counts.
 func (f Format) Memory(workers int) int64 { return f.codec.Memory(workers) }
 
 // Codec is the compressor.
 func (f Format) Codec() codec.Codec { return f.codec }
 
-// Encode writes the rows to w as one object. If they are out of order, it fails before writing
-// anything. Writes to w are never concurrent, and end before Encode returns. After an error, the
-// caller must discard the output.
+// Encode writes the rows to w as one object. If the rows are out of order, Encode fails before
+// writing anything. Writes to w are never concurrent, and end before Encode returns. After an
+// error, the caller must discard the output.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {

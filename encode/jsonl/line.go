@@ -11,19 +11,20 @@ import (
 	"queen/stages/record"
 )
 
-// lineFormatter formats appends as lines. It caches the text that many records share: the escaped
-// name of a partition, and the timestamp of an append. Formatting that text for each record would
-// cost as much as the rest of the line.
+// lineFormatter writes one line for each record of an append (the records that one push added to
+// one partition). It caches the text that many records share: the escaped name of the partition,
+// and the timestamp of the append. Formatting that text for each record would cost as much as the
+// rest of the line.
 type lineFormatter struct {
 	partition string
 	prefix    []byte // {"partition":"…","offset":
 	middle    []byte // ","ts":"…","payload":
-	day       int64  // days since the epoch of the cached date
+	day       int64  // the cached date, in days since the epoch
 	date      []byte // YYYY-MM-DDT
 
 	escaped   []byte // scratch space for escaping a transaction id
 	reserve   rows.ReserveFunc
-	yield     func(record.Record, error) bool // appendRecord, bound once
+	yield     func(record.Record, error) bool // appendRecord, stored here to allocate the method value only once
 	dst       []byte                          // output of the current Append call
 	next, end int64
 	flags     uint32
@@ -45,7 +46,7 @@ const (
 	partTS        = `","ts":"`
 	partPayload   = `","payload":`
 	partEnd       = "}\n"
-	partNull      = "null" // no payload
+	partNull      = "null" // stands for a missing payload
 )
 
 // Append writes the lines of one append, byte for byte as docs/reference/formats.md 7.2 says. The
@@ -168,8 +169,8 @@ func appendPayload(dst, payload []byte, flags uint32) []byte {
 
 const dayMicros = 24 * 60 * 60 * 1_000_000
 
-// appendTS writes what Micros.AppendISO writes, at a quarter of the cost: it formats the date only
-// once a day.
+// appendTS appends the same text as Micros.AppendISO, at a quarter of the cost. It caches the date,
+// and formats the date again only when the day changes.
 func (l *lineFormatter) appendTS(dst []byte, ts record.Micros) []byte {
 	day := int64(ts) / dayMicros
 	timeOfDay := int64(ts) % dayMicros
@@ -194,5 +195,5 @@ func (l *lineFormatter) appendTS(dst []byte, ts record.Micros) []byte {
 	return append(dst, 'Z')
 }
 
-// appendTwoDigits appends n, below 100, with two digits.
+// appendTwoDigits appends n as two digits. n must be below 100.
 func appendTwoDigits(dst []byte, n uint32) []byte { return append(dst, byte('0'+n/10), byte('0'+n%10)) }

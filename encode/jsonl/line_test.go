@@ -138,8 +138,8 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// reserveExactly returns a buffer of the requested size, so that a line which needs more makes it
-// grow visibly.
+// reserveExactly returns a buffer of exactly the requested size. If a line needs more than it has
+// reserved, the buffer grows, and FuzzLine notices the larger capacity.
 func reserveExactly(_ []byte, n int) ([]byte, error) { return make([]byte, 0, n), nil }
 
 // FuzzLine checks that any record becomes exactly one line, which is read back as that record.
@@ -176,8 +176,9 @@ func FuzzLine(f *testing.F) {
 	})
 }
 
-// samePayload reports whether a line has the producer's text, with line breaks between tokens as
-// spaces, or a string of the stored bytes if the payload could not be opened.
+// samePayload reports whether got is the expected text for payload in a line. That is the
+// producer's text, with each line break replaced by a space. For a payload that could not be
+// decrypted, it is a JSON string of the stored bytes.
 func samePayload(got, payload []byte, encrypted bool) bool {
 	if encrypted {
 		var text string
@@ -200,8 +201,8 @@ func TestCachedTimestampsMatchISO(t *testing.T) {
 	}
 }
 
-// isPlain accepts exactly the strings that AppendEscaped leaves unchanged: for every byte, at every
-// position, next to various others.
+// isPlain accepts exactly the strings that AppendEscaped leaves unchanged. The test puts every byte
+// value at every position, and fills the rest of the string with various other bytes.
 func TestIsPlainAgreesWithEscaping(t *testing.T) {
 	for n := range 20 {
 		for at := range n {

@@ -3,17 +3,18 @@ package ordered
 
 import "queen/stages"
 
-// Queue runs tasks in two steps: work, on up to a fixed number of goroutines, and then complete, on
-// the caller's goroutine and in the order in which the tasks were added.
+// Queue runs tasks that consist of two functions, work and complete. The work functions run in
+// parallel, on a fixed number of workers. The complete functions run on the caller's goroutine, in
+// the order in which the tasks were added.
 //
 // Invariants:
 //   - With one worker, Add runs both steps itself. Otherwise at most MaxPending tasks are between
 //     Add and the end of complete.
-//   - The first error of either step, or a panic of work, is returned by all later calls, and
-//     nothing is completed after it.
+//   - After work or complete has failed, or work has panicked, no more tasks are completed. All
+//     later calls return that first error.
 //   - After Wait or Abort, no goroutine is running.
 //
-// Its methods must be called from one goroutine.
+// The methods of a Queue must be called from one goroutine.
 type Queue struct {
 	workers chan struct{} // semaphore
 	pending []*task
@@ -61,7 +62,8 @@ func (q *Queue) Add(work, complete func() error) error {
 	return q.err
 }
 
-// Then calls fn after all tasks added so far are complete: at once if none is pending.
+// Then calls fn after all tasks added so far are complete. If no task is pending, it calls fn at
+// once.
 func (q *Queue) Then(fn func() error) error {
 	if n := len(q.pending); n > 0 {
 		q.pending[n-1].complete = append(q.pending[n-1].complete, fn)
@@ -79,7 +81,8 @@ func (q *Queue) Wait() error {
 	return q.err
 }
 
-// Abort waits for the work in progress, and completes nothing. Later calls return cause.
+// Abort waits for the running work functions, and calls no more complete functions. Later calls
+// return cause.
 func (q *Queue) Abort(cause error) {
 	if q.err == nil {
 		q.err = cause

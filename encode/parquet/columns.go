@@ -8,7 +8,8 @@ import (
 	"github.com/apache/arrow-go/v18/parquet/file"
 )
 
-// batchBuffers holds one batch of values. The library copies them, so the buffers are reused.
+// batchBuffers holds one batch of values. The library copies the values, so the buffers can be
+// reused.
 type batchBuffers struct {
 	strings [batchRows]parquet.ByteArray
 	levels  [batchRows]int16
@@ -142,7 +143,8 @@ func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
 	names := e.scratch.names[:0]
 	for _, s := range e.group.spans {
 		name := e.rows.List.Partitions[s.part].Name
-		if len(names)+len(name) > cap(names) { // the batch still references the old buffer
+		// Start a new buffer when this one is full, because the batch still points into it.
+		if len(names)+len(name) > cap(names) {
 			names = make([]byte, 0, max(64<<10, len(name)))
 		}
 		names = append(names, name...)
@@ -160,7 +162,8 @@ func (e *encoder) writePartitions(c file.ColumnChunkWriter) error {
 	return t.flush()
 }
 
-// writeInts returns a function that writes a column whose values are derived from the spans.
+// writeInts returns a function that writes an integer column. valueAt computes the value for the
+// nth record of a span, which holds the records of one append in the row group.
 func (e *encoder) writeInts(valueAt func(s *span, nth int64) int64) func(file.ColumnChunkWriter) error {
 	return func(c file.ColumnChunkWriter) error {
 		to, ok := c.(*file.Int64ColumnChunkWriter)
@@ -229,8 +232,9 @@ func (e *encoder) writePayloads(c file.ColumnChunkWriter) error {
 	return t.copyFrom(e.payload, e.group.rows)
 }
 
-// copyFrom writes the next n values of s. It flushes at the end of each piece, because reading the
-// next piece invalidates the values.
+// copyFrom writes the next n values of s. The stream delivers its data in buffers (pieces), and
+// reading the next piece invalidates the values of the previous piece. So copyFrom flushes the
+// batch at the end of each piece.
 func (t *stringColumn) copyFrom(s *stream, n int) error {
 	for range n {
 		if len(s.piece) == 0 {

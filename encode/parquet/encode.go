@@ -11,36 +11,37 @@ import (
 	"queen/stages/record"
 )
 
-// encoder writes one object.
+// encoder writes one object. It reads the window's records from the log through two streams, ids
+// and payloads, which supply these columns:
 //
 //	ids      --> row group (spans, transaction ids) --> partition, offset, transaction_id, ts
 //	payloads -----------------------------------------> payload
 //
 // Invariants:
-//   - Each of the two streams makes one pass over the window, reading ahead while columns are
-//     written. The payloads of a row group are consumed after its other columns are written. So
-//     each body is read exactly twice, no matter where the groups end.
+//   - Each stream makes one pass over the window, and reads ahead while columns are written. The
+//     payloads of a row group are consumed after the group's other columns are written. So the two
+//     streams together read each record exactly twice, no matter where the groups end.
 //   - Where a group ends depends on its records alone. A record that does not fit stays in the
-//     stream.
-//   - Only the spans of a group and at most maxBufferedTxIDs bytes of its transaction ids are
-//     buffered. If a group has more, a third stream starts at its first record and supplies all
-//     transaction ids from there on.
+//     stream for the next group.
+//   - The encoder buffers only the spans of one group, and at most maxBufferedTxIDs bytes of
+//     transaction ids. If a group's ids need more, a third stream starts at the group's first
+//     record, and supplies the transaction ids for the rest of the object.
 type encoder struct {
 	rows    rows.Rows
 	w       *fileWriter
 	ids     idReader
 	payload *stream
-	txIDs   *stream // nil while they are buffered in the group
+	txIDs   *stream // the third stream; nil while group.txIDs buffers the ids
 	group   rowGroup
 	groups  int
-	written int64 // records
+	written int64 // records written so far
 	scratch batchBuffers
 }
 
 // rowGroup is the row group being collected.
 type rowGroup struct {
 	spans       []span
-	txIDs       []byte // in the values encoding (records.go); unused once there is a third stream
+	txIDs       []byte // length-prefixed ids (see records.go); unused once there is a third stream
 	rows        int
 	weight      int
 	firstAppend int // index of the append that contains the group's first record
@@ -48,7 +49,8 @@ type rowGroup struct {
 	nameBytes   int // size of a dictionary of the group's partition names
 }
 
-// span is the records of one append in a group.
+// span describes the records that one append contributes to a row group. An append is what one push
+// added to one partition, so the records share a timestamp and have consecutive offsets.
 type span struct {
 	ts    record.Micros
 	base  int64
@@ -97,7 +99,8 @@ func (e *encoder) close() {
 	}
 }
 
-// collectGroup fills the next group. It stays empty when all records are written.
+// collectGroup fills e.group with the next row group. The group stays empty if all records have
+// been written.
 func (e *encoder) collectGroup(ctx context.Context) error {
 	g := &e.group
 	*g = rowGroup{spans: g.spans[:0], txIDs: g.txIDs[:0]}

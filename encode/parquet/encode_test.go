@@ -18,8 +18,9 @@ import (
 	"queen/stages/record"
 )
 
-// If the transaction ids of a group exceed the buffer, a third stream supplies them. It starts
-// within an append and continues through the later groups.
+// If the transaction ids of a row group exceed their buffer, the encoder reads the records a third
+// time to get the ids. Here, that third read starts in the middle of an append, and continues to
+// the end of the window.
 func TestLongTransactionIDs(t *testing.T) {
 	w := &window{}
 	base := int64(0)
@@ -57,8 +58,7 @@ func TestLongTransactionIDs(t *testing.T) {
 	}
 }
 
-// All that producers send is read back unchanged, and the bytes are the same for any number of
-// readers.
+// Random windows are read back unchanged, and their bytes are the same for any number of readers.
 func TestRandomWindows(t *testing.T) {
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
@@ -83,8 +83,8 @@ var (
 	}
 )
 
-// randomWindow returns a window of odd names, ids and payloads, with appends of one record and of
-// many.
+// randomWindow returns a window with unusual names, transaction ids and payloads. Its appends have
+// between 1 and 300 records.
 func randomWindow(r *rand.Rand) *window {
 	w := &window{}
 	for _, name := range oddNames {
@@ -132,8 +132,8 @@ func (f *failingWriter) Write(p []byte) (int, error) {
 	return len(p) + f.left, f.err
 }
 
-// P42: Encode returns every error of the writer, at whatever byte it occurs. The library must not
-// swallow one.
+// Encode returns every error of the writer, at whatever byte it occurs. The Parquet library must
+// not hide the error.
 func TestWriterErrors(t *testing.T) {
 	w := &window{}
 	for i := range 21 {
@@ -165,8 +165,8 @@ func TestWriterErrors(t *testing.T) {
 	}
 }
 
-// Records that were not listed, or that changed since the first reading, fail the window before its
-// footer is written.
+// The window fails before its footer is written if the number of records differs from the listing,
+// or differs between the encoder's two reads.
 func TestRecordsAreCounted(t *testing.T) {
 	newWindow := func() *window {
 		w := &window{}

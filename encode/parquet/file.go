@@ -18,10 +18,10 @@ import (
 
 const magic = "PAR1"
 
-// fileWriter takes the place of the library's file.Writer, which compresses on one goroutine, and
-// writes the same bytes. The library still encodes values, pages and metadata. Pages are compressed
-// in parallel but must be written in order. So every step that writes to the object, or needs a
-// position in the object, goes through the queue.
+// fileWriter replaces the library's file.Writer, which compresses on only one goroutine. Both write
+// the same bytes, and the library still encodes the values, pages and metadata. fileWriter
+// compresses pages in parallel, but must write them in order. So every step that writes to the
+// object, or needs a position in the object, goes through the ordered queue.
 type fileWriter struct {
 	format   Format
 	codec    compress.Codec
@@ -117,7 +117,8 @@ type parallelPageWriter struct {
 	file *fileWriter
 }
 
-// smallPageBytes is the size up to which a page is not worth a task of its own.
+// smallPageBytes is the size up to which a page is compressed on the caller's goroutine, because a
+// background task would not pay off.
 const smallPageBytes = 32 << 10
 
 // pageBuffer holds a page that is compressed in the background.
@@ -144,7 +145,7 @@ func (p parallelPageWriter) WriteDataPage(page file.DataPage) (int64, error) {
 	case len(data) <= smallPageBytes:
 		data = w.compress(nil, data)
 		return 0, w.queue.Then(func() error { return write(data) })
-	case len(data) > pageBytes+pageSlack: // a large record: keep at most one such page in memory
+	case len(data) > pageBytes+pageSlack: // a large record: write it at once, to hold only one such page
 		if err := w.queue.Wait(); err != nil {
 			return 0, err
 		}

@@ -24,15 +24,15 @@ import (
 	"queen/stages"
 )
 
-// arrowVersion affects the output, so it is part of every encoder id. A test compares it with the
-// build.
+// arrowVersion is the version of arrow-go. The version affects the output, so it is part of every
+// encoder id. A test checks that the constant matches the build.
 const arrowVersion = "v18.8.0"
 
 // layoutVersion identifies the file layout in encoder ids. Increment it when page or row group
 // boundaries, an encoding or the footer change.
 const layoutVersion = "parquet/2"
 
-// writerID names the build family in manifests. It includes the major version of arrow-go.
+// writerID begins the `writer` field of manifests. It includes the major version of arrow-go.
 const writerID = "queen-s3/2.0.0 parquet/18 "
 
 // Format is Parquet with one codec.
@@ -63,10 +63,11 @@ func (Format) Name() string { return "parquet" }
 // Compression is the codec of all pages: zstd or snappy.
 func (f Format) Compression() string { return f.name }
 
-// Level is the codec's level as an intent records it, 0 for snappy, which has none.
+// Level is the compression level, as an intent records it. It is 0 for snappy, which has no levels.
 func (f Format) Level() int { return f.level }
 
-// Ext is the extension of keys. The compression is inside the object, so the name does not show it.
+// Ext is the extension of object keys. Parquet compresses inside the file, so the extension does
+// not show the compression.
 func (Format) Ext() string { return "parquet" }
 
 // ContentType is the media type of the object.
@@ -83,16 +84,19 @@ func (f Format) Encoder() string {
 		arrowVersion, f.id)
 }
 
-// Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers the
-// ids of a row group, the page being built or else the partition dictionary, the pages being
-// compressed, their compressors, and the buffers of the additional streams.
+// Memory is the peak memory for encoding one object, in bytes, excluding rows.Memory. It covers:
+//   - the transaction ids, offsets and timestamps of one row group;
+//   - the page that is being built, or the partition dictionary if that is larger;
+//   - the pages that are being compressed, and their compressors;
+//   - the buffers for reading the records more than once, and the footer.
 //
-// A record larger than a page needs up to eight times its size in addition (contract section 4):
-// the read buffer, the value buffer while it grows to the next power of two, the page, and the
-// compressed page.
+// A record larger than a page needs up to eight times its size in addition (contract section 4).
+// Such a record is held in the read buffer, in the library's value buffer (which grows to the next
+// power of two), in the page, and in the compressed page.
 func (f Format) Memory(workers int) int64 {
 	const page = pageBytes + pageSlack
-	ids := max(maxBufferedTxIDs, extraBuffers*rows.BufferBytes) // buffered, or read by the third stream
+	// Transaction ids are either buffered, or read from the log again through extra buffers.
+	ids := max(maxBufferedTxIDs, extraBuffers*rows.BufferBytes)
 	fixed := int64(ids + spansBytes + max(3*page, dictionaryMemory) + footerMemory + extraBuffers*rows.BufferBytes)
 	compressor := pagecodec.Memory + codec.ZstdTables(f.level)
 	if workers <= 1 {
@@ -101,9 +105,9 @@ func (f Format) Memory(workers int) int64 {
 	return fixed + int64(workers+1)*compressor + int64(ordered.MaxPending(workers))*2*page
 }
 
-// Encode writes the rows to w as one object. If they are out of order, it fails before writing
-// anything. Only the caller's goroutine writes to w. After an error, the caller must discard the
-// output.
+// Encode writes the rows to w as one object. If the rows are out of order, Encode fails before
+// writing anything. Only the caller's goroutine writes to w. After an error, the caller must
+// discard the output.
 func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.Stats, error) {
 	stats, err := r.Check()
 	if err != nil {
@@ -113,7 +117,7 @@ func (f Format) Encode(ctx context.Context, w io.Writer, r rows.Rows) (stages.St
 	// The library reports some errors by panicking, which must fail only this window.
 	err = stages.CatchPanic(func() error { return encode(ctx, f, o, r) })
 	if o.err != nil {
-		err = o.err // the library may have dropped or replaced it
+		err = o.err // the library may have dropped or replaced the write error
 	}
 	if err != nil {
 		return stages.Stats{}, err

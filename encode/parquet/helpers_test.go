@@ -25,7 +25,8 @@ type window struct {
 	parts  []record.Partition
 }
 
-// add appends one push to the partition called name, which must come after all earlier ones.
+// add appends one push to the named partition. Partitions must be added in the order of their
+// names.
 func (w *window) add(name string, ts record.Micros, base int64, records ...record.Record) {
 	if len(w.parts) == 0 || w.parts[len(w.parts)-1].Name != name {
 		w.parts = append(w.parts, record.Partition{ID: record.PartitionID(len(w.parts) + 1), Name: name})
@@ -94,7 +95,8 @@ func groupsOf(t testing.TB, object []byte) (out []int64) {
 	return out
 }
 
-// roundTrip reads an object back and reports where it differs from its window.
+// roundTrip decodes an object, and fails the test at the first record that differs from the window
+// w.
 func roundTrip(t testing.TB, f Format, w *window, object []byte) {
 	t.Helper()
 	next, stop := iter.Pull2(decodetest.Decode(f, bytes.NewReader(object)))

@@ -13,12 +13,13 @@ import (
 
 // Limits of row groups and pages. They affect the output, so they must not depend on the node.
 const (
-	// A row group ends at groupRows records, or before the record that would take its weight
-	// (record.Weight) above groupWeight. It has at least one record.
+	// A row group ends at groupRows records, or before the record that would take the group's
+	// weight above groupWeight. The weight is roughly the uncompressed size in bytes
+	// (record.Weight). A group has at least one record.
 	groupRows   = 100_000
 	groupWeight = 16 << 20
-	// A page ends at pageRows values, or before the value that would take its PLAIN size above
-	// pageBytes. It has at least one value.
+	// A page ends at pageRows values, or before the value that would take the page's size in the
+	// PLAIN encoding above pageBytes. A page has at least one value.
 	pageRows  = 20_000
 	pageBytes = 1 << 20
 	// dictionaryBytes limits the PLAIN size of a group's partition dictionary. A group with a
@@ -37,9 +38,9 @@ const (
 	maxBufferedTxIDs = 4 << 20
 	spansBytes       = groupRows * (32 + 8) // one span per append, plus a quarter for slice growth
 	pageSlack        = 64 << 10             // definition levels, and codec overhead for incompressible data
-	extraBuffers     = 2                    // of the id stream, in addition to rows.Memory
-	// dictionaryMemory is the library's dictionary in the worst case: full of short, distinct
-	// names.
+	extraBuffers     = 2                    // buffers for reading the ids, in addition to rows.Memory
+	// dictionaryMemory is the memory of the library's dictionary in the worst case, when the
+	// dictionary is full of short, distinct names.
 	dictionaryMemory = 8 << 20
 	footerMemory     = 2 << 20 // 4 KiB per row group, until the footer is written
 	maxGroups        = 1<<15 - 1

@@ -53,9 +53,9 @@ group 0: 3 rows
 	}
 }
 
-// The footer has both converted and logical types, because some readers support only one: without
-// UTF8, their string comparisons never match. The root has no repetition, because some readers
-// reject one.
+// The footer has both converted and logical types, because some readers support only one of the
+// two. For example, without the converted type UTF8, string comparisons never match in such
+// readers. The schema's root has no repetition type, because some readers reject it there.
 func TestAnnotations(t *testing.T) {
 	w := &window{}
 	w.add("a", 10, 0, repeatRecord(1, "t", "1")...)
@@ -82,8 +82,8 @@ payload: repetition true, converted true UTF8, logical true
 	}
 }
 
-// describe prints the metadata of a file. A page is type:encoding:values, where type 0 is a
-// dictionary and 1 a data page of version 1.
+// describe prints the metadata of a file. It prints each page as type:encoding:values. Type 0 is a
+// dictionary page, and type 1 is a data page of version 1.
 func describe(t *testing.T, object []byte) string {
 	t.Helper()
 	f := openObject(t, object)
@@ -159,11 +159,12 @@ func pagesOf(t *testing.T, f *file.Reader, g, c int) (out []pageInfo) {
 	return out
 }
 
-// The records alone decide where row groups end, not the appends or the way they are read.
+// Where a row group ends depends only on the records. It does not depend on how they are split into
+// appends, or on the number of readers.
 func TestRowGroupsDependOnlyOnRecords(t *testing.T) {
-	const one = groupWeight - 64 - 1 - 1 // the payload of a record that fills a group
+	const one = groupWeight - 64 - 1 - 1 // the payload size at which one record fills a group
 	for name, c := range map[string]struct {
-		appends []int // number of records in each
+		appends []int // number of records in each append
 		payload string
 		groups  []int64
 	}{
@@ -198,8 +199,8 @@ func TestRowGroupsDependOnlyOnRecords(t *testing.T) {
 	}
 }
 
-// A page ends before a value that would take it above 1 MiB, or at 20,000 values. Each chunk has
-// one encoding.
+// A page ends at 20,000 values, or before a value that would take it above 1 MiB. All pages of a
+// column chunk have the same encoding.
 func TestPagesRespectLimits(t *testing.T) {
 	w := &window{}
 	for i := range 30 {
@@ -240,7 +241,8 @@ func TestPagesRespectLimits(t *testing.T) {
 	roundTrip(t, zstd(), w, mustEncode(t, zstd(), w.rows(3)))
 }
 
-// The statistics of each group match its values, although the buffers of the values are reused.
+// The statistics of each row group match the group's values, although the encoder reuses the
+// buffers that held the values.
 func TestStatistics(t *testing.T) {
 	w := &window{}
 	for p := range 3_000 {
@@ -268,8 +270,9 @@ func TestStatistics(t *testing.T) {
 	}
 }
 
-// A window with an empty or too long partition name has no statistics of names. The library ignores
-// an empty name when it looks for the lowest one, and drops a bound that is too long.
+// If a partition name is empty or too long, the file has no statistics of partition names. The
+// library would ignore an empty name when it computes the minimum, and would drop a minimum or
+// maximum that is too long.
 func TestNamesWithoutStatistics(t *testing.T) {
 	for name, w := range map[string]*window{"empty": {}, "long": {}} {
 		if name == "empty" {
@@ -289,8 +292,9 @@ func TestNamesWithoutStatistics(t *testing.T) {
 	}
 }
 
-// A group whose names exceed the limit of the dictionary is written without one. A chunk with both
-// would list its encodings in random order.
+// If the partition names of a row group do not fit into a dictionary, the group uses no dictionary
+// at all. A column chunk with both dictionary pages and plain pages would list its encodings in
+// random order.
 func TestOversizedDictionaryFallsBackToPlain(t *testing.T) {
 	for _, c := range []struct {
 		partitions int

@@ -13,8 +13,8 @@ import (
 	"queen/stages/record"
 )
 
-// blockingWriter lets some bytes through and then blocks until it is released. After that it takes
-// the rest.
+// blockingWriter accepts pass bytes, and then blocks until the channel wait is closed. After that,
+// it accepts the rest.
 type blockingWriter struct {
 	pass int
 	wait chan struct{}
@@ -28,7 +28,8 @@ func (s *blockingWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// incompressibleWindow returns a window with this number of appends, whose text does not compress.
+// incompressibleWindow returns a window of random transaction ids and payloads. txID and payload
+// are their sizes in bytes. If names is set, each append has its own partition.
 func incompressibleWindow(appends, records, txID, payload int, names bool) *window {
 	r := rand.NewChaCha8([32]byte{1})
 	fill := func(n int) []byte {
@@ -51,8 +52,8 @@ func incompressibleWindow(appends, records, txID, payload int, names bool) *wind
 	return w
 }
 
-// peakMemory encodes w once for each of passes, blocking the upload after that many bytes, and
-// returns the largest live heap seen.
+// peakMemory encodes w once for each element of passes, and blocks the output after that many
+// bytes. It returns the largest growth of the live heap that it measured.
 func peakMemory(t *testing.T, w *window, readers int, passes ...int) (peak int64) {
 	for _, pass := range passes {
 		synctest.Test(t, func(t *testing.T) {
@@ -75,8 +76,8 @@ func peakMemory(t *testing.T, w *window, readers int, passes ...int) (peak int64
 	return peak
 }
 
-// Encoding takes no more memory than Memory and rows.Memory say, wherever the upload blocks. The
-// memory of the records themselves belongs to the test.
+// Wherever the upload blocks, encoding takes no more memory than Memory plus rows.Memory. The
+// test's own copy of the records is not counted.
 func TestMemoryMatchesEstimate(t *testing.T) {
 	const readers = 4
 	for _, c := range []struct {
@@ -98,7 +99,7 @@ func TestMemoryMatchesEstimate(t *testing.T) {
 	}
 }
 
-// A record of the maximum size of a push takes at most eight times its size in addition (contract
+// A very large record needs at most eight times its size, in addition to the usual memory (contract
 // section 4).
 func TestMemoryOfALargeRecord(t *testing.T) {
 	const size = 32<<20 + 1<<10

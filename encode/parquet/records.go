@@ -10,7 +10,8 @@ import (
 	"queen/stages/record"
 )
 
-// A stream carries records in one of two internal encodings, which never leave the process:
+// A stream (stream.go) carries records in buffers, called pieces. It uses one of two internal
+// encodings, which never leave the process:
 //
 //	ids     per append: timestamp (8 bytes), base offset (8), count (4); then per record:
 //	        transaction id length (uvarint), payload length (uvarint), transaction id
@@ -25,7 +26,7 @@ const appendHeaderBytes = 8 + 8 + 4
 // streamFormatter checks the records of an append against its header, and encodes them.
 type streamFormatter struct {
 	reserve   rows.ReserveFunc
-	yield     func(record.Record, error) bool // appendRecord, bound once to avoid an allocation per append
+	yield     func(record.Record, error) bool // appendRecord, stored here to avoid an allocation per append
 	encode    func(record.Record) error       // appends a record to dst
 	dst       []byte
 	h         *record.Header
@@ -95,8 +96,9 @@ func newIDFormatter(reserve rows.ReserveFunc) rows.Formatter {
 	return f
 }
 
-// valueFormatter returns a constructor of formatters for the values encoding. field selects the
-// value, and may build it in scratch, which is private to each worker.
+// valueFormatter returns a constructor of formatters for the values encoding. The function field
+// returns the value to encode for a record. It may build that value in scratch, a buffer that is
+// private to each worker.
 func valueFormatter(field func(rec *record.Record, scratch *[]byte) []byte) func(rows.ReserveFunc) rows.Formatter {
 	return func(reserve rows.ReserveFunc) rows.Formatter {
 		f := &streamFormatter{reserve: reserve}
@@ -154,7 +156,7 @@ func (s *stream) nextValue() (v []byte, err error) {
 type idRecord struct {
 	appendIndex int // index of its append in the window
 	index       int // index within its append
-	remaining   int // records of the append that come after it
+	remaining   int // records that follow it in the same append
 	ts          record.Micros
 	offset      int64
 	txID        []byte // valid until the next record is read
@@ -165,7 +167,7 @@ type idRecord struct {
 type idReader struct {
 	s      *stream
 	last   idRecord
-	unread bool // last was put back
+	unread bool // if set, next returns last again
 }
 
 // next reads the next record into last. It returns io.EOF at the end of the stream.

@@ -8,18 +8,20 @@ import (
 	"queen/stages"
 )
 
-// stream is one sequential pass over the bodies of a window. It adapts rows.Pump, which pushes
-// data, to the column writers, which pull it. Read-ahead is bounded by the pump's buffers.
+// stream is one sequential pass over the records of a window. It adapts rows.Pump, which pushes
+// data, to the column writers, which pull data. The pump delivers one buffer (a piece) at a time,
+// and reads ahead only until its buffers are full.
 type stream struct {
-	pieces chan []byte   // from the pump, in order; closed when it has ended
+	pieces chan []byte   // the pump's output, in order; closed when the pump has ended
 	free   chan struct{} // signals that the current piece has been consumed
-	err    error         // of the pump, once pieces is closed
-	held   bool          // the pump waits for free
+	err    error         // the pump's error; valid once pieces is closed
+	held   bool          // set while the pump waits for a signal on free
 	piece  []byte        // the unread part of the current piece
 	cancel context.CancelFunc
 }
 
-// openStream starts to read the rows as f formats them. The stream must be closed.
+// openStream starts to read the rows, and encodes them with the formatters that f creates. The
+// caller must close the stream.
 func openStream(ctx context.Context, r rows.Rows, f func(rows.ReserveFunc) rows.Formatter) *stream {
 	ctx, cancel := context.WithCancel(ctx)
 	s := &stream{pieces: make(chan []byte), free: make(chan struct{}, 1), cancel: cancel}

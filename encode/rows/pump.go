@@ -14,13 +14,13 @@ const (
 	// taskTargetBytes is the target size of a task's formatted rows, small enough that almost every
 	// task fits in one buffer.
 	taskTargetBytes = 1 << 20
-	// lineOverhead estimates the bytes of a line beyond the record's weight (record.Weight): field
-	// names, timestamp and offset. It is used only to size tasks and buffers.
+	// lineOverhead estimates how many bytes a line adds to the record's size (record.Weight), for
+	// the field names, timestamp and offset. It is used only to size tasks and buffers.
 	lineOverhead = 40
 )
 
-// Memory is the peak memory of Pump in bytes: one buffer per reader, and the buffer that is being
-// written. At most one record that is larger than a buffer is held in addition.
+// Memory is the peak memory of Pump in bytes: one buffer for each worker that reads, and the buffer
+// that is being written. In addition, Pump may hold one record that is larger than a buffer.
 func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 
 // ReserveFunc returns a buffer with capacity for n more bytes: either dst itself, or an empty
@@ -28,10 +28,10 @@ func Memory(readers int) int64 { return int64(max(readers, 1)+1) * BufferBytes }
 // formatter must return that error.
 type ReserveFunc func(dst []byte, n int) ([]byte, error)
 
-// Formatter appends the encoding of one append to dst. Each worker has its own Formatter, which may
-// therefore keep scratch space. Append must check that the body has exactly the records that the
-// header declares, and must reserve space for each record with its ReserveFunc. h is valid until
-// Append returns.
+// Formatter encodes the records of one append (what one push added to one partition), and adds the
+// result to dst. Each worker has its own Formatter, which may therefore keep scratch space. Append
+// must check that the body has exactly the records that the header declares, and must reserve space
+// for each record with its ReserveFunc. h is valid until Append returns.
 type Formatter interface {
 	Append(dst []byte, name string, h *record.Header, body record.Body) ([]byte, error)
 }
@@ -43,11 +43,11 @@ type Formatter interface {
 //   - Appends are split deterministically into tasks of about 1 MiB of formatted output.
 //   - Workers check the order of appends within a task; the caller's goroutine checks it between
 //     tasks.
-//   - A worker formats its task into its own buffer. When the buffer is full or the task ends, it
-//     waits until all earlier tasks are written, then swaps the buffer for the one written last. So
-//     there are always Workers+1 buffers, and no worker waits for a free one.
-//   - A record larger than a buffer is formatted only after everything before it is written, so at
-//     most one is in memory.
+//   - A worker formats its task into its own buffer. When the buffer is full or the task ends, the
+//     worker waits until all earlier tasks are written. It then hands over its buffer, and receives
+//     the buffer that was written last. So Workers+1 buffers are always enough.
+//   - A record larger than a buffer is formatted only after all earlier output is written, so at
+//     most one such record is in memory.
 //   - Only the caller's goroutine writes to w, in task order. Workers also take tasks in order, so
 //     the task to be written next always has a worker.
 //   - The first error from a worker, w or ctx stops everything and is returned.
@@ -76,9 +76,9 @@ func Pump(ctx context.Context, w io.Writer, r Rows, newFormatter func(ReserveFun
 // task is a range of consecutive appends that one worker formats.
 type task struct {
 	appends     []record.Append
-	first, last sortKey    // of its first and last append, set by the worker
+	first, last sortKey    // keys of the first and last append, set by the worker
 	prefetched  byte       // keeps the compiler from removing the loads in prefetchNames
-	pieces      chan piece // its formatted rows, in order
+	pieces      chan piece // the formatted rows, in order
 }
 
 // piece is one buffer of a task's formatted rows.
@@ -89,18 +89,21 @@ type piece struct {
 
 type pump struct {
 	rows        Rows
-	taskBytes   int64 // frame bytes per task
+	taskBytes   int64 // size of a task's input, in bytes as stored in the log
 	bufferBytes int   // capacity of each buffer
 	tasks       chan *task
-	written     chan []byte // returns the last written buffer (nil at first) to the worker that sent a piece
+	// written gives a worker a free buffer in exchange for each piece. The free buffer is the one
+	// that was written last, or nil at first.
+	written chan []byte
 	// oversized holds a record that is larger than a buffer. Only the worker whose task is being
 	// written may use this buffer.
 	oversized []byte
 	fail      context.CancelCauseFunc
 }
 
-// chooseSizes sets the task and buffer sizes. Frames of small records grow severalfold when
-// formatted.
+// chooseSizes sets the task and buffer sizes. Tasks are cut by the size of their frames (appends as
+// stored in the log), but small records grow severalfold when formatted. So the task size is scaled
+// down by the expected growth.
 func (p *pump) chooseSizes() {
 	var frames int64
 	for i := range p.rows.Appends {
@@ -111,7 +114,8 @@ func (p *pump) chooseSizes() {
 	p.bufferBytes = int(min(BufferBytes, lines+lines/4+4<<10)) // small windows get small buffers
 }
 
-// dispatch keeps up to maxInFlight tasks with the workers, and writes their output in order.
+// dispatch hands tasks to the workers, at most maxInFlight at a time, and writes the tasks' output
+// in order.
 func (p *pump) dispatch(ctx context.Context, w io.Writer, maxInFlight int) error {
 	rest := p.rows.Appends
 	free := make([]*task, maxInFlight)
@@ -172,7 +176,9 @@ func (o *taskWriter) write(ctx context.Context, t *task) error {
 			return context.Cause(ctx)
 		}
 		if cap(next.out) <= o.p.bufferBytes { // the oversized buffer is not swapped
-			o.p.written <- o.spare // must come first: the worker waits for this without watching ctx
+			// Send the spare buffer before any return, because the worker waits for it without
+			// watching ctx.
+			o.p.written <- o.spare
 			o.spare = next.out[:0]
 		}
 		if ctx.Err() != nil {

@@ -13,15 +13,16 @@ import (
 	"queen/stages/record"
 )
 
-// Rows is the content of one object: its appends, in the order of the object, and how to get their
-// bodies.
+// Rows is the content of one object: a sorted list of appends, and a function that reads their
+// records. An append is the records that one push added to one partition.
 type Rows struct {
 	// Appends come from the listing, and are sorted by (partition name bytes, timestamp, offset).
 	// An encoder rejects any other order.
 	Appends []record.Append
 	List    *record.Listing // its Partitions are sorted by name
-	// Read calls into once for each append in the order given, as sinkapi.Log.Bodies does. Several
-	// goroutines call Read at the same time.
+	// Read reads the body (the records) of each append, and passes it to the callback into, in the
+	// order of appends. sinkapi.Log.Bodies does the same. Several goroutines call Read at the same
+	// time.
 	Read func(ctx context.Context, appends []record.Append, into func(i int, body record.Body) error) error
 	// Workers is how many goroutines read bodies, and how many compress; at least 1. It does not
 	// affect the output.
@@ -30,13 +31,13 @@ type Rows struct {
 	Queue, Tenant string
 }
 
-// ErrOrder is wrapped by the errors for appends out of order: a bug in the sorting, not in the
-// data.
+// ErrOrder is wrapped by every error about appends that are out of order. It indicates a bug in the
+// sorting, not bad data.
 var ErrOrder = errors.New("appends out of order")
 
-// Check verifies the order of the appends as far as the listing shows it, and returns the
-// statistics for the manifest. It reads no bodies; timestamps and offsets are checked later, as the
-// frames are read (see sortKey).
+// Check verifies that the appends are sorted by partition name and log position, and returns the
+// statistics for the manifest. It reads nothing from the log. Timestamps and offsets are checked
+// later, when each append is read (see sortKey).
 func (r Rows) Check() (stages.Stats, error) {
 	s := stages.Stats{Records: r.List.Records, MinTS: r.List.MinTS, MaxTS: r.List.MaxTS}
 	var prev record.Append
@@ -76,8 +77,8 @@ type sortKey struct {
 	base, end int64
 }
 
-// advance checks that the append with header h, of the named partition, may follow s, and moves s
-// to it.
+// advance checks that the append with header h, of the named partition, may follow s. It then sets
+// s to the key of that append.
 func (s *sortKey) advance(name string, h *record.Header) error {
 	key := sortKey{
 		valid:     true,

@@ -33,7 +33,8 @@ func (w *worker) work(ctx context.Context) {
 // names are scattered in memory, and loading them together overlaps the cache misses.
 const prefetchBatch = 32
 
-// prefetchNames loads a byte of the names of the next appends.
+// prefetchNames loads the first byte of each partition name in the batch that starts at append i,
+// to bring the names into the CPU cache.
 func (t *task) prefetchNames(parts []record.Partition, i int) {
 	for _, a := range t.appends[i:min(i+prefetchBatch, len(t.appends))] {
 		if name := parts[a.Partition].Name; name != "" {
@@ -112,7 +113,8 @@ func (w *worker) reserve(ctx context.Context, dst []byte, n int) ([]byte, error)
 	return w.pump.oversized[:0], nil
 }
 
-// flush hands out to the writer. It blocks until all earlier output is written.
+// flush passes the buffer out to the goroutine that writes the output. It blocks until all earlier
+// output is written.
 func (w *worker) flush(ctx context.Context, out []byte, end bool) error {
 	select {
 	case w.task.pieces <- piece{out: out, end: end}:
