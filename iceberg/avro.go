@@ -10,8 +10,9 @@ import (
 	"github.com/twmb/avro"
 )
 
-// This file has the two kinds of Avro files, with the fields of the Iceberg specification that we
-// fill in. Readers find fields by their ids.
+// This file defines Iceberg's two kinds of Avro files: manifest files and manifest lists. The
+// schemas have only those fields of the specification that Queen fills in. Readers find the fields
+// by their ids.
 
 const entrySchema = `{"type":"record","name":"manifest_entry","fields":[` +
 	`{"name":"status","type":"int","field-id":0},` +
@@ -48,7 +49,7 @@ const (
 // manifestEntry is one data object in a manifest file.
 type manifestEntry struct {
 	Status       int32    `avro:"status"`
-	Snapshot     int64    `avro:"snapshot_id"` // version that added the object, like the next two fields
+	Snapshot     int64    `avro:"snapshot_id"` // this and the next two fields are the version that added the object
 	Sequence     int64    `avro:"sequence_number"`
 	FileSequence int64    `avro:"file_sequence_number"`
 	File         dataFile `avro:"data_file"`
@@ -121,7 +122,7 @@ type manifestFile struct {
 	AddedRecords    int64              `avro:"added_rows_count"`
 	ExistingRecords int64              `avro:"existing_rows_count"`
 	DeletedRecords  int64              `avro:"deleted_rows_count"`
-	Partitions      []partitionSummary `avro:"partitions"` // one, for ts_day
+	Partitions      []partitionSummary `avro:"partitions"` // has one element, for ts_day
 }
 
 type partitionSummary struct {
@@ -133,7 +134,7 @@ type partitionSummary struct {
 
 func (m *manifestFile) files() int64 { return int64(m.AddedFiles) + int64(m.ExistingFiles) }
 
-// startsBefore reports whether the manifest may have an object of a day before the given day.
+// startsBefore reports whether the manifest file may list an object from before the given day.
 func (m *manifestFile) startsBefore(day int32) bool {
 	return len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 ||
 		int32(binary.LittleEndian.Uint32(m.Partitions[0].Lower)) < day
@@ -150,7 +151,8 @@ type container struct {
 // syncMarker takes the place of the 16 random bytes that follow the header and each block.
 const syncMarker = "queen-iceberg-v1"
 
-// newContainer takes the keys and values of the header, alternating.
+// newContainer returns the container for a schema. metadata has further keys and values for the
+// header, in alternation.
 func newContainer(schema string, metadata ...string) container {
 	metadata = append([]string{"avro.schema", schema, "avro.codec", "null", "format-version", "2"}, metadata...)
 	header := binary.AppendVarint([]byte("Obj\x01"), int64(len(metadata)/2))

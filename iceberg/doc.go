@@ -20,7 +20,7 @@ import (
 	"queen/stages/record"
 )
 
-// Lake is the bucket, as far as one table needs it.
+// Lake is the part of a bucket's API that one table needs.
 type Lake interface {
 	// Get reads an object, and fails if it has more than limit bytes. A missing object is not an
 	// error.
@@ -28,13 +28,13 @@ type Lake interface {
 	Put(ctx context.Context, key, contentType string, data []byte) error
 	// ListKeys yields the keys that begin with prefix.
 	ListKeys(ctx context.Context, prefix string) iter.Seq2[string, error]
-	// Window returns window k of the queue, or nil if it has no manifest.
+	// Window returns window k of the queue, or nil if that window has no manifest.
 	Window(ctx context.Context, k uint64) (*Window, error)
 	// NextWindow returns the first window after k that has a manifest, or 0.
 	NextWindow(ctx context.Context, k uint64) (uint64, error)
 }
 
-// Window is what the manifest of a window says.
+// Window is the content of a window's manifest.
 type Window struct {
 	Start, End   record.Micros
 	Format       string
@@ -42,7 +42,7 @@ type Window struct {
 	MinTS, MaxTS record.Micros // valid if there are records
 	// Objects yields the data objects in the order of the manifest. It may read from the bucket.
 	Objects iter.Seq2[Object, error]
-	// Memory is how many bytes the Window holds, at most MaxWindowMemory.
+	// Memory is the size of this Window in memory, in bytes. It is at most MaxWindowMemory.
 	Memory int64
 }
 
@@ -53,7 +53,8 @@ const MaxWindowMemory = 1 << 20
 type Object struct {
 	Key            string
 	Bytes, Records int64
-	// PerPartition means that all records are of Partition, from FirstOffset to LastOffset.
+	// PerPartition is set if all records belong to Partition, with offsets from FirstOffset to
+	// LastOffset.
 	PerPartition            bool
 	Partition               string
 	FirstOffset, LastOffset int64

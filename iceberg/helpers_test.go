@@ -20,8 +20,9 @@ import (
 
 const pointerKey = "s3:default:orders:committed"
 
-// fixture is the lake and the KV store of the queue orders. It fails the test if a key other than
-// the hint is ever sent with two different bodies.
+// fixture is a fake bucket and KV store for the queue "orders". It fails the test if any key is
+// sent with two different bodies. The exception is the hint (version-hint.text), which is
+// overwritten.
 type fixture struct {
 	t       testing.TB
 	table   Table
@@ -35,7 +36,7 @@ type fixture struct {
 	// intercept, if set, is called in place of each request to the lake or the KV store.
 	intercept     func(request func()) error
 	notices       []string
-	requests, put int // put is in bytes
+	requests, put int // the number of requests, and the bytes sent in PUTs
 }
 
 func newFixture(t testing.TB) *fixture {
@@ -54,7 +55,8 @@ func (f *fixture) manifestKey(k uint64) string {
 	return fmt.Sprintf("queen/_queen/tenant=%s/queue=orders/windows/%010d.json", f.table.Tenant, k)
 }
 
-// commit commits a window of this length with objects of ten records. Several are per partition.
+// commit commits a window of the given length and number of objects. Each object has ten records.
+// If there are several objects, each belongs to one partition.
 func (f *fixture) commit(format string, length time.Duration, objects int) {
 	f.k++
 	w := &Window{Start: f.clock, End: f.clock.Add(length), Format: format, Records: int64(10 * objects)}
@@ -120,7 +122,7 @@ func (f *fixture) publisher() *Publisher {
 	}
 }
 
-// tryPublish steps until the table has caught up.
+// tryPublish calls Step until the table has caught up or Step fails.
 func (f *fixture) tryPublish() error {
 	for range 1000 {
 		if caughtUp, err := f.publisher().Step(f.t.Context()); caughtUp || err != nil {
@@ -151,8 +153,8 @@ func (f *fixture) entry() sinkapi.Table {
 	return table
 }
 
-// check checks all versions, and that the hint and the entry name one with the last window and
-// these records.
+// check validates all versions of the table. The hint and the KV entry must name the same version.
+// That version must end with the last committed window, and have the given number of records.
 func (f *fixture) check(records int64) {
 	f.t.Helper()
 	heads, err := tabletest.Check(f)

@@ -12,7 +12,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The ids of the columns that have bounds. Parquet files carry the same ids.
+// The ids of the columns whose minimum and maximum (bounds) are recorded in manifest files. Parquet
+// files carry the same ids.
 const (
 	partitionColumn = 1
 	offsetColumn    = 2
@@ -91,7 +92,8 @@ type logEntry struct {
 
 const droppedBeforeProperty = "queen.dropped-before"
 
-// summaryFields returns the numbers of v by their names in the summary of a snapshot.
+// summaryFields returns pointers to the numeric fields of v, keyed by their names in a snapshot's
+// summary.
 func summaryFields(v *sinkapi.TableVersion) map[string]any {
 	return map[string]any{
 		"total-records":          &v.Records,
@@ -106,7 +108,8 @@ func summaryFields(v *sinkapi.TableVersion) map[string]any {
 	}
 }
 
-// queenProperties returns what both the table's properties and the snapshot's summary say about v.
+// queenProperties returns the queen.* values of v. They appear both in the table's properties and
+// in the snapshot's summary.
 func queenProperties(v sinkapi.TableVersion) map[string]string {
 	properties := map[string]string{
 		"queen.k":                strconv.FormatUint(v.K, 10),
@@ -155,7 +158,8 @@ func (t Table) newSnapshot(base, v sinkapi.TableVersion) snapshot {
 	}
 }
 
-// encodeMetadata returns the metadata file of version v, whose snapshot is the last one.
+// encodeMetadata returns the metadata file of version v. The last element of snapshots must be v's
+// snapshot.
 func (t Table) encodeMetadata(v sinkapi.TableVersion, snapshots []snapshot) ([]byte, error) {
 	m := metadata{
 		FormatVersion:   2,
@@ -186,9 +190,9 @@ func (t Table) encodeMetadata(v sinkapi.TableVersion, snapshots []snapshot) ([]b
 	return sinkapi.MarshalEntry(m) // encoding/json sorts the keys of maps
 }
 
-// CheckMetadata returns an error unless file is a metadata file of that version. A tenant can point
-// its sink at any HTTP service, and the catalog must not pass that service's responses on to
-// clients.
+// CheckMetadata returns an error unless file is a metadata file of the given version. A tenant can
+// point its sink at any HTTP service instead of S3. The REST catalog uses this check so that it
+// never passes such a service's responses on to clients.
 func (t Table) CheckMetadata(file []byte, version int64) error {
 	if _, _, err := parseMetadata(file, version); err != nil {
 		return t.unreadable(t.MetadataKey(version), err)
@@ -196,7 +200,8 @@ func (t Table) CheckMetadata(file []byte, version int64) error {
 	return nil
 }
 
-// parseMetadata returns the metadata file of a version, and what its snapshot says.
+// parseMetadata parses the metadata file of a version. It also returns the values in the summary of
+// the file's last snapshot.
 func parseMetadata(file []byte, version int64) (*metadata, sinkapi.TableVersion, error) {
 	var m metadata
 	v := sinkapi.TableVersion{Version: version}

@@ -18,17 +18,19 @@ const (
 	versionBits = 48
 )
 
-// Publisher moves the table of one queue towards its commit pointer. It keeps no state: each step
-// starts from the KV entries and the bucket.
+// Publisher adds the committed windows of one queue to the queue's table, up to the commit pointer.
+// It keeps no state: each step starts from the bucket, the commit pointer and the table's entry in
+// the KV store.
 //
 // Invariants:
 //
-//  1. A version is written only after an intent for its number is stored in the table's entry. No
-//     number is used for two intents, so all publishers that write a key write the same bytes.
-//  2. The entry changes only by compare-and-set on the version at which it was read. This fences a
-//     publisher that is out of date, so several may run at once, on any nodes.
-//  3. An intent names only committed windows, and starts after the last published one.
-//  4. The entry publishes a version after all its files and the hint are written.
+//  1. A version is written only after an intent with that version number is stored in the entry.
+//     No number is used for two intents, so all publishers that write a key write the same bytes.
+//  2. The entry changes only by compare-and-set. A publisher that has read an outdated entry
+//     therefore cannot change it, and several publishers may run at once, on any nodes.
+//  3. An intent names only committed windows, and starts after the last published window.
+//  4. The entry marks a version as published only after the version's files and the hint are
+//     written.
 //
 // The hint (version-hint.text) names the current version, and is the only file that is ever
 // overwritten with different bytes. A late PUT can set the hint back to an older version. That
@@ -37,32 +39,33 @@ type Publisher struct {
 	Table      Table
 	Lake       Lake
 	KV         sinkapi.KV
-	PointerKey string // of the queue's commit pointer
-	// WithMemory calls fn while bytes are reserved for it.
+	PointerKey string // KV key of the queue's commit pointer
+	// WithMemory reserves the given number of bytes, calls fn, and releases the reservation.
 	WithMemory func(ctx context.Context, bytes int64, fn func(context.Context) error) error
-	// Hook is called after each PUT of a version, with the name of a crash point.
+	// Hook is called after each PUT of a version. point names the step, so that a test can simulate
+	// a crash there.
 	Hook func(point string)
-	// Notice is called with a message for the log when the table is built again, or continued from
-	// a version that the broker did not know.
+	// Notice is called with a message to log, in two cases: the table is built again, or it
+	// continues from a version that the broker did not know.
 	Notice func(message string)
 }
 
-// state is the KV entries of a queue, as read at one time.
+// state holds the table's entry and the queue's commit pointer, which are read together.
 type state struct {
 	sinkapi.Table
 	entryVersion uint64          // 0 if the table has no entry
 	pointer      sinkapi.Pointer // K is 0 if no window is committed
 }
 
-// errChanged means that the next step has to start from the entry as it is now, usually because
-// another publisher has changed it.
+// errChanged means that the entry must be read again before the next step, usually because another
+// publisher has changed the entry.
 var errChanged = errors.New("the entry has changed")
 
 // EntryKey returns the KV key of the table's entry.
 func (t Table) EntryKey() string { return sinkapi.TableKeyPrefix + sinkapi.TableName(t.Queue) }
 
 // Step publishes at most one version. It reports whether the table has caught up with the commit
-// pointer as it was at the start; otherwise Step should be called again.
+// pointer that Step read at its start. If not, the caller should call Step again.
 func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	s, err := p.load(ctx)
 	if err != nil {
@@ -71,7 +74,8 @@ func (p *Publisher) Step(ctx context.Context) (caughtUp bool, err error) {
 	if s.pointer.K == 0 {
 		return true, nil
 	}
-	if s.Location != p.Table.Location() { // the first version, or another bucket or prefix
+	// The locations differ if the table is new, or if the bucket or prefix has changed.
+	if s.Location != p.Table.Location() {
 		s.Location = p.Table.Location()
 		s.reset()
 	}
@@ -98,7 +102,8 @@ func (p *Publisher) DropDays(ctx context.Context, date string, dryRun bool) (rec
 		}
 		switch {
 		case s.Published.DroppedBefore >= date && s.Published.K >= min(first.Published.K, s.pointer.K):
-			// The second condition is false while a table that had lost a file is built again.
+			// The second condition waits for a rebuild to finish. A table is built again from its
+			// first window if the drop finds that a file is missing.
 			return max(0, s.Published.DroppedRecords-first.Published.DroppedRecords), nil
 		case dryRun:
 			return p.countBefore(ctx, s.Published, date)
@@ -125,7 +130,7 @@ func (p *Publisher) countBefore(ctx context.Context, v sinkapi.TableVersion, dat
 	return records, err
 }
 
-// readOnly discards what is written.
+// readOnly is a Lake that discards all writes.
 type readOnly struct{ Lake }
 
 func (readOnly) Put(context.Context, string, string, []byte) error { return nil }
@@ -138,7 +143,7 @@ func (s *state) reset() {
 	s.Intent = nil
 }
 
-// step makes one change to the table, if one is needed, and updates s.
+// step makes at most one change to the table, and updates s.
 func (p *Publisher) step(ctx context.Context, s *state) error {
 	hint, err := p.readHint(ctx)
 	if err != nil {
@@ -211,8 +216,8 @@ func (p *Publisher) publish(ctx context.Context, s *state) error {
 	return p.store(ctx, s)
 }
 
-// plan records the next intent and returns its windows. It leaves s without an intent if the table
-// has to be built again.
+// plan stores the next intent and returns the intent's windows. If the table has to be built again,
+// plan resets s and stores no intent.
 func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err error) {
 	in := sinkapi.TableIntent{Writer: writer}
 	switch {
@@ -236,9 +241,9 @@ func (p *Publisher) plan(ctx context.Context, s *state) (windows []*Window, err 
 	return windows, p.store(ctx, s)
 }
 
-// readUnpublished returns the next windows to publish, and the number of the first. It looks at
-// windows k+1 to last, skips the leading windows that have no manifest, and then reads as
-// readWindows does. If no window has a manifest, the number is last+1.
+// readUnpublished returns the next windows to publish, out of the windows k+1 to last, and the
+// number of the first window returned. It skips leading windows that have no manifest, and then
+// calls readWindows. If no window has a manifest, the returned number is last+1.
 func (p *Publisher) readUnpublished(ctx context.Context, k, last uint64) (uint64, []*Window, error) {
 	windows, err := p.readWindows(ctx, k+1, last)
 	if err != nil || len(windows) > 0 {
@@ -252,8 +257,8 @@ func (p *Publisher) readUnpublished(ctx context.Context, k, last uint64) (uint64
 	return next, windows, err
 }
 
-// redo returns the windows of the open intent. If a manifest has been deleted since, the same bytes
-// cannot be written again, so redo abandons the intent.
+// redo returns the windows of the open intent. If the manifest of such a window has been deleted,
+// the same bytes cannot be written again, so redo abandons the intent.
 func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
 	in := s.Intent
 	if in.DropBefore != "" {
@@ -267,8 +272,8 @@ func (p *Publisher) redo(ctx context.Context, s *state) ([]*Window, error) {
 	return nil, p.store(ctx, s)
 }
 
-// readWindows reads the windows from first on. It stops after window last, before a window without
-// a manifest, or when it has enough windows for one version.
+// readWindows reads consecutive windows, starting at window first. It stops after window last,
+// before a window without a manifest, or when it has enough windows for one version.
 func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Window, error) {
 	var windows []*Window
 	var memory int64
@@ -284,8 +289,8 @@ func (p *Publisher) readWindows(ctx context.Context, first, last uint64) ([]*Win
 }
 
 // checkLastWindow builds the table again if the table's last window has been removed from the lake
-// or replaced. That happens if an operator has removed the windows that a restored broker did not
-// know.
+// or replaced. That can happen after the broker was restored from a backup, if an operator removes
+// the windows that are newer than the backup.
 func (p *Publisher) checkLastWindow(ctx context.Context, s *state) (rebuilt bool, err error) {
 	if s.Published.K == 0 {
 		return false, nil
@@ -312,11 +317,11 @@ func (p *Publisher) rebuild(ctx context.Context, s *state, reason string) error 
 	return nil
 }
 
-// findNewest returns the highest version number that the entry, the hint or the bucket has.
+// findNewest returns the highest version number in the entry, the hint or the bucket.
 //
-// Usually the hint agrees with the entry and the next version does not exist, which takes one GET
-// to check. Otherwise the entry may be out of date. findNewest then lists the bucket, because
-// `queen lake gc` leaves gaps in the version numbers.
+// Usually the hint agrees with the entry, and one GET confirms that the next version does not
+// exist. Otherwise the entry may be out of date, and findNewest lists the bucket. Trying one number
+// after another would not work, because `queen lake gc` leaves gaps in the version numbers.
 func (p *Publisher) findNewest(ctx context.Context, s *state, hint int64) (int64, error) {
 	newest := max(hint, s.LastVersion)
 	if hint > 0 && hint == s.Published.Version {
@@ -357,7 +362,7 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		s.DropBefore = max(s.Published.DroppedBefore, v.DroppedBefore)
 		if m.Location == s.Location {
 			s.Published = v
-		} else { // a copy of a lake, whose files name the original
+		} else { // the lake is a copy, and its metadata still points at the original
 			s.reset()
 		}
 	}
@@ -366,10 +371,10 @@ func (p *Publisher) adopt(ctx context.Context, s *state, version int64) error {
 		return err
 	}
 	p.Notice(fmt.Sprintf("the bucket has version %d, which this broker did not know; continuing after it", version))
-	return errChanged // its windows and the hint are not checked yet
+	return errChanged // the next step checks the adopted version's windows and the hint
 }
 
-// readHint returns the version that the hint names, or 0 if it is missing or is no number.
+// readHint returns the version that the hint names, or 0 if the hint is missing or is not a number.
 func (p *Publisher) readHint(ctx context.Context) (int64, error) {
 	text, _, err := p.Lake.Get(ctx, p.Table.hintKey(), 1<<10)
 	version, parseErr := strconv.ParseUint(string(text), 10, versionBits)
@@ -408,8 +413,8 @@ func (p *Publisher) load(ctx context.Context) (*state, error) {
 	return s, nil
 }
 
-// store writes the table's entry, or returns errChanged. If the outcome of the write is unknown,
-// the next step learns it by reading the entry.
+// store writes the table's entry, or returns errChanged if another publisher has changed the entry.
+// If the outcome of the write is unknown, the next step finds out by reading the entry.
 func (p *Publisher) store(ctx context.Context, s *state) error {
 	value, err := sinkapi.MarshalEntry(s.Table)
 	if err != nil {

@@ -10,8 +10,9 @@ import (
 	"queen/internal/testutil/tabletest"
 )
 
-// atEachRequest runs a scenario once for each request that publishing two windows sends. fault is
-// called in place of that request, and returns how many records it has added to the table.
+// atEachRequest publishes two windows again and again, and injects a fault at another request each
+// time. The function fault is called in place of that request. It returns how many records it has
+// added to the table.
 func atEachRequest(t *testing.T, fault func(f *fixture, request func()) (added int64, err error)) {
 	for n, reached := 0, true; reached; n++ {
 		f := newFixture(t)
@@ -52,7 +53,7 @@ func TestCrashBeforeOrAfterAnyRequestLeavesWholeVersions(t *testing.T) {
 			if applied {
 				request()
 			}
-			f.commit("parquet", time.Hour, 1) // must not get into the open intent
+			f.commit("parquet", time.Hour, 1) // this window must not be added to the open intent
 			return 10, errCrash
 		})
 	}
@@ -68,13 +69,14 @@ func TestStalePublisherWritesTheSameBytes(t *testing.T) {
 	})
 }
 
-// Files that `queen lake gc` has removed must not make a stale publisher rebuild the table.
+// A publisher is stale if another publisher has overtaken it. `queen lake gc` may then remove the
+// files that the stale publisher wants to read. That must not make it rebuild the table.
 func TestStalePublisherDoesNotMissRemovedFiles(t *testing.T) {
 	f := newFixture(t)
 	f.addDays(1)
 	f.commit("parquet", 24*time.Hour, 1)
 	f.intercept = func(request func()) error {
-		if f.entry().Intent != nil { // the base has not been read yet
+		if f.entry().Intent != nil { // the publisher has stored its intent, but not yet read version 1
 			f.intercept = nil
 			f.addDays(2)
 			f.removeFiles("v1.")
@@ -111,7 +113,7 @@ func TestCatchUpCountsWhatCannotBeInTheTable(t *testing.T) {
 	f.check(5970)
 }
 
-// failAfterPut makes publishing fail after the PUT of the table's file with this name.
+// failAfterPut runs the publisher, and makes it fail right after the PUT of the named file.
 func (f *fixture) failAfterPut(name string) {
 	f.t.Helper()
 	f.intercept = func(request func()) error {
@@ -189,7 +191,8 @@ func TestTableIsRebuiltIfAFileIsMissing(t *testing.T) {
 		f.removeFiles(file)
 		f.addDays(1)
 		for v := range 4 {
-			f.removeFiles(fmt.Sprintf("v%d.", v)) // they are broken for good
+			// The old versions stay broken, so remove them before the check.
+			f.removeFiles(fmt.Sprintf("v%d.", v))
 		}
 		f.check(40)
 		if len(f.notices) != 1 {
@@ -215,12 +218,13 @@ func TestForeignVersionStopsPublishing(t *testing.T) {
 	if err := f.tryPublish(); err == nil || !strings.Contains(err.Error(), "Queen must be the only writer") {
 		t.Fatal(err)
 	}
-	f.removeFiles("") // as the error says
+	f.removeFiles("") // follow the advice in the error
 	f.publish()
 	f.check(20)
 }
 
-// backup returns a function that restores the KV entries.
+// backup saves the table's KV entry and the commit pointer, and returns a function that restores
+// them.
 func (f *fixture) backup() (restore func()) {
 	entry, pointer := f.kv.Get(f.table.EntryKey()), f.kv.Get(pointerKey)
 	return func() {
@@ -258,14 +262,15 @@ func TestRestoredBrokerContinuesTheTableInTheBucket(t *testing.T) {
 			if err := f.tryPublish(); err == nil || !strings.Contains(err.Error(), "queen lake resume") {
 				t.Errorf("before the resume: %v", err)
 			}
-			f.commit("parquet", 24*time.Hour, 1) // the resume, and one more window
+			f.commit("parquet", 24*time.Hour, 1) // stands for `queen lake resume` and one more window
 			f.publish()
 			f.check(50)
 		})
 	}
 }
 
-// An operator has removed the windows that a restored broker did not know, and it writes others.
+// The broker is restored from a backup, and an operator removes the windows that are newer than the
+// backup. The broker then writes different windows with the same numbers.
 func TestTableIsRebuiltIfItsWindowsAreReplaced(t *testing.T) {
 	for _, replacements := range []int{0, 2, 3} {
 		f := newFixture(t)
@@ -286,7 +291,8 @@ func TestTableIsRebuiltIfItsWindowsAreReplaced(t *testing.T) {
 	}
 }
 
-// The fixture fails the test if a key gets a second body.
+// A reused version number would send a second body to the same key, and the fixture would then fail
+// the test.
 func TestVersionNumbersAreNotReusedAfterGC(t *testing.T) {
 	for _, hint := range []string{"", "1"} {
 		f := newFixture(t)
@@ -298,13 +304,13 @@ func TestVersionNumbersAreNotReusedAfterGC(t *testing.T) {
 		}
 		f.objects[f.table.hintKey()] = []byte(hint)
 		restore()
-		f.setPointer() // the resume
+		f.setPointer() // stands for `queen lake resume`
 		f.addDays(1)
 		f.check(80)
 	}
 }
 
-// A tenant can replace the files of its table, which the broker reads.
+// A tenant can replace the files of its table with crafted files, and the broker then reads them.
 func TestCraftedListIsRejectedBeforeItTakesMemory(t *testing.T) {
 	for name, craft := range map[string]func(*manifestFile){
 		"no length":      func(m *manifestFile) { m.Length = 0 },

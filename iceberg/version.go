@@ -12,22 +12,23 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// writer identifies how this build encodes a version, and is recorded in intents. Increment it when
-// the bytes of a version change, which the golden files show. A publisher abandons an intent with
-// another writer, and does not reuse that intent's version number.
+// writer identifies how this build encodes a table version, and is recorded in intents. Increment
+// writer whenever the encoded bytes change (TestVersionsMatchGoldenBytes then fails). If an open
+// intent has another value, the publisher abandons the intent and does not reuse its version
+// number.
 const writer = 1
 
 // These limits affect the output.
 const (
-	maxSnapshots = 16 // in a metadata file; older snapshots expire
+	maxSnapshots = 16 // per metadata file; older snapshots expire
 	// maxManifestBytes is the size at which a manifest file is full: about 3,000 entries.
 	maxManifestBytes = 1 << 20
 )
 
 // These limits bound memory, whatever a bucket contains.
 const (
-	// MaxMetadataBytes limits a metadata file that is read. Queen's own files have about 15 KB. A
-	// crafted file can take some 30 times its size once it is parsed.
+	// MaxMetadataBytes is the size of the largest metadata file that is read. Queen's own files
+	// have about 15 KB. Parsing a crafted file can take about 30 times the file's size in memory.
 	MaxMetadataBytes = 128 << 10
 	// maxManifests is the length of the manifest list at which a table takes no more windows. Such
 	// a table has tens of millions of objects.
@@ -35,14 +36,16 @@ const (
 	// listBytesPerManifest is the memory for one line of the manifest list, which is held three
 	// times: in the old file, decoded, and in the new file.
 	listBytesPerManifest = 2 << 10
-	// maxLineOverhead limits an encoded line of the list, apart from the directory in its path.
+	// maxLineOverhead limits the encoded size of one line of the manifest list, not counting the
+	// directory part of the line's path.
 	maxLineOverhead = 256
 	// maxRecordBytes limits one Avro record. Queen's own records have a few KB at most.
 	maxRecordBytes = 64 << 10
 )
 
-// versionMemory returns how many bytes it takes to write the version after base: the windows, a
-// manifest file that is read and one that is written, the metadata file, and the manifest list.
+// versionMemory returns how many bytes of memory it takes to write the version after base. The
+// result covers the windows, two manifest files (one is read, one is written), the metadata file,
+// and the manifest list.
 func versionMemory(base sinkapi.TableVersion) int64 {
 	return 3*MaxWindowMemory + 5*maxManifestBytes + base.Manifests*listBytesPerManifest
 }
@@ -61,11 +64,11 @@ type versionWriter struct {
 	base, next sinkapi.TableVersion
 	snapshots  []snapshot
 	list       []manifestFile // oldest first
-	written    int            // manifest files of this version
+	written    int            // number of manifest files written for this version
 }
 
-// write writes the version that an intent describes, and returns it. windows are those of the
-// intent.
+// write writes the version that the intent in describes, and returns that version. windows must be
+// the windows that the intent names.
 func (w *versionWriter) write(
 	ctx context.Context, version int64, in sinkapi.TableIntent, windows []*Window,
 ) (sinkapi.TableVersion, error) {
@@ -109,7 +112,8 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	limit := int64(len(listContainer().header)) + (w.base.Manifests+1)*int64(len(dir)+maxLineOverhead)
 	return w.read(ctx, w.table.listKey(w.base.Version), limit, func(file []byte) error {
 		return decodeFile(listContainer(), file, w.base.Manifests, func(m manifestFile) error {
-			// Merging relies on the lengths to bound its memory.
+			// Reject implausible lines. In particular, merging relies on m.Length to bound its
+			// memory.
 			if !strings.HasPrefix(m.Path, dir) || len(m.Path) > len(dir)+maxLineOverhead ||
 				m.Length <= 0 || m.Length > 2*maxManifestBytes ||
 				len(m.Partitions) != 1 || len(m.Partitions[0].Lower) != 4 || len(m.Partitions[0].Upper) != 4 {
@@ -121,7 +125,8 @@ func (w *versionWriter) readBase(ctx context.Context) error {
 	})
 }
 
-// addWindows adds the objects of windows, except for those that cannot be in the table.
+// addWindows adds the objects of the windows to the table. It only counts the records of a window
+// that is not Parquet, spans two days, or belongs to a dropped day.
 func (w *versionWriter) addWindows(ctx context.Context, windows []*Window) error {
 	firstDay, err := parseDay(w.base.DroppedBefore)
 	if err != nil {
@@ -175,9 +180,9 @@ func (w *versionWriter) addObject(ctx context.Context, added *manifestBuffer, wi
 // mergeAndFlush writes the last manifest file of a version.
 //
 // If every version added a small manifest file, the manifest list would grow quickly. So the new
-// file absorbs the previous file while that has less than twice as many entries and the result fits
-// into maxManifestBytes. For example, 1 new entry after files of 8, 2 and 1 entries leaves files of
-// 8 and 4.
+// file absorbs the previous file, if the previous file has fewer than twice as many entries and the
+// result fits into maxManifestBytes. This repeats with the next older file. For example, adding 1
+// entry to files of 8, 2 and 1 entries leaves files of 8 and 4.
 //
 // An entry is thus rewritten about ten times in its life, and the list has about ten files that are
 // not full. Manifest files are merged nowhere else.
@@ -248,13 +253,15 @@ func (w *versionWriter) readManifest(ctx context.Context, m manifestFile, visit 
 	})
 }
 
-// flush writes a manifest file, unless it has no entries, appends it to the list, and empties b.
+// flush writes b as a manifest file, adds the file to the manifest list, and empties b. It does
+// nothing if b has no entries.
 func (w *versionWriter) flush(ctx context.Context, b *manifestBuffer) error {
 	m := b.summary
 	if m.files() == 0 {
 		return nil
 	}
-	if len(w.list) >= 2*maxManifests { // a hostile bucket can list the objects of a window without end
+	// A malicious bucket could list endless objects for one window.
+	if len(w.list) >= 2*maxManifests {
 		return fmt.Errorf("the table is full, with %d objects: drop old days from it", w.next.Files)
 	}
 	key := w.table.key("m-%d-%d.avro", w.next.Version, w.written)
@@ -300,7 +307,7 @@ func (w *versionWriter) put(ctx context.Context, key, contentType string, file [
 	return nil
 }
 
-// read passes a file to parse.
+// read gets a file from the bucket, and passes it to the function parse.
 func (w *versionWriter) read(ctx context.Context, key string, limit int64, parse func(file []byte) error) error {
 	file, found, err := w.lake.Get(ctx, key, limit)
 	switch {

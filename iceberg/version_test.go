@@ -15,7 +15,8 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files again")
 
-// If this fails, increment writer. Version 2 merges a manifest, and version 3 drops a day.
+// If this test fails, the encoding has changed: increment the constant writer. In the golden files,
+// version 2 merges two manifest files, and version 3 drops a day.
 func TestVersionsMatchGoldenBytes(t *testing.T) {
 	f := newFixture(t)
 	f.commit("jsonl", 24*time.Hour, 1)
@@ -80,7 +81,7 @@ func TestLargeWindowsAreSplitIntoBoundedFiles(t *testing.T) {
 	}
 }
 
-// This counts requests and bytes; `make bench` measures a real process.
+// This test counts only requests and bytes. `make bench` measures a real process.
 func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 	f := newFixture(t)
 	costAfter := func(windows uint64) (requests, put int) {
@@ -102,7 +103,8 @@ func TestCostPerWindowHardlyGrowsWithTheTable(t *testing.T) {
 	}
 }
 
-// The check that the other tests, the simulation and the chaos test rely on must be able to fail.
+// The other tests, the simulation and the chaos test rely on tabletest.Check. This test shows that
+// Check can fail.
 func TestCheckFindsWrongTables(t *testing.T) {
 	for want, damage := range map[string]func(f *fixture){
 		"is not listed":  func(f *fixture) { f.objects[f.table.listKey(3)] = f.objects[f.table.listKey(2)] },
@@ -125,7 +127,8 @@ func TestCheckFindsWrongTables(t *testing.T) {
 	}
 }
 
-// No file makes a decoder panic, and one that decodes has the entries that its list promises.
+// No file makes a decoder panic. If a manifest file decodes, it has exactly the expected number of
+// entries.
 func FuzzDecodeFile(f *testing.F) {
 	for _, name := range []string{"m-2-0.avro", "snap-2.avro", "v3.metadata.json"} {
 		file, err := os.ReadFile(filepath.Join("testdata", "golden", name))
