@@ -22,7 +22,7 @@ type Value struct {
 	Offset        int    // where it starts in the whole text
 	HasLineBreaks bool   // there is a raw CR or LF between its tokens
 
-	plain bool // a string that is known to hold no escape
+	plain bool // set for a string that is known to contain no escape
 }
 
 // Kind returns the kind of the value, or 0 for the zero Value.
@@ -86,7 +86,8 @@ func (c *Cursor) Reset(b []byte) {
 // Text returns the whole text.
 func (c *Cursor) Text() []byte { return c.b }
 
-// Seek moves to an offset in the text, such as that of a Value that should be read again.
+// Seek moves the cursor to an offset in the text. For example, Seek(v.Offset) lets the caller read
+// the value v again.
 func (c *Cursor) Seek(offset int) { c.pos = offset }
 
 // Offset returns the position of the first byte that has not been consumed.
@@ -137,7 +138,8 @@ func (c *Cursor) Object(member func(name Name) error) error {
 		if err != nil {
 			return err
 		}
-		end := next - 1 // back over white space and colon to the closing quote: none of them is a quote
+		// Search backwards for the name's closing quote, across the white space and the colon.
+		end := next - 1
 		for c.b[end] != '"' {
 			end--
 		}
@@ -162,7 +164,7 @@ func (c *Cursor) walk(open byte, item func(i int) error) error {
 		return &Error{Offset: start, Reason: "'" + string(open) + "' was expected"}
 	}
 	c.pos, _ = skipSpace(c.b, c.pos+1)
-	closer := open + 2 // '{' '}' and '[' ']' are two apart
+	closer := open + 2 // in ASCII, '}' is '{'+2 and ']' is '['+2
 	if c.pos < len(c.b) && c.b[c.pos] == closer {
 		c.pos++
 		return nil
@@ -199,7 +201,7 @@ func (c *Cursor) End() error {
 // Name is a member's name as it appears in the text.
 type Name struct {
 	Raw    []byte // between the quotes, escapes not decoded
-	Offset int    // of the opening quote
+	Offset int    // position of the opening quote
 
 	plain bool // known to hold no escape
 }

@@ -7,9 +7,9 @@ import (
 	"unicode/utf8"
 )
 
-// TestStringsOfEveryLength checks strings of every length with one special byte at each position,
-// because strings are scanned in words and blocks of words. They are values, names and parts of
-// values, with little or much text after them.
+// TestStringsOfEveryLength puts a special byte at each position of strings of every length, because
+// the scanner reads 8 or 32 bytes at a time. Each string is tested as a value, as a member name and
+// inside nested values, followed by little or much text.
 func TestStringsOfEveryLength(t *testing.T) {
 	odd := []string{"x", `\n`, `\"`, `\\`, "\x1f", "\n", "é", "🛒", "\xff", `\x`, `\u12g4`, "\x7f"}
 	for n := range 90 {
@@ -38,7 +38,7 @@ func TestStringsOfEveryLength(t *testing.T) {
 	}
 }
 
-// TestReset checks that a cursor that failed halfway reads the next text like a new one.
+// TestReset checks that a cursor that has failed halfway works like a new cursor after Reset.
 func TestReset(t *testing.T) {
 	c := NewCursor([]byte(`[[{"a":[{"b`))
 	if _, err := c.Value(); err == nil {

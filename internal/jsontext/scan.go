@@ -13,7 +13,7 @@ const MaxDepth = 10_000
 
 // Error reports where and why a text was rejected.
 type Error struct {
-	Offset int    // byte offset in the Cursor's text; its length if the text is truncated
+	Offset int    // byte offset in the Cursor's text, or the text's length if it ends early
 	Reason string // lower case, without the offset
 }
 
@@ -31,8 +31,8 @@ const (
 	reasonBOM     = "byte order mark"
 )
 
-// stack remembers for each open level whether it is an object. Bits above the current depth are
-// garbage.
+// stack has one bit for each open level of nesting. The bit is set for an object, and clear for an
+// array. Bits above the current depth are garbage.
 type stack [(MaxDepth + 63) / 64]uint64
 
 func (s *stack) set(depth int, object bool) {
@@ -46,7 +46,7 @@ func (s *stack) set(depth int, object bool) {
 
 func (s *stack) isObject(depth int) bool { return s[depth>>6]>>(depth&63)&1 != 0 }
 
-// skipSpace consumes white space from i and reports whether a CR or LF was among it.
+// skipSpace consumes white space from index i, and reports whether it contained a CR or LF.
 func skipSpace(b []byte, i int) (next int, breaks bool) {
 	for i < len(b) {
 		switch b[i] {
@@ -61,15 +61,15 @@ func skipSpace(b []byte, i int) (next int, breaks bool) {
 	return i, breaks
 }
 
-// scanValue validates the value that starts exactly at i and returns its end. It is iterative and
-// tracks nesting in st, at one bit per level. The common case, plain strings with no white space
-// between tokens, is handled inline; the functions below handle the rest and report all errors.
+// scanValue validates the value that starts exactly at i, and returns the index after the value. It
+// does not recurse, and tracks nesting in st. It handles the common case inline: plain strings,
+// with no white space between tokens. The functions below handle the rest and report all errors.
 func scanValue(b []byte, i int, st *stack) (end int, breaks bool, err error) {
-	depth := 0      // levels open; level n is bit n-1
+	depth := 0      // number of open levels; level n is bit n-1 of st
 	object := false // whether the innermost level is an object
 	key := false
 	for {
-		// Here a value or, when key is set, a member's name must start.
+		// At this point, i must be the start of a value, or of a member's name if key is set.
 		if key {
 			if next := plainStringEnd(b, i); next > 0 && next+1 < len(b) && b[next] == ':' && b[next+1] > ' ' {
 				i = next + 1
@@ -134,8 +134,8 @@ func closingBracket(object bool) byte {
 	return ']'
 }
 
-// scanAfterValue consumes what may follow a value: closing brackets, then either the end of the
-// whole value (depth 0) or a comma and the white space after it.
+// scanAfterValue consumes what may follow a value. It consumes closing brackets until the depth
+// reaches 0, or until it finds a comma. It also consumes that comma and the white space after it.
 func scanAfterValue(b []byte, i, depth int, breaks bool, st *stack) (int, int, bool, error) {
 	for depth > 0 {
 		var nl bool
@@ -185,8 +185,8 @@ func scanName(b []byte, i int, breaks bool) (int, bool, error) {
 	return i, breaks || nl || nl2, nil
 }
 
-// scanToken consumes a scalar or an opening bracket. For a bracket it returns opened and records
-// the level in st.
+// scanToken consumes a scalar or an opening bracket. For a bracket, it records the new level in st
+// and returns opened = true.
 func scanToken(b []byte, i, depth int, st *stack) (next int, opened bool, err error) {
 	if i >= len(b) {
 		return i, false, &Error{Offset: i, Reason: reasonEnd}
@@ -281,8 +281,8 @@ const (
 )
 
 // specialMask sets the high bit of each byte of w that scanString must inspect: a quote, a
-// backslash, a control character or a non-ASCII byte. Only the lowest set bit is exact, because
-// borrows propagate upwards.
+// backslash, a control character or a non-ASCII byte. Only the lowest set bit is reliable, because
+// a borrow in the subtractions can also set bits of higher bytes.
 func specialMask(w uint64) uint64 {
 	quote := w ^ ones*'"'
 	slash := w ^ ones*'\\'
@@ -301,7 +301,9 @@ func skipPlain(b []byte, i int) int {
 		}
 		i += 8
 	}
-	for i+32 <= len(b) { // four words at a time up to the first special byte, which in long strings is mostly the end
+	// Skip four words at a time. In a long string, the first special byte is usually the closing
+	// quote.
+	for i+32 <= len(b) {
 		w := b[i : i+32]
 		if specialMask(binary.LittleEndian.Uint64(w))|specialMask(binary.LittleEndian.Uint64(w[8:]))|
 			specialMask(binary.LittleEndian.Uint64(w[16:]))|specialMask(binary.LittleEndian.Uint64(w[24:])) != 0 {

@@ -30,7 +30,7 @@ func TestScanAccepts(t *testing.T) {
 		{"[[],{} ,[1, true,false,null]]", "[[],{} ,[1, true,false,null]]", Array, false},
 		{"[1\n,2]", "[1\n,2]", Array, true},
 		{"[1,\n2]", "[1,\n2]", Array, true},
-		{"[1,\r2]", "[1,\r2]", Array, true}, // some readers take a CR for the end of a line
+		{"[1,\r2]", "[1,\r2]", Array, true}, // some readers treat a CR as the end of a line
 		{"{\"a\"\n:1}", "{\"a\"\n:1}", Object, true},
 		{`{"":""}`, `{"":""}`, Object, false},
 		{`{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`, `{"a":{},"b":[],"c":[{},1,{"d":[]},[],"e"],"f":""}`,
@@ -123,19 +123,19 @@ func TestDepth(t *testing.T) {
 		var e *Error
 		if !errors.As(err, &e) || e.Reason != reasonDepth {
 			t.Errorf("%d bytes of brackets: %v", len(b), err)
-		} else if e.Offset > 5*MaxDepth { // {"a": is one level
+		} else if e.Offset > 5*MaxDepth { // each level takes at most 5 bytes: {"a":
 			t.Errorf("%d bytes of brackets were read up to byte %d", len(b), e.Offset)
 		}
 	}
-	// One cursor reads many values: the levels of one must not count for the next.
+	// A cursor reads many values. The nesting of one value must not affect the next value.
 	c := NewCursor([]byte(`[{"a":[1]},[[{}]],{"b":{}}]`))
 	if err := c.Array(func(int) error { _, err := c.Value(); return err }); err != nil {
 		t.Error(err)
 	}
 }
 
-// walk descends into objects and arrays down to the scalars, so that the cursor itself passes every
-// byte.
+// walk descends into objects and arrays down to the scalars, so that Cursor.Object and Cursor.Array
+// parse the brackets instead of Cursor.Value.
 func walk(c *Cursor, depth int) error {
 	kind, _ := c.Peek()
 	switch {
@@ -149,8 +149,11 @@ func walk(c *Cursor, depth int) error {
 }
 
 // FuzzAgrees checks that Scan accepts exactly what both encoding/json and unicode/utf8 accept. It
-// returns the text without surrounding white space, HasLineBreaks reports whether that has a CR or
-// LF, and the position of an error is in the text. Walking gives the same result as scanning.
+// also checks that:
+//   - Scan returns the value without the surrounding white space;
+//   - HasLineBreaks reports whether the value contains a CR or LF;
+//   - the offset of an error lies within the text;
+//   - walking the text with a Cursor gives the same result as Scan.
 func FuzzAgrees(f *testing.F) {
 	for _, s := range []string{
 		"", "null", " [1,2.5e-3,{\"a\":\"\\u00e9\\ud800\"}]\r\n", `{"a":{"b":[]},"c":"\\\""}`, "\"a\xffb\"",
@@ -174,7 +177,9 @@ func FuzzAgrees(f *testing.F) {
 		}
 		var deep *Error
 		if errors.As(err, &deep) && deep.Reason == reasonDepth {
-			return // levels that the caller enters itself do not count
+			// walk may accept this text, because the levels that it enters do not count towards
+			// MaxDepth.
+			return
 		}
 		if (werr == nil) != want {
 			t.Fatalf("walk(%q): %v, want accepted %v", b, werr, want)
@@ -208,7 +213,7 @@ func checkUnquote(t *testing.T, v Value) {
 	if jerr := json.Unmarshal(v.Text, &want); jerr != nil {
 		t.Fatalf("encoding/json took %q, then: %v", v.Text, jerr)
 	}
-	if err != nil { // only an unpaired surrogate, which encoding/json replaces
+	if err != nil { // allowed only for an unpaired surrogate, which encoding/json replaces
 		if !strings.Contains(want, "\uFFFD") {
 			t.Fatalf("Unquote(%q): %v, want %q", v.Text, err, want)
 		}
