@@ -13,16 +13,17 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file prints how readers open Iceberg tables. docs/iceberg.md shows the same statements.
+// This file prints the statements with which query engines (readers) open Iceberg tables.
+// docs/iceberg.md shows the same statements.
 
 // icebergReader has the statements of one reader.
 type icebergReader struct {
-	comment string // begins a comment line
-	// catalog attaches the REST catalog at uri, under the name lake.
+	comment string // the text that begins a comment line
+	// catalog returns the statements that attach the REST catalog at uri, under the name "lake".
 	catalog   func(at Location, uri string) string
 	reference string // format string for a table's name in a query through the catalog
-	// setUp and open make a table available without the catalog. open is nil for a reader that
-	// needs the catalog.
+	// setUp and open return the statements that make a table available without the catalog. open is
+	// nil for a reader that needs the catalog.
 	setUp func(at Location) string
 	open  func(at Location, name, root string) string
 }
@@ -67,9 +68,9 @@ func icebergReaders() map[string]icebergReader {
 // IcebergReaders returns the readers that Attach supports, by the names that --for takes.
 func IcebergReaders() []string { return slices.Sorted(maps.Keys(icebergReaders())) }
 
-// Attach prints the statements with which a reader opens the Iceberg tables of a bucket. The
-// statements use the REST catalog at the URI catalog; if catalog is "", they open the tables
-// directly. Credentials appear as placeholders.
+// Attach prints the statements with which a reader opens the Iceberg tables of a bucket. catalog is
+// the URI of the REST catalog. If catalog is "", the statements open the tables directly from the
+// bucket. Credentials appear as placeholders.
 func Attach(
 	ctx context.Context, store Store, o Options, reader string, at Location, catalog string, to io.Writer,
 ) error {
@@ -175,7 +176,7 @@ func sparkCatalog(at Location, uri string) (statements string) {
 		{".uri", uri},
 		{".token", "<TOKEN>"},
 		{".token-refresh-enabled", "false"}, // the catalog has no OAuth endpoint
-		{".cache-enabled", "false"},         // with the cache, a busy table stays at its first version
+		{".cache-enabled", "false"},         // with the cache, Spark never sees new versions of a busy table
 		{".io-impl", "org.apache.iceberg.aws.s3.S3FileIO"},
 		{".client.region", at.Region},
 		{".s3.endpoint", at.endpoint()},

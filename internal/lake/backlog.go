@@ -13,12 +13,13 @@ import (
 // lists as lost. Comparing records cannot find these offsets, because the comparison visits only
 // the lake's records. Such an offset lies before a partition's first record in the lake or after
 // its last record, and is one of:
-//   - older than the sink's coverage, or than the lake's first window after an expiry or a resume;
+//   - older than the lake has to be: written before the sink became responsible for (covered) the
+//     queue, or before the lake's first window after an expiry or a `queen lake resume`;
 //   - not mirrored yet, because it is newer than the lake's last window;
 //   - missing, which is a problem.
 //
 // A record that is still in the log is classified by its timestamp. If retention has removed the
-// record, the audit has only the times of the first and last write to the partition to go by.
+// record, the audit can use only the times of the partition's first and last write.
 type logAudit struct {
 	audit   *audit
 	log     Log
@@ -26,10 +27,10 @@ type logAudit struct {
 	queue   string
 	history *history
 
-	createdAt  record.Micros // earlier records are of a deleted queue
+	createdAt  record.Micros // the queue's creation; earlier records belong to a deleted queue
 	begin, end record.Micros // the lake must have the records with begin <= ts < end
-	since      record.Micros // see coverage; not before begin
-	whole      bool          // the lake has all windows of this log, from the first
+	since      record.Micros // the later of coverage.since and begin
+	whole      bool          // the lake has every window of this log, starting with the first
 
 	firstWrites map[string]record.Micros // by partition; read on first use
 	backlog     int64                    // records that are not mirrored yet
@@ -85,7 +86,8 @@ func (l *logAudit) setBounds(c coverage) {
 	l.since = max(c.since, l.begin)
 }
 
-// isCovered reports whether the lake must account for a partition from offset 0 on.
+// isCovered reports whether the sink already covered the queue when the partition got its first
+// record. If so, the lake must account for the partition from offset 0 on.
 func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err error) {
 	if l.createdAt >= l.since || l.since == never {
 		return l.since != never, nil
@@ -96,8 +98,9 @@ func (l *logAudit) isCovered(ctx context.Context, partition string) (_ bool, err
 	return l.firstWrites[partition] >= l.since, err
 }
 
-// checkStart audits the offsets before the lake's first record of a partition. If it can decide
-// whether those offsets belong in the lake, it removes the partition from history.lateStarts.
+// checkStart audits the offsets before a partition's first record in the lake. If it can decide
+// whether those offsets belong in the lake, it removes the partition from history.lateStarts, so
+// that warnOfLateStarts ignores the partition.
 func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
 	first, late := l.history.lateStarts[p.Name]
 	if !late || first.TS < l.createdAt {
@@ -125,9 +128,10 @@ func (l *logAudit) checkStart(ctx context.Context, p Partition) error {
 	return nil
 }
 
-// warnOfLateStarts warns of the partitions whose first offsets are absent from the lake and that
-// checkStart could not decide. There is no warning after an expiry or a resume, or for a partition
-// that is older than the sink's coverage, because each of these explains the absence.
+// warnOfLateStarts warns about the partitions that checkStart left undecided: their first offsets
+// are not in the lake, and the reason is unknown. There is no warning after an expiry or a resume,
+// or for a partition that is older than the sink's coverage, because each of these explains the
+// missing offsets.
 func (l *logAudit) warnOfLateStarts() {
 	if !l.whole {
 		return
@@ -145,8 +149,8 @@ func (l *logAudit) warnOfLateStarts() {
 		count(len(starts), "partition"), name, starts[name].Offset)
 }
 
-// checkTail audits the offsets after the last record that the lake has of a partition, or all its
-// offsets if the lake has none.
+// checkTail audits the offsets after a partition's last record in the lake. If the lake has no
+// record of the partition, it audits all offsets.
 func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
 	next, err := l.nextOffset(ctx, p)
 	if err != nil || next >= p.High {
@@ -163,7 +167,7 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
 	case p.LastWrite < l.end:
 		l.audit.reportf(l.keys.String(), "lacks offsets %d to %d of partition %q, which the broker has removed "+
 			"and no manifest lists as lost", next, p.Low-1, p.Name)
-	default: // the next window must list the removed records, which are no newer than the last write
+	default: // the next window must list these records as lost; they are no newer than the last write
 		l.backlog += removed
 		l.oldest = min(l.oldest, p.LastWrite)
 	}
@@ -185,7 +189,7 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
 		return 0, nil
 	}
 	covered, err := l.isCovered(ctx, p.Name)
-	if !covered { // what was removed may be older than the sink
+	if !covered { // the removed records may be older than the sink
 		return p.Low, err
 	}
 	return h.skipLost(p.Name, 0, p.Low), err
@@ -193,7 +197,7 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
 
 // reportMissing reads the offsets [from, to) of a partition from the log, and reports and counts
 // the records that should be in the lake. It stops at the first record that is newer than the
-// lake's last window, and returns that record as newer.
+// lake's last window, and returns that record in the result newer.
 func (l *logAudit) reportMissing(
 	ctx context.Context, partition string, from, to int64,
 ) (missing int64, newer *Row, _ error) {
@@ -206,7 +210,7 @@ func (l *logAudit) reportMissing(
 		if len(rows) == 0 && from >= low {
 			break
 		}
-		from = max(from, low) // retention may have gone on
+		from = max(from, low) // retention may have removed more records meanwhile
 		for _, row := range rows {
 			from = row.Offset + 1
 			switch {
@@ -228,8 +232,8 @@ func (l *logAudit) reportMissing(
 	return missing, newer, nil
 }
 
-// addBacklog adds records that are not mirrored yet to the summary. oldest is the timestamp of the
-// first of them.
+// addBacklog notes in the summary that a number of records are not mirrored yet. oldest is the
+// timestamp of the oldest such record.
 func (a *audit) addBacklog(ctx context.Context, q *queueKeys, records int64, oldest record.Micros) error {
 	if records == 0 {
 		return nil

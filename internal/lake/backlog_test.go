@@ -15,24 +15,25 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// memQueue is a queue with the one partition p.
+// memQueue is a queue with a single partition, p. Its times are in seconds (see the function
+// second).
 type memQueue struct {
-	created int   // second
-	times   []int // the second of each offset
-	low     int64 // retention has removed the offsets below it
-	err     error // of Fetch
+	created int   // when the queue was created
+	times   []int // the timestamp of each offset
+	low     int64 // retention has removed the offsets below low
+	err     error // returned by Fetch
 }
 
-// memLog is a broker at second 100, with the sink "default".
+// memLog is a fake broker with the sink "default". Its clock stands at second 100.
 type memLog struct {
 	queues    map[string]*memQueue
-	windows   map[string]int // the commit pointers, for the windows of addWindows
+	windows   map[string]int // each queue's last committed window, numbered as in addWindows
 	selection sinkapi.Selection
 	starts    map[string]record.Micros
-	onRead    func() // is called before a commit pointer or records are read
+	onRead    func() // called before a commit pointer or records are read
 }
 
-// newMemLog returns a broker whose sink has covered all queues since second 5.
+// newMemLog returns a broker whose sink has been responsible for all queues since second 5.
 func newMemLog(start string, orders *memQueue, windows int) *memLog {
 	return &memLog{
 		queues:    map[string]*memQueue{"orders": orders},
@@ -104,7 +105,8 @@ func (l *memLog) Fetch(_ context.Context, queue, _ string, offset, _ int64) (row
 	return rows, q.low, high, q.err
 }
 
-// verifyWith returns the summary's part about the broker, and the problems and warnings.
+// verifyWith runs Verify. It returns the text of Summary.Broker, and the problems and warnings, one
+// per line.
 func verifyWith(t *testing.T, m memStore, o Options) (broker, findings string) {
 	t.Helper()
 	var warnings []string
@@ -120,7 +122,7 @@ func TestEveryOffsetOfTheLogIsAccountedFor(t *testing.T) {
 	)
 	offsets := func(offsets ...int64) []testWindow { return []testWindow{{offsets: offsets}} }
 	for name, c := range map[string]struct {
-		start           string // "" is a broker that registers no sinks
+		start           string // the sink's start setting; "" means an older broker that registers no sinks
 		queue           memQueue
 		windows         []testWindow
 		broker, finding string
@@ -188,7 +190,7 @@ func TestOnlyQueuesWithASinkAreExpectedInTheLake(t *testing.T) {
 	} {
 		log := newMemLog("", &memQueue{times: []int{10}}, 1)
 		log.selection = selection
-		log.starts = map[string]record.Micros{"new": second(35)} // overrides earliest
+		log.starts = map[string]record.Micros{"new": second(35)} // takes precedence over the setting "earliest"
 		log.queues["new"] = &memQueue{times: []int{30, 40}}
 		log.queues["private"] = &memQueue{times: []int{30}}
 		const want = "1 record not mirrored yet (the oldest is 1m0s old), 1 other queue without a sink"
@@ -250,7 +252,9 @@ func TestWaitFailsOnlyIfRecordsDoNotArriveInTime(t *testing.T) {
 				if time.Since(began) >= 90*time.Second && log.windows["orders"] == 1 {
 					m.addWindows(t, "orders", "jsonl", "merged", windows...)
 					log.windows["orders"] = 2
-					log.queues["orders"].times = []int{10, 20, 101} // it comes after the start of the wait
+					// The third record is written after the wait began, so Verify does not wait for
+					// it.
+					log.queues["orders"].times = []int{10, 20, 101}
 				}
 			}
 			_, findings := verifyWith(t, m, Options{Log: log, Wait: wait})

@@ -8,7 +8,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// Bucket is a lake in an S3 bucket. It needs permission to list, which the sink itself does not.
+// Bucket is a lake in an S3 bucket. The client needs permission to list the bucket, although the
+// sink itself does not need that permission.
 type Bucket struct{ Client *s3client.Client }
 
 var _ Store = Bucket{}

@@ -8,7 +8,8 @@ import (
 	"queen/upload/s3client"
 )
 
-// bucket returns a fake store with a lake. It first responds by these rules.
+// bucket returns a fake S3 bucket that holds the lake m. The rules override the bucket's normal
+// responses.
 func bucket(t *testing.T, m memStore, rules ...fakes3.Rule) Bucket {
 	t.Helper()
 	server := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "s"})
@@ -41,7 +42,8 @@ func TestVerifiesLakeInBucket(t *testing.T) {
 	}
 }
 
-// A store that rejects a request gives an error: neither a problem of the lake nor a clean result.
+// A rejected request must look neither like damage nor like a clean result. If the listing fails,
+// Verify returns an error. If a GET fails, Verify reports that the queue could not be verified.
 func TestStoreErrorIsNotALakeProblem(t *testing.T) {
 	for name, rule := range map[string]fakes3.Rule{
 		"no bucket":       {Op: "list", Status: 404, Code: "NoSuchBucket"},

@@ -14,9 +14,9 @@ import (
 // order. It is like `zstd -dc` for a whole lake, in any format and compression: a Parquet row is
 // printed as the equivalent line.
 //
-// Cat stops with an error at an object that is corrupt or does not match its manifest; the records
-// before that point have already been written. A manifest that is missing between two windows only
-// counts as a problem in the summary.
+// Cat stops with an error at an object that is corrupt or does not match its manifest. The records
+// before that point have already been written. If a manifest is missing between two windows, Cat
+// continues, and counts a problem in the summary.
 func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

@@ -14,15 +14,15 @@ type objectChecker struct {
 	object     DataObject
 	key        string
 	history    *history
-	limit      int // problems of lines that may still be listed
+	limit      int // how many more problems may be reported for this object
 	suppressed int // problems beyond the limit, which are only counted
 
-	last       Row // payload not kept
+	last       Row // the previous record, without its payload
 	hasRecords bool
 	partitions int
 	minTS      record.Micros
 	maxTS      record.Micros
-	low, high  int64 // offsets
+	low, high  int64 // the lowest and highest offset
 }
 
 // add counts the records of another object of the same window.
@@ -53,7 +53,7 @@ func (r *objectChecker) reportf(n int64, format string, args ...any) {
 	r.audit.reportf(r.key, noun+" %d "+format, append([]any{n}, args...)...)
 }
 
-// read reads the object and checks each record of it.
+// read reads the object and checks each of its records.
 func (r *objectChecker) read(ctx context.Context) (objectStats, error) {
 	if r.manifest.Format == "parquet" {
 		return readParquet(ctx, r.audit.store, r.key, r.manifest, func(n int64, row Row) error {
@@ -132,8 +132,8 @@ func (r *objectChecker) checkOrder(n int64, row Row) {
 // checkOffset checks that a partition's offsets have no duplicate and no unexplained gap. The
 // offsets may restart at 0, because a partition can be deleted and created again.
 func (r *objectChecker) checkOffset(n int64, row Row) {
-	// follows reports whether the row is the next record when offset is expected: either the row
-	// has that offset, or all offsets in between are listed as lost.
+	// follows reports whether the row is a valid next record if the given offset is expected.
+	// Either the row has that offset, or all offsets in between are listed as lost.
 	follows := func(offset int64) bool {
 		return row.Offset == offset || r.history.skipLost(row.Partition, offset, row.Offset) == row.Offset
 	}
@@ -163,7 +163,7 @@ func (r *objectChecker) checkOffset(n int64, row Row) {
 	at.ts = row.TS
 }
 
-// finish compares what was read with what the manifest says of the object.
+// finish compares what was read with the object's entry in the manifest.
 func (r *objectChecker) finish(s objectStats) {
 	a := r.audit
 	o := r.object

@@ -18,9 +18,9 @@ const maxCheckpoint = 512 << 20
 // much memory as the text, or more. A valid position is small: an escaped name has less than 3 KB.
 const maxPosition = 64 << 10
 
-// checkCheckpoint audits the checkpoint of window k, which ends at end (docs/reference/formats.md
-// 7.5). Nothing else in a lake depends on a checkpoint, so a damaged checkpoint does not affect any
-// record.
+// checkCheckpoint audits the checkpoint of window k, which ends at the time end. A checkpoint lists
+// the next offset (position) of each partition; see docs/reference/formats.md 7.5. Nothing else in
+// a lake depends on a checkpoint, so a damaged checkpoint does not affect any record.
 func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end record.Micros) error {
 	a.summary.Checkpoints++
 	body, err := a.store.Open(ctx, key)
@@ -45,7 +45,7 @@ func (a *audit) checkCheckpoint(ctx context.Context, key string, k uint64, end r
 	return nil
 }
 
-// checkpointHeader is what a checkpoint says besides its positions.
+// checkpointHeader holds the fields of a checkpoint other than its positions.
 type checkpointHeader struct {
 	k   uint64
 	end record.Micros

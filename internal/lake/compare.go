@@ -8,17 +8,17 @@ import (
 	"queen/stages/record"
 )
 
-// Sizes of the pages in which the log is fetched, in bytes of payload. Each window needs only a
-// slice of a partition, and whatever a page holds beyond that slice is wasted. So the first page
-// for a partition is 32 KiB, and each further page is 4 times larger, up to 8 MiB.
+// Sizes of the pages in which the log is fetched, in bytes of payload. A window may need only a few
+// records of a partition, and the rest of a large page would be wasted. So the first page for a
+// partition is 32 KiB, and each further page is 4 times larger, up to 8 MiB.
 const (
 	firstPage   = 32 << 10
 	pageGrowth  = 4
 	largestPage = 8 << 20
 )
 
-// comparison reads the log in parallel with the lake. Both are in the order of partition and
-// offset, so only one page of the log is held at a time.
+// comparison compares the lake's records with the log. The records of a window are sorted by
+// partition and offset, so the comparison holds only one page of the log at a time.
 type comparison struct {
 	log       Log
 	queue     string
@@ -26,8 +26,8 @@ type comparison struct {
 	createdAt record.Micros // when the current queue of this name was created
 	partition string
 	page      []Row
-	last      int64 // offset of the row before, in this partition
-	size      int64 // of the newest page
+	last      int64 // offset of the previous row in this partition
+	size      int64 // size that was requested for the current page
 	// low holds each partition's lowest offset in the log, as of the last fetch. Partitions that
 	// begin at 0 have no entry.
 	low map[string]int64
@@ -51,7 +51,7 @@ func (c *comparison) checkCaughtUp(ctx context.Context, m *Manifest) (err error)
 	return err
 }
 
-// fetchPage gets the page that begins at a row of the lake.
+// fetchPage fetches the page of the log that begins at the partition and offset of row.
 func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err error) {
 	if row.Partition == c.partition && row.Offset == c.last+1 {
 		c.size = min(c.size*pageGrowth, largestPage)
@@ -69,8 +69,8 @@ func (c *comparison) fetchPage(ctx context.Context, row Row) (low int64, err err
 	return low, err
 }
 
-// compareRow compares one record of the lake with the log. Records that retention has removed from
-// the log since, or that belong to a deleted queue, cannot be compared.
+// compareRow compares one record of the lake with the log. It skips a record that retention has
+// removed from the log, or that belongs to a deleted queue.
 func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, row Row) error {
 	if row.TS < c.createdAt {
 		r.audit.summary.FromDeleted++
@@ -105,7 +105,8 @@ func (c *comparison) compareRow(ctx context.Context, r *objectChecker, n int64, 
 	return nil
 }
 
-// difference takes the next record from the page, and returns how a row differs from it, or "".
+// difference takes the next record from the page, and describes how row differs from that record.
+// It returns "" if the two are equal.
 func (c *comparison) difference(r *objectChecker, row Row) string {
 	if len(c.page) == 0 || c.page[0].Offset != row.Offset {
 		return fmt.Sprintf("has offset %d of partition %q, which the log does not have", row.Offset, row.Partition)
@@ -124,9 +125,9 @@ func (c *comparison) difference(r *objectChecker, row Row) string {
 	return ""
 }
 
-// payloadMatches reports whether got, from an object of this manifest, equals the log's payload
-// want. The log's API returns null both for a missing payload and for the JSON value null. Parquet
-// distinguishes the two, so either form matches null.
+// payloadMatches reports whether the payload got, from an object of this manifest, equals the
+// payload want, from the log. The log's API returns null both for a missing payload and for the
+// JSON value null. Parquet distinguishes the two, so either form matches null.
 func (m *Manifest) payloadMatches(want, got []byte) bool {
 	if m.Format == "parquet" {
 		return bytes.Equal(want, got) || (got == nil && (len(want) == 0 || string(want) == "null"))

@@ -6,11 +6,12 @@ import (
 	"testing"
 )
 
-// longLog is a log with partitions of the same length. It counts the records that it returns.
+// longLog is a log whose partitions all have the same length. It counts the records that it
+// returns.
 type longLog struct {
 	Log      // only Fetch is used
 	rows     int64
-	low      int64 // retention has removed what is below it
+	low      int64 // retention has removed the offsets below low
 	returned int64
 	pages    int
 }
@@ -33,9 +34,9 @@ func longRow(partition string, offset int64) Row {
 	return Row{Partition: partition, Offset: offset, Payload: []byte(strings.Repeat("1", longPayload))}
 }
 
-// TestCompareReadsInProportion checks that the number of reads and records from the log is in
-// proportion to the lake, for many small windows over long partitions and for few large ones. It
-// must not grow with windows times length.
+// TestCompareReadsInProportion checks that the comparison fetches pages and records in proportion
+// to the size of the lake. The work must not grow with the number of windows times the length of a
+// partition. The test covers many small windows, and a few large windows.
 func TestCompareReadsInProportion(t *testing.T) {
 	const partitions = 4
 	for _, c := range []struct{ windows, each int64 }{{500, 100}, {2, 25_000}} {
@@ -63,8 +64,8 @@ func TestCompareReadsInProportion(t *testing.T) {
 	}
 }
 
-// TestRemovedRecordsAreNotFetched checks that records that retention has removed are not requested
-// one by one: a lake may have years of them.
+// TestRemovedRecordsAreNotFetched checks that the comparison does not ask the log for each record
+// that retention has removed. A lake may hold years of such records.
 func TestRemovedRecordsAreNotFetched(t *testing.T) {
 	const windows, each, partitions = 20, 100, 4
 	log := &longLog{rows: windows * each, low: windows*each - 10}

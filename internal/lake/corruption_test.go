@@ -188,8 +188,8 @@ func TestEachCorruptionIsReported(t *testing.T) {
 	}
 }
 
-// The walk over a frame ends exactly at its end, whatever blocks it has and in whatever pieces its
-// bytes arrive.
+// frameScanner finds the exact end of a zstd frame, for any kind of block and any size of the
+// writes.
 func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 	random := make([]byte, 400_000)
 	for i, x := 0, uint32(1); i < len(random); i++ {
@@ -217,7 +217,7 @@ func TestFrameScannerFindsEndOfFrame(t *testing.T) {
 	}
 }
 
-// Some KB may unpack to an endless line. No more of it is held in memory than a line may have.
+// A few KB may decompress to an endless line. Verify stops reading a line at maxLine bytes.
 func TestEndlessLine(t *testing.T) {
 	m := validLake(t)
 	m[key1] = packZstd(t, strings.Repeat("x", maxLine+1<<20))
@@ -250,8 +250,8 @@ func TestAlignNone(t *testing.T) {
 	}
 }
 
-// FuzzLine checks that an accepted line is exactly what the format makes of its values: each record
-// has only one possible line.
+// FuzzLine checks that each record has only one valid line. If parseLine accepts a line, writing
+// the parsed values must give the same line.
 func FuzzLine(f *testing.F) {
 	for line := range strings.SplitSeq(lines1+lines2+lines3, "\n") {
 		f.Add([]byte(line))
@@ -273,9 +273,8 @@ func FuzzLine(f *testing.F) {
 	})
 }
 
-// FuzzManifest checks that the audit and the sink, which read manifests with separate code, accept
-// the same texts, and write back exactly what they accept. Only the audit may reject a text because
-// its values make no sense.
+// FuzzManifest compares the audit's parser with the sink's parser, which is separate code. If the
+// audit accepts a text, the sink must accept it too, and both must write back exactly that text.
 func FuzzManifest(f *testing.F) {
 	m := validLake(f)
 	for _, k := range []string{"1", "2", "3"} {
@@ -299,8 +298,9 @@ func FuzzManifest(f *testing.F) {
 	})
 }
 
-// FuzzKey checks that an accepted key is written in the only possible way for its parts, below the
-// prefix, and that names in it are decoded correctly.
+// FuzzKey checks that a key has only one valid spelling. If parseKey accepts a key, joining the
+// parsed parts must give the same key, apart from leading zeros. The names in the key must survive
+// decoding and encoding.
 func FuzzKey(f *testing.F) {
 	for _, key := range []string{
 		"tenant=t/queue=a%2Fb/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791010800000000.jsonl.zst",

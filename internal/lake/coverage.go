@@ -22,12 +22,12 @@ const pollInterval = 200 * time.Millisecond
 type coverage struct {
 	sink    string   // "" if no sink mirrors the queue into the lake
 	pointer *Pointer // nil before the first window
-	// start is the timestamp from which records belong in the lake. It has the value never if the
-	// broker does not know.
+	// start is the timestamp from which records belong in the lake. If the broker does not know it,
+	// start is the constant never.
 	start record.Micros
 	// since is the timestamp from which every record must be in the lake or listed as lost, even a
-	// record that was removed before the sink's first window. It has the value never if the broker
-	// does not know.
+	// record that was removed before the sink's first window. If the broker does not know it, since
+	// is the constant never.
 	since record.Micros
 }
 
@@ -56,7 +56,7 @@ func (a *audit) openLog(ctx context.Context) error {
 	if err := a.waitForSinks(waiting); waiting.Err() == nil {
 		return err
 	}
-	return ctx.Err() // the audit reports what is missing
+	return ctx.Err() // a timeout is no error: the audit reports what is still missing
 }
 
 func (a *audit) addSinkName(name string) {
@@ -65,10 +65,10 @@ func (a *audit) addSinkName(name string) {
 	}
 }
 
-// findCoverage finds the sink that mirrors a queue into the lake. It asks the broker about the sink
-// that the queue's manifests name or, without a manifest, about each of the lake's sinks. An older
-// broker, which registers no sinks, knows of a queue's sink only once the sink has claimed the
-// queue.
+// findCoverage finds the sink that mirrors a queue into the lake. If the queue has manifests, it
+// asks the broker about the sink that they name. Otherwise it asks about each of the lake's sinks.
+// An older broker has no registered sinks, and knows a queue's sink only after that sink has begun
+// to mirror the queue.
 func (a *audit) findCoverage(ctx context.Context, q *queueKeys) (coverage, error) {
 	none := coverage{start: never, since: never}
 	if a.options.Log == nil {
@@ -128,7 +128,7 @@ func (a *audit) brokerQueues(ctx context.Context) (map[string]*queueKeys, error)
 	return queues, err
 }
 
-// checkUnlistedQueues audits the broker's queues of which the lake has no object at all.
+// checkUnlistedQueues audits the queues that exist in the broker but have no object in the lake.
 func (a *audit) checkUnlistedQueues(ctx context.Context, listed []*queueKeys) error {
 	queues, err := a.brokerQueues(ctx)
 	if err != nil {
@@ -162,14 +162,14 @@ func (a *audit) checkUnlistedQueue(ctx context.Context, q *queueKeys) error {
 // waitForSinks waits until the sinks have committed every record up to a.deadline. It ignores an
 // error that concerns a single queue, because the audit will hit the same error and report it.
 func (a *audit) waitForSinks(ctx context.Context) error {
-	if len(a.sinks) == 0 { // only the manifests name the sinks
+	if len(a.sinks) == 0 { // no sink is registered, so take the names from the manifests
 		preview := &audit{store: a.store, options: a.options, report: func(Problem) {}}
 		listed, err := preview.listKeys(ctx)
 		if err != nil {
 			return err
 		}
 		for _, q := range listed {
-			_ = preview.dropExpired(ctx, q) // it sets q.sink
+			_ = preview.dropExpired(ctx, q) // called only to set q.sink
 			a.addSinkName(q.sink)
 		}
 	}
@@ -194,8 +194,8 @@ func (a *audit) waitForSinks(ctx context.Context) error {
 	}
 }
 
-// deletedQueues returns the deleted queues that the options select, and whose losses the lake's
-// sinks have yet to list.
+// deletedQueues returns the deleted queues whose records a sink of this lake still has to list as
+// lost. It returns only queues that the options select.
 func (a *audit) deletedQueues(ctx context.Context) ([]sinkapi.DeletedQueue, error) {
 	registered, err := a.options.Log.Sinks(ctx)
 	return slices.DeleteFunc(registered.Deleted, func(q sinkapi.DeletedQueue) bool {
@@ -243,9 +243,9 @@ func (a *audit) waitForQueue(ctx context.Context, q *queueKeys) error {
 	return nil
 }
 
-// MirroredBy returns the name of a sink that writes the broker's queue named q.Name into the lake
-// that q was read from, or "" if no sink does. at is that lake's location, and log must belong to
-// q's tenant. The queue need not exist in the broker.
+// MirroredBy returns the name of a sink that mirrors the broker's queue q.Name into q's lake, or ""
+// if no sink does. The argument at is the location of that lake, and log must belong to q's tenant.
+// The queue need not exist in the broker.
 //
 // Comparing locations is not enough: a store may have several addresses, and a directory has no
 // bucket name. So a sink also matches if its commit pointer names a window of this lake.

@@ -13,11 +13,11 @@ import (
 
 // Location is where a reader finds a lake.
 type Location struct {
-	Bucket    string // "" = a directory
-	Endpoint  string // of the store, https://...; "" = AWS
+	Bucket    string // "" if the lake is in a directory
+	Endpoint  string // the store's URL, or "" for AWS
 	Region    string
 	PathStyle bool   // the bucket is in the path of a URL, not in its host name
-	Dir       string // path of the directory, where Bucket is ""
+	Dir       string // path of the directory, if Bucket is ""
 }
 
 // Engines returns the engines that DDL supports, by the names that --for takes.
@@ -35,9 +35,9 @@ func dialects() map[string]func(t *table) string {
 }
 
 // DDL prints the statements that make each queue of a lake a view or a table of the engine. The
-// statements are derived from the manifests, so they cover all objects of a queue even if its
-// format or alignment has changed. The columns are listed in docs/reference/formats.md section 7;
-// dt and hour come from the path.
+// statements are derived from the manifests, so they cover all objects of a queue, even if its
+// format or alignment (by hour or by day) has changed. The columns are listed in
+// docs/reference/formats.md section 7. The columns dt and hour come from the object's path.
 func DDL(ctx context.Context, store Store, o Options, engine string, at Location, to io.Writer) (Summary, error) {
 	write := dialects()[engine]
 	if write == nil {
@@ -57,7 +57,7 @@ func DDL(ctx context.Context, store Store, o Options, engine string, at Location
 		if s.unreadable != nil {
 			return a.summary, fmt.Errorf("%s: %w", q, s.unreadable)
 		}
-		if len(s.shapes) == 0 { // no window, or none with an object: there is nothing to read
+		if len(s.shapes) == 0 { // the queue has no data objects to read
 			continue
 		}
 		t := &table{
@@ -88,7 +88,7 @@ type table struct {
 	path     string             // key prefix, without a slash at its end
 	name     string             // a plain identifier
 	first    string             // day of the first window
-	shapes   map[shape][]string // the sorted file extensions of each shape
+	shapes   map[shape][]string // the sorted file extensions for each format and path layout
 }
 
 // identifier turns a queue's name into an SQL identifier that every engine accepts: "Web-Clicks"
@@ -121,8 +121,9 @@ func (t *table) url(scheme string) string {
 	return scheme + "://" + t.location.Bucket + "/" + t.path
 }
 
-// glob matches the data objects that have this shape and extension, and nothing under _queen. ext
-// must be the whole extension, because a key may contain a partition name such as "a.jsonl".
+// glob returns a pattern that matches the data objects with this shape and extension, and nothing
+// under _queen. ext must be the whole extension, because a key may contain a partition name such as
+// "a.jsonl".
 func (s shape) glob(ext string) string {
 	if s.hour {
 		return "/dt=*/hour=*/w-*." + ext
@@ -158,8 +159,9 @@ func (t *table) eachShape(write func(s shape) string) []string {
 	return out
 }
 
-// singleTable writes a table for an engine that reads every object below a location as part of the
-// table. Such an engine cannot have two tables for one queue.
+// singleTable returns the statements for an engine that treats every object below a location as
+// part of one table. Such an engine cannot read a queue whose objects have several shapes, so for
+// such a queue the result is only an SQL comment.
 func (t *table) singleTable(engine string, write func(s shape) string) string {
 	if len(t.shapes) > 1 {
 		return "-- no table: its objects differ in format or alignment, and " + engine +
@@ -176,8 +178,8 @@ func (s shape) partitions() []string {
 	return []string{"dt"}
 }
 
-// hourOr returns the SQL for the column hour. If the path has no hour=, the column is the
-// expression null.
+// hourOr returns the SQL for the column hour. If the path has no hour=, it uses the argument null,
+// which is the engine's expression for NULL.
 func (s shape) hourOr(null string) string {
 	if s.hour {
 		return "hour"
@@ -185,15 +187,17 @@ func (s shape) hourOr(null string) string {
 	return null + " AS hour"
 }
 
-// The views never let an engine parse a whole line of JSONL. The engines' JSON parsers reject or
-// drop some valid payloads (an unpaired surrogate, deep nesting, a long string or number) and alter
-// others. So a view reads each line as text and cuts the line at the first payloadKey. Only the
-// head, before the cut, is parsed; the payload stays text, as in Parquet. payloadKey cannot occur
-// inside a string of the head, because quotes in a string are escaped.
+// payloadKey is the text at which a view cuts a line of JSONL.
+//
+// The engines' JSON parsers reject or drop some valid payloads (an unpaired surrogate, deep
+// nesting, a long string or number), and alter others. So a view reads each line as text, and cuts
+// the line at the first payloadKey. Only the part before the cut (the head) is parsed. The payload
+// stays text, as in Parquet. payloadKey cannot occur inside a string of the head, because quotes in
+// a string are escaped.
 const payloadKey = `,"payload":`
 
-// cutLine returns the columns head and payload of the column line. find is the engine's function
-// for the position of a string in another.
+// cutLine returns the SQL that splits the column "line" into the columns "head" and "payload". find
+// is the name of the engine's function that returns the position of a substring.
 func cutLine(find string) string {
 	at := find + "(line, " + quoted(payloadKey) + ")"
 	return fmt.Sprintf("concat(substr(line, 1, %[1]s - 1), '}') AS head,\n"+
@@ -212,7 +216,7 @@ const duckDBPayload = `coalesce(try_cast(payload AS JSON), -- or else with U+FFF
     replace(replace(regexp_replace(payload, '(\\\\|\\ud[89ab]..\\ud[c-f]..)|(\\u)d[89a-f]..', '\1\2' || chr(1), 'gi'),
       '\u' || chr(1), '\ufffd'), chr(1), '')::JSON) AS payload`
 
-// duckDBMaxLine is more than the longest line: a request has at most 48 MiB.
+// duckDBMaxLine exceeds the longest possible line, because a push request has at most 48 MiB.
 const duckDBMaxLine = 64 << 20
 
 func duckDB(t *table) string {
@@ -345,7 +349,8 @@ func trino(t *table) string {
 	})
 }
 
-// trinoView returns the view over a table of JSONL lines, for Trino and Athena. Parquet needs none.
+// trinoView returns the view over a table of JSONL lines, for Trino and Athena. It returns "" for
+// Parquet, which needs no view.
 func trinoView(t *table, s shape, schema string) string {
 	if s.format == "parquet" {
 		return ""

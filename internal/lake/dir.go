@@ -26,7 +26,7 @@ func (f Dir) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 		}
 		base := filepath.Join(string(f), filepath.FromSlash(prefix[:strings.LastIndexByte(prefix, '/')+1]))
 		if _, err := os.Stat(base); errors.Is(err, fs.ErrNotExist) {
-			return // no key begins like that, which is no error in a bucket either
+			return // as in a bucket, a prefix without keys is no error
 		}
 		err := filepath.WalkDir(base, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil || entry.IsDir() {

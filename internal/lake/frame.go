@@ -7,10 +7,10 @@ import "github.com/klauspost/compress/zstd"
 // follows the block headers to find where the first frame ends.
 type frameScanner struct {
 	head     []byte // the bytes of a frame header or block header that have arrived so far
-	inBlocks bool   // the frame's header is read
+	inBlocks bool   // the frame header has been read
 	last     bool   // the current block is the last block of the frame
 	checksum bool
-	skip     int64 // bytes of a block, and of the checksum, still to come
+	skip     int64 // bytes left in the current block, including the checksum after the last block
 	done     bool
 	trailing int64
 }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// maxConcurrentDeletes limits the requests of GC.
+// maxConcurrentDeletes limits how many delete requests GC sends at once.
 const maxConcurrentDeletes = 32
 
 // Deleter is a store that can remove objects. Deleting a missing object is not an error.
@@ -22,8 +22,8 @@ var _, _ Deleter = Bucket{}, Dir("")
 
 // GCOptions say what GC does.
 type GCOptions struct {
-	// Cutoff protects running readers: every version that was the newest at this time or later
-	// stays complete. It is compared with the store's modification times.
+	// Cutoff protects running queries. GC keeps all files of the version that was the newest at
+	// this time, and of all later versions. Cutoff is compared with the store's modification times.
 	Cutoff time.Time
 	// Delete removes an object. If it is nil, nothing is removed.
 	Delete func(ctx context.Context, key string) error
@@ -76,9 +76,9 @@ func GC(ctx context.Context, store Store, o Options, gc GCOptions) ([]Garbage, e
 // superseded returns the files that may be removed.
 //
 // The version that was the newest at the cutoff may have been written but never published. Its
-// parent certainly was published; call that parent the base. The catalog serves the base or a later
-// version, and a later version never builds on anything older than the base. So a file that is
-// older than the base is kept only if:
+// parent certainly was published; call that parent the base. The REST catalog serves the base or a
+// later version, and a later version never builds on anything older than the base. So a file that
+// is older than the base is kept only if:
 //   - the base refers to the file;
 //   - the version in version-hint.text, which may be older than the base, refers to the file; or
 //   - the file is newer than the hinted version. A broker that was restored from a backup finds out
@@ -101,8 +101,8 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 		return nil, err
 	}
 	needed := map[string]bool{hintName: true} // by file name
-	// The newest version needs no further old files, unless another program wrote that version. In
-	// that case reading the version fails, and nothing is removed.
+	// Reading the newest version adds no old files, but it detects another writer. If another
+	// program wrote that version, the read fails, and nothing is removed.
 	for _, version := range []int64{base, hint, r.newestVersion(anyFile)} {
 		if err := r.addReachable(ctx, version, needed); err != nil {
 			return nil, err
@@ -113,7 +113,8 @@ func (r tableReader) superseded(ctx context.Context, cutoff time.Time) ([]tableF
 	}), nil
 }
 
-// addReachable adds the names of a version's metadata file and of the files of all its snapshots.
+// addReachable adds to names the metadata file of a version, and the files of all snapshots in that
+// version.
 func (r tableReader) addReachable(ctx context.Context, version int64, names map[string]bool) error {
 	m, err := r.readMetadata(ctx, version)
 	if err != nil {

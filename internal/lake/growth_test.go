@@ -37,8 +37,8 @@ func TestOnlyVerifyRejectsUnknownManifestFields(t *testing.T) {
 	}
 }
 
-// convertToCSV makes window k of a lake look as if another program had written it, and returns the
-// new key of its object.
+// convertToCSV makes window k of a lake look as if another program had written it in the format
+// "csv". It returns the new key of the window's object.
 func convertToCSV(m memStore, k int64, key string) string {
 	manifestKey := manifestDir + "000000000" + itoa(k) + ".json"
 	csvKey := strings.Replace(key, ".jsonl", ".csv", 1)

@@ -15,19 +15,19 @@ type partitionProgress struct {
 
 // history is the state that an audit carries from one window of a queue to the next.
 type history struct {
-	end, begin record.Micros // end of the last window; start of the first
+	end, begin record.Micros // the end of the last window, and the start of the first window
 	partitions map[string]*partitionProgress
-	// lost holds, by partition, the lost ranges that no record has followed yet. They must be
-	// remembered across windows: a range is listed in the window of its first lost record, and the
-	// partition's next record may come many windows later.
+	// lost holds the ranges of offsets that manifests list as lost, by partition. A range stays
+	// here until a later record of the partition has been read. The range is listed in the window
+	// of its first lost record, and the partition's next record may come many windows later.
 	lost map[string][]LostRange
-	// lateStarts holds the first record of each partition that begins above offset 0 without the
-	// earlier offsets being listed as lost.
+	// lateStarts holds a partition's first record in the lake, if that record's offset is above 0
+	// and the earlier offsets are not listed as lost.
 	lateStarts map[string]Row
 	compare    *comparison // nil without a log
 }
 
-// newHistory returns the history of a log whose first window comes after end.
+// newHistory returns an empty history. The next window must not start before the time end.
 func newHistory(end record.Micros) *history {
 	return &history{
 		end:        end,
@@ -44,13 +44,13 @@ func (h *history) addLost(ranges []LostRange) {
 	}
 }
 
-// skipLost returns the offset at which a partition continues after the lost ranges that begin at
-// from. It goes no further than limit.
+// skipLost returns the offset at which a partition continues, after skipping the lost ranges that
+// begin at the offset from. The result is at most limit.
 //
-// A queue that is deleted and created again repeats its offsets, and a range does not say which
-// incarnation it belongs to. So a range counts only if it begins exactly where the previous one
-// ends: the loss of 5 to 99 in an old incarnation does not explain a gap from 10 to 19 in a new
-// one.
+// A queue that is deleted and created again repeats its offsets, and a range does not say whether
+// it belongs to the old or the new queue. So a range counts only if it begins exactly where the
+// previous range ends. For example, the loss of offsets 5 to 99 in the old queue does not explain a
+// gap from 10 to 19 in the new queue.
 func (h *history) skipLost(partition string, from, limit int64) int64 {
 	ranges := h.lost[partition]
 	slices.SortFunc(ranges, func(a, b LostRange) int { return cmp.Compare(a.From, b.From) })
@@ -66,8 +66,8 @@ func (h *history) skipLost(partition string, from, limit int64) int64 {
 }
 
 // dropPassedLosses forgets the lost ranges that can no longer explain a gap, because the window m
-// has a later record of their partition. For each partition with records in m, that leaves only m's
-// own ranges after the partition's last record.
+// has a later record of their partition. If a partition has records in m, a range is kept only if m
+// lists the range and it comes after those records.
 func (h *history) dropPassedLosses(m *Manifest) {
 	hasRecords := func(partition string) bool {
 		at := h.partitions[partition]

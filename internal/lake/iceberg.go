@@ -24,8 +24,8 @@ import (
 // This file reads the Iceberg tables of a lake (docs/iceberg.md). Both Iceberg and the sink use the
 // word "manifest". Here, a "manifest file" is Iceberg's, and a plain "manifest" describes a window.
 
-// tableFileKind is the kind of a table's file. Each kind refers only to kinds further down this
-// list.
+// tableFileKind is the kind of a table's file. A file refers only to files of the kinds that are
+// declared after its own kind.
 type tableFileKind uint8
 
 const (
@@ -49,12 +49,13 @@ type tableFile struct {
 	version int64 // the version that wrote the file; 0 for the hint
 }
 
-// tableKeys is what was listed of one table.
+// tableKeys holds the keys that listing the store found for one table.
 type tableKeys struct {
 	root         string // key prefix of the table, without a final slash
 	tenant, name string
 	files        []tableFile
-	// The listed keys of the table's queue, including the keys of windows that have partly expired.
+	// manifests and data hold the listed keys of the table's queue, including the keys of windows
+	// that have partly expired.
 	manifests map[uint64]string
 	data      map[string]Object
 }
@@ -109,7 +110,7 @@ func listTables(ctx context.Context, store Store, o Options) ([]*tableKeys, erro
 	return tables.sorted(), nil
 }
 
-// newestVersion returns the highest version whose metadata file matches, or 0.
+// newestVersion returns the highest version whose metadata file satisfies match, or 0.
 func (t *tableKeys) newestVersion(match func(tableFile) bool) (version int64) {
 	for _, f := range t.files {
 		if f.kind == metadataFile && match(f) {
@@ -162,7 +163,7 @@ type tableMetadata struct {
 }
 
 type snapshot struct {
-	ID      int64             `json:"snapshot-id"` // the version that added it
+	ID      int64             `json:"snapshot-id"` // equals the version that added the snapshot
 	Parent  int64             `json:"parent-snapshot-id"`
 	List    string            `json:"manifest-list"`
 	Summary map[string]string `json:"summary"`
@@ -232,7 +233,7 @@ type tableReader struct {
 	store Store
 }
 
-// maxTableFile bounds what is read of a file of a table, in bytes.
+// maxTableFile limits how many bytes are read from one file of a table.
 const maxTableFile = 64 << 20
 
 func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
@@ -251,7 +252,8 @@ func (r tableReader) read(ctx context.Context, key string) ([]byte, error) {
 	return file, nil
 }
 
-// readHint returns the version that readers without a catalog use.
+// readHint returns the version in version-hint.text, which query engines use if they have no
+// catalog.
 func (r tableReader) readHint(ctx context.Context) (int64, error) {
 	text, err := r.read(ctx, r.key(hintName))
 	if err != nil {

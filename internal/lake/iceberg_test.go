@@ -27,7 +27,7 @@ const (
 	firstDay = record.Micros(1790985600e6) // 2026-10-03
 )
 
-// tableLake is a lake with the queue orders, whose table the real publisher writes.
+// tableLake is a lake with the queue "orders". The real iceberg.Publisher writes the queue's table.
 type tableLake struct {
 	memStore
 	t         *testing.T
@@ -55,7 +55,8 @@ func newTableLake(t *testing.T) *tableLake {
 	return l
 }
 
-// commit adds a window with one record. Each day has two, and the layouts alternate.
+// commit adds a window with one record. Each day has two windows, and the windows alternate between
+// the merged and the per-partition layout.
 func (l *tableLake) commit() {
 	k := len(l.windows) + 1
 	start := firstDay + record.Micros(k-1)*12*hour
@@ -83,7 +84,8 @@ func (l *tableLake) commit() {
 	l.kv.Put("pointer", string(pointer), 0)
 }
 
-// publish commits n windows, and publishes each as a version, a minute after the previous one.
+// publish commits n windows, and publishes one version for each window. The versions are a minute
+// apart.
 func (l *tableLake) publish(n int) {
 	l.t.Helper()
 	for range n {
@@ -222,7 +224,8 @@ func TestTableIsValidAfterEveryPut(t *testing.T) {
 	}
 }
 
-// The tables here are consistent in themselves: only the manifests show that they are wrong.
+// Each table here is consistent in itself. Only a comparison with the windows' manifests shows that
+// it is wrong.
 func TestTableThatDiffersFromManifestsIsReported(t *testing.T) {
 	type objects = []iceberg.Object
 	var l *tableLake
@@ -265,7 +268,7 @@ func TestDamagedTableIsReported(t *testing.T) {
 	}
 	for want, damage := range map[string]func(*tableLake){
 		"m-5-0.avro: is part of the table but does not exist":  remove("m-5-0.avro"),
-		"snap-2.avro: is part of the table but does not exist": remove("snap-2.avro"), // for time travel
+		"snap-2.avro: is part of the table but does not exist": remove("snap-2.avro"), // an old snapshot
 		"v5.metadata.json: is part of the table but does not":  remove(newest),
 		"version-hint.text: is part of the table but does not": remove(hintName),
 		"not a version number":                                 replace(hintName, "5", "five"),
@@ -309,7 +312,7 @@ func TestTableSurvivesLifecycleRuleAfterDrop(t *testing.T) {
 	delete(l.memStore, l.dataKey(1))
 	delete(l.memStore, l.dataKey(2))
 	l.mustBeClean()
-	for k := 1; k <= 3; k++ { // the table does not need manifests
+	for k := 1; k <= 3; k++ { // the table stays valid when the windows' manifests expire
 		delete(l.memStore, l.manifestKey(k))
 		l.mustBeClean()
 	}
@@ -327,7 +330,8 @@ func TestTableThatLagsIsOnlyAWarning(t *testing.T) {
 	}
 }
 
-// checkVersionsAreComplete audits each metadata file that is left as if it were the newest.
+// checkVersionsAreComplete audits each remaining version as if it were the newest, and returns the
+// numbers of these versions.
 func (l *tableLake) checkVersionsAreComplete() (versions []int) {
 	l.t.Helper()
 	store := maps.Clone(l.memStore)
@@ -355,7 +359,8 @@ func TestGCKeepsWhatReadersNeed(t *testing.T) {
 	if g := l.gc(time.Hour); g.Files != 0 {
 		t.Errorf("removed files of the last hour: %+v", g)
 	}
-	// Version 22 was written two minutes ago, when the catalog may still have served 21.
+	// Version 22 was written two minutes ago. At that time the catalog may still have served
+	// version 21, so GC must keep version 21 too.
 	if g := l.gc(2 * time.Minute); g != dry[0] || g.Files != before-len(l.memStore) {
 		t.Errorf("removed %d files; reported %+v, and in the dry run %+v", before-len(l.memStore), g, dry)
 	}
@@ -384,7 +389,8 @@ func TestGCKeepsTheVersionsFromAStaleHintOn(t *testing.T) {
 	}
 }
 
-// A publisher that misses a file builds the table again, which fails the test through Notice.
+// If GC removed a file that the publisher needs, the publisher would rebuild the table and call
+// Notice, which fails the test.
 func TestGCAfterEveryPutOfThePublisher(t *testing.T) {
 	l := newTableLake(t)
 	removed := 0
@@ -426,7 +432,8 @@ func TestGCLeavesADamagedTableAlone(t *testing.T) {
 	}
 }
 
-// `make compat` runs what Attach prints, so this makes the page show tested statements.
+// docs/iceberg.md must show the statements that Attach prints. `make compat` runs those statements,
+// so the page shows only tested statements.
 func TestIcebergPageShowsWhatAttachPrints(t *testing.T) {
 	page, err := os.ReadFile("../../docs/iceberg.md")
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// The ids of the columns that may have bounds.
+// The ids of the columns whose minimum and maximum (bounds) may be recorded in manifest files.
 const (
 	partitionColumn = 1
 	offsetColumn    = 2
@@ -28,9 +28,9 @@ const (
 
 // tableAudit compares a table with the manifests of its queue.
 //
-// A snapshot covers the windows up to the number queen.k in its summary, and must list each of
-// their non-empty objects exactly once. The exceptions are windows that are not Parquet, that span
-// days, or whose day was dropped.
+// A snapshot's summary has a window number, queen.k. The snapshot must list each non-empty object
+// of the windows up to that number exactly once. The exceptions are windows that are not Parquet,
+// that span days, or whose day was dropped.
 //
 // Snapshots are audited from newest to oldest. They share most of their files, so the audit stops
 // at the first snapshot with a problem instead of repeating that problem.
@@ -55,7 +55,7 @@ type windowObject struct {
 type checkedFile struct {
 	entry listEntry // the manifest list entry that the file was checked against
 	keys  []string
-	bytes int64 // of the data objects
+	bytes int64 // total size of the data objects
 }
 
 // checkTable audits the newest version of a table, and the version that version-hint.text names.
@@ -109,7 +109,7 @@ func (t *tableAudit) check(ctx context.Context) error {
 		return nil
 	case err != nil:
 		return err
-	case hint > newest: // published since the listing, so its windows may not be listed either
+	case hint > newest: // published after the lake was listed, so the listing may lack its windows
 		_, err = t.readMetadata(ctx, hint)
 	case hint < newest:
 		_, err = t.checkVersion(ctx, hint)
@@ -129,7 +129,7 @@ func (t *tableAudit) readWindows(ctx context.Context) error {
 		}
 		m, err := parseManifest(text)
 		if err != nil || m.K != k || (m.Records > 0 && (m.MinTS == nil || m.MaxTS == nil)) {
-			continue // the audit of the queue has reported it
+			continue // the audit of the queue has reported this manifest
 		}
 		t.windows = append(t.windows, &m)
 		for _, o := range m.Objects {
@@ -187,7 +187,7 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 		}
 	}
 	var mapping []struct{ Names []string }
-	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // compared below
+	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // an error shows below
 	if fmt.Sprint(mapping) != "[{[partition]} {[offset]} {[transaction_id]} {[ts]} {[payload]}]" {
 		t.reportf(t.metadataKey(version), "has no name mapping of its columns, so older objects may be read as NULL")
 	}
@@ -239,8 +239,8 @@ func (t *tableAudit) checkSnapshot(ctx context.Context, m *tableMetadata, s snap
 }
 
 // checkWindows checks that a snapshot lists every object that belongs in the table, and no object
-// of an excluded or dropped window. It also counts the records that are left out, and adds those
-// counts to totals, unless some of the snapshot's windows have no manifest any more.
+// of an excluded or dropped window. It also counts the excluded and the dropped records, and stores
+// both counts in totals. It omits the counts if the manifest of any window of the snapshot is gone.
 func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bool, totals map[string]int64) {
 	leftOut := map[string]int64{"queen.excluded-records": 0, "queen.dropped-records": 0}
 	last := s.number("queen.k")
@@ -274,7 +274,8 @@ func (t *tableAudit) checkWindows(s snapshot, where string, listed map[string]bo
 	}
 }
 
-// checkManifestFile audits a manifest file and its entry in a list.
+// checkManifestFile audits a manifest file, and the entry of the manifest list that describes the
+// file.
 func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in listEntry) (*checkedFile, error) {
 	if file := t.checked[in.Path]; file != nil && reflect.DeepEqual(file.entry, in) {
 		return file, nil
@@ -335,7 +336,7 @@ func (t *tableAudit) checkEntry(key string, e fileEntry) string {
 		return "which no manifest names"
 	case object.Size != e.File.Bytes:
 		return fmt.Sprintf("with %d bytes, but it has %d", e.File.Bytes, object.Size)
-	case w == nil: // its manifest has expired
+	case w == nil: // the window's manifest has expired
 		return ""
 	}
 	lower := map[int32][]byte{tsColumn: longBound(int64(*w.MinTS))}

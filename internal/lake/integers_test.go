@@ -10,9 +10,9 @@ import (
 // aboveFloat53 is an integer that float64 cannot represent.
 const aboveFloat53 = 1<<53 + 1
 
-// `queen lake` rounds no integer: cat prints exact offsets and payloads, from lines and from
-// Parquet, ls and stats exact counts and bytes, and verify distinguishes an offset above 2^53 from
-// its neighbour.
+// `queen lake` never rounds an integer. cat prints exact offsets and payloads, from JSONL and from
+// Parquet. ls and stats print exact counts and sizes. verify distinguishes an offset above 2^53
+// from the next offset.
 func TestNoIntegerIsRounded(t *testing.T) {
 	record := func(offset int64) string {
 		return fmt.Sprintf(`{"partition":"p","offset":%d,"transactionId":"x","ts":"2026-10-03T06:37:37.501942Z","payload":{"n":%d}}`+"\n", offset, aboveFloat53)

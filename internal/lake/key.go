@@ -129,7 +129,8 @@ func micros(digits string) record.Micros {
 	return record.Micros(n)
 }
 
-// dayOf returns what dt= and hour= must be for a window that starts at t.
+// dayOf returns the expected values of dt= and hour= for a window that starts at t, as YYYY-MM-DD
+// or YYYY-MM-DD/HH.
 func dayOf(t record.Micros, hour bool) string {
 	at := time.UnixMicro(int64(max(t, 0))).UTC()
 	if hour {
@@ -138,7 +139,7 @@ func dayOf(t record.Micros, hour bool) string {
 	return at.Format("2006-01-02")
 }
 
-// dayEnd returns the end of the hour or day of t.
+// dayEnd returns the end of t's day, or the end of t's hour if hour is set.
 func dayEnd(t record.Micros, hour bool) record.Micros {
 	unit := record.Micros(24 * time.Hour / time.Microsecond)
 	if hour {
@@ -161,7 +162,7 @@ const isoLayout = "2006-01-02T15:04:05.000000Z"
 // iso renders a timestamp as the lake does.
 func iso(t record.Micros) string { return time.UnixMicro(int64(t)).UTC().Format(isoLayout) }
 
-// parseISO reads exactly the 27 bytes of a timestamp.
+// parseISO parses a timestamp that has exactly the form that iso writes.
 func parseISO(text string) (record.Micros, error) {
 	at, err := time.Parse(isoLayout, text)
 	if err != nil || at.Format(isoLayout) != text {

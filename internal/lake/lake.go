@@ -54,9 +54,9 @@ type Summary struct {
 	Records int64 `json:"records"`
 	Bytes   int64 `json:"bytes"` // stored, after compression
 	Lost    int64 `json:"lost"`
-	// Compared counts the records that were compared with the log. FromDeleted and BeforeResume
-	// count records that could not be compared, because their queue has been deleted or because
-	// they were written before the last resume.
+	// Compared counts the records that were compared with the log. Two kinds of records cannot be
+	// compared. FromDeleted counts the records of deleted queues, and BeforeResume counts the
+	// records that were written before the last `queen lake resume`.
 	Compared     int64 `json:"compared"`
 	FromDeleted  int64 `json:"fromDeletedQueue"`
 	BeforeResume int64 `json:"beforeResume"`
@@ -70,17 +70,17 @@ type Summary struct {
 // BrokerSummary counts what the broker has but the lake lacks.
 type BrokerSummary struct {
 	NotMirrored []Backlog `json:"notMirrored"`
-	// EarlierPartitions counts the partitions whose first offsets are not in the lake because they
-	// were written before the sink covered their queue.
+	// EarlierPartitions counts the partitions whose first records are not in the lake, because
+	// those records were written before the sink became responsible for the queue.
 	EarlierPartitions int `json:"partitionsOlderThanSink"`
-	UncoveredQueues   int `json:"queuesWithoutSink"` // that no sink mirrors into this lake
+	UncoveredQueues   int `json:"queuesWithoutSink"` // queues that no sink mirrors into this lake
 }
 
 // Backlog is the records of a queue that are neither in the lake nor listed as lost yet.
 type Backlog struct {
 	Queue         string  `json:"queue"`
 	Records       int64   `json:"records"`
-	OldestSeconds float64 `json:"oldestSeconds"` // age, on the broker's clock
+	OldestSeconds float64 `json:"oldestSeconds"` // age of the oldest record, on the broker's clock
 }
 
 func (b Backlog) String() string {

@@ -104,7 +104,7 @@ func manifest(
 		minTS, maxTS, lost, writer)
 }
 
-// put adds a window whose object has these bytes.
+// put stores text as the object of window k, and writes a manifest for it.
 func (m memStore) put(t testing.TB, k int, text string) {
 	t.Helper()
 	switch k {
@@ -118,7 +118,8 @@ func (m memStore) put(t testing.TB, k int, text string) {
 	m.describe(k)
 }
 
-// describe writes the manifest that matches the object of window k in a complete lake.
+// describe writes the manifest of window k. The size and the hash come from the stored object, and
+// the other fields are those of validLake.
 func (m memStore) describe(k int) {
 	metaKey := fmt.Sprintf("%s%010d.json", manifestDir, k)
 	switch k {
@@ -234,8 +235,8 @@ func TestList(t *testing.T) {
 	}
 }
 
-// If the manifest of a window between others is gone, cat and ls lack its records and say so. An
-// incomplete export is a failure.
+// If a window between two others has no manifest, cat and ls lack that window's records. Both must
+// count a problem, because an incomplete export is a failure.
 func TestGapIsReported(t *testing.T) {
 	m := validLake(t)
 	delete(m, manifestDir+"0000000002.json")
@@ -247,7 +248,8 @@ func TestGapIsReported(t *testing.T) {
 	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 1 {
 		t.Errorf("cat: %v %+v", err, s)
 	}
-	delete(m, manifestDir+"0000000001.json") // the first ones may be under another prefix
+	// Missing windows at the start are no problem, because they may be under another prefix.
+	delete(m, manifestDir+"0000000001.json")
 	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 0 ||
 		s.Records != 1 {
 		t.Errorf("cat of the last window: %v %+v", err, s)
@@ -256,7 +258,8 @@ func TestGapIsReported(t *testing.T) {
 
 const hole = -1
 
-// requireRecords checks that every command finds this many records, or with hole, that it fails.
+// requireRecords checks that every command finds want records. If want is the constant hole, every
+// command must instead fail or report a problem.
 func requireRecords(t *testing.T, store Store, what string, want int64) {
 	t.Helper()
 	ctx, opts := t.Context(), Options{Prefix: "queen"}
@@ -280,8 +283,8 @@ func requireRecords(t *testing.T, store Store, what string, want int64) {
 	}
 }
 
-// The oldest windows may have expired, or be under another prefix. Anything that is missing later
-// is a hole.
+// The oldest windows may be missing, because they have expired or are under another prefix.
+// Anything that is missing later is a hole, which every command must report.
 func TestEveryCommandAcceptsExpiryAndReportsHoles(t *testing.T) {
 	manifest1, manifest2 := manifestDir+"0000000001.json", manifestDir+"0000000002.json"
 	for _, c := range []struct {
@@ -332,9 +335,9 @@ func TestEmptyAndAbsent(t *testing.T) {
 	}
 }
 
-// TestLostInAnEarlierWindow checks losses that are listed in the manifest of the window in which
-// the first lost record would have been. That window may have no record of the partition, or none
-// at all. The next record, windows later, continues after the loss.
+// TestLostInAnEarlierWindow checks that a lost range explains a gap in a later window. A range is
+// listed in the window that would have had its first record. The partition's next record may come
+// several windows later.
 func TestLostInAnEarlierWindow(t *testing.T) {
 	move := func(first, second string) memStore {
 		m := validLake(t)

@@ -10,8 +10,9 @@ import (
 	"queen/stages/record"
 )
 
-// The partitions of the per-partition lake, in order, with their lines in window 1. One name is
-// escaped, one is shortened, and one partition was deleted and recreated in the window.
+// parts lists the partitions of the per-partition lake, in order, with their lines in window 1. The
+// first name is escaped in its key, and the third is shortened. The second partition was deleted
+// and created again during the window.
 var parts = []struct{ name, key, first, last, lines string }{
 	{"a b", "a%20b-000000000000-000000000001", "0", "1",
 		`{"partition":"a b","offset":0,"transactionId":"t0","ts":"2026-10-03T06:10:00.000000Z","payload":1}` + "\n" +
@@ -33,8 +34,8 @@ const (
 	emptyMark = `"layout":"per-partition","objects":[],"records":0,"bytes":0,"partitions":0,"lost":[{"partition":"b","from":1,"to":4}]`
 )
 
-// partitioned returns a lake of two windows in the per-partition layout. The second one only has
-// losses.
+// partitioned returns a lake of two windows in the per-partition layout. The second window has no
+// objects, and only lists lost records.
 func partitioned(t testing.TB) memStore {
 	m := memStore{}
 	var entries []string
@@ -77,7 +78,8 @@ func TestPartitionedLake(t *testing.T) {
 	}
 }
 
-// A queue whose windows only have losses has no object to read, so there is no statement for it.
+// If the windows of a queue only list lost records, there is no object to read, so DDL prints no
+// statement for the queue.
 func TestDDLWithoutObjects(t *testing.T) {
 	for _, read := range []bool{false, true} {
 		m := partitioned(t)
@@ -101,7 +103,7 @@ func TestDDLWithoutObjects(t *testing.T) {
 	}
 }
 
-// Each kind of corruption that only this layout can have is found and named.
+// Verify reports each kind of corruption that is specific to the per-partition layout.
 func TestPerPartitionCorruptionIsReported(t *testing.T) {
 	const metaKey = manifestDir + "0000000001.json"
 	swap := func(from, to string) func(m memStore) {
@@ -174,8 +176,9 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 	}
 }
 
-// twoPartitionLake returns three windows with one record in each of the partitions a and b, and the
-// keys of the data objects by names such as 1a.
+// twoPartitionLake returns a lake of three windows. Each window has one record in partition a and
+// one in partition b. keys maps a name such as "1a" (window 1, partition a) to the key of that data
+// object.
 func twoPartitionLake(t *testing.T) (m memStore, keys map[string]string) {
 	m, keys = memStore{}, map[string]string{}
 	for offset := range int64(3) {

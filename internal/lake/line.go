@@ -77,7 +77,7 @@ func (c *cursor) literal(want string) {
 	c.rest = rest
 }
 
-// integer reads a whole number of at least 0 without leading zeros.
+// integer reads a non-negative integer without leading zeros.
 func (c *cursor) integer() int64 {
 	if c.err != nil {
 		return 0
@@ -128,7 +128,7 @@ func (c *cursor) text() string {
 	return ""
 }
 
-// unescape returns the byte that the escape at the start of text stands for, and the escape's
+// unescape decodes the escape at the start of text, and returns the decoded byte and the escape's
 // length. The length is 0 if the sink would not write that escape, such as \u000a for \n.
 func unescape(text []byte) (byte, int) {
 	const named, means = `"\bfnrt`, "\"\\\b\f\n\r\t"

@@ -17,8 +17,8 @@ type Log interface {
 	Pointer(ctx context.Context, sink, queue string) (*Pointer, error)
 	// Sinks returns the registered sinks. An older broker has none.
 	Sinks(ctx context.Context) (sinkapi.SinksResponse, error)
-	// Start returns the time from which a sink mirrors a queue. found is false until the sink has
-	// chosen that time.
+	// Start returns the time from which a sink mirrors a queue. The result found is false until the
+	// sink has chosen that time.
 	Start(ctx context.Context, sink, queue string) (at record.Micros, found bool, err error)
 	// Partitions returns all partitions of a queue, or none if there is no such queue.
 	Partitions(ctx context.Context, queue string) ([]Partition, error)

@@ -14,7 +14,7 @@ import (
 
 func itoa(n int64) string { return strconv.FormatInt(n, 10) }
 
-// broker has the records of the queue orders as lines of a lake: partition -> offset -> line. An
+// broker holds the records of the queue "orders", as lines of a lake, by partition and offset. An
 // empty line stands for a record that retention has removed.
 type broker map[string][]string
 
@@ -85,7 +85,8 @@ func rowOf(partition, line string) Row {
 	return Row{Partition: partition, Offset: r.Offset, TxID: r.TransactionID, TS: ts, Payload: []byte(payload)}
 }
 
-// logOf returns the log that a complete lake without its window 2 mirrors.
+// logOf returns an empty store, and a log with the records of lines1, which is window 1 of the test
+// lake.
 func logOf() (memStore, broker) {
 	l := strings.Split(lines1, "\n")
 	return memStore{}, broker{"cust-1": {l[0], l[1]}, "cust-2": {l[2]}}
@@ -138,7 +139,8 @@ func TestDifferencesFromLogAreReported(t *testing.T) {
 	}
 }
 
-// If the node is behind, good records would look foreign. The audit reports that it is behind.
+// If the broker node is behind, valid records of the lake would seem to be missing from the log.
+// The audit must report instead that the node is behind.
 func TestLaggingBrokerIsNotCompared(t *testing.T) {
 	m, b := logOf()
 	m.put(t, 1, lines1)
@@ -158,8 +160,8 @@ func TestLaggingBrokerIsNotCompared(t *testing.T) {
 	}
 }
 
-// A payload may have the full depth that a push allows, 10,000 levels. The levels of the line
-// around it do not count.
+// A payload may be nested as deeply as a push allows: 10,000 levels. The line's own object, around
+// the payload, does not count as a level.
 func TestDeepPayload(t *testing.T) {
 	deep := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
 	m, b := logOf()

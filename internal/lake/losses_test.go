@@ -12,21 +12,22 @@ import (
 	"queen/stages/record"
 )
 
-// testWindow is a window with records and losses of the partition p.
+// testWindow describes a window of the partition p: the offsets of its records, and the ranges of
+// offsets that it lists as lost.
 type testWindow struct {
 	offsets []int64
 	lost    [][2]int64
 }
 
-// second returns a time, in seconds since the start of firstDay.
+// second returns the time n seconds after the start of firstDay.
 func second(n int) record.Micros { return firstDay + record.Micros(n)*1e6 }
 
 func testRow(offset int64, ts record.Micros) Row {
 	return Row{Partition: "p", Offset: offset, TxID: "tx", TS: ts, Payload: []byte("1")}
 }
 
-// addWindows writes the windows of a queue. Window k lasts from second 10k to 10(k+1), and its
-// records have the timestamp of its start.
+// addWindows writes the windows of a queue. Window k lasts from second 10k to second 10(k+1). All
+// records of a window have the window's start as their timestamp.
 func (m memStore) addWindows(t *testing.T, queue, format, layout string, windows ...testWindow) memStore {
 	for i, w := range windows {
 		manifest := Manifest{
@@ -136,7 +137,8 @@ func TestLossOfAnotherIncarnationExplainsNoGap(t *testing.T) {
 	}
 }
 
-// The first window under a new prefix may list only losses.
+// After a change of the prefix, the lake's first window is not window 1. That window may have no
+// objects, and list only lost records.
 func TestLakeMayBeginWithLaterWindowWithoutObjects(t *testing.T) {
 	m := memStore{}.addWindows(t, "orders", "jsonl", "merged", testWindow{}, testWindow{lost: [][2]int64{{3, 9}}})
 	delete(m, manifestDir+"0000000001.json")

@@ -13,7 +13,8 @@ type Entry struct {
 	//   - queue: the heading before the entries of a queue;
 	//   - object: a data object;
 	//   - window: a window without objects;
-	//   - checkpoint or resume: a checkpoint or resume marker of Window;
+	//   - checkpoint: the list of each partition's next offset after Window;
+	//   - resume: a marker that `queen lake resume` continued the lake after Window;
 	//   - gap: the windows from Window to LastWindow have no manifest;
 	//   - invalid: a manifest that cannot be parsed.
 	Kind       string `json:"kind"`
@@ -25,7 +26,7 @@ type Entry struct {
 	End        string `json:"end,omitempty"`
 	Records    int64  `json:"records"`
 	Bytes      int64  `json:"bytes"`
-	Lost       int64  `json:"lost,omitempty"` // of the window; only in its first entry
+	Lost       int64  `json:"lost,omitempty"` // the window's lost records; set only in its first entry
 	Key        string `json:"key,omitempty"`
 	Problem    string `json:"problem,omitempty"`
 }
@@ -57,9 +58,9 @@ func (e Entry) String() string {
 	return text
 }
 
-// List calls each for every object, with the number and bounds of the object's window. The summary
-// counts the objects, and counts each window that is missing between two others as a problem. Only
-// manifests are read.
+// List passes an Entry for every object to the callback each. The entry has the number and the time
+// range of the object's window. The summary counts the objects, and counts a problem for each
+// window that is missing between two others. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

@@ -11,7 +11,7 @@ import (
 	"queen/stages/record"
 )
 
-// Manifest is what a manifest says (docs/reference/formats.md 7.3).
+// Manifest is the content of a window's manifest (docs/reference/formats.md 7.3).
 type Manifest struct {
 	Sink        string         `json:"sink"`
 	Tenant      string         `json:"tenant"`
@@ -39,13 +39,15 @@ type DataObject struct {
 	Bytes   int64  `json:"bytes"`
 	Records int64  `json:"records"`
 	SHA256  string `json:"sha256"`
-	// These three fields are all set in a per-partition window, and all nil in a merged window.
+	// These three fields are all set if the window has one object per partition. They are all nil
+	// if the window is a single (merged) object.
 	Partition *string `json:"partition"`
 	First     *int64  `json:"firstOffset"`
 	Last      *int64  `json:"lastOffset"`
 }
 
-// LostRange names records that were removed before the sink read them; both ends are included.
+// LostRange is a range of offsets whose records were removed before the sink read them. Both ends
+// are included.
 type LostRange struct {
 	Partition string `json:"partition"`
 	From      int64  `json:"from"`
@@ -79,8 +81,8 @@ func parseManifest(text []byte) (Manifest, error) {
 	return m, nil
 }
 
-// parseCanonicalManifest is the parser of Verify. The text must be, byte for byte, what this
-// version of the sink writes for the manifest's values, so an unknown field is an error.
+// parseCanonicalManifest is the strict parser that Verify uses. The text must be, byte for byte,
+// what this version of the sink writes for the manifest's values, so an unknown field is an error.
 func parseCanonicalManifest(text []byte) (Manifest, error) {
 	m, err := parseManifest(text)
 	if err != nil {
@@ -151,7 +153,8 @@ func (m *Manifest) bytes() []byte {
 	return append(b, '}')
 }
 
-// check compares a manifest with its key and with itself, and returns everything that is wrong.
+// check returns everything that is wrong with a manifest: fields that contradict each other, or
+// that contradict the manifest's key.
 func (m *Manifest) check(at parsedKey) []string {
 	var bad []string
 	want := func(ok bool, format string, args ...any) {
@@ -169,7 +172,7 @@ func (m *Manifest) check(at parsedKey) []string {
 	if m.hasKnownFormat() {
 		want(m.ext() != "", "compression is %q", m.Compression)
 		want(m.Writer == m.writer(), "writer is %q, not %q", m.Writer, m.writer())
-	} else { // a damaged name of a format must not turn off the checks of the records
+	} else { // a corrupt format name must not pass as an unknown format, whose records go unchecked
 		want(!knownWriter.MatchString(m.Writer), "format is %q, but writer is %q", m.Format, m.Writer)
 	}
 	_, err := parseISO(m.CommittedAt)
@@ -219,10 +222,10 @@ func (m *Manifest) checkReadable() error {
 
 const writerPrefix = "queen-s3/2.0.0 "
 
-// knownWriter matches the writers of the known formats.
+// knownWriter matches the manifest's `writer` field for the formats that this package can read.
 var knownWriter = regexp.MustCompile(`^` + regexp.QuoteMeta(writerPrefix) + `(jsonl|parquet)($|[+/])`)
 
-// writer returns what the manifest must name as the writer of its format.
+// writer returns the expected value of the manifest's `writer` field.
 func (m *Manifest) writer() string {
 	switch {
 	case m.Format == "parquet":
@@ -233,9 +236,9 @@ func (m *Manifest) writer() string {
 	return writerPrefix + m.Format + "+" + m.Compression
 }
 
-// key returns the key that an object of the window must have under a prefix. Two parts are taken
-// from found, the object's actual key, because the manifest does not determine them: whether the
-// path has hour=, and the extension of an unknown format.
+// key returns the key that an object of the window must have under a prefix. The manifest does not
+// determine whether the path has hour=, or the extension of an unknown format. These two parts are
+// taken from the argument found, which is the object's actual key.
 func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 	at := m.Start
 	if at == record.Beginning {
@@ -257,7 +260,8 @@ func (m *Manifest) key(prefix string, o DataObject, found parsedKey) string {
 		strings.Replace(dayOf(at, found.hour), "/", "/hour=", 1), m.K, max(m.Start, 0), max(m.End, 0), part, ext)
 }
 
-// ext returns the extension; it is empty for a compression that the format does not have.
+// ext returns the extension of the window's data objects, or "" if the format does not support the
+// compression.
 func (m *Manifest) ext() string {
 	if m.Format == "parquet" {
 		return map[string]string{"zstd": "parquet", "snappy": "parquet"}[m.Compression]

@@ -31,11 +31,12 @@ var errStore = errors.New("store")
 // objectStats is what reading one data object found.
 type objectStats struct {
 	records int64
-	bytes   int64 // stored
+	bytes   int64 // size as stored, after compression
 	sum     string
 }
 
-// readObject streams one data object, decompresses it, and passes each line to row, without its LF.
+// readObject streams one data object, decompresses it, and passes each line, without its LF, to the
+// callback row.
 func readObject(
 	ctx context.Context, store Store, key, compression string, row func(n int64, line []byte) error,
 ) (objectStats, error) {
@@ -68,8 +69,9 @@ func readBody(stored *hashingReader, compression string, row func(n int64, line 
 	return s, nil
 }
 
-// ReadJSONL passes each record of a JSONL object to row, with its line number counted from 1. It
-// stops at the first line that the sink would not have written, or at the first error of row.
+// ReadJSONL passes each record of a JSONL object to the callback row, with its line number counted
+// from 1. It stops at the first line that the sink would not have written, or when the callback
+// returns an error.
 func ReadJSONL(object io.Reader, compression string, row func(n int64, row Row) error) error {
 	plain, err := Decompress(object, compression)
 	if err != nil {
@@ -122,7 +124,7 @@ func readLines(from io.Reader, row func(n int64, line []byte) error) (int64, err
 // zstd frame with a checksum, or a single gzip member without a name or a time. Some query engines
 // stop after the first frame or member, and would silently miss the records in a second one.
 //
-// When the result returns io.EOF, stored has been read to its end.
+// When the returned reader reports io.EOF, the argument stored has been read to its end.
 func Decompress(stored io.Reader, compression string) (io.ReadCloser, error) {
 	switch compression {
 	case "none":
@@ -182,7 +184,8 @@ func openZstd(stored io.Reader) (io.ReadCloser, error) {
 	}}, nil
 }
 
-// endChecker is a reader that calls check at its end, and fails if check fails.
+// endChecker is a reader that calls check when it reaches EOF. If check fails, Read returns that
+// error instead of io.EOF.
 type endChecker struct {
 	io.ReadCloser
 	check func() error

@@ -7,8 +7,9 @@ import (
 	"queen/internal/lake/parquetfile"
 )
 
-// readParquet passes each row of a data object to row, with its number counted from 1. The object
-// is first copied to a temporary file, because a Parquet reader starts with the footer.
+// readParquet passes each row of a data object to the callback row, with the row's number counted
+// from 1. The object is first copied to a temporary file, because a Parquet reader starts with the
+// footer.
 func readParquet(
 	ctx context.Context, store Store, key string, m *Manifest, row func(n int64, row Row) error,
 ) (objectStats, error) {

@@ -62,7 +62,8 @@ func parquetLake(t testing.TB, codec string, object []byte) memStore {
 	return m
 }
 
-// parquetRows returns records whose payloads a line could not hold unchanged.
+// parquetRows returns records with difficult names and payloads. JSONL would change two of the
+// payloads: the one with line breaks, and the missing one.
 func parquetRows() []Row {
 	const ts = 1791009457501942
 	return []Row{
@@ -95,7 +96,8 @@ func TestParquetLake(t *testing.T) {
 	}
 }
 
-// Each problem of a Parquet object is found, and named with its row if there is one.
+// Verify reports each kind of corruption in a Parquet object. If the problem is in a row, the
+// report has the row's number.
 func TestParquetCorruptionIsReported(t *testing.T) {
 	good := packParquet(t, "zstd", "orders", parquetRows())
 	changed := func(change func(rows []Row)) []byte {
@@ -149,7 +151,7 @@ func flip(b []byte, at int) []byte {
 	return b
 }
 
-// A manifest for Parquet only accepts the codecs and writers of that format.
+// Verify rejects a Parquet manifest whose compression or writer does not fit the format.
 func TestParquetManifest(t *testing.T) {
 	for _, change := range [][2]string{
 		{`"compression":"zstd"`, `"compression":"gzip"`}, {`"compression":"zstd"`, `"compression":"none"`},

@@ -15,7 +15,8 @@ import (
 // minExpiryAge is the shortest lifetime that a lifecycle rule can give an object.
 const minExpiryAge = 24 * time.Hour
 
-// checkEnd compares the last window of a queue with the commit pointer p, which may be nil.
+// checkEnd compares a queue's last window in the lake with the broker's commit pointer p, which may
+// be nil.
 func (a *audit) checkEnd(ctx context.Context, q *queueKeys, p *Pointer) error {
 	if a.isUnderPrefix(q, p) {
 		return a.checkPointer(ctx, q, p)
@@ -65,12 +66,16 @@ func (a *audit) checkPointer(ctx context.Context, q *queueKeys, p *Pointer) erro
 }
 
 // checkAllExpired reports a queue that has no complete window left. k is the last expired window,
-// which ended at end. Normally this is only a warning, because all windows of a quiet queue can
-// expire. It is a problem if the broker still writes to this lake (current) and window k ended less
-// than 24 hours ago, which is too recent for a lifecycle rule.
+// and end is the time at which that window ended. current is set if the broker still writes to this
+// lake.
+//
+// Normally the report is only a warning, because all windows of a quiet queue can expire. But no
+// lifecycle rule removes an object within 24 hours. So the report is a problem if current is set
+// and window k ended less than 24 hours ago.
 func (a *audit) checkAllExpired(ctx context.Context, q *queueKeys, k uint64, end record.Micros, current bool) error {
-	// The remaining windows may list only losses and have no objects. That deserves a report only
-	// if an earlier manifest names objects that are gone. end is nonzero exactly in that case.
+	// The remaining windows may have no objects because they list only lost records. That is worth
+	// reporting only if an earlier manifest names objects that are gone, which is the case when end
+	// is nonzero.
 	verified := len(q.manifests) > 0 && (len(q.data) > 0 || end == 0)
 	if k == 0 || verified {
 		return nil

@@ -18,7 +18,7 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 	otherManifest := strings.Replace(manifest2, "orders", "a%2Fb", 1)
 	for name, c := range map[string]struct {
 		deleted          []string
-		duringAudit      bool // the deleted objects appear before the pointer is read
+		duringAudit      bool // the deleted objects reappear before the commit pointer is read
 		pointers         map[string]string
 		now              string
 		problem, warning string
@@ -74,7 +74,8 @@ func TestEndOfTheLakeIsComparedWithTheCommitPointer(t *testing.T) {
 	}
 }
 
-// pointerLog is a broker with the queues orders and a/b, whose records retention has removed.
+// pointerLog is a broker with the queues "orders" and "a/b". Retention has removed all their
+// records.
 type pointerLog struct {
 	lineLog
 	pointers  map[string]string // escaped name of a queue -> key of the manifest of window 2

@@ -16,11 +16,11 @@ import (
 	"queen/stages/record"
 )
 
-// This file reads the beginning of an object for the console. Unlike an audit it runs inside a
-// broker, so its memory and time have low limits.
+// This file reads the beginning of an object for the web console. Unlike an audit, a preview runs
+// inside a broker, so it must use little memory and time.
 const (
-	previewPayload = 8 << 10  // bytes that are kept of a payload
-	previewLine    = 64 << 10 // bytes that are read of a line
+	previewPayload = 8 << 10  // bytes of a payload that are kept
+	previewLine    = 64 << 10 // bytes of a line that are read
 	previewBlock   = 8 << 20  // limit of a zstd window, a Parquet page and a Parquet footer
 	previewInput   = 64 << 20 // limit of the decompressed bytes that are scanned
 )
@@ -35,7 +35,7 @@ type PreviewRecord struct {
 	Truncated     bool   `json:"truncated"` // Payload has only the first 8 KiB
 }
 
-// SetPayload keeps the beginning of a payload. A missing one is null, as in JSONL.
+// SetPayload stores the beginning of a payload. A missing payload becomes null, as in JSONL.
 func (r *PreviewRecord) SetPayload(text []byte) {
 	if len(text) == 0 {
 		text = []byte("null")
@@ -112,8 +112,8 @@ type QueueLayout struct {
 	Format, Compression, Align string
 }
 
-// QueueDDL is like DDL for one queue whose layout has never changed. It reads nothing. name is that
-// of the view or table.
+// QueueDDL is like DDL, for one queue whose layout has never changed. It reads nothing from the
+// lake. It returns the name of the view or table, and the statements that create it.
 func QueueDDL(engine string, l QueueLayout) (name, statements string) {
 	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
 	m := Manifest{Format: l.Format, Compression: l.Compression}

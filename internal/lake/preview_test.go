@@ -45,7 +45,7 @@ func TestPreviewStopsOnHostileObjects(t *testing.T) {
 	var wide bytes.Buffer
 	z, _ := zstd.NewWriter(&wide, zstd.WithWindowSize(2*previewBlock))
 	_, _ = z.Write([]byte(previewHead + "1}\n"))
-	z.Flush() // or the window shrinks to the content
+	z.Flush() // without the flush, zstd would shrink its window to the size of the content
 	z.Close()
 	if _, err := PreviewJSONL(&wide, "zstd", 1); err == nil {
 		t.Error("a large zstd window was allocated")

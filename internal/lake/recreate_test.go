@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// The second incarnation of the queue: window 2 of the lake has a record of its partition cust-1,
-// which starts at 0 again.
+// These constants describe the queue's second incarnation, after it was deleted and created again.
+// The records are for window 2 of the lake, and their offsets start at 0 again.
 const (
 	secondCreatedAt = "2026-10-03T06:50:00.000000Z"
 	second0         = `{"partition":"cust-1","offset":0,"transactionId":"n0","ts":"2026-10-03T06:50:00.000000Z","payload":10}`
@@ -14,7 +14,8 @@ const (
 	secondTwo       = `{"partition":"cust-2","offset":0,"transactionId":"n2","ts":"2026-10-03T06:52:00.000000Z","payload":12}`
 )
 
-// recreatedLake returns a lake with two incarnations of one queue, as two windows.
+// recreatedLake returns a lake of two windows. Window 1 is from the deleted queue, and window 2 has
+// the given lines from the new queue.
 func recreatedLake(t *testing.T, lines ...string) memStore {
 	t.Helper()
 	m := memStore{}
@@ -26,10 +27,9 @@ func recreatedLake(t *testing.T, lines ...string) memStore {
 	return m
 }
 
-// After a queue was deleted and recreated, the log has only its last incarnation. Records of
-// earlier incarnations in the lake are counted, and are no problem. The last incarnation is
-// compared as usual: missing and different records are reported, even if an earlier incarnation had
-// more records.
+// After a queue was deleted and created again, the log has only the new queue. The lake's records
+// of the deleted queue are counted, and are no problem. The new queue is compared as usual: missing
+// and different records are reported, even if the deleted queue had more records.
 func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 	for name, c := range map[string]struct {
 		lake     []string

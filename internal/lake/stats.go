@@ -13,13 +13,13 @@ import (
 	"queen/stages/record"
 )
 
-// queueStats is what the manifests of a queue add up to.
+// queueStats holds the totals over the manifests of a queue.
 type queueStats struct {
 	windows, gaps, objects int   // gaps: windows that lack a valid manifest or an object
 	records, bytes, lost   int64 // bytes: stored, after compression
 	first, last            record.Micros
 	shapes                 map[shape][]string // the sorted file extensions of each shape
-	unreadable             error              // names a window in an unknown format, if there is one
+	unreadable             error              // set if a window has an unknown format
 }
 
 // shape is the format and path layout of data objects. Objects of one shape can be read by the same
@@ -29,7 +29,7 @@ type shape struct {
 	hour   bool   // the path has hour=
 }
 
-// QueueStats is what the manifests of one queue add up to.
+// QueueStats holds the totals over the manifests of one queue.
 type QueueStats struct {
 	Tenant     string  `json:"tenant"`
 	Queue      string  `json:"queue"`
@@ -38,7 +38,7 @@ type QueueStats struct {
 	Records    int64   `json:"records"`
 	Bytes      int64   `json:"bytes"` // stored, after compression
 	Lost       int64   `json:"lost"`
-	LastEnd    string  `json:"lastWindowEnd,omitempty"` // empty without a window
+	LastEnd    string  `json:"lastWindowEnd,omitempty"` // empty if the queue has no window
 	LagSeconds float64 `json:"lagSeconds"`              // time since LastEnd
 }
 
@@ -61,7 +61,8 @@ func (rows StatsTable) String() string {
 	return text.String()
 }
 
-// Stats sums up each queue, with its lag at the time now. Only manifests are read.
+// Stats returns the totals of each queue. A queue's lag is the time from the end of its last window
+// to now. Only manifests are read.
 func Stats(ctx context.Context, store Store, o Options, now time.Time) (StatsTable, Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)

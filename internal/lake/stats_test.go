@@ -14,8 +14,8 @@ import (
 
 var update = flag.Bool("update", false, "write the statements of testdata/ddl again")
 
-// TestStats checks the sums over the manifests, also with a missing manifest and with one that
-// cannot be read.
+// TestStats checks the totals over the manifests, for a valid lake and for lakes with invalid or
+// missing manifests.
 func TestStats(t *testing.T) {
 	now := time.UnixMicro(1791010801000000).Add(90 * time.Second)
 	m := validLake(t)
@@ -46,20 +46,23 @@ func TestStats(t *testing.T) {
 }
 
 // TestDDL checks the statements for every engine, for a lake with several queues, formats and
-// alignments. test/compat runs those for DuckDB, ClickHouse and Spark.
+// alignments. test/compat runs the statements for DuckDB, ClickHouse and Spark.
 func TestDDL(t *testing.T) {
 	m := validLake(t)
-	for key, data := range validLake(t) { // more queues whose names give the same identifier; one has no hours
+	// Add more queues. The names "a/b.c" and "a_b_c" give the same SQL identifier, and the paths of
+	// "a_b_c" have no hour=.
+	for key, data := range validLake(t) {
 		if strings.Contains(key, "queue=orders") {
 			m[asQueue(key, "a%2Fb.c")] = []byte(asQueue(string(data), "a%2Fb.c"))
 			m[asQueue(key, "order")] = []byte(asQueue(string(data), "order")) // a reserved word of SQL
-			// the name that the second of them gets
+			// DDL numbers duplicate identifiers, so it also wants this name for the queue "a_b_c".
 			m[asQueue(key, "a_b_c_2")] = []byte(asQueue(string(data), "a_b_c_2"))
 			m[strings.Replace(asQueue(key, "a_b_c"), "/hour=06", "",
 				1)] = []byte(strings.Replace(asQueue(string(data), "a_b_c"), "/hour=06", "", 1))
 		}
 	}
-	// one of Parquet, and one whose format was changed
+	// Add the queue "events" in Parquet, and the queue "mixed", which changes from Parquet to
+	// JSONL.
 	for key, data := range parquetLake(t, "zstd", packParquet(t, "zstd", "orders", parquetRows())) {
 		m[asQueue(key, "events")] = []byte(asQueue(string(data), "events"))
 		m[asQueue(key, "mixed")] = []byte(asQueue(string(data), "mixed"))
@@ -90,8 +93,8 @@ func TestDDL(t *testing.T) {
 	}
 }
 
-// TestManifestCannotInjectSQL checks that whoever can write to a lake cannot inject SQL into the
-// statements for its tables.
+// TestManifestCannotInjectSQL checks that an attacker who can write to a lake cannot inject SQL
+// into the statements that DDL prints.
 func TestManifestCannotInjectSQL(t *testing.T) {
 	m := validLake(t)
 	metaKey := manifestDir + "0000000002.json"
@@ -107,8 +110,8 @@ func TestManifestCannotInjectSQL(t *testing.T) {
 	}
 }
 
-// asQueue changes a key or a manifest of the queue orders to another queue, whose name is given
-// encoded.
+// asQueue rewrites a key or a manifest of the queue "orders" for another queue. name must be
+// percent-encoded.
 func asQueue(text, name string) string {
 	return strings.NewReplacer("queue=orders", "queue="+name, `"queue":"orders"`, `"queue":"`+unescapeName(name)+`"`).
 		Replace(text)
@@ -134,7 +137,8 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// TestIdentifiers checks that every queue gets a name that needs no quotes and cannot contain SQL.
+// TestIdentifiers checks that every queue gets an identifier of only lower-case letters, digits and
+// underscores, so that a queue's name cannot inject SQL.
 func TestIdentifiers(t *testing.T) {
 	for name, want := range map[string]string{
 		"orders": "orders", "Orders.EU-1": "orders_eu_1", "1x": "queue_1x", "_": "queue_", "": "queue_",

@@ -31,14 +31,18 @@ const (
 // Options of an audit or a listing.
 type Options struct {
 	Prefix string // root of the keys, without outer slashes
-	Tenant string // only this tenant, which must be that of Log; empty = all, or with a Log the default tenant
+	// Tenant selects one tenant. If Log is set, Tenant must be the log's tenant, and "" means the
+	// default tenant. Without a Log, "" means all tenants.
+	Tenant string
 	Queue  string // only this queue; empty = all
 	Align  Align
 	Log    Log // nil: the records are not compared with the log
-	// Wait, if positive, is how long Verify waits for the sink to mirror the records that Log has
-	// when the audit starts. A record that is still not in the lake after the wait is a problem.
+	// Wait, if positive, is how long Verify waits for the sink to catch up. The sink must mirror
+	// all records that were in the log when the audit started. Any such record that is still not in
+	// the lake after the wait is a problem.
 	Wait time.Duration
-	// Warn, which may be nil, receives what an audit could not verify but is no error.
+	// Warn receives warnings: findings that are not problems, such as records that could not be
+	// verified. It may be nil.
 	Warn func(Problem)
 }
 
@@ -46,9 +50,9 @@ type Options struct {
 // problem instead of exhausting memory.
 const maxManifest = 512 << 20
 
-// Verify audits a lake and passes each problem to report once. It returns an error only if the lake
-// or the broker's queues cannot be listed. A failure to read one queue or table is a problem of
-// that queue or table, and the audit continues with the next.
+// Verify audits a lake, and calls report once for each problem. It returns an error only if the
+// lake or the broker's queues cannot be listed. A failure to read one queue or table is a problem
+// of that queue or table, and the audit continues with the next.
 //
 // For each queue, Verify checks in this order (contract S2, S8, B12):
 //   - Every key has a form that the sink writes.
@@ -60,10 +64,10 @@ const maxManifest = 512 << 20
 //   - Checkpoints can be read and belong to their windows.
 //   - Every data object is named by a manifest.
 //
-// With Options.Log, Verify also checks that the windows reach up to the commit pointer, that every
-// record equals the log's record, and that every offset of the log is accounted for (logAudit),
-// even in queues that have no window yet. Records of a deleted queue, or from before a resume, may
-// exist only in the lake, so they are counted instead of compared.
+// With Options.Log, Verify also checks that the windows reach up to the commit pointer, and that
+// every record equals the log's record. It checks that every offset of the log is accounted for
+// (logAudit), even in queues that have no window yet. Records of a deleted queue, or from before a
+// `queen lake resume`, may exist only in the lake, so they are counted instead of compared.
 //
 // Each Iceberg table is then compared with the manifests (tableAudit).
 //
@@ -103,11 +107,11 @@ type audit struct {
 	tables  tableSet // set by listKeys
 
 	sinks     []sinkapi.Registration // the sinks that write under the prefix
-	sinkNames []string               // names from sinks, and from the manifests read so far
+	sinkNames []string               // names of those sinks, and of the sinks in the manifests read so far
 	deadline  record.Micros          // records up to this time must be mirrored; see Options.Wait
 }
 
-// queueKeys is what was listed of one queue.
+// queueKeys holds the keys that listing the store found for one queue.
 type queueKeys struct {
 	tenant, queue string // percent-encoded
 	manifests     map[uint64]string
@@ -117,8 +121,8 @@ type queueKeys struct {
 	expired       uint64         // the last expired window, or 0; the maps hold only later windows
 	expiredEnd    record.Micros  // end of that window, if it has a manifest
 	last          uint64         // the last window that has a manifest, expired or not
-	sink          string         // named by the last valid manifest that was read
-	unread        map[string]int // by unknown format, the windows whose records Verify could not read
+	sink          string         // the sink that the most recently read valid manifest names
+	unread        map[string]int // for each unknown format, how many windows Verify could not read
 }
 
 func (q *queueKeys) String() string { return "tenant=" + q.tenant + "/queue=" + q.queue }
@@ -128,7 +132,8 @@ func (a *audit) reportf(where, format string, args ...any) {
 	a.report(Problem{Where: where, What: fmt.Sprintf(format, args...)})
 }
 
-// isolate runs the audit of one queue or table, and reports its error as a problem.
+// isolate runs the audit of one queue or table. If that audit fails, isolate reports the error as a
+// problem, so that the other audits can continue.
 func (a *audit) isolate(ctx context.Context, where string, check func() error) {
 	if ctx.Err() != nil {
 		return
@@ -169,7 +174,7 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 			return nil, err
 		}
 		if object.Key == prefix && object.Size == 0 {
-			continue // a directory, as S3 consoles and the probe of the sink create it
+			continue // an empty directory marker, created by an S3 console or by the sink's probe
 		}
 		if a.tables.add(a.options, object) {
 			continue
@@ -231,10 +236,10 @@ func (a *audit) listKeys(ctx context.Context) ([]*queueKeys, error) {
 	return out, nil
 }
 
-// dropExpired removes the keys of the oldest windows from q if those windows are incomplete. A
-// lifecycle rule deletes objects by age, and may apply to data, to manifests or to both. So windows
-// count as expired until the first window that still has data, and that window counts as expired
-// too if it lacks some objects. Anything missing after that point is damage.
+// dropExpired removes the keys of expired windows from q. A bucket's lifecycle rule deletes objects
+// by age, and may apply to data, to manifests or to both. So all windows before the first window
+// that still has data count as expired. If that first window lacks some objects, it counts as
+// expired too. Anything missing after that point is damage.
 func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 	for i, k := range slices.Sorted(maps.Keys(q.manifests)) {
 		if i == 0 {
@@ -246,7 +251,7 @@ func (a *audit) dropExpired(ctx context.Context, q *queueKeys) error {
 		}
 		m, err := parseManifest(text)
 		if err != nil {
-			break // the caller reports it
+			break // the caller reports the invalid manifest
 		}
 		q.sink = m.Sink
 		missing := q.missingObjects(&m)
@@ -375,7 +380,8 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	h.dropPassedLosses(&m)
 	if !m.hasKnownFormat() && len(m.Objects) > 0 {
 		q.unread[m.Format]++
-		*h = *newHistory(h.end) // the offsets in this window are unknown, so the next may begin anywhere
+		// The offsets in this window are unknown, so the next window may begin at any offset.
+		*h = *newHistory(h.end)
 	}
 	if point, ok := q.checkpoints[k]; ok {
 		return a.checkCheckpoint(ctx, point.Key, k, m.End)
@@ -383,7 +389,7 @@ func (a *audit) checkWindow(ctx context.Context, q *queueKeys, k uint64, h *hist
 	return nil
 }
 
-// checkObjects checks every object of a window, and what they hold together.
+// checkObjects checks every object of a window, and compares their totals with the manifest.
 func (a *audit) checkObjects(ctx context.Context, q *queueKeys, key string, m *Manifest, h *history) error {
 	sum := objectChecker{manifest: m}
 	complete := true
@@ -424,8 +430,8 @@ func (a *audit) read(ctx context.Context, key string) ([]byte, error) {
 	return text, nil
 }
 
-// checkObject checks the key and the size of a data object, and then its content. The checker is
-// nil if the records of the object were not read.
+// checkObject checks the key and the size of a data object, and then its content. It returns a nil
+// checker if it did not read the object's records.
 func (a *audit) checkObject(
 	ctx context.Context, q *queueKeys, m *Manifest, o DataObject, h *history,
 ) (*objectChecker, error) {

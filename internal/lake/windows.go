@@ -16,19 +16,20 @@ import (
 	"queen/stages/record"
 )
 
-// Queue is the part of a queue that Windows has selected.
+// Queue describes the windows of one queue that overlap a time range. The function Windows returns
+// it.
 type Queue struct {
 	Tenant, Name string
 	Windows      []Window // the selected windows that have records, in order
 	Lost         int64    // records that retention removed before the sink read them
 	Expired      bool     // the range begins before the oldest window that has not expired
-	Uncommitted  int      // data objects after the last manifest, if the range reaches that far
+	Uncommitted  int      // data objects after the last manifest; 0 if the time range ends earlier
 
 	audit *audit
 	keys  *queueKeys
 }
 
-// Select returns another range of the same queue, as Windows would.
+// Select is like the function Windows, for another time range of the same queue.
 func (q Queue) Select(ctx context.Context, from, to record.Micros) (Queue, error) {
 	return q.audit.selectWindows(ctx, q.keys, from, to)
 }
@@ -38,7 +39,7 @@ type Window struct {
 	K            uint64
 	MinTS, MaxTS record.Micros
 	Records      int64
-	manifest     string // its key
+	manifest     string // key of the window's manifest
 }
 
 // Windows returns the committed windows that overlap the time range [from, to). It fails if a
@@ -121,10 +122,10 @@ func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) 
 	return m, nil
 }
 
-// ReadWindow calls each for every record of a window, ordered by partition and then by time,
-// whatever the format and layout. Every object is first copied to a temporary file and checked
-// against its hash, so no record of a corrupt object is passed on. An error from the callback is
-// returned unwrapped.
+// ReadWindow passes every record of a window to the callback each, ordered by partition and then by
+// time, whatever the format and layout. Every object is first copied to a temporary file and
+// checked against its hash, so no record of a corrupt object is passed on. An error from the
+// callback is returned unwrapped.
 func ReadWindow(ctx context.Context, store Store, o Options, w Window, each func(Row) error) error {
 	m, err := (&audit{store: store, options: o}).readManifest(ctx, w.manifest)
 	if err != nil {

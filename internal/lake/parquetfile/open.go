@@ -1,5 +1,5 @@
-// Package parquetfile reads the Parquet objects of a lake back, strictly: it accepts only what
-// docs/reference/formats.md 7.4 says, even where a general reader accepts more.
+// Package parquetfile reads the Parquet objects of a lake. It is stricter than a general Parquet
+// reader, and accepts only what docs/reference/formats.md 7.4 allows.
 //
 // It uses arrow-go's column readers and shares only the page codec with encode/parquet, so it does
 // not inherit the writer's bugs. Even for a corrupt or malicious file, memory is bounded by the
@@ -22,12 +22,12 @@ import (
 	_ "queen/internal/pagecodec" // bounds zstd output by the declared page size
 )
 
-// Limits of the format, and so of memory.
+// These limits of the format also bound the reader's memory.
 const (
 	maxGroupRows = 100_000
 	maxFooter    = 64 << 20
-	maxIDPage    = 2 << 20  // of partition, offset, transaction_id and ts
-	maxPayload   = 49 << 20 // a page of one record as large as a push may be
+	maxIDPage    = 2 << 20  // a page of the column partition, offset, transaction_id or ts
+	maxPayload   = 49 << 20 // a page of payloads, which may hold one record of the maximum push size
 )
 
 // File is an object with a valid footer.
@@ -37,8 +37,8 @@ type File struct {
 	ids, payloads *file.Reader
 }
 
-// Open reads the footer of an object of size bytes, whose pages are compressed as compression says:
-// zstd or snappy.
+// Open reads the footer of an object that is size bytes long. compression is the expected codec of
+// the object's pages: zstd or snappy.
 func Open(r io.ReaderAt, size int64, compression string) (*File, error) {
 	return OpenLimited(r, size, compression, maxFooter)
 }
@@ -191,8 +191,8 @@ func checkSchema(m *metadata.FileMetaData) error {
 	return nil
 }
 
-// checkGroups checks the sizes of the row groups, and that their chunks cover the file without gaps
-// up to the footer.
+// checkGroups checks the sizes of the row groups. It also checks that their column chunks fill the
+// file up to the footer, without gaps.
 func (f *File) checkGroups(codec compress.Compression, footer int64) error {
 	m := f.ids.MetaData()
 	at := int64(4)
@@ -279,8 +279,8 @@ func pagesMatch(chunk *metadata.ColumnChunkMetaData, encoding parquet.Encoding) 
 	return data == 1 && (dictionaries == 1) == chunk.HasDictionaryPage()
 }
 
-// chunkStats returns the PLAIN-encoded minimum and maximum of a chunk, or nil if it has none, and
-// its null count.
+// chunkStats returns the PLAIN-encoded minimum and maximum of a column chunk, and its null count.
+// The minimum and maximum are nil if the chunk does not record them.
 func chunkStats(chunk *metadata.ColumnChunkMetaData) (low, high []byte, nulls int64, err error) {
 	if set, err := chunk.StatsSet(); err != nil || !set {
 		return nil, nil, 0, err

@@ -17,7 +17,8 @@ import (
 	"queen/stages/record"
 )
 
-// encodeObject returns a file with appends of one record each, from the sorted partitions.
+// encodeObject returns a Parquet file with one partition for each of names, which must be sorted.
+// Each partition has one record for each payload.
 func encodeObject(t testing.TB, codec string, names []string, payloads ...string) []byte {
 	t.Helper()
 	f, err := encode.NewRegistry().Lookup("parquet", codec, 0)
@@ -90,9 +91,9 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// Every removed or added byte is detected, and so are most changed bytes. A change goes unnoticed
-// in the statistics of a page header, in sizes that the library only adds up, and in optional
-// fields of the footer. The SHA-256 in the manifest covers these bytes.
+// The reader detects every truncation, an extra byte at the end, and most changed bytes. It misses
+// a change in the statistics of a page header, in sizes that the library only adds up, and in
+// optional fields of the footer. The SHA-256 in the manifest protects those bytes.
 func TestCorruptBytesAreDetected(t *testing.T) {
 	good := encodeObject(t, "zstd", []string{"a", "b"}, smallPayloads...)
 	undetected := 0
@@ -126,8 +127,8 @@ func TestOversizedFooterIsRejected(t *testing.T) {
 	}
 }
 
-// A spooled object has no file name and disappears with its file. A read error of the store is
-// returned.
+// Spool leaves no file in the temporary directory, even while the copy is open. It returns the
+// error of a failed read.
 func TestSpool(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	s, err := parquetfile.Spool(strings.NewReader("object"))
@@ -154,8 +155,8 @@ type failingReader struct{ err error }
 
 func (f failingReader) Read([]byte) (int, error) { return 0, f.err }
 
-// Files with some bytes changed, moved or duplicated give an error or rows, within the promised
-// memory. This repeats the search of FuzzOpen in every run.
+// Reading a file with a few overwritten bytes gives an error or rows, and allocates at most
+// maxAllocated. This test does a random search like FuzzOpen, but in every ordinary test run.
 func TestHostileFiles(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 1_500 {
@@ -163,7 +164,7 @@ func TestHostileFiles(t *testing.T) {
 		data := encodeObject(t, codec, []string{"a", "b"}, smallPayloads...)
 		for range 1 + r.IntN(4) {
 			at := r.IntN(len(data) - 8)
-			if i%3 == 0 { // the footer decides what is allocated
+			if i%3 == 0 { // damage the footer, which decides what is allocated
 				at = len(data) - 9 - r.IntN(500)
 			}
 			switch r.IntN(3) {
@@ -193,9 +194,9 @@ func checkBoundedRead(t *testing.T, data []byte, codec string) {
 	}
 }
 
-// maxAllocated limits the total allocations for a file of up to 64 KiB: the pages of four columns
-// and of the payload at their largest, compressed and uncompressed, and what the library makes of
-// them.
+// maxAllocated limits the total allocations for a file of up to 64 KiB. It allows for the largest
+// page of each of the five columns, both compressed and uncompressed, and for the library's decoded
+// values.
 const maxAllocated = 256 << 20
 
 // FuzzOpen checks that a corrupt or hostile file gives an error or its rows, never a panic, and

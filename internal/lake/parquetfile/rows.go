@@ -28,7 +28,8 @@ type Row struct {
 // maxStatsBytes is the maximum length of a name in statistics.
 const maxStatsBytes = 1024
 
-// Rows reads all records. The first error ends the sequence and names the row, counted from 1.
+// Rows reads all records. The first error ends the sequence. An error in a row includes the row's
+// number, counted from 1.
 func (f *File) Rows() iter.Seq2[Row, error] {
 	return func(yield func(Row, error) bool) {
 		r := reader{file: f}
@@ -57,10 +58,10 @@ type reader struct {
 	chunks   [len(columns)]*metadata.ColumnChunkMetaData
 	strings  [len(columns)]*stringColumn // nil for integers
 	ints     [len(columns)]*intColumn
-	name     string // of the last row
+	name     string // partition name of the previous row
 	low      [len(columns)]int64
 	high     [len(columns)]int64
-	names    [2]string // lowest and highest of the group
+	names    [2]string // the lowest and highest partition name in the group
 	// omitNameStats is set once a partition name is empty or longer than maxStatsBytes. A file with
 	// such a name must have no statistics of partition names.
 	omitNameStats   bool
@@ -212,8 +213,8 @@ func (r *reader) finishGroup() (err error) {
 	return nil
 }
 
-// checkNameStats checks that every row group has partition name statistics, or none if they must be
-// omitted.
+// checkNameStats checks that every row group has statistics of partition names. If omitNameStats is
+// set, no row group may have them.
 func (r *reader) checkNameStats() error {
 	want := r.file.ids.NumRowGroups()
 	if (r.groupsWithStats != want && !r.omitNameStats) || (r.groupsWithStats > 0 && r.omitNameStats) {
