@@ -24,16 +24,16 @@ const window = 1 << 20
 // ID identifies the options that affect the bytes of a page at a zstd level.
 func ID(level int) string { return "zstd " + zstd.EncoderLevelFromZstd(level).String() + " w1m pages" }
 
-// Memory is the size of an active encoder in bytes, without its hash tables: two windows of history
-// and a block.
+// Memory is the size of an active encoder in bytes, without its hash tables. The encoder holds one
+// block, and a history of twice the window size.
 const Memory = 7 << 19
 
 func init() { compress.RegisterCodec(compress.Codecs.Zstd, &codec{}) }
 
 // codec keeps encoders in pools, which free an encoder that is not used for a while. Tests in
 // different synctest bubbles share the pools, so a pooled object must own no channel and no
-// goroutine. A stream encoder with a concurrency of 1 meets that condition. Decoders and encoders
-// that use EncodeAll do not, so they are not pooled.
+// goroutine. A stream encoder with a concurrency of 1 meets that condition. A decoder does not, and
+// neither does an encoder that uses EncodeAll, so those two are not pooled.
 type codec struct {
 	encoders [zstd.SpeedBestCompression + 1]sync.Pool // by level
 }
@@ -50,7 +50,9 @@ func (c *codec) EncodeLevel(dst, src []byte, level int) []byte {
 			zstd.WithEncoderConcurrency(1),
 			zstd.WithEncoderCRC(true), zstd.WithZeroFrames(true))
 		if err != nil {
-			panic(err) // the options are constants; the interface has no error result, and arrow-go recovers
+			// This cannot happen with constant options. The interface has no error result, and
+			// arrow-go recovers from the panic.
+			panic(err)
 		}
 	}
 	defer c.encoders[speed].Put(z)

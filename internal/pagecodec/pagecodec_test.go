@@ -48,7 +48,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// A frame with more data than its page declares gives an error, without allocating for it.
+// If a frame expands to more than the size that its page declares, decoding fails without
+// allocating memory for the excess.
 func TestDecompressionBombIsRejected(t *testing.T) {
 	z := registeredCodec(t)
 	bomb := z.Encode(nil, make([]byte, 256<<20))
@@ -63,9 +64,9 @@ func TestDecompressionBombIsRejected(t *testing.T) {
 	}
 }
 
-// An encoder holds as much memory as its constant says.
+// An encoder allocates about as much as the constant Memory says, plus its hash tables.
 func TestMemory(t *testing.T) {
-	const tables = 256 << 10 // of level 1
+	const tables = 256 << 10 // size of the hash tables at level 1
 	z := &codec{}
 	data, out := randomBytes(8<<20), make([]byte, 9<<20)
 	var before, after runtime.MemStats
