@@ -13,8 +13,8 @@ import (
 // lists as lost. Comparing records cannot find these offsets, because the comparison visits only
 // the lake's records. Such an offset lies before a partition's first record in the lake or after
 // its last record, and is one of:
-//   - older than the lake has to be: written before the sink became responsible for (covered) the
-//     queue, or before the lake's first window after an expiry or a `queen lake resume`;
+//   - too old for the lake: written before the sink became responsible for ("covered") the queue,
+//     or before the lake's first window after an expiry or a `queen lake resume`;
 //   - not mirrored yet, because it is newer than the lake's last window;
 //   - missing, which is a problem.
 //
@@ -167,7 +167,7 @@ func (l *logAudit) checkTail(ctx context.Context, p Partition) error {
 	case p.LastWrite < l.end:
 		l.audit.reportf(l.keys.String(), "lacks offsets %d to %d of partition %q, which the broker has removed "+
 			"and no manifest lists as lost", next, p.Low-1, p.Name)
-	default: // the next window must list these records as lost; they are no newer than the last write
+	default: // the next window must list the removed records as lost
 		l.backlog += removed
 		l.oldest = min(l.oldest, p.LastWrite)
 	}
@@ -197,7 +197,7 @@ func (l *logAudit) nextOffset(ctx context.Context, p Partition) (int64, error) {
 
 // reportMissing reads the offsets [from, to) of a partition from the log, and reports and counts
 // the records that should be in the lake. It stops at the first record that is newer than the
-// lake's last window, and returns that record in the result newer.
+// lake's last window, and returns that record too.
 func (l *logAudit) reportMissing(
 	ctx context.Context, partition string, from, to int64,
 ) (missing int64, newer *Row, _ error) {

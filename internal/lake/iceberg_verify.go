@@ -187,7 +187,7 @@ func (t *tableAudit) checkVersion(ctx context.Context, version int64) (*tableMet
 		}
 	}
 	var mapping []struct{ Names []string }
-	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // an error shows below
+	_ = json.Unmarshal([]byte(m.Properties["schema.name-mapping.default"]), &mapping) // mapping is checked below
 	if fmt.Sprint(mapping) != "[{[partition]} {[offset]} {[transaction_id]} {[ts]} {[payload]}]" {
 		t.reportf(t.metadataKey(version), "has no name mapping of its columns, so older objects may be read as NULL")
 	}

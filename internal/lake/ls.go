@@ -58,7 +58,7 @@ func (e Entry) String() string {
 	return text
 }
 
-// List passes an Entry for every object to the callback each. The entry has the number and the time
+// List calls its callback with an Entry for every object. The entry has the number and the time
 // range of the object's window. The summary counts the objects, and counts a problem for each
 // window that is missing between two others. Only manifests are read.
 func List(ctx context.Context, store Store, o Options, each func(Entry)) (Summary, error) {

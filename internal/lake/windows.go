@@ -122,7 +122,7 @@ func (a *audit) readManifest(ctx context.Context, key string) (Manifest, error) 
 	return m, nil
 }
 
-// ReadWindow passes every record of a window to the callback each, ordered by partition and then by
+// ReadWindow passes every record of a window to the callback, ordered by partition and then by
 // time, whatever the format and layout. Every object is first copied to a temporary file and
 // checked against its hash, so no record of a corrupt object is passed on. An error from the
 // callback is returned unwrapped.
