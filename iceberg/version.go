@@ -324,7 +324,7 @@ func (w *versionWriter) read(ctx context.Context, key string, limit int64, parse
 
 func (t Table) unreadable(key string, err error) error {
 	return fmt.Errorf("read %s: %w; Queen must be the only writer of the table: "+
-		"delete the files v*.metadata.json under %s/metadata/, and it is built again from the windows",
+		"delete the files v*.metadata.json under %s/metadata/, and Queen builds the table again from the windows",
 		key, err, t.Location())
 }
 

@@ -307,7 +307,7 @@ func (t *tableAudit) checkManifestFile(ctx context.Context, m *tableMetadata, in
 	got := [...]int64{size, int64(len(entries)), records}
 	want := [...]int64{in.Length, in.AddedFiles + in.ExistingFiles, in.AddedRecords + in.ExistingRecords}
 	if got != want {
-		t.reportf(where, "has %d bytes, objects and records, its manifest list says %d", got, want)
+		t.reportf(where, "has [bytes objects records] = %d, but its manifest list says %d", got, want)
 	}
 	return file, nil
 }
