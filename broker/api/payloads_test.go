@@ -175,7 +175,7 @@ func TestBodyLimit(t *testing.T) {
 }
 
 // An integer that float64 cannot represent is returned as it was sent: in a payload, in a document,
-// and as the value of a counter (P60).
+// and as the value of a counter.
 func TestLargeIntegersAreNotRounded(t *testing.T) {
 	const beyond = 1<<53 + 1
 	value := fmt.Sprintf(`{"n":%d}`, beyond)

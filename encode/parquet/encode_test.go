@@ -63,7 +63,7 @@ func TestRandomWindows(t *testing.T) {
 	for seed := range uint64(rounds.Of(24, 4)) {
 		r := rand.New(rand.NewPCG(seed, 7))
 		w := randomWindow(r)
-		f := List()[seed%2]
+		f := List()[int(seed)%len(List())]
 		object := mustEncode(t, f, w.rows(1+r.IntN(5)))
 		roundTrip(t, f, w, object)
 		if again := mustEncode(t, f, w.rows(1+r.IntN(5))); !bytes.Equal(object, again) {

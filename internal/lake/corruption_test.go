@@ -15,7 +15,7 @@ import (
 func TestEachCorruptionIsReported(t *testing.T) {
 	swap := func(m memStore, key, from, to string) {
 		if !bytes.Contains(m[key], []byte(from)) {
-			panic("nothing to corruption: " + from)
+			panic("nothing to corrupt: " + from)
 		}
 		m[key] = bytes.Replace(m[key], []byte(from), []byte(to), 1)
 	}
@@ -305,7 +305,7 @@ func FuzzKey(f *testing.F) {
 	for _, key := range []string{
 		"tenant=t/queue=a%2Fb/dt=2026-10-03/hour=06/w-0000000001-1791007200000000-1791010800000000.jsonl.zst",
 		"tenant=t/queue=orders/dt=2026-10-03/w-12345678901-0000000000000000-1791010800000000.jsonl",
-		"_queen/tenant=t/queue=q/windows/0000000001.json",
+		"_queen/tenant=t/queue=q/windows/0000000001.json", "_queen/tenant=t/queue=q/resume/0000000001.json",
 		"tenant=t/queue=q/dt=2026-10-03/w-0000000001-1791007200000000-1791010800000000-p-a%2Fb-000000000000-000000000003.jsonl.gz",
 		"tenant=t/queue=q/dt=2026-10-03/w-0000000001-1791007200000000-1791010800000000-p-%D~0123456789abcdef-000000000000-000000000003.jsonl",
 		"_queen/tenant=t/queue=q/checkpoint/0000000001.json.zst", "tenant=../queue=../x",
@@ -337,6 +337,8 @@ func FuzzKey(f *testing.F) {
 			begin, end = begin+"windows/", fmt.Sprintf("%d.json", p.k)
 		case checkpointKey:
 			begin, end = begin+"checkpoint/", fmt.Sprintf("%d.json.zst", p.k)
+		case resumeKey:
+			begin, end = begin+"resume/", fmt.Sprintf("%d.json", p.k)
 		}
 		middle, ok := strings.CutPrefix(rest, begin)
 		middle, also := strings.CutSuffix(middle, end)

@@ -109,7 +109,7 @@ func TestPerPartitionCorruptionIsReported(t *testing.T) {
 	swap := func(from, to string) func(m memStore) {
 		return func(m memStore) {
 			if !bytes.Contains(m[metaKey], []byte(from)) {
-				panic("nothing to corruption: " + from)
+				panic("nothing to corrupt: " + from)
 			}
 			m[metaKey] = bytes.Replace(m[metaKey], []byte(from), []byte(to), 1)
 		}
