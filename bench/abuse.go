@@ -25,12 +25,12 @@ import (
 
 const (
 	abuseClients = 40
-	abuseTime    = time.Second // for which each client repeats its request
+	abuseTime    = time.Second // how long each client repeats its request
 	// abusePatience is how long a client waits before it disconnects. Without a limit, forty
 	// requests that each list a million partitions would take minutes.
 	abusePatience = 8 * time.Second
 	stillRunning  = http.StatusProcessing // recorded as the status if the client gave up
-	replayLimit   = 10                    // seconds
+	replayLimit   = 10                    // seconds that a restart after kill -9 may take
 )
 
 // abuseCase is an expensive request that many clients send at once.
@@ -38,10 +38,10 @@ type abuseCase struct {
 	request string // method and path
 	note    string // what makes it expensive
 	body    func() string
-	// prepare, if set, returns the values of {id} in the path and the body, one for each client. {i}
-	// stands for the number of the client.
+	// prepare, if set, returns one value for each client, which replaces {id} in the path and the
+	// body. Likewise, {i} is replaced by the number of the client.
 	prepare  func(context.Context) ([]string, error)
-	operator bool // sent to the broker's own port, for the default tenant
+	operator bool // bypass the proxy, and send the request as the default tenant
 	status   int  // at least one response must have this status; 0 means any 2xx
 }
 
@@ -56,11 +56,11 @@ func (c abuseCase) name() string {
 // abuser is a broker with two tenants. The first sends expensive requests, and the second is the victim.
 type abuser struct {
 	tenantLoad
-	scale float64 // of the state: 1 at -mb 1000
+	scale float64 // multiplies the size of the attacker's state; 1 at -mb 1000
 }
 
-// abuse measures how long a tenant's single records wait while another tenant sends the most
-// expensive requests that are legal, route by route.
+// abuse measures, route by route, how much one tenant can delay another. The attacker sends the
+// most expensive requests that are legal, while the victim pushes single records.
 func (b *suite) abuse(ctx context.Context, bin bench.Build) ([]row, error) {
 	if bin.Name == baselineBuild {
 		return nil, nil // an older build may hang for hours
@@ -261,9 +261,9 @@ func (a *abuser) clients(ctx context.Context, c abuseCase) (clients []func() (in
 	return clients, nil
 }
 
-// discardResponse sends a request and returns its status: stillRunning if the response is not
-// complete within abusePatience, or 0 if the broker closed the connection, as it may when it rejects
-// a large body.
+// discardResponse sends a request and returns its status. It returns stillRunning if the response
+// is not complete within abusePatience. It returns 0 if the broker closed the connection, which can
+// happen when the broker rejects a large body.
 func discardResponse(ctx context.Context, method, url string, header http.Header, body string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, abusePatience)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 const (
 	maxBody        = 32 << 20
 	maxPushRecords = 100_000
-	maxQueues      = 1024 // of a push; also the entries of a fetch, and the timers of a call
+	maxQueues      = 1024 // queues per push; also entries per fetch, and timers per call
 	maxGroups      = 1024
 	maxAcks        = 50_000
 	maxKVOps       = 256
@@ -49,8 +49,8 @@ var abuseSettings = bench.Settings{
 
 // memoryBoundMiB returns the sum of a node's memory budgets (docs/reference/limits.md) for this state.
 func (b *suite) memoryBoundMiB(scale float64) float64 {
-	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has an
-	// append in its queue's newest segment, and those of the queue wide have two cursors.
+	// The attacker creates 500,000 partitions and 300,000 cursors at any scale. Every partition has
+	// an append in its queue's newest segment. Each partition of the queue "wide" has two cursors.
 	partitions := 500_000 + scale*widePartitions
 	cursors := 300_000 + 2*scale*widePartitions
 	machineMiB := parseFloat(strings.TrimSuffix(procValue("/proc/meminfo", "MemTotal"), " kB")) / 1024
@@ -74,15 +74,16 @@ func list(first, n int, element string) string {
 	return text.String()
 }
 
-// array returns an object with one member, an array whose elements are as in list.
+// array returns the JSON object {"name":[...]}, with the elements that list generates.
 func array(name string, first, n int, element string) string {
 	return `{"` + name + `":[` + list(first, n, element) + `]}`
 }
 
-// largestPush has as many records, partitions and bytes as a push may have.
+// largestPush returns a push with the maximum number of records, partitions and bytes.
 func largestPush() string { return fullPush("p{n}") }
 
-// fullPush has as many records and bytes as a push may have. partition has at most six bytes.
+// fullPush returns a push with the maximum number of records and bytes. The partition name may be
+// at most six bytes long.
 func fullPush(partition string) string {
 	payload := strings.Repeat("x", maxBody/maxPushRecords-len(`{"queue":"bulk","partition":"p99999","payload":""},`))
 	return array("items", 0, maxPushRecords, `{"queue":"bulk","partition":"`+partition+`","payload":"`+payload+`"}`)
@@ -102,7 +103,7 @@ func (a *abuser) pushAll(ctx context.Context, n, size int, item string) error {
 	return a.sendAll(ctx, "POST /api/v1/push", "items", n, size, item)
 }
 
-// repeat sends a request n times, several at once. {n} in it counts from 0.
+// repeat sends req n times, several at once. {n} in req is replaced by 0, 1, 2 and so on.
 func (a *abuser) repeat(ctx context.Context, n int, req string) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(bench.PushConnections)
@@ -140,7 +141,8 @@ func (a *abuser) fill(ctx context.Context, logf func(string, ...any)) error {
 	return nil
 }
 
-// deadSink is the body of a sink whose bucket cannot be reached, so that deletes record lost ranges.
+// deadSink configures a sink whose bucket cannot be reached. The sink mirrors nothing, so deleting
+// a queue has the extra work of recording which offsets were lost.
 const deadSink = `{"endpoint":"http://127.0.0.1:1","region":"us-east-1","bucket":"dead","pathStyle":true,` +
 	`"accessKey":"bench","secretKey":"bench-secret","queues":"*"}`
 
@@ -157,7 +159,7 @@ func (a *abuser) fillSinks(ctx context.Context) error {
 	})
 }
 
-// fillWide gives the group g a cursor in every partition of the queue wide.
+// fillWide creates the queue "wide", and gives the group "g" a cursor in every partition.
 func (a *abuser) fillWide(ctx context.Context) error {
 	n := a.scaled(widePartitions)
 	err := a.pushAll(ctx, n, maxPushRecords, `{"queue":"wide","partition":"p{n}","transactionId":"t","payload":1}`)
@@ -202,7 +204,7 @@ func (a *abuser) fillRecords(ctx context.Context) error {
 const copyItem = `{"queue":"copies","transactionId":"same","payload":1}`
 
 func (a *abuser) fillDeadLetters(ctx context.Context) error {
-	const batch = 4000 // one call stores at most 4,096
+	const batch = 4000 // one call stores at most 4,096 dead letters
 	n := a.scaled(deadLetters)
 	if err := a.pushAll(ctx, n, batch, `{"queue":"dead","transactionId":"d{n}","payload":1}`); err != nil {
 		return err
@@ -250,12 +252,12 @@ type pendingAck struct {
 type pendingAcks []pendingAck
 
 func (p pendingAck) single() string {
-	body, _ := json.Marshal(p) // only strings
+	body, _ := json.Marshal(p) // strings always marshal
 	return string(body)
 }
 
 func (p pendingAcks) batch() string {
-	body, _ := json.Marshal(map[string]any{"consumerGroup": p[0].ConsumerGroup, "acknowledgments": p}) // only strings
+	body, _ := json.Marshal(map[string]any{"consumerGroup": p[0].ConsumerGroup, "acknowledgments": p})
 	return string(body)
 }
 
@@ -292,8 +294,9 @@ func (a *abuser) leases(
 	}
 }
 
-// lookUp returns a prepare function that sends a GET to path. The values of {id} are taken from the
-// response: the field member of each object in the list named array.
+// lookUp returns a prepare function that takes the values of {id} from the response to GET path.
+// The parameter array names a list in the response, and member names the field to take from each
+// object in that list.
 func (a *abuser) lookUp(path, array, member string) func(context.Context) ([]string, error) {
 	return func(ctx context.Context) (ids []string, err error) {
 		body, err := a.send(ctx, http.MethodGet+" "+path, "")

@@ -81,7 +81,7 @@ func TestPlotsAreWellFormed(t *testing.T) {
 	}
 }
 
-// The arguments of -set are written to the results.
+// The arguments of -set are saved with the results, so they must not contain secrets.
 func TestSetRejectsSecrets(t *testing.T) {
 	for _, name := range []string{"QUEEN_S3_SECRET_KEY", "QUEEN_S3_SESSION_TOKEN", "QUEEN_ENCRYPTION_KEY"} {
 		_, err := parseOptions([]string{"-set", name + "=hunter2"})

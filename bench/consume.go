@@ -19,7 +19,7 @@ import (
 // consumers is how many pops run at once: one for each partition of bench.OneQueue.
 const consumers = 10
 
-// liveQueue is the first queue of a producer with the name live.
+// liveQueue is the first queue that the producer named "live" pushes to.
 const liveQueue = "live-0"
 
 // popURL returns the URL of a pop for a group that starts at the first record. path is "QUEUE" or
@@ -96,11 +96,12 @@ func (b *suite) withBroker(
 	return fn(p)
 }
 
-// costs are the broker's CPU time in µs: for a push of pushBatch records, and for a pop and its
-// ack.
+// costs holds the broker's CPU time in µs for one push of bench.PushBatch records, and for one pop
+// with its ack.
 type costs struct{ push, pop float64 }
 
-// pushAndPop pushes all records of a shape, then pops and acks the oldest of its appends.
+// pushAndPop pushes all records of a shape, and then pops and acks the oldest records. Each pop
+// takes s.PerAppend records.
 func pushAndPop(ctx context.Context, p *bench.Process, s bench.Shape, pops int) (c costs, err error) {
 	producer := bench.NewProducer(p.URL, "live", s, bench.Events{})
 	c.push, err = cpuPerCall(ctx, p, s.Records/bench.PushBatch, consumers, func(ctx context.Context, i int) error {
@@ -109,7 +110,7 @@ func pushAndPop(ctx context.Context, p *bench.Process, s bench.Shape, pops int) 
 	if err != nil {
 		return c, err
 	}
-	syscall.Sync() // or else the kernel writes the files during the pops
+	syscall.Sync() // flush now, so that the kernel does not write the files during the pops
 	c.pop, err = cpuPerCall(ctx, p, pops, consumers, func(ctx context.Context, _ int) error {
 		popped, err := pop(ctx, p, "workers", s.PerAppend, "")
 		if err != nil {
@@ -207,7 +208,7 @@ func (b *suite) popPartitions(ctx context.Context, bin bench.Build) ([]row, erro
 func cursorBytes(ctx context.Context, p *bench.Process, pprof string, s bench.Shape) (float64, error) {
 	const perPop = 50 // partitions
 	liveHeap := func() (heap float64, err error) {
-		for range 2 { // the second collection empties the pools
+		for range 2 { // a sync.Pool is empty only after the second garbage collection
 			if heap, err = scrape(ctx, "http://"+pprof+"/debug/pprof/heap?gc=1&debug=1", "# HeapAlloc ="); err != nil {
 				break
 			}
@@ -228,7 +229,7 @@ func cursorBytes(ctx context.Context, p *bench.Process, pprof string, s bench.Sh
 	return (after - before) / float64(s.Partitions), err
 }
 
-// scrape returns the number in the line of a page that begins with prefix.
+// scrape fetches url, finds the line that begins with prefix, and returns the number on that line.
 func scrape(ctx context.Context, url, prefix string) (float64, error) {
 	page, err := bench.Request(ctx, http.MethodGet, url, nil, nil)
 	if err != nil {
@@ -345,7 +346,7 @@ func (b *suite) delivery(ctx context.Context, bin bench.Build) ([]row, error) {
 			var sent time.Time
 			group, groupCtx := errgroup.WithContext(ctx)
 			group.Go(func() error {
-				time.Sleep(time.Millisecond) // until the pop waits
+				time.Sleep(time.Millisecond) // give the pop time to start waiting
 				sent = time.Now()
 				return producer.Push(ctx, i, 1)
 			})

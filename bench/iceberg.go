@@ -43,7 +43,7 @@ func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
 	on := b.Samples[bin.Name].Summary(trials[1].Name)
 	backfill := row{Name: trials[1].Name, Value: on.MBPerSecond, Unit: "MB/s", Cores: on.Cores}
 
-	few, many := b.SizeMB, 100*b.SizeMB // windows
+	few, many := b.SizeMB, 100*b.SizeMB // numbers of windows in the lake
 	early, err := b.windowCost(ctx, bin, few)
 	if err != nil {
 		return nil, err
@@ -68,11 +68,12 @@ func (b *suite) iceberg(ctx context.Context, bin bench.Build) ([]row, error) {
 // publishCost is the average cost of publishing one window.
 type publishCost struct {
 	ms, requests, kB float64
-	catchUpSeconds   float64 // for all earlier windows
+	catchUpSeconds   float64 // time to publish all the windows that the lake already had
 }
 
-// windowCost measures the cost of publishing a window into a lake that already has history windows.
-// A new broker continues that lake, and publishes each new window as a separate version.
+// windowCost measures the cost of publishing a window. The lake starts with as many windows as
+// history says. A new broker continues that lake, and publishes each new window as a separate
+// version of the table.
 func (b *suite) windowCost(ctx context.Context, bin bench.Build, history int) (cost publishCost, err error) {
 	b.Logf("publishing after %d windows", history)
 	const queue = "live-0"
@@ -129,20 +130,23 @@ func waitPublished(ctx context.Context, p *bench.Process, windows int) error {
 	})
 }
 
-// metadataStore is an instant store that keeps the objects below _queen/, which the publisher reads.
+// metadataStore is a simulated S3 store without latency. It keeps only the objects below _queen/,
+// because the Iceberg publisher reads those back.
 type metadataStore struct {
 	store
 
 	mu      sync.Mutex
 	objects map[string][]byte
 	usage   tableUsage
-	began   time.Time // of the current version
+	began   time.Time // when the publisher began the current version of the table
 }
 
 // tableUsage counts the requests for the files of tables.
 type tableUsage struct {
 	requests, bytes int
-	busy            time.Duration // from reading the hint to writing it: the first and last request of a version
+	// busy is the total time spent on versions. A version begins when the publisher reads
+	// version-hint.text, and ends when the publisher writes that file.
+	busy time.Duration
 }
 
 func newMetadataStore() *metadataStore {
@@ -218,8 +222,8 @@ func (s *metadataStore) list(w io.Writer, prefix, after string, limit int) {
 	fmt.Fprint(w, `</ListBucketResult>`)
 }
 
-// addHistory adds the manifests of five-minute windows that end an hour ago. The data objects are
-// not needed, because publishing does not read them.
+// addHistory adds the manifests of five-minute windows. The last window ended about an hour ago.
+// The data objects are not needed, because publishing does not read them.
 func (s *metadataStore) addHistory(prefix, queue string, windows int) {
 	const tenant = "00000000-0000-0000-0000-000000000001"
 	const length = 5 * time.Minute

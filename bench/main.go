@@ -81,7 +81,9 @@ func parseOptions(args []string) (options, error) {
 	f.IntVar(&o.PushRate, "rate", 20_000, "records per second while push latency is measured")
 	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill, if -time allows")
 	f.DurationVar(&o.time, "time", 5*time.Minute, "start no repetition that would end later than this")
-	var pairs []string // checked below, because package flag prints a rejected value, which may be a secret
+	// Collect the arguments of -set here and check them later. Package flag prints any value that
+	// it rejects, and the value may be a secret.
+	var pairs []string
 	f.Func("set", "`NAME=value`: a QUEEN_S3_* or GO* variable for the measured binary; repeatable",
 		func(pair string) error {
 			pairs = append(pairs, pair)

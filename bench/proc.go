@@ -21,7 +21,7 @@ func (i instant) coresSince(start instant) float64 {
 	return bench.Ratio((i.cpu - start.cpu).Seconds(), i.wall.Sub(start.wall).Seconds())
 }
 
-// cpuNow returns the present instant of a process.
+// cpuNow returns the current time, and the CPU time that the process has used so far.
 func cpuNow(pid int) instant {
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // empty if the process has exited
 	return instant{wall: time.Now(), cpu: cpuTime(string(stat))}
@@ -36,7 +36,7 @@ func memoryMiB(pid int) float64 {
 // cpuTime returns utime plus stime of a /proc/<pid>/stat file.
 func cpuTime(stat string) time.Duration {
 	const tick = 10 * time.Millisecond
-	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:]) // the name may contain spaces
+	fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:]) // skip the name, which may contain spaces
 	if len(fields) < 13 {
 		return 0
 	}

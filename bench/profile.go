@@ -24,8 +24,8 @@ func (b *suite) repeat(ctx context.Context, trials []bench.Trial, builds []bench
 	return b.saveProfiles(ctx, trials)
 }
 
-// saveProfiles runs each backfill once more for -profile, since the length of a CPU profile must be
-// known in advance.
+// saveProfiles runs each backfill once more, and saves its CPU profile. The extra run is needed
+// because the length of a profile must be known in advance, from the earlier runs.
 func (b *suite) saveProfiles(ctx context.Context, trials []bench.Trial) error {
 	if err := os.MkdirAll(b.profile, 0o755); err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 	"queen/internal/cli/bench"
 )
 
-// The names of the reference trials.
+// The names of the reference trials, which time other programs for comparison.
 const (
 	zstdName   = "zstd -3 -T2"
 	duckdbName = "DuckDB COPY"
@@ -28,7 +28,7 @@ const (
 var duckdbScript string
 
 // finishedLines returns the path of a file with the uncompressed JSONL that the sink writes for the
-// dataset. It is the input of both references.
+// dataset. Both zstd and DuckDB take this file as their input.
 func (b *suite) finishedLines(ctx context.Context) (string, error) {
 	path := filepath.Join(b.Work, "lines.jsonl")
 	if _, err := os.Stat(path); err == nil {
@@ -55,7 +55,8 @@ func (b *suite) finishedLines(ctx context.Context) (string, error) {
 	return path, concatenate(path, dir)
 }
 
-// store is an instant store with a server. The scenarios embed it to change some responses.
+// store is a simulated S3 store without latency, and its HTTP server. The scenarios embed it to
+// change some responses.
 type store struct {
 	bench.FakeStore
 	*httptest.Server
@@ -125,7 +126,7 @@ func (b *suite) referenceTrial(name string, work func(context.Context) error) be
 	return bench.Trial{Name: name, Shape: bench.OneQueue, Reference: true, Run: run}
 }
 
-// zstdTrials returns the trial of the zstd command, or none if that is not installed.
+// zstdTrials returns the trial of the zstd command, or no trial if zstd is not installed.
 func (b *suite) zstdTrials(ctx context.Context) ([]bench.Trial, error) {
 	if exec.CommandContext(ctx, "zstd", "--version").Run() != nil {
 		return nil, nil
@@ -136,8 +137,8 @@ func (b *suite) zstdTrials(ctx context.Context) ([]bench.Trial, error) {
 	})}, err
 }
 
-// duckdbTrials returns the trial of DuckDB, or none if that is not installed. DuckDB keeps the
-// records in memory until stop is called, which the caller must do even after an error.
+// duckdbTrials returns the trial of DuckDB, or no trial if DuckDB is not installed. DuckDB keeps
+// the records in memory until stop is called. The caller must call stop even after an error.
 func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop func(), err error) {
 	stop = func() {}
 	if exec.CommandContext(ctx, b.python, "-c", "import duckdb").Run() != nil {
@@ -147,7 +148,8 @@ func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop fu
 	if err != nil {
 		return nil, stop, err
 	}
-	// DuckDB may replace or remove its output, so it gets a link and not the device itself.
+	// DuckDB may replace or remove its output file, so give it a link to /dev/null instead of
+	// /dev/null itself.
 	output := filepath.Join(b.Work, "null.parquet")
 	if err := os.Symlink(os.DevNull, output); err != nil {
 		return nil, stop, err
@@ -168,7 +170,7 @@ func (b *suite) duckdbTrials(ctx context.Context) (trials []bench.Trial, stop fu
 	}
 	stop = func() {
 		stdin.Close()
-		_ = cmd.Wait() // a failure has shown as a missing reply
+		_ = cmd.Wait() // copyTable has already reported any failure
 	}
 	replies := bufio.NewReader(stdout)
 	copyTable := func(context.Context) error {

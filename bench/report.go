@@ -38,9 +38,9 @@ type row struct {
 	Against   string  `json:"against,omitzero"` // what the value is compared with
 	Reference float64 `json:"reference,omitzero"`
 	Ratio     float64 `json:"ratio,omitzero"`
-	Min       float64 `json:"min,omitzero"` // of the ratio
+	Min       float64 `json:"min,omitzero"` // Min and Max are the target for Ratio
 	Max       float64 `json:"max,omitzero"`
-	Skipped   string  `json:"skipped,omitzero"` // what to do to get the comparison
+	Skipped   string  `json:"skipped,omitzero"` // advice for the user if the comparison was skipped
 }
 
 func (r row) compare(reference float64, name string) row {
@@ -121,7 +121,7 @@ func newReport(o options) report {
 	if o.SizeMB < 1000 {
 		r.notef("The targets are stated for 1000 MB or more; a smaller backfill has too few windows.")
 	}
-	loadavg, _ := os.ReadFile("/proc/loadavg") // without it there is no warning
+	loadavg, _ := os.ReadFile("/proc/loadavg") // an unreadable file only omits the warning
 	if load, _, _ := strings.Cut(string(loadavg), " "); parseFloat(load) > float64(r.Cores)/2 {
 		r.notef("The load average was %s at the start: other work may have distorted the results.", load)
 	}

@@ -149,11 +149,11 @@ func (b *suite) idle(ctx context.Context, bin bench.Build) ([]row, error) {
 type usage struct {
 	cores     float64
 	memoryMiB float64
-	lag       float64 // the largest, in seconds
+	lag       float64 // the largest lake lag of any queue, in seconds
 }
 
 func idleUsage(ctx context.Context, bin bench.Build, dir string, sink bench.Settings, queues int) (usage, error) {
-	const interval = 20 * time.Second // two renewals of the leases
+	const interval = 20 * time.Second // long enough to renew the sink leases twice
 	p, err := bench.Start(ctx, bin, dir, sink)
 	if err != nil {
 		return usage{}, err

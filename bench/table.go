@@ -28,11 +28,13 @@ const (
 )
 
 const (
-	// noSinkMBPerSecond makes the latency trial without a sink about as long as a backfill on one
-	// core. A shorter trial would miss the broker's periodic flushes.
+	// noSinkMBPerSecond sets the duration of the latency trial without a sink. That trial lasts as
+	// long as a backfill at this speed, which is about the speed of one core. A shorter trial would
+	// miss the broker's periodic flushes.
 	noSinkMBPerSecond = 80
-	// firstWindowRate is the windows per second that commit 5cb5f37 reached; the target is relative
-	// to this rate. The rate depends on the store's latency, not on the machine.
+	// firstWindowRate is the number of windows per second that Queen reached at git commit 5cb5f37.
+	// The target is a multiple of this rate. The rate depends on the store's latency, not on the
+	// machine.
 	firstWindowRate = 52
 )
 
@@ -97,7 +99,7 @@ func (b *suite) table(ctx context.Context) error {
 			bench.Trial{Name: throttledName, Shape: bench.OneQueue, Settings: throttled, Pushes: true},
 			bench.Trial{Name: fullSpeedName, Shape: bench.OneQueue, Settings: jsonlZstd, Pushes: true})
 	}
-	// An interrupted run still has rows.
+	// Report the rows measured so far, even if the run fails or is interrupted.
 	err := b.repeat(ctx, trials, b.builds)
 	var rows [][]row
 	for _, bin := range b.builds {
@@ -107,8 +109,8 @@ func (b *suite) table(ctx context.Context) error {
 	return err
 }
 
-// memoryBound returns the MiB that a sink may add to the broker. copies is how many times it may
-// hold the largest record.
+// memoryBound returns the MiB that a sink may add to the broker's memory. Beyond its budget, the
+// sink may hold the given number of copies of the largest record.
 func (b *suite) memoryBound(copies int) float64 {
 	_, largest := b.Source.Sizes()
 	return float64(b.MemoryMB+64) + float64(copies*largest)/(1<<20)

@@ -131,7 +131,7 @@ func (b *suite) startCluster(ctx context.Context, bin bench.Build, sink bench.Se
 	return nodes, nil
 }
 
-// ownedQueues returns the queues that the nodes own and that have reached window k.
+// ownedQueues returns the queues that the nodes own, if those queues have committed window k.
 func ownedQueues(ctx context.Context, k int, nodes ...*bench.Process) ([]string, error) {
 	var names []string
 	for _, p := range nodes {

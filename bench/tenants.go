@@ -57,10 +57,11 @@ func (noise) AppendPayload(dst []byte, i int) []byte {
 	return append(base64.StdEncoding.AppendEncode(append(dst, '"'), random), '"')
 }
 
-// hangingStore is a store whose buckets stop responding to uploads from their first upload of 1 MiB
-// or more. If a bucket hung earlier, its small windows would block and the large window would never
-// start. Probes still succeed, which is the worst case: the sink keeps starting windows, and those
-// windows hold memory.
+// hangingStore is a store in which a bucket stops responding to uploads once it gets an upload of 1
+// MiB or more. Only bench.StoreBucket never hangs. If a bucket hung from the start, its small
+// windows would block and the large window would never start. The sink's probes of the bucket still
+// succeed. That is the worst case, because the sink keeps starting windows, and those windows hold
+// memory.
 type hangingStore struct {
 	store
 	mu      sync.Mutex
@@ -226,7 +227,8 @@ func (l *tenantLoad) startSinks(ctx context.Context, endpoint string) error {
 	return l.WaitRestored(ctx, tenantCount*tenantQueues)
 }
 
-// push sends n records to the first queues of a tenant, in one request.
+// push sends n records as a tenant, in one request. It spreads them over the given number of
+// queues.
 func (l *tenantLoad) push(ctx context.Context, tenant, queues int, source bench.Payloads, n int) error {
 	p := bench.NewProducer(l.proxyURL, "q", bench.Shape{Queues: queues, Partitions: 1, PerAppend: 1}, source)
 	p.Header = l.headers[tenant]
