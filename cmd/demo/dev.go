@@ -11,16 +11,17 @@ import (
 	"syscall"
 )
 
-// devDir is where make dev keeps the log and the lake, relative to the working directory.
+// devDir is where `make dev` keeps the log and the lake, relative to the working directory.
 const devDir = "queen-dev"
 
-// Default ports of make dev. The store avoids 9000, which MinIO and ClickHouse use.
+// Default ports of `make dev`. The store avoids 9000, which MinIO and ClickHouse use.
 const (
 	defaultPort   = 6632
 	defaultS3Port = 6639
 )
 
-// devBanner's commands must work in a shell without variables, in the root of the repository.
+// devBanner is printed at startup. Its commands must work when pasted into a shell in the root of
+// the repository, with no environment variables set.
 const devBanner = `
 Queen is running, and mirrors every queue to a local S3 store.
 
@@ -77,7 +78,7 @@ func runDev(ctx context.Context, port, s3Port int, verbose bool, out io.Writer) 
 }
 
 // checkPort returns the loopback address of port. If the port is in use, the error says which
-// variable of make dev selects another port.
+// variable of `make dev` selects another port.
 func checkPort(port int, variable string) (string, error) {
 	address, err := freeAddress(port)
 	if errors.Is(err, syscall.EADDRINUSE) {

@@ -11,15 +11,15 @@ import (
 	"github.com/versity/versitygw/embedgw"
 )
 
-// gateway is an S3 store on a directory. Its metadata is in a second directory, so that the file
-// system need not support extended attributes.
+// gateway is an S3 store that keeps its objects in a directory. The objects' metadata is in a
+// second directory, so that the file system need not support extended attributes.
 type gateway struct {
 	address string
 	cancel  context.CancelFunc
 	done    chan error
 }
 
-// startGateway returns when the store accepts connections.
+// startGateway starts the store, and returns when the store accepts connections.
 func startGateway(ctx context.Context, address string, dirs directories) (*gateway, error) {
 	attributes, err := meta.NewSideCar(dirs.attributes)
 	if err != nil {

@@ -2,8 +2,8 @@
 // are in the bucket, and shows the bucket's contents. The built program needs no installation and
 // no network. All its files are in one directory, whose name it prints.
 //
-// With --dev, which is what make dev runs, it pushes nothing and keeps running until it is
-// interrupted.
+// With --dev, the demo pushes nothing and keeps running until it is interrupted. `make dev` runs it
+// this way.
 //
 // The store is versitygw on a directory, so that each object is a plain file. The demo is a
 // separate module because the broker must not link a store.
@@ -30,7 +30,8 @@ import (
 	"queen/internal/node"
 )
 
-// timeout limits the demo. A window takes 10 s, plus guard, discovery and upload.
+// timeout limits the demo. A window stays open for 10 s, and the sink needs a few more seconds to
+// notice the records and upload them.
 const timeout = 60 * time.Second
 
 const (
@@ -131,7 +132,7 @@ func runDemo(parent context.Context, dir string, verbose bool, out io.Writer) (e
 	return verifyLake(ctx, dirs, n.URL(), out)
 }
 
-// settings returns the environment variables that the demo and make dev have in common.
+// settings returns the environment variables that the demo and `make dev` have in common.
 func settings(store string, dirs directories) []string {
 	return []string{
 		"QUEEN_BIND_ADDR=127.0.0.1", "QUEEN_RAFT_DIR=" + dirs.data,

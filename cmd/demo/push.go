@@ -14,8 +14,8 @@ import (
 
 func newHTTPClient() *http.Client { return &http.Client{Timeout: 10 * time.Second} }
 
-// sampleRecords returns the three records from the user guide. 42.00 must still be 42.00 in the
-// bucket.
+// sampleRecords returns the three records from the user guide. Their totals show that payloads are
+// stored unchanged: 42.00 does not become 42.
 func sampleRecords() []string {
 	return []string{
 		`{"queue":"orders","partition":"cust-1","payload":{"order":1,"status":"new","total":42.00}}`,
@@ -58,7 +58,7 @@ func send(req *http.Request) ([]byte, error) {
 	return bytes.TrimSpace(text), nil
 }
 
-// queueStatus is what the demo reads of a queue in /status.
+// queueStatus holds the fields that the demo reads from a queue's entry in /status.
 type queueStatus struct {
 	State            string
 	K                int
