@@ -11,35 +11,35 @@ import (
 
 const statusInterval = 500 * time.Millisecond
 
-// Trial is a measurement that is repeated: a backfill, unless Run is set.
+// Trial is a measurement that is repeated. It measures a backfill, unless Run is set.
 type Trial struct {
 	Name     string
 	Shape    Shape
 	Settings Settings
 	Distant  bool
-	Pushes   bool // measure the latency of pushes to another queue meanwhile
+	Pushes   bool // also measure the latency of pushes to another queue
 
-	Alongside func(context.Context) error           // if set, runs from the sink's first work on
+	Alongside func(context.Context) error           // if set, starts when the sink begins to work
 	After     func(context.Context, *Process) error // if set, runs after the last commit
 
 	Run       func(ctx context.Context, bin Build) (Sample, error)
-	Reference bool // Run measures another program, so one sample serves all builds
+	Reference bool // true if Run measures another program; one sample then serves all builds
 }
 
 // Sample is the result of one run of a trial.
 type Sample struct {
 	Seconds     float64 `json:"seconds"`
-	MBPerSecond float64 `json:"mbPerSecond,omitzero"` // of payload
+	MBPerSecond float64 `json:"mbPerSecond,omitzero"` // MB of payload per second
 	Windows     float64 `json:"windows,omitzero"`
 	StoredMB    float64 `json:"storedMB,omitzero"`
 	Cores       float64 `json:"cores,omitzero"`
-	MemoryMiB   float64 `json:"memoryMiB,omitzero"` // peak, over the same broker with the sink off
+	MemoryMiB   float64 `json:"memoryMiB,omitzero"` // peak, minus the peak with the sink off
 	Reserved    float64 `json:"reserved,omitzero"`  // peak, as a share of the memory budget
 	PushP99Ms   float64 `json:"pushP99Ms,omitzero"`
-	Concurrency int     `json:"concurrency,omitzero"` // effective
+	Concurrency int     `json:"concurrency,omitzero"` // the fetch concurrency that the sink really used
 }
 
-// Samples are the runs of each trial, by its name.
+// Samples holds the runs of each trial, by the name of the trial.
 type Samples map[string][]Sample
 
 // values returns one field of each run of a trial.
@@ -51,7 +51,8 @@ func (s Samples) values(name string, field func(Sample) float64) []float64 {
 	return values
 }
 
-// Summary returns the medians of a trial's runs, but the maximum of the memory.
+// Summary combines the runs of a trial. MemoryMiB, Reserved and Concurrency are maximums, and the
+// other fields are medians.
 func (s Samples) Summary(name string) Sample {
 	of := func(p float64, field func(Sample) float64) float64 { return Percentile(s.values(name, field), p) }
 	return Sample{
@@ -140,7 +141,7 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 		return Sample{}, err
 	}
 	// Unlike Kill, Stop lets the sink abort its multipart uploads, which the user would pay for.
-	defer func() { _ = p.Stop() }() // matters only after another error
+	defer func() { _ = p.Stop() }() // for early returns, which already have an error to report
 
 	var s Sample
 	group, groupCtx := errgroup.WithContext(ctx)
@@ -189,7 +190,8 @@ func (r *Runner) Backfill(ctx context.Context, t Trial, bin Build) (Sample, erro
 	return s, err
 }
 
-// WaitMirrored waits until the sink has committed this many records. Each window has five minutes.
+// WaitMirrored waits until the sink has committed this many records. It fails if no window is
+// committed for five minutes.
 func WaitMirrored(ctx context.Context, p *Process, records int) error {
 	for done := 0; done < records; done = p.Observed().records {
 		err := p.Wait(ctx, "the next window is committed", func() (bool, error) {
@@ -206,7 +208,8 @@ func WaitMirrored(ctx context.Context, p *Process, records int) error {
 	return nil
 }
 
-// watchStatus records what /status shows until done is closed. It fails if the bucket does.
+// watchStatus copies values from /status into s until done is closed. It fails if /status reports
+// an error of the bucket.
 func watchStatus(ctx context.Context, done <-chan struct{}, p *Process, s *Sample) error {
 	for last := false; !last; {
 		select {

@@ -22,7 +22,7 @@ import (
 
 // How a Producer pushes.
 const (
-	PushBatch       = 100 // records
+	PushBatch       = 100 // records per push
 	PushConnections = 16
 	maxPushBytes    = 2 << 20 // larger payloads get smaller batches
 )
@@ -32,7 +32,7 @@ type Shape struct {
 	Queues     int
 	Partitions int // per queue
 	PerAppend  int // consecutive records that go to the same partition
-	Records    int // 0 means as many as Options.SizeMB takes
+	Records    int // 0 means enough records for a payload of Options.SizeMB
 }
 
 // OneQueue is the shape of most backfills.
@@ -45,11 +45,11 @@ type Producer struct {
 	name   string // the queues are name-0, name-1 and so on
 	shape  Shape
 	source Payloads
-	seed   uint64       // of the transaction ids
-	bytes  atomic.Int64 // of the payloads so far
+	seed   uint64       // seeds the random transaction ids
+	bytes  atomic.Int64 // total size of the payloads so far
 }
 
-// producerSeeds keeps the transaction ids of all producers apart.
+// producerSeeds gives each producer its own seed, so that their transaction ids differ.
 var producerSeeds atomic.Uint64
 
 // NewProducer returns a producer for the broker at url.
@@ -57,7 +57,7 @@ func NewProducer(url, name string, s Shape, source Payloads) *Producer {
 	return &Producer{url: url, name: name, shape: s, source: source, seed: producerSeeds.Add(1)}
 }
 
-// Push sends the n records from number first on in one request.
+// Push sends n records in one request. Their numbers start at first.
 func (p *Producer) Push(ctx context.Context, first, n int) error {
 	mean, _ := p.source.Sizes()
 	body := append(make([]byte, 0, n*(mean+160)), `{"items":[`...)
@@ -89,7 +89,7 @@ func (p *Producer) Push(ctx context.Context, first, n int) error {
 // PushAll pushes n records as fast as they are acknowledged.
 func (p *Producer) PushAll(ctx context.Context, n int) error { return p.pushRange(ctx, 0, n) }
 
-// pushRange is PushAll for the records from number from up to n.
+// pushRange is like PushAll, but pushes only the records with numbers in [from, n).
 func (p *Producer) pushRange(ctx context.Context, from, n int) error {
 	_, largest := p.source.Sizes()
 	batch := min(PushBatch, max(1, maxPushBytes/largest))
@@ -105,8 +105,8 @@ func (p *Producer) pushRange(ctx context.Context, from, n int) error {
 }
 
 // pushAtRate pushes rate records per second until ctx ends, and returns the 99th percentile of the
-// latency in milliseconds. A push counts from when it was due, so a stall counts for every push
-// that it delays.
+// latency in milliseconds. Latency is measured from the time at which a push was due, so a stall
+// adds to the latency of every push that it delays.
 func (p *Producer) pushAtRate(ctx context.Context, rate int) (float64, error) {
 	var (
 		mu        sync.Mutex
@@ -134,10 +134,10 @@ func (p *Producer) pushAtRate(ctx context.Context, rate int) (float64, error) {
 	return Percentile(latencies, 99), err
 }
 
-// Dataset is a filled data directory for each build.
+// Dataset is a backlog of records. Each build has its own data directory with these records.
 type Dataset struct {
 	Records int
-	MB      float64             // of payload
+	MB      float64             // total size of the payloads
 	Dirs    map[string]string   // by build
 	idle    map[string]idleCost // by build
 
@@ -151,7 +151,8 @@ type idleCost struct {
 	peakMiB float64
 }
 
-// backlogName is the producer name of a dataset's queues.
+// backlogName is the name of the producer that fills a dataset. The queues are backlog-0, backlog-1
+// and so on.
 const backlogName = "backlog"
 
 // Dataset returns the dataset of a shape, and fills it at the first call.
@@ -175,14 +176,15 @@ func (r *Runner) newDataset(s Shape) *Dataset {
 	return d
 }
 
-// recordsIn returns how many records have mb MB of payload.
+// recordsIn returns the number of records whose payloads add up to mb MB.
 func (r *Runner) recordsIn(mb int) int {
 	mean, _ := r.Source.Sizes()
 	return max(1, mb*1e6/mean)
 }
 
-// fill pushes until d has this many records. The last build does the pushing, and the others get a
-// copy, because a newer build opens the directory of an older build, but not the reverse.
+// fill pushes until d has this many records. A newer build can open the data directory of an older
+// build, but not the reverse. So the oldest build receives the pushes, and the other builds get a
+// copy of its directory.
 func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 	r.Logf("pushing %d records (queues: %d, partitions: %d)", records-d.Records, d.shape.Queues, d.shape.Partitions)
 	builds := r.opts.Builds
@@ -205,10 +207,11 @@ func (r *Runner) fill(ctx context.Context, d *Dataset, records int) error {
 		if err := os.CopyFS(d.Dirs[bin.Name], os.DirFS(d.Dirs[oldest.Name])); err != nil {
 			return err
 		}
-		syscall.Sync() // or else the kernel writes the files during a measurement
+		syscall.Sync() // flush now, so that the kernel does not write the files during a measurement
 	}
 	for _, bin := range builds {
-		// The first start may have work left from the pushes, or upgrade the directory.
+		// Measure twice and keep the second result. The first start may do extra work that is left
+		// from the pushes, or upgrade the directory.
 		for range 2 {
 			if d.idle[bin.Name], err = measureIdle(ctx, bin, d.Dirs[bin.Name]); err != nil {
 				return err

@@ -24,7 +24,8 @@ func Align(table [][]string) string {
 	return out.String()
 }
 
-// Number formats v with three significant digits, or more if it has no fraction then.
+// Number formats v with three significant digits, but never rounds to less than a whole number:
+// 1.23, 12.3, 123, 1234.
 func Number(v float64) string {
 	if math.Abs(v) >= 100 {
 		return fmt.Sprintf("%.0f", v)

@@ -19,7 +19,8 @@ type Payloads interface {
 // EventBytes is the size of each of the Events.
 const EventBytes = 300
 
-// Events are orders of a shop: fields that repeat, numbers that do not, and a few words of text.
+// Events generates payloads that look like a shop's orders. Each order has fields with few distinct
+// values, random numbers, and a few words of text.
 type Events struct{}
 
 var (
@@ -56,8 +57,8 @@ func (Events) AppendPayload(dst []byte, i int) []byte {
 	return append(dst, `"}`...)
 }
 
-// maxPayloadFileMB is how much of a file is held in memory. Payloads that repeat after so many MB
-// are too far apart for a compressor to notice.
+// maxPayloadFileMB is how much of a payload file is held in memory. After that many MB the payloads
+// repeat, but the repetitions are too far apart for a compressor to notice.
 const maxPayloadFileMB = 256
 
 // payloadFile repeats the lines of a file.
@@ -67,7 +68,7 @@ type payloadFile struct {
 	largest int
 }
 
-// readPayloads reads a file of JSON lines until it has limit bytes.
+// readPayloads reads a file of JSON lines, and stops after about limit bytes.
 func readPayloads(path string, limit int) (*payloadFile, error) {
 	file, err := os.Open(path)
 	if err != nil {

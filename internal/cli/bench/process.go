@@ -35,7 +35,7 @@ type Build struct {
 	MemoryMiB func(pid int) float64
 }
 
-// Process is a running queen.
+// Process is a running queen binary.
 type Process struct {
 	cmd    *exec.Cmd
 	URL    string
@@ -44,7 +44,7 @@ type Process struct {
 
 	mu   sync.Mutex
 	seen Observed
-	tail []string // of the log
+	tail []string // the last lines that the process has logged
 }
 
 // Observed is what a process has shown so far, mostly in its log.
@@ -52,20 +52,21 @@ type Observed struct {
 	url        string
 	ProxyURL   string
 	restored   int       // queues that the sink has started to work on
-	FirstWork  time.Time // when the first of them was restored
+	FirstWork  time.Time // when the sink started to work on the first queue
 	lastCommit time.Time
 	Windows    int
 	records    int
-	stored     int     // bytes
-	PeakMiB    float64 // 0 unless the build has a MemoryMiB
+	stored     int     // bytes that the sink has committed
+	PeakMiB    float64 // 0 unless Build.MemoryMiB is set
 }
 
 // Launch starts a binary on a data directory and a free loopback port. The caller must call Stop or
 // Kill.
 func Launch(bin Build, dir string, s Settings) (*Process, error) {
 	p := &Process{cmd: exec.Command(bin.Path), exited: make(chan struct{})}
-	// In a process group of its own, the broker does not get the terminal's SIGINT. After that
-	// signal, the SIGTERM of Stop would force an exit and leave unfinished uploads in the bucket.
+	// Put the broker in its own process group, so that it does not get the terminal's SIGINT.
+	// Otherwise the SIGTERM from Stop would be its second signal, which forces an exit and leaves
+	// unfinished uploads in the bucket.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	base := Settings{"PORT": "0", "QUEEN_BIND_ADDR": "127.0.0.1", "QUEEN_RAFT_DIR": dir, "QUEEN_LOG_FORMAT": "json"}
 	p.cmd.Env = base.With(bin.Settings, s).environ(bin.Environ)

@@ -1,10 +1,11 @@
 // Package bench measures backfills of a queen binary. It is the code of `queen bench`, and the base
 // of the developers' scenarios in the directory bench.
 //
-// A backfill mirrors records that are already in the log. To measure one, a Runner starts the binary
-// as a broker on a temporary data directory and a loopback port, and pushes a backlog once. Each
-// trial then starts the broker again with a sink of a new name, to which the whole backlog is new.
-// The Runner sees only the broker's log, its HTTP interface and the CPU time that it used.
+// A backfill mirrors records that are already in the log. To measure a backfill, a Runner starts
+// the binary as a broker on a temporary data directory and a loopback port, and pushes a backlog
+// once. Each trial then restarts the broker with a new sink name, so that the sink mirrors the
+// whole backlog again. The Runner sees only the broker's log output, its HTTP interface and the CPU
+// time that it used.
 //
 // Tune repeats such trials with several values of the fetch concurrency, and recommends a value.
 package bench
@@ -25,7 +26,7 @@ type Options struct {
 	Builds   []Build   // the newest first
 	Dir      string    // the parent of the temporary directory; "" is the system's default
 	Bucket   Settings  // how to reach a real bucket; nil selects the simulated bucket
-	Prefix   string    // of every object key
+	Prefix   string    // the prefix of every object key
 	Payloads string    // a file of JSON lines; "" selects Events
 	SizeMB   int       // the payload of a backlog; for Tune, the maximum
 	PushRate int       // records per second, in trials with pushes
@@ -35,7 +36,7 @@ type Options struct {
 // Runner runs trials, one at a time.
 type Runner struct {
 	Work    string             // the temporary directory
-	Source  Payloads           // of the backlogs
+	Source  Payloads           // generates the payloads of the backlogs
 	Samples map[string]Samples // by build
 
 	opts     Options
@@ -43,7 +44,9 @@ type Runner struct {
 	datasets map[Shape]*Dataset
 	sinks    int // the number of sink names used so far
 
-	instant, distant Settings // select the two stores
+	// instant selects a simulated store without latency. distant selects the user's bucket, or else
+	// a simulated store with the latency and bandwidth of a cloud bucket.
+	instant, distant Settings
 	servers          []*http.Server
 	serving          sync.WaitGroup
 }
@@ -108,8 +111,8 @@ func (r *Runner) Close() {
 	}
 }
 
-// Destination returns the settings of the distant store, which may be a real bucket, or else those
-// of the instant store.
+// Destination returns the settings that select the distant store or the instant store. The distant
+// store may be a real bucket.
 func (r *Runner) Destination(distant bool) Settings {
 	if distant {
 		return r.distant
@@ -117,8 +120,8 @@ func (r *Runner) Destination(distant bool) Settings {
 	return r.instant
 }
 
-// NewSink returns the settings of a sink with a new name and prefix. To that sink all records are
-// a backlog, so one data directory serves any number of backfills.
+// NewSink returns the settings of a sink with a new name and prefix. A new sink mirrors all records
+// from the start, so one data directory serves any number of backfills.
 func (r *Runner) NewSink(destination Settings, queues string) Settings {
 	r.sinks++
 	name := "run-" + strconv.Itoa(r.sinks)

@@ -27,7 +27,8 @@ var ConnectionSettings = []string{
 	"QUEEN_S3_ACCESS_KEY_FILE", "QUEEN_S3_SECRET_KEY_FILE", "QUEEN_S3_SESSION_TOKEN_FILE",
 }
 
-// With returns a copy of s that the others override, in their order.
+// With returns a copy of s with the other settings added. If a name occurs twice, the later value
+// wins.
 func (s Settings) With(others ...Settings) Settings {
 	all := Settings{}
 	maps.Copy(all, s)
@@ -46,8 +47,9 @@ func (s Settings) List() []string {
 	return pairs
 }
 
-// environ returns s, and the variables of parent that configure neither Queen nor the Go runtime.
-// So a broker never inherits a data directory, a port or the peers of a cluster.
+// environ returns the environment of a broker: s, plus the variables of parent that configure
+// neither Queen nor the Go runtime. A broker therefore never inherits a data directory, a port or
+// the peers of a cluster.
 func (s Settings) environ(parent []string) []string {
 	inherited := slices.DeleteFunc(slices.Clone(parent), func(pair string) bool {
 		return strings.HasPrefix(pair, "QUEEN_") || strings.HasPrefix(pair, "JWT_") || strings.HasPrefix(pair, "GO")
@@ -55,7 +57,8 @@ func (s Settings) environ(parent []string) []string {
 	return append(inherited, s.List()...)
 }
 
-// NoWaits keeps a backfill, and above all its last window, from waiting for a timer.
+// NoWaits shortens the sink's timers, so that a backfill does not wait for them. This matters most
+// for the last window.
 var NoWaits = Settings{
 	"QUEEN_S3_SAFE_GUARD_MS":         "0",
 	"QUEEN_S3_DISCOVERY_INTERVAL_MS": "20",
@@ -67,9 +70,9 @@ var shortDrain = Settings{"QUEEN_S3_SHUTDOWN_GRACE_MS": "3000"}
 
 // Setup is what a benchmark takes from the environment of a user.
 type Setup struct {
-	Settings Settings      // of the sink and the Go runtime
+	Settings Settings      // the user's settings for the sink and the Go runtime
 	Bucket   Settings      // how to reach the user's bucket; nil selects the simulated bucket
-	Config   config.Config // the same settings, parsed, with the scratch prefix
+	Config   config.Config // Settings and Bucket, parsed, with the benchmark's own key prefix
 }
 
 // ReadSetup reads the QUEEN_S3_* settings and those of the Go runtime. For an invalid setting, it
@@ -92,7 +95,8 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 			setup.Bucket[name] = user[name]
 		}
 	}
-	// The settings that the benchmark replaces are checked too, since a broker would reject them.
+	// First check the settings with the user's own prefix. The benchmark replaces the prefix, but a
+	// real broker would reject an invalid one.
 	_, err := config.FromEnv(user.With(sink).environ(environ))
 	if err != nil {
 		return Setup{}, err
@@ -105,8 +109,9 @@ func ReadSetup(environ []string, prefix string) (Setup, error) {
 	return setup, err
 }
 
-// ignoredSettings are not passed on from the user. Each trial decides whether the sink runs, and a
-// simulated bucket keeps nothing that an Iceberg table could be built from.
+// ignoredSettings are the user's settings that the benchmark does not pass to its brokers. Each
+// trial decides for itself whether the sink runs. Iceberg is off because a simulated bucket keeps
+// no objects to build a table from.
 var ignoredSettings = []string{
 	"QUEEN_S3_EMBEDDED", "QUEEN_S3_QUEUES", "QUEEN_S3_PREFIX", "QUEEN_S3_ICEBERG", "QUEEN_S3_CRASH_AT",
 }

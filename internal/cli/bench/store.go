@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// The distant store is a model of a cloud bucket.
+// The latency and bandwidth of the distant store, which simulates a cloud bucket.
 const (
 	distantLatency   = 50 * time.Millisecond // per request
-	distantBandwidth = 50e6                  // bytes per second and connection
+	distantBandwidth = 50e6                  // bytes per second on each connection
 )
 
 // StoreBucket is the name of the bucket in a simulated store.
@@ -20,7 +20,7 @@ const StoreBucket = "bench"
 // FakeStore is an S3 server that accepts every upload, checks nothing and always looks empty.
 type FakeStore struct {
 	latency   time.Duration // per request
-	bandwidth float64       // bytes per second and connection; 0 is unlimited
+	bandwidth float64       // bytes per second on each connection; 0 is unlimited
 }
 
 // StoreSettings returns the settings that select the simulated store at url.

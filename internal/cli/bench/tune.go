@@ -13,24 +13,28 @@ import (
 const DefaultTuneTime = 3 * time.Minute
 
 const (
-	minRuns = 3 // of each value, to see how much the results vary
+	minRuns = 3 // runs of each concurrency, to see how much the results vary
 	maxRuns = 7
 
 	// The first backlog is small enough for a slow link to the bucket, and for tiny payloads.
 	firstBacklogMB      = 16
 	firstBacklogRecords = 100_000
 
-	maxGrowth = 8 // of the backlog in one step, because a small backfill predicts a large one badly
+	// maxGrowth is the largest factor by which the backlog grows in one step. A small backfill is a
+	// poor predictor of how long a much larger backfill takes.
+	maxGrowth = 8
 
-	// steadyWindows is the number of windows from which encoding and uploading mostly overlap.
+	// steadyWindows is how many windows a backfill needs for encoding and uploading to mostly
+	// overlap.
 	steadyWindows = 3
 
 	noSinkTrialName = "no sink"
 )
 
 // Tune runs backfills with a fetch concurrency of 1, 2, 4 and so on up to the number of cores, for
-// about the given time. Each value runs against the bucket and against the instant store, since the
-// difference shows how much the upload costs. o must have one build.
+// about the given time. Each value runs against the bucket, and against a simulated store without
+// latency (the instant store). The difference shows how much the upload costs. o.Builds must have
+// exactly one build.
 func Tune(ctx context.Context, o Options, limit time.Duration) (*Tuning, error) {
 	r, err := NewRunner(o)
 	if err != nil {
@@ -45,7 +49,7 @@ func Tune(ctx context.Context, o Options, limit time.Duration) (*Tuning, error) 
 	values = append(values, min(cores, 64))
 
 	deadline := r.started.Add(limit)
-	noSinkTime := limit / 36 // 5 s of the default
+	noSinkTime := limit / 36 // 5 s with DefaultTuneTime
 	d, err := r.growBacklog(ctx, values, noSinkTime, deadline)
 	if err != nil {
 		return nil, err
@@ -103,8 +107,9 @@ func (r *Runner) tuneTrial(n int, distant bool) Trial {
 }
 
 // growBacklog returns the largest backlog with which minRuns rounds still end before the deadline.
-// The speed of the machine and the bucket is unknown, so it starts small, times backfills at the
-// lowest and the highest value, and pushes more records while there is time for them.
+// The speed of the machine and the bucket is unknown, so growBacklog starts with a small backlog.
+// It times backfills at the lowest and the highest concurrency, and pushes more records while there
+// is time for them.
 func (r *Runner) growBacklog(
 	ctx context.Context, values []int, noSinkTime time.Duration, deadline time.Time,
 ) (*Dataset, error) {
@@ -119,7 +124,7 @@ func (r *Runner) growBacklog(
 		}
 		fillSeconds := time.Since(begin).Seconds() * float64(records) / float64(added)
 
-		var seconds []float64 // with the start and the stop of the broker
+		var seconds []float64 // includes starting and stopping the broker
 		for _, n := range []int{1, slices.Max(values)} {
 			begin = time.Now()
 			s, err := r.Backfill(ctx, r.tuneTrial(n, true), r.opts.Builds[0])
@@ -131,11 +136,12 @@ func (r *Runner) growBacklog(
 		}
 		var roundSeconds float64
 		for _, n := range values {
-			roundSeconds += 2 * max(seconds[0]/float64(n), seconds[1]) // two stores
+			roundSeconds += 2 * max(seconds[0]/float64(n), seconds[1]) // each value runs against two stores
 		}
 
-		// A backlog that is growth times as large has to be pushed, timed again and run minRuns times.
-		// A tenth of the time is kept for runs that are slower than predicted.
+		// growth is the factor by which the backlog can still grow. The remaining time must suffice
+		// to push the new records, time the backfills again, and run minRuns rounds. A tenth of the
+		// time is kept for runs that are slower than predicted.
 		left := 0.9 * (time.Until(deadline) - minRuns*noSinkTime).Seconds()
 		growth := (left + fillSeconds) / (fillSeconds + seconds[0] + seconds[1] + minRuns*roundSeconds)
 		if growth < 1.5 {

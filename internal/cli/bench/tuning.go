@@ -10,13 +10,15 @@ import (
 
 // The thresholds by which results are judged.
 const (
-	// DistantTarget is the share of its throughput that a backfill must keep with a distant store.
+	// DistantTarget is the throughput that a backfill must reach with a distant bucket, as a share
+	// of its throughput with a store that responds instantly.
 	DistantTarget = 0.85
 	// LatencyTarget is the factor by which a throttled backfill may raise the p99 of pushes.
 	LatencyTarget = 1.5
-	// nearBest is the share of the best throughput from which a lower concurrency is preferred.
+	// nearBest is the share of the best throughput that is good enough. Tuning prefers the lowest
+	// concurrency that reaches this share.
 	nearBest = 0.9
-	// busyShare is the share of the cores, or of the memory budget, that counts as all of them.
+	// busyShare is the utilization at which the cores, or the memory budget, count as fully used.
 	busyShare = 0.8
 )
 
@@ -48,7 +50,8 @@ func (s Spread) String() string {
 // overlaps reports whether the difference between s and other may be noise.
 func (s Spread) overlaps(other Spread) bool { return s.Min <= other.Max && other.Min <= s.Max }
 
-// below reports whether s is less than this share of other, and noise does not explain that.
+// below reports whether the median of s is less than share times the median of other, and the
+// difference is too large to be noise.
 func (s Spread) below(share float64, other Spread) bool {
 	return s.Median < share*other.Median && !s.overlaps(other)
 }
@@ -58,26 +61,28 @@ type Tuning struct {
 	Cores       int     `json:"cores"`
 	BacklogMB   float64 `json:"backlogMB"`
 	PushRate    int     `json:"pushRate"`
-	Runs        int     `json:"runs"` // of each value
+	Runs        int     `json:"runs"` // runs of each concurrency
 	NoSinkP99Ms Spread  `json:"noSinkP99Ms,omitzero"`
 	Steps       []Step  `json:"steps"` // in ascending order
 
-	Fastest     int      `json:"fastest"`     // the lowest value that is not clearly slower than the best
-	Recommended int      `json:"recommended"` // the same among the values that do not slow pushes, or else 1
-	Limit       string   `json:"limit"`       // at the recommended value
-	Noise       []string `json:"noise"`       // sentences about what the runs could not tell apart
+	Fastest int `json:"fastest"` // the lowest value that is not clearly slower than the best
+	// Recommended is chosen like Fastest, but only among the values that do not slow pushes. It is
+	// 1 if all values slow pushes.
+	Recommended int      `json:"recommended"`
+	Limit       string   `json:"limit"` // what limits the backfill at the recommended value
+	Noise       []string `json:"noise"` // sentences about what the runs could not tell apart
 	Notes       []string `json:"notes,omitempty"`
 }
 
 // Step is the result for one value of the fetch concurrency.
 type Step struct {
 	Setting            int     `json:"setting"`
-	Effective          int     `json:"effective"` // what the cores and the memory budget allowed
+	Effective          int     `json:"effective"` // Setting, capped by the cores and the memory budget
 	MBPerSecond        Spread  `json:"mbPerSecond"`
 	InstantMBPerSecond Spread  `json:"instantMBPerSecond"`
 	PushP99Ms          Spread  `json:"pushP99Ms,omitzero"`
 	Cores              float64 `json:"cores"`
-	Reserved           float64 `json:"reserved"` // at the peak, as a share of the memory budget
+	Reserved           float64 `json:"reserved"` // peak memory, as a share of the memory budget
 
 	SlowsPushes bool   `json:"slowsPushes"`
 	Limit       string `json:"limit"`
@@ -163,7 +168,7 @@ func (t *Tuning) noise() []string {
 	return remarks
 }
 
-// enumerate returns "1, 2 and 4".
+// enumerate joins items as in a sentence: "1, 2 and 4".
 func enumerate(items []string) string {
 	last := len(items) - 1
 	if last == 0 {

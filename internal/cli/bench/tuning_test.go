@@ -49,7 +49,8 @@ func TestBackfillCountsFromFirstWorkToLastCommit(t *testing.T) {
 	}
 }
 
-// around returns runs that vary by this share around a median.
+// around returns the spread of three runs: the median, and one run on either side that differs from
+// the median by share.
 func around(median, share float64) Spread {
 	return newSpread([]float64{median * (1 - share), median, median * (1 + share)})
 }
