@@ -85,7 +85,8 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 		found[i] = make([]int8, len(p.sent))
 	}
 	for at, records := range log {
-		last := make([]int, len(clients)) // highest acknowledged seq so far in this partition, plus 1
+		// For each client, last is 1 + the highest acknowledged seq found so far in this partition.
+		last := make([]int, len(clients))
 		for _, r := range records {
 			var id, seq int
 			if _, err := fmt.Sscanf(r.TransactionID, "c%d-%d", &id, &seq); err != nil || id >= len(clients) ||
@@ -104,7 +105,7 @@ func auditLog(clients []*pusher, log map[partitionKey][]fetchedRecord) (problems
 				problems.add("%s is in the log twice, the second time at %v offset %d", r.TransactionID, at, r.Offset)
 			}
 			if !sent.acked {
-				continue // it may have arrived at any time
+				continue // an unacknowledged record may be anywhere in the partition
 			}
 			if sent.offset != r.Offset {
 				problems.add("%s is at offset %d of %v, the response said %d",
@@ -144,7 +145,7 @@ func (f violations) report(t testing.TB) {
 	}
 }
 
-// auditNodes checks that all nodes have the same records, queues with their options, and documents.
+// auditNodes checks that all nodes have the same records, queues, queue options and KV entries.
 func (c *cluster) auditNodes(t testing.TB) (log map[partitionKey][]fetchedRecord) {
 	t.Helper()
 	log = c.readLog(t, c.nodes[0])
@@ -169,8 +170,8 @@ func (c *cluster) auditNodes(t testing.TB) (log map[partitionKey][]fetchedRecord
 	return log
 }
 
-// stateResponses returns a node's responses about its state. It leaves out the sink's documents,
-// because its leases change by themselves.
+// stateResponses returns a node's responses about its queues and KV entries. It leaves out the
+// sink's KV entries, because the sink keeps renewing its leases.
 func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 	t.Helper()
 	out := map[string]string{}
@@ -203,8 +204,8 @@ func (c *cluster) stateResponses(t testing.TB, n *node) map[string]string {
 	}
 }
 
-// waitMirrored waits until the pointer of every queue is beyond its last record, and returns the
-// number of windows.
+// waitMirrored waits until the commit pointer of every queue is past the queue's last record, and
+// returns the number of windows.
 func (c *cluster) waitMirrored(
 	t testing.TB, log map[partitionKey][]fetchedRecord, limit time.Duration,
 ) (windows int64) {
@@ -213,7 +214,7 @@ func (c *cluster) waitMirrored(
 		last := ""
 		for at, records := range log {
 			if at.queue == q && len(records) > 0 {
-				// timestamps have a fixed width, so their text sorts as time
+				// Timestamps have a fixed width, so they can be compared as text.
 				last = max(last, records[len(records)-1].TS)
 			}
 		}
@@ -294,8 +295,8 @@ func (c *cluster) describeSinks() string {
 	return b.String()
 }
 
-// audit checks that no key was ever sent with two bodies, and that there was no request that the
-// suite cannot check.
+// audit checks that no key was ever sent with two different bodies. It also reports any request
+// that the suite cannot check.
 func (b *bucket) audit() (problems violations, objects int) {
 	keys, objects := b.rewritten()
 	for _, key := range keys {
@@ -307,7 +308,7 @@ func (b *bucket) audit() (problems violations, objects int) {
 	return problems, objects
 }
 
-// auditKV checks that the model allows the history.
+// auditKV checks that the history of KV operations is linearizable.
 func auditKV(t testing.TB, h *kvHistory) {
 	t.Helper()
 	unknown := 0
@@ -334,7 +335,7 @@ func auditKV(t testing.TB, h *kvHistory) {
 	}
 }
 
-// auditLogs looks for lines that no process may print, whatever happens to it.
+// auditLogs checks that no process has printed a panic or a fatal error of the Go runtime.
 func (c *cluster) auditLogs(t testing.TB) {
 	t.Helper()
 	for _, n := range c.nodes {

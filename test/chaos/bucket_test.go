@@ -23,7 +23,7 @@ const (
 	bucketDown                      // the connection is closed without a response
 	bucketBusy                      // 503 SlowDown
 	bucketSlow                      // each response takes 1.5 s
-	bucketTruncates                 // half of the request reaches the store, or half of the response the sink
+	bucketTruncates                 // the body of an upload, or of any other response, is cut in half
 	bucketDropsResponse             // the store executes the request, and the response is lost
 )
 
@@ -35,7 +35,7 @@ type bucket struct {
 
 	mu          sync.Mutex
 	fault       bucketFault
-	hit         int                        // requests that met the fault
+	hit         int                        // requests that arrived during the current fault
 	bodies      map[string]map[string]bool // key -> sha256 of bodies, hex
 	requests    int
 	unsupported []string // requests that the suite cannot check
@@ -101,7 +101,7 @@ func (b *bucket) recordRequest(r *http.Request, body []byte) bucketFault {
 func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
-		return // it was cut on the way here, so there is no whole body
+		return // the body did not arrive in full, so there is nothing to record
 	}
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	switch b.recordRequest(r, body) {
@@ -127,7 +127,7 @@ func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		half := &responseBuffer{header: http.Header{}}
 		b.forward.ServeHTTP(half, r)
-		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // and then send less
+		w.Header().Set("Content-Length", fmt.Sprint(half.body.Len()+1)) // promise more than is sent
 		w.WriteHeader(half.status)
 		w.Write(half.body.Bytes()[:half.body.Len()/2])
 		panic(http.ErrAbortHandler)
@@ -143,7 +143,7 @@ type failingReader struct{}
 
 func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// responseBuffer receives a response that nobody reads.
+// responseBuffer collects the store's response instead of sending it to the sink.
 type responseBuffer struct {
 	header http.Header
 	status int

@@ -21,19 +21,19 @@ import (
 // These variables configure a run.
 const (
 	durationVar = "CHAOS" // how long faults are injected, as a Go duration; default 5m
-	// decides which faults are injected, when and on which node, and what clients send; default: a
-	// new one
+	// The seed decides which faults are injected, when and on which node, and what the clients
+	// send. The default is a random seed.
 	seedVar = "CHAOS_SEED"
 	keepVar = "CHAOS_KEEP" // a directory for the output of every process
 )
 
 const (
 	defaultDuration   = 5 * time.Minute
-	maxExtension      = 5 * time.Minute // additional time at most, until a slow machine has injected each kind of fault
-	setupAndAuditTime = 8 * time.Minute // additional time for start, drain and audits
+	maxExtension      = 5 * time.Minute // extra time for a slow machine to inject each kind of fault
+	setupAndAuditTime = 8 * time.Minute // extra time to start, finish mirroring and audit
 	drainLimit        = 2 * time.Minute
-	// a single fault never leaves the cluster without a leader for so long; longer means that it
-	// hangs
+	// noLeaderLimit is the longest time that the cluster may have no leader. No single fault takes
+	// that long to recover from, so a longer time means that the cluster hangs.
 	noLeaderLimit = 20 * time.Second
 )
 
@@ -71,7 +71,8 @@ func TestChaos(t *testing.T) {
 	load.stop()
 	stopWatching()
 	watching.Wait()
-	// once more: a follower learns of the last entries a moment after the clients
+	// Wait again, because a follower applies the last entries a moment after the clients have got
+	// their responses.
 	if err := c.waitHealthy(); err != nil {
 		run.Fatal(err)
 	}
@@ -91,9 +92,9 @@ func seedOf(t *testing.T) uint64 {
 	return seed
 }
 
-// injectFaults injects node, bucket and clock faults concurrently, each with its own random numbers
-// from the seed, for the requested time and until each kind was injected. If the node faults end
-// early, all end.
+// injectFaults injects node, bucket and clock faults concurrently. Each of the three gets its own
+// random numbers from the seed. They run for duration, and then for up to maxExtension until every
+// kind of fault has been injected. If the node faults stop early, the others stop too.
 func (c *cluster) injectFaults(duration time.Duration, seed uint64) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -179,7 +180,7 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	maps.Copy(log, c.auditConsumers(t, l.consumers))
 	windows := c.waitMirrored(t, log, drainLimit)
 	c.auditTables(t, drainLimit)
-	harness.MustBeClean(t, c.lake, c.nodes[0].url) // the logs are equal
+	harness.MustBeClean(t, c.lake, c.nodes[0].url) // one node is enough, because all have the same log
 	problems, objects := c.bucket.audit()
 	problems.report(t)
 	t.Logf("the store was sent %d keys", objects)
@@ -215,8 +216,8 @@ func (c *cluster) audit(t testing.TB, l *load) {
 	}
 }
 
-// clockSkew returns how far the newest timestamp is in the future, after a jump of a clock that was
-// trusted.
+// clockSkew returns how far the newest timestamp is in the future. Timestamps run ahead if the
+// cluster has trusted a node's clock after that clock jumped forward.
 func clockSkew(log map[partitionKey][]fetchedRecord) time.Duration {
 	newest := time.Time{}
 	for _, records := range log {

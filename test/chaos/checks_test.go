@@ -20,7 +20,7 @@ func TestLogAuditFindsEachViolation(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		log  []fetchedRecord
-		want string // part of the only violation; "" = none
+		want string // text in the one expected violation; "" expects no violation
 	}{
 		"as acknowledged": {[]fetchedRecord{rec(0, 0), rec(1, 1)}, ""},
 		"unknown, stored": {[]fetchedRecord{rec(0, 0), rec(1, 1), rec(2, 2)}, ""},

@@ -80,8 +80,8 @@ func newCluster(t testing.TB, work string) *cluster {
 	return c
 }
 
-// configure creates the queues. Their dedup window is a week: a clock that jumps by an hour must
-// not end it before a client repeats a push.
+// configure creates the queues. Their dedup window is a week, so that a repeated push is still
+// recognized after a clock has jumped by an hour.
 func (c *cluster) configure() error {
 	for _, q := range queues() {
 		body := fmt.Sprintf(`{"queue":%q,"options":{"dedupWindowSeconds":604800}}`, q)
@@ -110,8 +110,8 @@ func (c *cluster) pendingKinds() []string {
 	return slices.DeleteFunc(kinds(), func(kind string) bool { return c.injected[kind] > 0 })
 }
 
-// pause waits, and restarts nodes that are allowed to end meanwhile. If another one ends, that is
-// an error.
+// pause waits for d, and meanwhile restarts any node that exits. It returns an error if a node
+// exits unexpectedly.
 func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	until := time.NewTimer(d)
 	defer until.Stop()
@@ -120,7 +120,7 @@ func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	for {
 		select {
 		case <-ctx.Done():
-			return nil // the run is over: the fault is healed and counts
+			return nil // the run is over, which is not an error
 		case <-until.C:
 			return nil
 		case <-poll.C:
@@ -131,7 +131,7 @@ func (c *cluster) pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// restartExited restarts nodes that have ended, after a second, as a supervisor would.
+// restartExited restarts each node that has exited. Like a supervisor, it waits a second first.
 func (c *cluster) restartExited() error {
 	var errs []error
 	for _, n := range c.nodes {
@@ -149,8 +149,8 @@ func (c *cluster) restartExited() error {
 	return errors.Join(errs...)
 }
 
-// waitHealthy waits until every node is healthy, and has applied all that was committed when they
-// all responded.
+// waitHealthy waits until every node is healthy. It then notes the highest commit index, and waits
+// until every node has applied that index.
 func (c *cluster) waitHealthy() error {
 	deadline := time.Now().Add(settleLimit)
 	for need := uint64(0); ; {
@@ -187,7 +187,7 @@ func (c *cluster) waitHealthy() error {
 	}
 }
 
-// leader returns the leader, after an election if necessary.
+// leader returns the leader. It waits for an election if necessary.
 func (c *cluster) leader() (*node, error) {
 	for range 100 {
 		var best *node
@@ -240,7 +240,7 @@ func (c *cluster) others(except *node) (out []*node) {
 	return out
 }
 
-// tracer is strace on the syncs of a node's process.
+// tracer is an strace process that injects faults into a node's fsync calls.
 type tracer struct{ p *harness.Process }
 
 func (c *cluster) trace(n *node, inject string) *tracer {
@@ -250,7 +250,7 @@ func (c *cluster) trace(n *node, inject string) *tracer {
 	}
 }
 
-// detach ends strace, and the process continues.
+// detach ends strace. The node keeps running.
 func (t *tracer) detach() error {
 	t.p.Signal(syscall.SIGINT)
 	if _, err := t.p.Wait(10 * time.Second); err != nil {

@@ -14,8 +14,8 @@ import (
 	"queen/internal/testutil/consumetest"
 )
 
-// mirroredQueues returns the queues that the sink mirrors. The audit needs their whole logs, so the
-// consumers' queue with retention is not among them.
+// mirroredQueues returns the queues that the sink mirrors. The audit needs the whole log of each
+// mirrored queue, so the consumers' queue that has retention is left out.
 func mirroredQueues() []string {
 	return append(queues(), consumetest.JobsQueue, consumetest.ResultsQueue)
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// fault is a kind of fault. inject applies it once and heals it, at once if ctx ends with the run.
-// It sets expectedExit on a node that may still exit because of the fault. An error means that the
-// cluster did something forbidden, or that the fault could not be injected.
+// fault is a kind of fault. inject applies the fault once, and then heals it. If ctx ends, inject
+// heals the fault early. If the fault may make a node exit, inject sets the node's expectedExit. An
+// error means that the cluster did something forbidden, or that the fault could not be injected.
 type fault struct {
 	kind   string
 	inject func(ctx context.Context, c *cluster, r *rand.Rand) error
@@ -56,7 +56,8 @@ func killNode(pick nodePicker) func(context.Context, *cluster, *rand.Rand) error
 		n.expectedExit = "kill -9"
 		n.kill()
 		down := time.Duration(0)
-		if r.IntN(2) == 0 { // half of them are away long enough for a lease to expire
+		// Half of the time, keep the node down for a while, so that its sink leases may expire.
+		if r.IntN(2) == 0 {
 			down = between(r, time.Second, leaseTTL+2*time.Second)
 		}
 		select {
@@ -159,8 +160,8 @@ func slowSync(ctx context.Context, c *cluster, r *rand.Rand) error {
 	return errors.Join(err, t.detach())
 }
 
-// failingSync makes a sync fail. The process must end, because a second attempt would falsely
-// succeed, and it is restarted.
+// failingSync makes a node's fsync fail, and then restarts the node. The node must exit instead of
+// retrying, because a second fsync could report success although the data is lost.
 func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[r.IntN(nodes)]
 	n.expectedExit = "fsync fails"
@@ -179,9 +180,9 @@ func failingSync(_ context.Context, c *cluster, r *rand.Rand) error {
 	return err
 }
 
-// fullDisk fills the small disk. Either nothing fits any more, and the node ends and cannot start
-// until space is freed. Or less than its reserve is left, and the node rejects pushes and
-// continues.
+// fullDisk fills the small disk in one of two ways. If almost nothing is left, the node may exit,
+// and cannot start until space is freed. If 64 to 192 MiB are left, which is less than the node's
+// reserve, the node must keep running and reject pushes.
 func fullDisk(ctx context.Context, c *cluster, r *rand.Rand) error {
 	n := c.nodes[smallDiskNode-1]
 	left := r.Int64N(256 << 10)

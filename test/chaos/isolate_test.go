@@ -15,12 +15,14 @@ import (
 	"queen/test/harness"
 )
 
-// workVar tells the inner process which directory it owns. It is not set outside.
+// workVar names the variable that passes the work directory to the inner test (see
+// runInNamespaces). The variable is not set in the outer test.
 const workVar = "CHAOS_WORK"
 
-// runInNamespaces runs this test again in its own namespaces for network, mounts and process ids.
-// The inner test is process 1 there: however it ends, the kernel kills all that it has started and
-// removes interfaces and mounts. The directory belongs to this test.
+// runInNamespaces runs this test again, in new network, mount and PID namespaces. That inner test
+// is process 1 in its namespace. So no matter how the inner test ends, the kernel kills all its
+// children and removes its interfaces and mounts. The outer test creates and removes the work
+// directory.
 func runInNamespaces(t *testing.T, limit time.Duration) {
 	if os.Geteuid() != 0 {
 		t.Fatal("the suite makes network namespaces and mounts: run it as root")
@@ -33,12 +35,12 @@ func runInNamespaces(t *testing.T, limit time.Duration) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runtime.LockOSThread() // the signal at the parent's death belongs to this thread
+	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(self, "-test.run", "^"+t.Name()+"$", "-test.v", "-test.timeout", limit.String())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	for _, kv := range os.Environ() {
-		if !strings.Contains(strings.ToLower(kv), "_proxy=") { // no request leaves the inner network
+		if !strings.Contains(strings.ToLower(kv), "_proxy=") { // the inner network cannot reach an HTTP proxy
 			cmd.Env = append(cmd.Env, kv)
 		}
 	}
@@ -90,8 +92,8 @@ func setUpMounts(t *testing.T) (work string) {
 // disk is a small file system for one node, with an adjustable size.
 type disk struct{ dir string }
 
-// diskCapacity is the space of a node, more than half an hour of the load fills. Only what is
-// written takes memory.
+// diskCapacity is the size of a node's disk. It is enough for more than half an hour of load. The
+// disk is a tmpfs, so only the data that is written takes memory.
 const diskCapacity = 6 << 30
 
 func newDisk(t testing.TB, dir string) *disk {
@@ -105,7 +107,7 @@ func newDisk(t testing.TB, dir string) *disk {
 	return &disk{dir}
 }
 
-// fill leaves at most left bytes free.
+// fill shrinks the disk until the free space is only left bytes.
 func (d *disk) fill(left int64) error {
 	var st syscall.Statfs_t
 	if err := syscall.Statfs(d.dir, &st); err != nil {

@@ -14,8 +14,9 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// The load on the KV documents. A key is used for a while and then replaced: histories are checked
-// per key, and the time for that grows fast with the number of unknown outcomes.
+// The load on the KV store, whose entries this file calls documents. Each key is used only for
+// kvKeyLifetime. Histories are checked per key, and the check slows down quickly as a key collects
+// writes with an unknown outcome.
 const (
 	kvClients     = 4
 	kvKeys        = 3
@@ -25,20 +26,21 @@ const (
 	kvNoExpect    = -1
 )
 
-// kvIn is one operation on a document: a read, or a write that replaces version expect (kvNoExpect
-// = any; 0 = no document).
+// kvIn is a read or a write of one document. A write applies only if the document has the version
+// expect. An expect of 0 requires that the document does not exist, and kvNoExpect accepts any
+// version.
 type kvIn struct {
 	key    string
 	write  bool
 	expect int64
-	value  string // each write has a different one
+	value  string // unique to each write
 }
 
-// kvOut is the response to it. If unknown is set, the write may or may not have happened.
+// kvOut is the response to a kvIn. If unknown is set, the write may or may not have happened.
 type kvOut struct {
 	unknown bool
 	applied bool   // for a write
-	value   string // what was found, or what the write lost to; "" = no document
+	value   string // the document's value, also after a rejected write; "" means no document
 	version int64
 }
 
@@ -47,13 +49,14 @@ type kvOut struct {
 type kvState struct {
 	value        string
 	version      int64
-	versionFloor int64 // new versions of this key are above it
+	versionFloor int64 // while version is kvUnknown, the real version is above versionFloor
 }
 
 const kvUnknown = -1
 
-// kvModel specifies linearizability: each operation happens at one moment between its call and
-// its response. One with unknown outcome happens at some moment after its call, or never.
+// kvModel specifies linearizability: each operation takes effect at one moment between its call and
+// its response. An operation with an unknown outcome takes effect at any moment after its call, or
+// never.
 func kvModel() porcupine.Model {
 	return porcupine.Model{
 		Partition: func(history []porcupine.Operation) [][]porcupine.Operation {
@@ -98,9 +101,10 @@ func kvStep(s kvState, in kvIn, out kvOut) (kvState, bool) {
 		if out.version <= s.versionFloor {
 			return s, false
 		}
-		s.version, s.versionFloor = out.version, 0 // now it is known
+		s.version, s.versionFloor = out.version, 0 // the response has revealed the version
 	}
-	lost := !in.write || (in.expect != kvNoExpect && in.expect != s.version) // why a write was not applied
+	// This is a read or a rejected write. A write may be rejected only for a version mismatch.
+	lost := !in.write || (in.expect != kvNoExpect && in.expect != s.version)
 	return s, lost && out.version == s.version
 }
 
@@ -154,8 +158,9 @@ func (c *kvClient) run(ctx context.Context) {
 	}
 }
 
-// execute runs one operation and records the outcome. A rejected or unsent operation did not
-// happen, and a read without a response says nothing.
+// execute runs one operation and adds the outcome to the history. It leaves out an operation that
+// was refused or never sent, because that operation did not happen. It also leaves out a read that
+// got no response.
 func (c *kvClient) execute(in kvIn) {
 	op := map[string]any{"op": "get", "ns": kvNamespace, "key": in.key}
 	if in.write {

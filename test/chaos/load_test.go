@@ -24,26 +24,27 @@ const (
 	pushers        = 5
 	partitions     = 4 // of each queue
 	pushEvery      = 25 * time.Millisecond
-	requestTimeout = 4 * time.Second  // for one request: a node that does not respond by then was stopped or cut off
-	pushTimeout    = 12 * time.Second // limit for one push with all its attempts; a client may give up earlier
+	requestTimeout = 4 * time.Second  // a node that takes longer is paused or cut off
+	pushTimeout    = 12 * time.Second // for all attempts of one push; a client may give up earlier
 )
 
 func queues() []string {
 	return []string{"orders", "clicks", "payments", "audit", "mail", "stock"}
 }
 
-// record is one message of a client: its number seq, counted over all queues.
+// record describes one record that a client has sent. Its index in pusher.sent is its sequence
+// number, seq, which counts across all queues.
 type record struct {
 	queue, partition string
 	acked            bool
 	offset           int64 // as in the response, if acked
 }
 
-// pusher is a client that sends one push after another to any node, each until it gets a clear
-// response or gives up.
+// pusher is a client that sends one push after another to random nodes. It retries each push until
+// the push is acknowledged or its time is up.
 type pusher struct {
 	id    int
-	sent  []record // by seq; only this client's goroutine writes it, until that ends
+	sent  []record // indexed by seq; others may read it only after run has returned
 	nodes []*node
 	http  *http.Client
 	r     *rand.Rand
@@ -55,7 +56,7 @@ type loadStats struct {
 	pushes, records, unknown, rejected, gaveUp atomic.Int64
 
 	mu    sync.Mutex
-	texts map[string]int // number of other responses, by text
+	texts map[string]int // counts the responses other than success, by text
 }
 
 func (s *loadStats) note(text string) {
@@ -89,7 +90,8 @@ func (p *pusher) run(ctx context.Context) {
 	}
 }
 
-// push builds a push of 1 to 3 appends, and sends it until its outcome is known.
+// push builds a push of 1 to 3 appends. It retries the push until a node acknowledges it, or a
+// random deadline passes.
 func (p *pusher) push(ctx context.Context) {
 	first := len(p.sent)
 	var items []harness.Item
@@ -129,8 +131,8 @@ func (p *pusher) push(ctx context.Context) {
 	}
 }
 
-// send sends a push to one node. An error means that the outcome is unknown after this response;
-// the totals count the reason.
+// send sends a push to one node, and returns the offsets. An error means that the push was not
+// acknowledged, but it may still have been stored. send counts the reason in p.stats.
 func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 	status, out, err := post(p.http, n.url+"/api/v1/push", body)
 	if err != nil {
@@ -181,10 +183,10 @@ func (p *pusher) send(n *node, body []byte, items int) ([]int64, error) {
 // errNotSent marks an error of a request that cannot have reached the node.
 var errNotSent = errors.New("not sent")
 
-// post sends a request only once: if the connection breaks, the first attempt may have been
-// received.
+// post sends a request and never retries it. If the connection breaks, the node may already have
+// received the request.
 func post(c *http.Client, url string, body []byte) (int, []byte, error) {
-	// no GetBody: no silent second attempt
+	// NopCloser leaves req.GetBody unset, so net/http cannot silently send the request again.
 	req, err := http.NewRequest(http.MethodPost, url, io.NopCloser(bytes.NewReader(body)))
 	if err != nil {
 		return 0, nil, err

@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// monitor observes all nodes the whole time: which one leads, and which queues each owns.
+// monitor watches the nodes during the whole run, to learn which node leads and which node owns
+// each queue.
 type monitor struct {
 	c *cluster
 
 	mu           sync.Mutex
 	lastLeaderAt time.Time     // when there was last a leader
-	longest      time.Duration // longest time without one
+	longest      time.Duration // longest time without a leader
 	leaders      int           // how often another node became the leader
 	leader       int
 	owners       map[string]int // queue -> node

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Addresses in the inner network: node i is nodeAddr(i) on a link of its own. The store and the
-// clients are in this process, at hub.
+// Addresses in the test's private network. Node i has the address nodeAddr(i), on a link of its
+// own. The store and the clients use the address hub.
 const (
 	hub      = "10.77.0.254"
 	httpPort = 6632
@@ -18,9 +18,9 @@ const (
 
 func nodeAddr(i int) string { return fmt.Sprintf("10.77.%d.1", i) }
 
-// network connects the nodes through a router, which is the namespace of this process. A partition
-// is a rule of the router: packets from one node to another are dropped silently. Traffic with
-// clients and the store is not affected.
+// network connects the nodes through a router. The router is the network namespace of this process.
+// To partition two nodes, the router silently drops the packets from one node to the other. Traffic
+// with clients and the store is not affected.
 type network struct {
 	blocked map[[2]int]bool // from, to
 }

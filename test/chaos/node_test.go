@@ -19,8 +19,8 @@ import (
 	"queen/test/harness"
 )
 
-// node is a node of the cluster: a queen process in its own network and directory. Only one
-// goroutine injects its faults, and starts and ends its process.
+// node is a node of the cluster: a queen process with its own network namespace and directory. A
+// single goroutine injects the node's faults, and starts and stops its process.
 type node struct {
 	t            testing.TB
 	id           int
@@ -29,7 +29,7 @@ type node struct {
 	clock        string // the file with the offset of its wall clock, in seconds
 	disk         *disk  // nil = the disk of the machine
 	env          []string
-	expectedExit string // why its process may end by itself; "" = it may not
+	expectedExit string // the fault that may make the process exit; "" if it must not exit
 
 	mu  sync.Mutex
 	p   *harness.Process
@@ -59,12 +59,12 @@ func newNode(t testing.TB, id, nodes int, work string, env harness.Env) *node {
 		"QUEEN_RAFT_TOKEN", "chaos",
 		"QUEEN_RAFT_DIR", n.dir, "PORT", fmt.Sprint(httpPort), "CHAOS_CLOCK_FILE", n.clock,
 		"QUEEN_BIND_ADDR", "0.0.0.0",
-		"QUEEN_DISK_RESERVE_MB", "512") // the default would shrink with the disk, which fullDisk resizes
+		"QUEEN_DISK_RESERVE_MB", "512") // the default depends on the disk's size, which fullDisk changes
 	n.env = append(n.env, own.List()...)
 	return n
 }
 
-// setClock moves the wall clock of the node, for this process and later ones.
+// setClock sets the offset of the node's wall clock. The offset survives a restart.
 func (n *node) setClock(seconds int) error {
 	next := n.clock + ".next"
 	if err := os.WriteFile(next, []byte(fmt.Sprint(seconds)), 0o644); err != nil {
@@ -78,7 +78,7 @@ func (n *node) start() {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	// ip executes the program in its place, so there is only one process
+	// `ip netns exec` replaces itself with the program, so signals go straight to the node.
 	cmd := exec.Command("ip", "netns", "exec", fmt.Sprintf("n%d", n.id), bins.Queen)
 	cmd.Env = n.env
 	p := harness.Start(n.t, cmd)
@@ -116,7 +116,7 @@ func (n *node) exited() bool {
 func (n *node) stop() error {
 	n.process().Signal(syscall.SIGTERM)
 	code, err := n.process().Wait(stopLimit)
-	if err != nil { // the stacks of its goroutines go to its output
+	if err != nil { // the node hangs, so make it print its goroutine stacks
 		n.process().Signal(syscall.SIGQUIT)
 		_, ended := n.process().Wait(stopLimit)
 		err = errors.Join(err, ended)
@@ -129,8 +129,8 @@ func (n *node) stop() error {
 	return nil
 }
 
-// stopLimit is longer than a stop may take: the sink's grace of 5 s, 3 s for the transfer of the
-// leadership, and a flush.
+// stopLimit is longer than a clean shutdown may take. A shutdown needs up to 5 s for the sink, 3 s
+// to transfer the leadership, and time for a flush.
 const stopLimit = 40 * time.Second
 
 func (n *node) lastLines(count int) string {

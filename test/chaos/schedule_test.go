@@ -78,16 +78,16 @@ func (c *cluster) runNodeFaults(ctx context.Context, r *rand.Rand) {
 	}
 }
 
-// runBucketFaults injects faults of the bucket concurrently with those of nodes. A fault counts if
-// a request has met it.
+// runBucketFaults injects bucket faults one after another until ctx ends. A fault counts as
+// injected only if a request arrived during the fault.
 func (c *cluster) runBucketFaults(ctx context.Context, r *rand.Rand) {
 	var names []string
-	for _, kind := range kinds() { // not the map: its order does not depend on the seed
+	for _, kind := range kinds() {
 		if _, ok := bucketFaults()[kind]; ok {
 			names = append(names, kind)
 		}
 	}
-	slices.Sort(names)
+	slices.Sort(names) // kinds is partly in map order, which the seed does not control
 	for next := shuffledCycle(r, len(names)); ctx.Err() == nil; {
 		kind := names[next()]
 		c.bucket.set(bucketFaults()[kind])

@@ -16,8 +16,8 @@ type failureSummary struct {
 	failures []string
 }
 
-// withFailureSummary must be called before anything that logs during the cleanup of the test. what
-// identifies the run.
+// withFailureSummary wraps t in a failureSummary. Cleanups run in reverse order, so call it before
+// registering any other cleanup that logs. The text in what identifies the run.
 func withFailureSummary(t testing.TB, what string) *failureSummary {
 	t.Log(what)
 	d := &failureSummary{TB: t}
