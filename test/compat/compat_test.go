@@ -23,9 +23,7 @@ type row struct {
 	Payload   string `json:"payload"`
 }
 
-// typedPayloads returns payloads that every reader can take as columns and values. textOnlyPayloads
-// returns those that some reader only takes as text (an unpaired surrogate, a number that no type
-// holds, a duplicate name): for them, lines are compared.
+// typedPayloads returns payloads that every reader can parse into columns and values.
 func typedPayloads() []string {
 	return []string{
 		`{"total":42.00}`, `{ "a" :  1 }`, "{\n \"a\": 1\n}", "{\r\n \"a\":\r1\r\n}", `5`, `true`, `"hi"`, `[]`,
@@ -36,6 +34,8 @@ func typedPayloads() []string {
 	}
 }
 
+// textOnlyPayloads returns payloads that some readers can only take as text, such as an unpaired
+// surrogate, a huge number or a duplicate name. These payloads are compared as lines of text.
 func textOnlyPayloads() []string {
 	texts := []string{
 		`{"n":9007199254740993123}`, `123456789012345678901234567890`, `1e400`, `-0`, `1E+2`, `{"a":1,"a":2}`,
@@ -44,7 +44,7 @@ func textOnlyPayloads() []string {
 		`{"` + strings.Repeat("k", 64<<10) + `":1}`,
 	}
 	sum := sha256.Sum256(nil)
-	for range 4 { // a frame of many blocks: 5 MB that hardly compress
+	for range 4 { // 5 MB that hardly compress, so that a zstd frame has many blocks
 		var text strings.Builder
 		for text.Len() < 1_250_000 {
 			sum = sha256.Sum256(sum[:])
@@ -86,8 +86,8 @@ func TestEveryReaderReadsEveryRecord(t *testing.T) {
 	}
 }
 
-// fill pushes into three queues with many partitions, with restarts between windows, and returns
-// the expected content of the lake, by queue.
+// fill pushes three rounds of records into three queues with several partitions. It returns the
+// expected content of the lake, by queue.
 func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[string][]row {
 	t.Helper()
 	env := harness.SinkEnv(g.URL, bucket).With("QUEEN_S3_QUEUES", "*", "QUEEN_S3_MAX_WINDOW_MS", "300",
@@ -122,7 +122,7 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 			}
 			counts[name] += int64(len(texts))
 		}
-		for name, n := range counts { // so that each round has its own objects
+		for name, n := range counts { // wait for the sink, so that each round gets its own objects
 			harness.Eventually(t, 60*time.Second, func() (bool, string) {
 				row, err := b.QueueStatus(name)
 				return err == nil && row.Records == n, fmt.Sprintf("%s: %+v %v, want %d records", name, row, err, n)
@@ -142,8 +142,8 @@ func fill(t *testing.T, g *harness.Gateway, bucket, compression string) map[stri
 	return out
 }
 
-// runReaders runs every reader on a lake. If wantMatch is true, each must find what is wanted,
-// otherwise none may.
+// runReaders runs every reader on a lake, and compares the rows with the file want. If wantMatch is
+// true, all readers must match. Otherwise no reader may match.
 func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatch bool) {
 	t.Helper()
 	cmd := exec.Command(bins.Python, filepath.Join(bins.Root, "test", "compat", "read.py"), lake, want)
@@ -174,7 +174,7 @@ func runReaders(t *testing.T, bins harness.Binaries, lake, want string, wantMatc
 	}
 }
 
-const minReaders = 5 // at least
+const minReaders = 5 // read.py must run at least this many readers
 
 // corruptExpected changes one digit of the expected content.
 func corruptExpected(t *testing.T, text []byte, want string) {

@@ -1,7 +1,6 @@
-// Package compat checks that common readers can read a lake:
-// DuckDB, ClickHouse (chdb), Spark, Polars, pandas, the zstd command, and zstandard and gzip of
-// Python. It is a suite of its own because they are heavy: `make compat` installs them. Spark also
-// needs Java 17 or later.
+// Package compat checks that common readers can read a lake: DuckDB, ClickHouse (chdb), Spark,
+// Polars, pandas, the zstd command, and Python's zstandard and gzip modules. It is a separate suite
+// because the readers are large. `make compat` installs them. Spark also needs Java 17 or later.
 //
 // compat_test.go makes the lakes with a real broker and a real S3 gateway; read.py reads them and
 // compares. views_test.go and views.py do the same through the views of `queen lake ddl`.

@@ -20,7 +20,8 @@ import (
 	"queen/test/harness"
 )
 
-// tableReader has the queries of one reader. Each is a format whose first argument is a table.
+// tableReader holds the queries for one reader. Each query is a format string whose first argument
+// is a table.
 type tableReader struct {
 	name    string
 	all     string
@@ -110,7 +111,8 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 
 	t.Run("gc and filters", func(t *testing.T) {
 		f.gc(t)
-		// A reader that opens one of the hidden objects fails. They include one of the same day.
+		// Hide all objects except those of the last window, including an object of the same day. A
+		// reader that does not use the filter to skip the hidden objects will fail.
 		objects := f.objects(t, "queue="+bothLayouts, "dt=*")
 		last := filepath.Base(objects[len(objects)-1])[:len("w-0000000001")]
 		for _, object := range objects {
@@ -131,7 +133,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 		})
 	})
 
-	// The first day is dropped, and then deleted as by a lifecycle rule.
+	// Drop the first day from the tables. Then delete its objects, as a lifecycle rule would.
 	t.Logf("%s", f.queen(t, "lake", "drop", "--before", "2026-01-11", "--yes",
 		"--broker", b.URL, "--token", signToken("admin")))
 	stop(t, b)
@@ -144,7 +146,7 @@ func TestIcebergTablesShowEveryRecord(t *testing.T) {
 	}
 	f.gc(t)
 	b = f.start(t)
-	f.token = "<TOKEN>" // without authentication, it need not be replaced
+	f.token = "<TOKEN>" // the placeholder can stay, because authentication is now off
 	t.Run("dropped day", func(t *testing.T) { f.read(t, b, everything) })
 	stop(t, b)
 	t.Run("no broker", func(t *testing.T) { f.read(t, nil, everything) })
@@ -158,10 +160,10 @@ type tableFixture struct {
 	bins      harness.Binaries
 	env       harness.Env
 	lake, dir string
-	token     string                  // of the readers
+	token     string                  // the JWT that the readers send
 	pushed    map[string]harness.Item // by transaction id
 	rows      map[string][]row        // what each queue's table must have
-	versions  map[string]int64        // the current snapshot of each
+	versions  map[string]int64        // the current snapshot of each queue's table
 }
 
 func newTableFixture(t *testing.T) *tableFixture {
@@ -184,7 +186,8 @@ func newTableFixture(t *testing.T) *tableFixture {
 	}
 }
 
-// start starts the build with the adjustable clock; the shell ignores the harness's own.
+// start starts the build with the adjustable clock. The harness appends the path of its regular
+// build to the command line, but the shell ignores that argument.
 func (f *tableFixture) start(t *testing.T, settings ...string) *harness.Broker {
 	return harness.StartBroker(t, f.dir, f.env.With(settings...), "sh", "-c", `exec "$0"`, f.bins.Queen)
 }
@@ -212,7 +215,8 @@ func (f *tableFixture) startWithAuthentication(t *testing.T) *harness.Broker {
 	return b
 }
 
-// pushDay publishes one window of each queue on a date, and two of bothLayouts.
+// pushDay sets the broker's clock to date, and publishes one window for each queue. The queue
+// bothLayouts gets two windows.
 func (f *tableFixture) pushDay(t *testing.T, date string) {
 	noon, err := time.Parse(time.DateTime, date+" 12:00:00")
 	if err == nil {
@@ -270,7 +274,7 @@ func (f *tableFixture) queen(t *testing.T, args ...string) []byte {
 	return output(t, cmd)
 }
 
-// gc removes all superseded files, of which there must be some, and audits the lake.
+// gc removes all superseded files and audits the lake. It fails if there was nothing to remove.
 func (f *tableFixture) gc(t *testing.T) {
 	t.Helper()
 	before := harness.Keys(t, f.lake)
@@ -307,7 +311,8 @@ func rowsSince(rows []row, ts string) []row {
 	return slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.TS < ts })
 }
 
-// check is a query and what it must do: fail, or return count rows, which are rows if that is set.
+// check is a query and its expected result. The query must either fail, or return count rows. If
+// the field rows is set, the result must also equal it.
 type check struct {
 	query string
 	fails bool
@@ -328,7 +333,7 @@ func wantRows(rows []row, format string, args ...any) check {
 // tables has the reader's expression for the table of each queue.
 func (f *tableFixture) read(t *testing.T, b *harness.Broker, checks func(tableReader, map[string]string) []check) {
 	for _, r := range tableReaders() {
-		if b == nil && r.name == "spark" { // it needs a catalog
+		if b == nil && r.name == "spark" { // Spark needs a catalog
 			continue
 		}
 		t.Run(r.name, func(t *testing.T) {
@@ -361,7 +366,7 @@ func (f *tableFixture) run(t *testing.T, reader, statements string, checks []che
 	}
 	input, _ := json.Marshal(queries)
 	python := f.bins.Python
-	fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python") // see the Makefile
+	fallback, err := exec.LookPath(f.bins.Root + "/bin/iceberg/duckdb/bin/python") // an older DuckDB; see Makefile
 	if err == nil && reader == "duckdb" {
 		python = fallback
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/parquet-go/parquet-go"
 )
 
-// goRow is a record as parquet-go reads it, a library that shares no code with that of the writer.
+// goRow is a record as parquet-go reads it. That library shares no code with Queen's Parquet
+// writer.
 type goRow struct {
 	Partition string    `parquet:"partition"`
 	Offset    int64     `parquet:"offset"`
@@ -83,7 +84,7 @@ func readGoFile(t *testing.T, name, queue string) (out []row) {
 		m.KeyValueMetadata[1].Value != queue || m.KeyValueMetadata[2].Key != "queen.tenant" {
 		t.Errorf("%s: created by %q, version %d, pairs %v", name, m.CreatedBy, m.Version, m.KeyValueMetadata)
 	}
-	// parquet-go names the type of every plain integer.
+	// parquet-go prints INT(64,true) even for an int64 column that has no logical type.
 	const schema = `message queen_record {
 	required binary partition (STRING) = 1;
 	required int64 offset (INT(64,true)) = 2;

@@ -16,8 +16,8 @@ import (
 	"queen/test/harness"
 )
 
-// difficultPayloads returns valid payloads that exceed a limit of some engine's JSON parser, and one
-// that views.py searches for among them.
+// difficultPayloads returns valid payloads that exceed a limit of some engine's JSON parser. The
+// first payload is an ordinary one, which views.py must find among the others.
 func difficultPayloads() []string {
 	return []string{
 		`{"x":"found"}`,
@@ -32,8 +32,9 @@ func difficultPayloads() []string {
 }
 
 // TestGeneratedViewsShowEveryRecord runs the statements of `queen lake ddl` in each engine, on
-// queues with both formats. Their views must show every record with the text of its payload, and no
-// payload may break a search. A view that differs from the expected rows must fail the check.
+// queues that have both JSONL and Parquet objects. The views must show every record with the text
+// of its payload, and no payload may break a search. To prove that the comparison works, the test
+// also runs it with a wrong expected row.
 func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 	bins, err := harness.Build()
 	if err != nil {
@@ -55,7 +56,7 @@ func TestGeneratedViewsShowEveryRecord(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			ddl := exec.Command(bins.Queen, "lake", "ddl", "--for", c.engine, c.target)
 			ddl.Env = harness.SinkEnv(g.URL, "views").List()
-			// ClickHouse takes the keys after the URL.
+			// ClickHouse takes the credentials as arguments after the URL.
 			statements := regexp.MustCompile(`FROM s3\('[^']*'`).ReplaceAll(output(t, ddl),
 				[]byte("$0, '"+harness.AccessKey+"', '"+harness.SecretKey+"'"))
 			views := exec.Command(bins.Python, "-B", filepath.Join(bins.Root, "test", "compat", "views.py"), c.engine,
