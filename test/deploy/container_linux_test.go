@@ -17,7 +17,7 @@ import (
 
 // image is the configuration of a container image.
 type image struct {
-	programs   map[string]string // path in the image to path on the host
+	programs   map[string]string // maps a path in the image to a path on the host
 	entrypoint []string
 	env        harness.Env
 	uid, gid   int
@@ -58,7 +58,7 @@ func queenImage(t *testing.T) image {
 
 // minioImage stands in for the images minio/minio and minio/mc.
 func minioImage(entrypoint string) image {
-	const loader = "/lib64/ld-linux-x86-64.so.2" // mc is position-independent
+	const loader = "/lib64/ld-linux-x86-64.so.2" // mc needs the loader, because it is position-independent
 	return image{
 		programs:   map[string]string{"/bin/minio": tool("minio"), "/bin/mc": tool("mc"), loader: loader},
 		entrypoint: []string{entrypoint},
@@ -66,7 +66,7 @@ func minioImage(entrypoint string) image {
 	}
 }
 
-// network is a bridge that connects containers and the test. They share one hosts file.
+// network is a bridge that connects the containers and the test. All of them share one hosts file.
 type network struct {
 	addresses int // assigned so far
 }

@@ -86,7 +86,7 @@ func request(t *testing.T, method, url, token, body string) (int, string) {
 	return resp.StatusCode, string(out)
 }
 
-// waitStatus waits until GET url returns a status. The process that serves it must keep running.
+// waitStatus waits until GET url returns the status want. It fails at once if server exits.
 func waitStatus(t *testing.T, server *harness.Process, url string, want int) {
 	t.Helper()
 	harness.Eventually(t, timeout, func() (bool, string) {
@@ -113,8 +113,8 @@ func push(t *testing.T, url, token, id string) {
 	})
 }
 
-// verifyLake waits until the lake has a number of records and matches the log. It runs `queen lake`
-// in the broker's container, as docs/deploy.md does.
+// verifyLake waits until the lake has the given number of records and matches the log. It runs
+// `queen lake` in the broker's container, as docs/deploy.md does.
 func verifyLake(t *testing.T, c *container, records int, flags ...string) {
 	t.Helper()
 	harness.Eventually(t, timeout, func() (bool, string) {

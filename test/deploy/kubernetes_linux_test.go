@@ -16,7 +16,7 @@ import (
 	"queen/test/harness"
 )
 
-// hexKey is the value of every secret that the operator generates.
+// hexKey stands in for every secret that a person who installs Queen would generate.
 const hexKey = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f"
 
 func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
@@ -72,8 +72,8 @@ func TestStatefulSetSurvivesRestartsAndIsMonitored(t *testing.T) {
 	first.waitLiveButNotReady(t)
 }
 
-// install applies the manifests. Like an operator, it fills in the Secret and the endpoint. It also
-// shortens the windows.
+// install applies the manifests. As a user would, it fills in the Secret and the S3 endpoint. It
+// also shortens the sink's windows.
 func install(t *testing.T, k *controlPlane) {
 	t.Helper()
 	output(t, k.apply(strings.NewReplacer(

@@ -30,7 +30,8 @@ func testMonitoring(t *testing.T, brokerURL, token string) {
 	if status != http.StatusOK {
 		t.Fatalf("metrics: %d %s", status, metrics)
 	}
-	// A healthy cluster has no series of some metrics. TestDocMetrics keeps the reference complete.
+	// Look the metrics up in the reference, because a healthy cluster does not export all of them.
+	// TestDocMetrics checks that the reference is complete.
 	reference := readFile(t, "docs/reference/metrics.md")
 	for _, name := range metricName.FindAllString(rules+dashboard, -1) {
 		if !strings.Contains(reference, "| `"+name+"` |") &&
