@@ -26,8 +26,9 @@ func forwardTo(store string) http.Handler {
 	}}
 }
 
-// startForwardProxy returns the address of a proxy with the login user:hunter2. For any host, it
-// forwards plain requests to store and opens tunnels to tlsAddress.
+// startForwardProxy returns the address of a proxy with the login user:hunter2. Whatever host a
+// request names, the proxy forwards plain HTTP to store, and connects CONNECT tunnels to
+// tlsAddress.
 func startForwardProxy(t *testing.T, store, tlsAddress string) string {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Proxy-Authorization") != "Basic "+base64.StdEncoding.EncodeToString([]byte("user:hunter2")) {
@@ -100,7 +101,8 @@ func TestProxyAndCABundle(t *testing.T) {
 	address := startForwardProxy(t, store.URL, secure.Listener.Addr().String())
 	proxy := "http://user:hunter2@" + address + "\n"
 	const deadProxy = "127.0.0.1:1"
-	// Loopback addresses bypass a proxy. 0.0.0.0 does not, and also reaches this machine.
+	// Go never uses a proxy for a loopback address. 0.0.0.0 also reaches this machine, but does not
+	// count as loopback.
 	plain := quickSinkEnv(strings.Replace(store.URL, "127.0.0.1", "0.0.0.0", 1))
 	// The certificate covers this reserved name, which only the proxy can reach.
 	tunneled := quickSinkEnv("https://s3.example.com").With("AWS_CA_BUNDLE", bundle)
@@ -171,7 +173,7 @@ func TestAdviceForProxyBodyLimit(t *testing.T) {
 
 func TestMinIOAdvice(t *testing.T) {
 	store := harness.StartMinIO(t, t.TempDir(), "lake")
-	proxy := "user:hunter2@" + startForwardProxy(t, store.URL, "") // in place of wildcard DNS
+	proxy := "user:hunter2@" + startForwardProxy(t, store.URL, "") // reaches lake.minio.test without DNS
 	for advice, settings := range map[string][]string{
 		"the secret key is wrong":           {"QUEEN_S3_SECRET_KEY", "hunter2"},
 		"unknown access key":                {"QUEEN_S3_ACCESS_KEY", "nobody"},

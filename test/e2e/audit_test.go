@@ -12,8 +12,8 @@ import (
 )
 
 // TestBothAuditsDetectCorruption corrupts a good lake of each layout in every way that
-// test/lakecheck/corrupt.py knows. Both audits must accept the good lake and reject each corrupt
-// one.
+// test/lakecheck/corrupt.py knows. Both audits (`queen lake verify` and check.py) must accept the
+// good lake and reject each corrupt lake.
 func TestBothAuditsDetectCorruption(t *testing.T) {
 	t.Run("merged", func(t *testing.T) { testAuditsDetectCorruption(t, "merged", 12) })
 	t.Run("per-partition", func(t *testing.T) { testAuditsDetectCorruption(t, "per-partition", 8, "per-partition") })

@@ -20,15 +20,15 @@ type bucketFault struct {
 	name      string
 	fault     harness.Fault
 	wantError string        // expected in `/status`
-	duration  time.Duration // at least
-	lag       float64       // seconds that the queue must be behind meanwhile
+	duration  time.Duration // the minimum duration of the fault
+	lag       float64       // the lake lag, in seconds, that the fault must cause
 }
 
-// bucketFaults returns faults that last until status reports them. No setting shortens that: a
-// temporary fault is retried for up to 31 s before the window is given up, a permanent one is
-// reported at once. TestBucketFaults of package sink has two minutes of each in simulated time. It
-// also has the store that accepts requests and never responds, which takes one or two minutes to
-// be reported, too long for here.
+// bucketFaults returns the faults to test. Each fault must last until /status reports it. The sink
+// reports a permanent fault at once, but first retries a temporary fault for up to 31 s, and no
+// setting shortens that time. A store that accepts requests and never responds is left out, because
+// it takes one or two minutes to be reported. TestBucketFaults in package sink covers that case in
+// simulated time.
 func bucketFaults() []bucketFault {
 	const brief, long = 10 * time.Second, 40 * time.Second
 	return []bucketFault{
@@ -52,7 +52,8 @@ func bucketFaults() []bucketFault {
 		{"missing permission", harness.OnlyUploads(harness.Reject(403, "AccessDenied", "Access Denied", nil)),
 			"403 AccessDenied: Access Denied (the access key needs s3:PutObject on this bucket and prefix)",
 			brief, 6},
-		// the object is there, and its window is not committed
+		// The data object is uploaded, but its manifest is rejected, so the window is not
+		// committed.
 		{"manifests only",
 			harness.OnlyKeysWith("/_queen/",
 				harness.OnlyUploads(harness.Reject(403, "AccessDenied", "Access Denied", nil))),
@@ -80,7 +81,7 @@ func testBucketFault(t *testing.T, f bucketFault) {
 			"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_MEMORY_MB", "64"))
 	push := func(n int) {
 		t.Helper()
-		var items []harness.Item // at once: one timestamp, one window
+		var items []harness.Item // one push, so that all records are in one window
 		for i := range 20 {
 			items = append(items, harness.Item{
 				Queue: "orders", Partition: fmt.Sprintf("p-%d", i%3),
@@ -98,7 +99,8 @@ func testBucketFault(t *testing.T, f bucketFault) {
 	push(1)
 	maxLag, reported, released := 0.0, "", false
 	seen := func() bool { return maxLag >= f.lag && reported != "" && released }
-	// a slow machine reports it later
+	// Keep the fault for f.duration. A slow machine gets up to four times as long to show all the
+	// effects.
 	for start := time.Now(); time.Since(start) < f.duration ||
 		(!seen() && time.Since(start) < 4*f.duration); <-time.After(50 * time.Millisecond) {
 		status := statusOf(t, b)
@@ -130,7 +132,7 @@ type sinkStatus struct {
 	lag       float64 // seconds; -1 = not known
 	buffered  int64   // bytes of the memory that all sinks share
 	reachable bool
-	errors    string // of the bucket and of the queue
+	errors    string // the errors of the bucket and of the queue
 }
 
 func statusOf(t *testing.T, b *harness.Broker) sinkStatus {
@@ -169,8 +171,8 @@ func statusOf(t *testing.T, b *harness.Broker) sinkStatus {
 	return l
 }
 
-// TestAuditResumesBrokenDownloads checks that the audit of a lake in a real store continues where a
-// connection broke, however often that happens.
+// TestAuditResumesBrokenDownloads breaks the connection several times during one download. `queen
+// lake verify` must resume the download each time.
 func TestAuditResumesBrokenDownloads(t *testing.T) {
 	t.Parallel()
 	const maxBytes = 50_000 // a connection breaks after this many bytes of a response

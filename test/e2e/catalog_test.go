@@ -10,8 +10,9 @@ import (
 	"queen/test/harness"
 )
 
-// servedRecords returns how many records the table orders has according to a node's catalog. Any
-// response but 200, or 404 before the first version, fails the test.
+// servedRecords returns how many records the table "orders" has according to a node's catalog. It
+// returns 0 for a 404, which is the response before the first version. Any other error fails the
+// test.
 func servedRecords(t *testing.T, b *harness.Broker) (records int) {
 	t.Helper()
 	status, text, err := b.Do("GET", "/iceberg/v1/namespaces/queen/tables/orders", nil)
@@ -33,9 +34,9 @@ func servedRecords(t *testing.T, b *harness.Broker) (records int) {
 	return table.Metadata.Snapshots[len(table.Metadata.Snapshots)-1].Summary.Records
 }
 
-// TestCatalogAndGCWhilePublishing runs gc without a minimum age, over and over, while a cluster
-// publishes more versions than a table has snapshots. No node may serve an older version than
-// another has served, or one that is gone.
+// TestCatalogAndGCWhilePublishing runs gc over and over, without a minimum age. Meanwhile a cluster
+// publishes 20 versions of a table, which keeps only 16 snapshots. No node may serve a version that
+// gc has removed, or a version older than one that any node has already served.
 func TestCatalogAndGCWhilePublishing(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	lake := g.Lake("lake")

@@ -19,9 +19,9 @@ var (
 	clockAheadMetric = regexp.MustCompile(`(?m)^queen_raft_clock_ahead_seconds (\S+)$`)
 )
 
-// A start with the date a year ahead of the log stops and changes nothing, until the operator
-// confirms the date. A build with an adjustable clock writes the log in the past, so that the
-// regular build is the one that meets the jump.
+// If the wall clock is a year ahead of the log, the node must refuse to start and change nothing,
+// until the operator confirms the date. The test writes the log with a special build whose clock is
+// set back, so the regular build then sees a jump of a year.
 func TestClockJumpNeedsConfirmation(t *testing.T) {
 	const day = 24 * time.Hour
 	adjustable, err := harness.BuildInto(t.TempDir(), "-tags", "chaosclock")
@@ -67,7 +67,8 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	}
 	confirmed := harness.Env{"QUEEN_CONFIRM_CLOCK_DATE": refusal[3]}
 
-	// With the clock corrected, the record is there and the log clock has not moved.
+	// Go back to the old clock. The record must still be there, and the log clock must not have
+	// moved.
 	b = launchInPast(365*day, nil)
 	pushIDs(t, b, "b")
 	waitForIDs(t, b, "a", "b")
@@ -76,7 +77,8 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	}
 	stop(b)
 
-	// A confirmation counts only for its own date. A higher limit allows the same jump.
+	// A confirmation is valid only for its own date, so a jump to another date is still refused. A
+	// higher limit allows that jump.
 	requireRefusal(t, launchInPast(300*day, confirmed), "more than 30 days ahead")
 	b = launchInPast(300*day, harness.Env{"QUEEN_MAX_CLOCK_JUMP_DAYS": "70"})
 	pushIDs(t, b, "c")
@@ -86,7 +88,7 @@ func TestClockJumpNeedsConfirmation(t *testing.T) {
 	pushIDs(t, b, "d")
 	stop(b)
 
-	// The log clock has followed, so it is now ahead of a node with yesterday's date.
+	// The log clock has now jumped to today, so it is ahead of a node with yesterday's date.
 	b = launchInPast(day, nil)
 	if _, err := b.WaitLine("the log clock is ahead of the wall clock", 30*time.Second); err != nil {
 		t.Fatal(err)

@@ -15,8 +15,9 @@ import (
 	"queen/test/harness"
 )
 
-// clusterTTL is long enough for a slow machine to refresh its leases in time. It also tells a queue
-// that was handed over from one whose lease expired, which takes at least two thirds of it.
+// clusterTTL is the TTL of the sink leases. It is long enough for a slow machine to renew them in
+// time. It also lets the test tell a handover from an expired lease, because an expiry takes at
+// least two thirds of the TTL.
 const clusterTTL = 10 * time.Second
 
 // testCluster is three brokers with their sinks on one bucket, and clients that push to all of
@@ -49,7 +50,7 @@ func (c *testCluster) broker(i int) *harness.Broker {
 	return c.nodes[i]
 }
 
-// detach removes a node from those that clients push to.
+// detach stops the clients from pushing to node i, and returns that node.
 func (c *testCluster) detach(i int) *harness.Broker {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,7 +76,7 @@ func (c *testCluster) load() (stop func()) {
 						Queue: fmt.Sprint("q", q), Partition: "p",
 						TxID: fmt.Sprintf("%d-%d", q, n), Payload: fmt.Sprintf(`{"n":%d}`, n),
 					}
-					if b.TryPush(item) == nil { // one node is paused for a while
+					if b.TryPush(item) == nil { // times out if the node is paused
 						c.pushes.Add(1)
 					}
 				}
@@ -131,8 +132,8 @@ func (c *testCluster) assignment() string {
 	return strings.Join(parts, " | ")
 }
 
-// waitShares waits until the nodes run these numbers of queues, in any order, and each queue runs
-// on one node. It returns how long that took.
+// waitShares waits until each queue has exactly one owner, and the nodes own the numbers of queues
+// in want, in any order. It returns how long that took.
 func (c *testCluster) waitShares(limit time.Duration, want ...int) time.Duration {
 	c.t.Helper()
 	start := time.Now()
@@ -153,12 +154,12 @@ func (c *testCluster) waitShares(limit time.Duration, want ...int) time.Duration
 	return time.Since(start)
 }
 
-// TestCluster checks three nodes that share six queues. A late one gets its share, and nothing
-// moves without a reason. When a node is killed, stopped or paused, the others take over its queues
-// in time. In the end the lake equals the log.
+// TestCluster checks three nodes that share six queues. A node that starts late gets its share, and
+// no queue moves without a reason. When a node is killed, stopped or paused, the other nodes take
+// over its queues in time. In the end the lake equals the log.
 func TestCluster(t *testing.T) {
 	if testing.Short() {
-		t.Parallel() // it mostly waits for leases, and has no time limits then
+		t.Parallel() // the test mostly waits, and -short turns off its time limits
 	}
 	work := t.TempDir()
 	g := harness.StartGateway(t, filepath.Join(work, "s3"), "lake")
@@ -306,7 +307,7 @@ func (c *testCluster) pauseInUpload() {
 	}
 	paused := c.detach(0)
 	paused.Signal(syscall.SIGSTOP)
-	defer paused.Signal(syscall.SIGCONT) // in any case: clients wait for its responses
+	defer paused.Signal(syscall.SIGCONT) // also after a failure, because clients wait for the node
 	c.waitShares(60*time.Second, 0, 3, 3)
 	c.waitForNewWindows()
 	close(release)
@@ -315,14 +316,15 @@ func (c *testCluster) pauseInUpload() {
 	c.mu.Lock()
 	c.nodes[0] = paused
 	c.mu.Unlock()
-	// Its clock ran on during the pause, so it knows that its leases have expired, and does not try
-	// to move a pointer.
+	// The node's clock kept running during the pause. So the node knows that its sink leases have
+	// expired, and does not try to move a commit pointer.
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
 		return paused.Count("queue fenced") >= 2, fmt.Sprint(paused.Count("queue fenced"), " of its queues are fenced")
 	})
 }
 
-// drainAll waits until the pointers have caught up: windows close by age.
+// drainAll waits until no queue has committed a window for 40 polls in a row. Windows close by age,
+// so the last records reach the lake without further pushes.
 func (c *testCluster) drainAll() {
 	c.t.Helper()
 	last := map[string]int64{}

@@ -28,11 +28,11 @@ func queenCommand(t *testing.T, env harness.Env, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// countRecords returns how many records the queue orders has.
+// countRecords returns the number of records in the queue "orders".
 func countRecords(b *harness.Broker) int {
 	var queue struct{ Totals struct{ Total int } }
 	_, body, _ := b.Do("GET", "/api/v1/resources/queues/orders", nil)
-	_ = json.Unmarshal(body, &queue) // after an error, it has none yet
+	_ = json.Unmarshal(body, &queue) // an error means that the queue has no records yet
 	return queue.Totals.Total
 }
 
@@ -44,7 +44,8 @@ func waitForLake(t *testing.T, g *harness.Gateway, records int) {
 	})
 }
 
-// TestMillionRecordsFromFileToLakeToBroker kills every process on the way at least once.
+// TestMillionRecordsFromFileToLakeToBroker pushes a file to a broker, mirrors it to the lake, and
+// replays the lake to a second broker. Both commands and both brokers are killed on the way.
 func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	const records, partitions = 1_000_000, 101
 	payload := func(n int) string {
@@ -62,8 +63,8 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	bucket := harness.SinkEnv(g.URL, "lake")
 
-	// transfer runs a command until the broker has all records. On the way it kills the command,
-	// then the broker under the command, and then both.
+	// transfer runs a command until the broker has all records. On the way, it first kills the
+	// command, then kills the broker while the command runs, and then kills both.
 	transfer := func(b *harness.Broker, env harness.Env, args ...string) *harness.Broker {
 		url := b.URL
 		start := func() *harness.Process {
@@ -115,7 +116,8 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	waitForLake(t, g, records)
 	first.Kill()
 
-	// Without deduplication, as after its window, only the stored progress prevents duplicates.
+	// Turn deduplication off, as if the dedup window had passed. Then only the progress that the
+	// replay stores can prevent duplicates.
 	second := harness.StartBroker(t, t.TempDir(), nil)
 	code, text := harness.RunCommand(t, "queue", "create", "orders", "dedupWindowSeconds=0", "--broker", second.URL)
 	if code != 0 {
@@ -154,7 +156,8 @@ func TestMillionRecordsFromFileToLakeToBroker(t *testing.T) {
 	}
 }
 
-// A transaction is longer than the push that stored the record, so the same limit is not enough.
+// Replay sends each record in a transaction, whose body is longer than the original push. So a
+// record near the body limit can be replayed only to a broker with a higher limit.
 func TestReplayOfARecordAtTheBodyLimit(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	source := harness.StartBroker(t, t.TempDir(), quickSinkEnv(g.URL))

@@ -66,7 +66,7 @@ func TestConcurrentControlPlaneCallsOnThreeNodes(t *testing.T) {
 	}
 	push := string(harness.PushBody(items))
 
-	for range 3 { // the slug is reused
+	for range 3 { // each round creates the tenant "acme" again
 		responses := onAll("POST", "/api/cp/provision", `{"tenant_slug":"acme"}`)
 		expect(responses[1:], `"code":"conflict"`)
 		var created provisionResponse

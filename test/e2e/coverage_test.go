@@ -19,7 +19,8 @@ import (
 // retentionRounds is long enough for a retention of one second to run twice.
 const retentionRounds = 12 * time.Second
 
-// coverEnv is a sink of all queues with the default start, latest.
+// coverEnv returns the settings of a sink that mirrors all queues and starts at "latest", which is
+// the default.
 func coverEnv(endpoint string) harness.Env {
 	return quickSinkEnv(endpoint).With("QUEEN_S3_START", "", "QUEEN_S3_QUEUES", "*", "QUEEN_S3_LEASE_TTL_MS", "3000")
 }
@@ -42,7 +43,7 @@ func shortRetention(queue string) string {
 	return fmt.Sprintf(`{"queue":%q,"options":{"retentionEnabled":true,"retentionSeconds":1}}`, queue)
 }
 
-// countInLake sums up the manifests of a queue.
+// countInLake returns how many records the manifests of a queue list as mirrored and as lost.
 func countInLake(t *testing.T, lake, queue string) (mirrored, lost int64) {
 	t.Helper()
 	paths, err := filepath.Glob(filepath.Join(lake, "queen/_queen/tenant=*", "queue="+queue, "windows/*.json"))
@@ -91,7 +92,7 @@ func TestWrongSecretSkipsNothing(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
-	pushRecords(t, b, "orders", 7) // older than the sink
+	pushRecords(t, b, "orders", 7) // skipped, because they are older than the sink
 	expectCleanExit(t, b)
 
 	b = harness.StartBroker(t, dir, coverEnv(g.URL).With("QUEEN_S3_SECRET_KEY", "mistyped-secret"))
@@ -117,7 +118,9 @@ func TestRollingRestartAfterWrongSecretSkipsNothing(t *testing.T) {
 	for id := 1; id <= 3; id++ {
 		c.Stop(id)
 		if id == 1 {
-			pushRecords(t, c.Nodes[2], "clicks", 100) // older than its selection, although node 1 has not seen them
+			// These records are skipped, because no node mirrors "clicks" yet. Node 1 must skip
+			// them too, although it is down and has not seen them.
+			pushRecords(t, c.Nodes[2], "clicks", 100)
 		}
 		c.Launch(id, "QUEEN_S3_SECRET_KEY", harness.SecretKey, "QUEEN_S3_QUEUES", "orders,clicks").WaitHealthy(t)
 		pushRecords(t, c.Nodes[id], "orders", 10)
@@ -150,7 +153,7 @@ func TestRetentionWaitsWhileAllWorkersWaitForTheBucket(t *testing.T) {
 	}
 	proxy.SetFault(harness.Down)
 	pushWithin(t, b, time.Minute, onePerQueue("busy", 140)...)
-	time.Sleep(5 * time.Second) // until those queues have taken all workers
+	time.Sleep(5 * time.Second) // wait until the busy queues have taken all workers
 	requestOK(t, b, "POST", "/api/v1/configure", shortRetention("new"))
 	pushRecords(t, b, "new", 217)
 	time.Sleep(retentionRounds)
@@ -252,9 +255,10 @@ func TestDisabledTenantSinkCoversNewQueuesUntilItIsDeleted(t *testing.T) {
 	call("POST", "/api/v1/push", string(harness.PushBody(numberedItems("new", 20))))
 	waitForRemoval(t, b, "default")
 	acme.putSink("hidden-acme")
-	waitForCounts(t, acme.store.Lake("acme"), "new", 0, 20) // without a later record
+	waitForCounts(t, acme.store.Lake("acme"), "new", 0, 20) // the loss is listed although no record follows
 
-	// Settings that cannot reach their bucket leave the running sink's coverage alone.
+	// Change the sink to mirror only "new", but name a bucket that does not exist. The old settings
+	// stay in use, so the sink must still mirror the queue "brief".
 	narrower := `{"endpoint":%q,"region":"us-east-1","pathStyle":true,"bucket":%q,"accessKey":"acme","queues":"new"}`
 	c.control("PUT", "clusters/acme/s3", fmt.Sprintf(narrower, acme.store.URL, "no-such-bucket"))
 	waitForText(t, b, "/status", "the previous ones stay in use")
@@ -339,8 +343,9 @@ func TestSinkThatStillRunsOnAnotherNodeStaysRegistered(t *testing.T) {
 	waitForText(t, c.Nodes[1], "/api/v1/sinks", `"all":true`)
 }
 
-// While both names run, only the new one may begin a queue: it alone has its earlier losses, and two
-// first windows would put its records into the lake twice.
+// During a rolling rename, the sink runs under both its old and its new name. Only the new name may
+// start to mirror a queue, for two reasons. Only the new name knows which of the queue's records
+// were lost. And if both names wrote a first window, the records would be in the lake twice.
 func TestRollingRenameLeavesNewQueuesToTheNewName(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -360,7 +365,8 @@ func TestRollingRenameLeavesNewQueuesToTheNewName(t *testing.T) {
 	waitForCounts(t, g.Lake("lake"), "orders", 2, 6)
 }
 
-// Only the old name could finish the window, so the new one has to list its records.
+// The queue is deleted while a window is open, and then the sink is renamed. Only the old name
+// could finish that window, so the new name must list the window's records as lost.
 func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	t.Parallel()
 	g := harness.StartGateway(t, t.TempDir(), "lake")
@@ -390,7 +396,8 @@ func TestRenameListsTheOpenWindowOfADeletedQueue(t *testing.T) {
 	waitForCounts(t, lake, "orders", 10, 20)
 }
 
-// lastRevisionWithoutRegistrations has cluster version 3.
+// lastRevisionWithoutRegistrations is the last git commit in which sinks do not register with the
+// broker. Its cluster version is 3.
 const lastRevisionWithoutRegistrations = "53e905c"
 
 func TestRollingUpgradeListsLossesOfTheOlderBuild(t *testing.T) {

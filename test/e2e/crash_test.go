@@ -15,8 +15,8 @@ import (
 	"queen/test/harness"
 )
 
-// crashEnv closes windows only by size and hour, so that two runs over one log cut the same
-// windows.
+// crashEnv returns settings that close windows only by size and at the end of an hour. Two runs
+// over the same log then produce the same windows.
 func crashEnv(s3 string) harness.Env {
 	return harness.SinkEnv(s3, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "86400000", "QUEEN_S3_TARGET_MB", "22",
 		"QUEEN_S3_SAFE_GUARD_MS", "100",
@@ -28,7 +28,7 @@ func crashEnv(s3 string) harness.Env {
 // Every run must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
 	if testing.Short() {
-		t.Parallel() // with TestCluster
+		t.Parallel() // to run alongside TestCluster
 	}
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 60, randomPayload)
@@ -107,8 +107,9 @@ func fill(t *testing.T, dir string, n int, payload func(random *rand.ChaCha8, ki
 	}
 }
 
-// result is what one run left: sha256 by key, with manifests without their only wall-clock value,
-// and the number of requests that uploaded window 1 after the crash.
+// result is what one run left in the lake. data has the SHA-256 of each object, by key. manifests
+// has the text of each manifest without committedAt, its only wall-clock value. puts counts the
+// requests that uploaded window 1 after the crash.
 type result struct {
 	data, manifests map[string]string
 	puts            int
@@ -122,7 +123,8 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	proxy := harness.StartProxy(t, g.URL)
 	env := crashEnv(proxy.URL).With(more...)
 	if point == "" {
-		// no lease is waited for here, and a sink that loses one would upload again
+		// Use the default lease TTL, which is longer. Without a crash there is no old lease to wait
+		// for, and a sink that lost a short lease would upload the window again.
 		env = env.With("QUEEN_S3_LEASE_TTL_MS", "")
 	} else {
 		b := harness.LaunchBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", point))
@@ -134,7 +136,7 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
-	r := readLake(t, g.Lake("lake")) // before the stop, which closes the open window at the present time
+	r := readLake(t, g.Lake("lake")) // read before the stop, which commits a window that ends now
 	r.puts = proxy.Uploads("/w-0000000001-") - before
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {

@@ -10,11 +10,11 @@ import (
 	"testing"
 )
 
-// TestObjectBytesDoNotDependOnResources checks contract B1 and S2 for different machines. One
-// process mirrors a log with one core, little memory, one reader and small parts, another with
-// eight cores, much memory, many readers and single PUTs. In every format, codec and layout, both
-// put the same bytes under the same keys. The audit in Python rejects an object of more than one
-// zstd frame or gzip member.
+// TestObjectBytesDoNotDependOnResources checks B1 and S2 of docs/reference/contract.md for
+// different machines. Two processes mirror the same log. The first has one core, little memory, one
+// reader and multipart uploads. The second has eight cores, much memory, many readers and single
+// PUTs. In every format, codec and layout, both must put the same bytes under the same keys. The
+// Python audit also rejects an object that has more than one zstd frame or gzip member.
 func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 24, mixedPayload)
@@ -28,7 +28,7 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for _, s := range outputFormats(t) {
-		if s.align != "hour" { // it decides where a window ends, not its content
+		if s.align != "hour" { // the alignment affects only where a window ends
 			continue
 		}
 		seen[s.format+s.codec+s.layout] = true
@@ -55,9 +55,10 @@ func TestObjectBytesDoNotDependOnResources(t *testing.T) {
 	}
 }
 
-// mixedPayload returns a payload of which a part does not compress, so that an object is long
-// enough for parts. The rest repeats itself at short and long distances, so that a codec can choose
-// between matches: otherwise a change of its concurrency would go unnoticed.
+// mixedPayload returns a payload with two parts. The first part does not compress, so that an
+// object is large enough for a multipart upload. The second part repeats itself at short and long
+// distances, which gives a codec a choice of matches. Without that choice, a codec would write the
+// same bytes at any concurrency, and the test could not fail.
 func mixedPayload(random *rand.ChaCha8, kib int) string {
 	blob := randomPayload(random, kib*3/4)
 	var b strings.Builder

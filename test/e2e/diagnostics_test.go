@@ -15,7 +15,7 @@ import (
 	"queen/test/harness"
 )
 
-// quickSinkEnv commits a window within a fraction of a second.
+// quickSinkEnv returns the settings of a sink that commits a window within a fraction of a second.
 func quickSinkEnv(endpoint string) harness.Env {
 	return harness.SinkEnv(endpoint, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "100", "QUEEN_S3_SAFE_GUARD_MS", "50",
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50")
@@ -31,7 +31,8 @@ func requestOK(t *testing.T, b *harness.Broker, method, path, body string) strin
 	return string(out)
 }
 
-// expectLine waits for a line with message, which must also have all the fields.
+// expectLine waits for a log line that contains message, and checks that the line has all the
+// fields.
 func expectLine(t *testing.T, p *harness.Process, message string, fields ...string) {
 	t.Helper()
 	line, err := p.WaitLine(message, 20*time.Second)

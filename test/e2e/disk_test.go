@@ -48,7 +48,8 @@ func (n *smallDiskNode) freeMiB() int64 {
 	return int64(disk.Bavail) * int64(disk.Bsize) >> 20
 }
 
-// awaitRecovery waits until the node has its ballast and accepts pushes.
+// awaitRecovery waits until the node accepts pushes and has its ballast file. The ballast is filler
+// that a node deletes if it has to start on a full disk.
 func (n *smallDiskNode) awaitRecovery() {
 	n.t.Helper()
 	harness.Eventually(n.t, 90*time.Second, func() (bool, string) {
@@ -84,7 +85,8 @@ func (n *smallDiskNode) fill(clients int, request func(i int64) (method, path st
 	n.t.Logf("507 after %d requests, %d MiB free", next.Load(), n.freeMiB())
 }
 
-// fillWithForeignFile takes every free byte, and returns the name of the file.
+// fillWithForeignFile fills the disk with one file, as another program might, and returns the name
+// of the file.
 func (n *smallDiskNode) fillWithForeignFile() string {
 	n.t.Helper()
 	f, err := os.Create(n.root + "/foreign")
@@ -107,8 +109,8 @@ func randomString(size int) string {
 	return `"` + base64.StdEncoding.EncodeToString(data) + `"`
 }
 
-// popForDeadLetter pops the first message of the queue q with a new group, and returns an ack that
-// makes it a dead letter.
+// popForDeadLetter pops the first message of the queue "q" with a new group. It returns an ack that
+// turns the message into a dead letter.
 func (n *smallDiskNode) popForDeadLetter(group int) []byte {
 	n.t.Helper()
 	path := fmt.Sprintf("/api/v1/pop/queue/q?subscriptionMode=all&consumerGroup=g%d", group)
@@ -122,7 +124,8 @@ func (n *smallDiskNode) popForDeadLetter(group int) []byte {
 		head.PartitionID, head.LeaseID, group)
 }
 
-// 69 dead letters of one message of 8 MB are more than the disk has.
+// 69 groups each turn the same 8 MB message into a dead letter. The disk has no room for so many
+// copies.
 func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 	t.Parallel()
 	n := startOnSmallDisk(t)
@@ -152,7 +155,7 @@ func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 	}
 	n.restart()
 
-	// The runbook, for a disk that another program has filled.
+	// Let another program fill the disk, and then follow the runbook for a full disk.
 	foreign := n.fillWithForeignFile()
 	n.restart()
 	if n.Count("removing the ballast file") != 1 {
@@ -171,7 +174,8 @@ func TestDeadLettersCannotFillTheDisk(t *testing.T) {
 	n.awaitRecovery()
 }
 
-// Deletes of keys that do not exist store nothing, but together they are larger than the disk.
+// A delete of a missing key stores nothing, but it still takes space in the raft log. This test
+// sends more bytes of such deletes than the disk holds.
 func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	t.Parallel()
 	n := startOnSmallDisk(t)
@@ -187,7 +191,8 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	for range 16 {
 		clients.Go(func() {
 			for range 600_000_000 / len(deletes) / 16 {
-				// While some batches wait for a snapshot, others may find no memory for their response.
+				// Retry after a 429. Batches that wait for a raft snapshot hold memory, so other
+				// batches may find no memory for their response.
 				status, text, err := n.Do("POST", "/api/v1/kv", deletes)
 				for tries := 1; status == 429 && tries < 10; tries++ {
 					status, text, err = n.Do("POST", "/api/v1/kv", deletes)
@@ -201,7 +206,8 @@ func TestRaftLogCannotFillTheDisk(t *testing.T) {
 	}
 	clients.Wait()
 
-	// The node ends when another program fills the disk, and starts again with its ballast.
+	// The node exits when another program fills the disk. It can start again, because it then
+	// deletes its ballast file.
 	foreign := n.fillWithForeignFile()
 	if _, err := n.Wait(time.Minute); err != nil {
 		t.Logf("the node is still running: %v", err)
@@ -255,7 +261,8 @@ func TestStoringRequestsEndIn507(t *testing.T) {
 				method, path, body := kvBatch(i, `"op":"delete"`)
 				expectReply(t, n.Broker, method, path, body, 200, "")
 			}
-			harness.Eventually(t, 90*time.Second, func() (bool, string) { // of 572: a raft log file and the ballast
+			// The disk has 572 MiB. One raft log file and the ballast still take 136 MiB.
+			harness.Eventually(t, 90*time.Second, func() (bool, string) {
 				return n.freeMiB() > 410, fmt.Sprintf("%d MiB free after everything was deleted", n.freeMiB())
 			})
 			n.awaitRecovery()

@@ -16,9 +16,9 @@ import (
 const encryptionKey = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0"
 
 // TestEncryptedQueueIsPlainOnlyInTheLake checks a queue with encryptionEnabled, before and after a
-// kill -9. Its records are plain text in the lake, which both audits find complete, and in no file
-// of the broker. The key is in no file and in no output. Without the key, the broker returns
-// envelopes and does not mirror the queue.
+// kill -9. The lake must have all records in plain text, and no file of the broker may have any
+// plain text. The key must not appear in any file or log line. Without the key, the broker returns
+// the payloads still encrypted, and does not mirror the queue.
 func TestEncryptedQueueIsPlainOnlyInTheLake(t *testing.T) {
 	for _, format := range []string{"jsonl", "parquet"} {
 		t.Run(format, func(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"queen/test/harness"
 )
 
-// Go rejects an import of queen/internal from another module, so this test fails if the stages
-// cannot be used without such an import.
+// This test builds examples/csv as a separate module, where Go forbids imports of queen/internal.
+// It fails if a user of the pipeline stages would need such an import.
 func TestExampleRunsInAnotherModule(t *testing.T) {
 	if testing.Short() {
 		t.Skip("builds a program")

@@ -13,7 +13,7 @@ import (
 
 // TestFsyncBeforeResponse checks with strace that the raft log is synced before each push is
 // acknowledged. Pushes sent one after another need at least one sync each. Syncs of other files do
-// not count, nor do as many as ticks may have caused.
+// not count.
 func TestFsyncBeforeResponse(t *testing.T) {
 	trace := filepath.Join(t.TempDir(), "trace")
 	b := harness.StartBroker(t, t.TempDir(), nil, "strace", "-f", "-qq", "-y", "-e", "trace=fsync,fdatasync",
@@ -25,7 +25,8 @@ func TestFsyncBeforeResponse(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	ticks := int(time.Since(start)/(500*time.Millisecond)) + 1 // an idle broker proposes one each half second
+	// An idle broker writes a tick to the raft log every half second, which also takes a sync.
+	ticks := int(time.Since(start)/(500*time.Millisecond)) + 1
 	n := countSyncs(t, trace) - before
 	t.Logf("%d pushes acknowledged, %d fsyncs of the raft log, at most %d of them for ticks", pushes, n, ticks)
 	if n < pushes {

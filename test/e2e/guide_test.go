@@ -18,9 +18,9 @@ import (
 
 const tenantPath = "tenant=00000000-0000-0000-0000-000000000001/queue=orders"
 
-// TestGuide checks the example of the user guide, down to keys and lines: three messages to two
-// partitions of a new queue, one window, two objects, payloads as the producer wrote them, and a
-// reader that does not know Queen.
+// TestGuide runs the example of the user guide, and checks the exact keys and lines. Three records
+// go to two partitions of a new queue. The lake must get one data object and one manifest, with the
+// payloads as the producer wrote them. DuckDB must be able to read the result.
 func TestGuide(t *testing.T) {
 	g := harness.StartStore(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake"))

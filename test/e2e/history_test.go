@@ -45,7 +45,7 @@ func (l *lakeFixture) push(b *harness.Broker) {
 	}
 }
 
-// commit pushes three records and waits for their window, k.
+// commit pushes three records and waits until window k is committed.
 func (l *lakeFixture) commit(b *harness.Broker, k int64) {
 	l.t.Helper()
 	l.push(b)
@@ -83,8 +83,8 @@ func (l *lakeFixture) remove(parts ...string) {
 	}
 }
 
-// resume follows "Resume the lake" of docs/recovery.md on a broker that is behind the lake. before
-// is what the bucket held when that broker started.
+// resume follows the runbook "Resume the lake" in docs/recovery.md, on a broker that is behind the
+// lake. The map before holds the bucket's objects from the time when that broker started.
 func (l *lakeFixture) resume(b *harness.Broker, before map[string]string, wantSkipped string, flags ...string) {
 	l.t.Helper()
 	waitForText(l.t, b, "/status", `"reason":"failed"`, "queen lake resume")
@@ -115,8 +115,8 @@ func (l *lakeFixture) waitFor(payloads ...any) {
 	})
 }
 
-// audit waits until the lake has each record of push, from the given one on. Then it checks that
-// both audits pass and that no object of before has changed.
+// audit waits until the lake has every record that l.push has sent, starting with number first.
+// Then it checks that both audits pass, and that the objects listed in before are unchanged.
 func (l *lakeFixture) audit(b *harness.Broker, before map[string]string, first int) {
 	l.t.Helper()
 	for n := first; n < l.pushed; n++ {
@@ -165,7 +165,8 @@ func TestOldCopyOfDataDirectoryDoesNotOverwriteLake(t *testing.T) {
 	l.audit(b, before, 0)
 }
 
-// The lake is continued from an older copy. A newer copy has records that were never mirrored.
+// There are two copies of a data directory, and the older copy continues the lake. The newer copy
+// has records that were never mirrored, so a resume from the newer copy must report them.
 func TestResumeNamesRecordsThatWereNeverMirrored(t *testing.T) {
 	t.Parallel()
 	l := newLakeFixture(t)
@@ -204,8 +205,8 @@ func TestVerifyReportsDeletedNewestWindows(t *testing.T) {
 	l.run("no record was verified", "verify", l.dir)
 }
 
-// It follows "Start again without the data directory" of docs/recovery.md, on a lake whose first
-// window has expired.
+// This test follows the runbook "Start again without the data directory" in docs/recovery.md, on a
+// lake whose first window has expired.
 func TestRunbookLostDataDirectory(t *testing.T) {
 	t.Parallel()
 	for _, listing := range []string{"allowed", "denied"} {

@@ -18,7 +18,8 @@ func icebergEnv(s3 string) harness.Env {
 		"QUEEN_S3_MAX_WINDOW_MS", "100", "QUEEN_S3_SAFE_GUARD_MS", "20", "QUEEN_S3_DISCOVERY_INTERVAL_MS", "20")
 }
 
-// tableOfOrders checks every snapshot in the lake, and returns the version that the hint names.
+// tableOfOrders checks every snapshot in the lake. It returns the current version of the table
+// "orders", according to version-hint.text.
 func tableOfOrders(t *testing.T, lake string) tabletest.Head {
 	t.Helper()
 	heads, err := tabletest.Check(tabletest.Dir(lake))
@@ -28,8 +29,9 @@ func tableOfOrders(t *testing.T, lake string) tabletest.Head {
 	return heads["orders"]
 }
 
-// TestCrashPointsOfTables aborts a broker after each PUT of a version, twice: in the first version,
-// and in one that merges its manifest with the first.
+// TestCrashPointsOfTables crashes a broker after each of the four PUTs that publish a table
+// version. Each crash is tried in version 1, and again in version 2, which merges its Iceberg
+// manifest file with that of version 1.
 func TestCrashPointsOfTables(t *testing.T) {
 	for _, point := range []string{"manifest", "list", "metadata", "hint"} {
 		t.Run(point, func(t *testing.T) {

@@ -17,7 +17,8 @@ import (
 // an object, between an intent and its pointer, and at random. Afterwards every acknowledged record
 // is in the log once, and the lake equals the log.
 //
-// With -short it kills six times, only while the proxy holds a request, and requires no throughput.
+// With -short, the test kills six times, and only while the proxy holds a request. It then requires
+// no minimum throughput.
 func TestKillLoop(t *testing.T) {
 	rounds, wantPushes, points := 20, int64(20_000), []killPoint{duringObject, duringManifest, atRandom}
 	if testing.Short() {
@@ -74,9 +75,9 @@ const (
 	atRandom
 )
 
-// killAt kills the broker at random, or while the proxy holds a request of a commit. It reports
-// whether an object was being uploaded, and whether an intent was open: an in-flight data object
-// or manifest is between intent and pointer.
+// killAt kills the broker at a random moment, or while the proxy holds one of its uploads. It
+// reports whether a data object was being uploaded, and whether an intent was open. An intent is
+// certain to be open while a data object or a manifest is in flight.
 func killAt(
 	t *testing.T, b *harness.Broker, proxy *harness.Proxy, point killPoint, random *rand.Rand,
 ) (upload, open bool) {
@@ -100,7 +101,7 @@ func killAt(
 			t.Fatal("no request of a commit within 30 s")
 		}
 	} else {
-		<-time.After(time.Duration(random.IntN(400)) * time.Millisecond) // at a random moment
+		<-time.After(time.Duration(random.IntN(400)) * time.Millisecond)
 	}
 	for _, r := range proxy.InFlight() {
 		upload = upload || r.Data
@@ -129,8 +130,7 @@ type load struct {
 	pushes atomic.Int64
 }
 
-// run starts eight producers. stop
-// ends them.
+// run starts eight producers, which push until stop is called.
 func (l *load) run(b *harness.Broker, round int) (stop func()) {
 	done := make(chan struct{})
 	var wg sync.WaitGroup

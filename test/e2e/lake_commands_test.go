@@ -66,7 +66,7 @@ func TestVerifyReportsAndAwaitsRecordsThatAreNotMirrored(t *testing.T) {
 }
 
 func TestVerifyExplainsTheFirstOffsetOrFails(t *testing.T) {
-	t.Parallel() // it mostly waits: retention gives the sink a minute
+	t.Parallel() // the test mostly waits, because retention gives the sink a minute to catch up
 	l := newLakeFixture(t)
 	b := harness.StartBroker(t, t.TempDir(), nil)
 	l.push(b)
@@ -91,7 +91,8 @@ func TestVerifyExplainsTheFirstOffsetOrFails(t *testing.T) {
 	pushBatch(t, b, "short", 1)
 	l.runAgainst(b, 0, "verify --wait 2m "+l.dir, "; 0 records not mirrored yet")
 
-	// Without the listed loss, the lake looks as if the records had been dropped silently.
+	// Remove offsets 0 to 3 from the manifest's list of lost records. The lake then looks as if
+	// those records had been dropped silently.
 	manifest := filepath.Join(l.dir, "queen/_queen/tenant="+record.DefaultTenant+"/queue=short/windows/0000000001.json")
 	text, err := os.ReadFile(manifest)
 	if err == nil {
@@ -123,7 +124,7 @@ func TestVerifyFindsACorruptObjectAfterADeletedQueue(t *testing.T) {
 	l.fail(".jsonl.zst: cannot be read", "verify", l.dir, "--broker", b.URL)
 }
 
-// It follows "Bring back a deleted queue" of docs/read-the-lake.md.
+// This test follows "Bring back a deleted queue" in docs/read-the-lake.md.
 func TestReplayDoesNotMirrorRecordsIntoTheirOwnLakeAgain(t *testing.T) {
 	t.Parallel()
 	l := newLakeFixture(t)

@@ -11,11 +11,10 @@ import (
 	"queen/test/harness"
 )
 
-// TestMemoryOfLargeRecords checks the contract's memory limit for very large records. For one
-// window of them, RssAnon may exceed that of the same broker with the sink off by at most
-// QUEEN_S3_MEMORY_MB + 64 MB + 8 times the largest record for Parquet, 3 times for JSONL. The
-// windows are larger than the memory, and a record of 32 MiB less 1 KiB is about the largest that a
-// push accepts with any setting.
+// TestMemoryOfLargeRecords checks the sink's memory limit with one window of very large records.
+// The window is larger than the memory budget. The sink may add at most QUEEN_S3_MEMORY_MB + 64 MB
+// to the broker's RssAnon, plus 8 times the largest record for Parquet, or 3 times for JSONL. The
+// largest records here have 32 MiB less 1 KiB, about the most that a push accepts by default.
 func TestMemoryOfLargeRecords(t *testing.T) {
 	for _, c := range []struct{ records, mib, memory int }{{64, 4, 64}, {20, 32, 512}} {
 		t.Run(fmt.Sprintf("%d of %d MB in %d", c.records, c.mib, c.memory), func(t *testing.T) {

@@ -207,7 +207,7 @@ func TestUnusualPartitionNamesAreMirrored(t *testing.T) {
 	for _, p := range partitions {
 		items = append(items, harness.Item{Queue: "orders", Partition: p, TxID: "tx", Payload: "1"})
 	}
-	if err := b.Push(items...); err != nil { // one push: one timestamp, one window
+	if err := b.Push(items...); err != nil { // one push, so that all records are in one window
 		t.Fatal(err)
 	}
 	if queue := b.WaitWindows(t, "orders", 1, 60*time.Second); queue.Records != int64(len(partitions)) ||

@@ -93,7 +93,8 @@ func expectReply(t *testing.T, b *harness.Broker, method, path string, body []by
 	}
 }
 
-// The restart replays the pushes, and the sink reads all queues while connections are at their cap.
+// Two things need many files here. The restart replays pushes to 600 queues. Then the sink reads
+// all those queues while the broker has as many connections as it allows.
 func TestManyQueuesStayWithinFileLimit(t *testing.T) {
 	const queues = 600
 	b := harness.StartBroker(t, t.TempDir(), nil, lowFileLimit...)
@@ -133,7 +134,7 @@ func TestIdleConnectionsStayWithinFileLimit(t *testing.T) {
 	}
 }
 
-// Each push to a follower also takes a connection between the nodes.
+// A follower forwards each push to the leader, which takes a second connection.
 func TestBusyClientsOfClusterStayWithinFileLimit(t *testing.T) {
 	var addresses, peers []string
 	for id := 1; id <= 3; id++ {
@@ -236,12 +237,13 @@ func TestUnreadResponsesShareOneBudget(t *testing.T) {
 				expectReply(t, b, "PUT", fmt.Sprint("/api/v1/kv/n/k", i), put, 200, `"applied":true`)
 			}
 			before := rssAnon(t, b)
-			// The second response blocks if the socket buffers take all of the first.
+			// Send each request twice. The first response may fit into the socket buffers, but then
+			// the second response blocks.
 			for _, c := range openConns(t, b.URL, 100, request+request) {
-				_, _ = c.Read(make([]byte, 1)) // until it is served or rejected
+				_, _ = c.Read(make([]byte, 1)) // wait until the request is served or rejected
 			}
 			expectResponse(t, openConns(t, b.URL, 1, request)[0], 10*time.Second, 200)
-			if held := (rssAnon(t, b) - before) >> 20; held > 400 { // the heap also has garbage
+			if held := (rssAnon(t, b) - before) >> 20; held > 400 { // the limit leaves room for garbage in the heap
 				t.Errorf("the responses hold %d MiB", held)
 			}
 		})
@@ -259,13 +261,13 @@ func TestSlowSendersDoNotDenySmallPushes(t *testing.T) {
 	}
 }
 
-// The client sends its whole body before it reads the response, as most do.
+// Like most HTTP clients, this client sends its whole body before it reads the response.
 func TestRejectedClientReceivesRetryAfter(t *testing.T) {
 	b := harness.StartBroker(t, t.TempDir(), harness.Env{"QUEEN_BODY_MEMORY_MB": "8"})
 	request := rawPost("/api/v1/push", "", harness.PushBody([]harness.Item{itemOfSize(20 << 20)}))
 	const head = 17 << 20
 	first := openConns(t, b.URL, 1, request[:head])[0]
-	go func() { // fast enough not to be evicted
+	go func() { // send the rest slowly, but fast enough that the broker keeps the connection
 		for piece := range slices.Chunk([]byte(request[head:]), 64<<10) {
 			time.Sleep(100 * time.Millisecond)
 			_, _ = first.Write(piece)
@@ -298,7 +300,7 @@ func TestCompressedPushes(t *testing.T) {
 		post(encoding, body.Bytes(), 201)
 		fetch := fmt.Appendf(nil, `{"entries":[{"queue":"q","partition":"p","offset":%d}]}`, i)
 		expectReply(t, b, "POST", "/api/v1/fetch", fetch, 200, item.Payload)
-		post(encoding, bytes.Repeat(body.Bytes(), 1024), 413) // 4 GiB
+		post(encoding, bytes.Repeat(body.Bytes(), 1024), 413) // 4 GiB when decompressed
 	}
 	post("br", []byte("{}"), 415)
 	if rss := rssAnon(t, b) >> 20; rss > 400 {

@@ -12,12 +12,12 @@ import (
 	"queen/test/harness"
 )
 
-// nameCase is a name for a queue and a partition, with the text after "queue=" in its keys.
+// nameCase is a name to try for a queue and a partition.
 type nameCase struct {
 	text      string
-	path      string // "" = not mirrored
-	rejected  bool   // by the push
-	wantError string // in lastError, if it is accepted and not mirrored
+	path      string // the text after "queue=" in the object keys; "" if the queue is not mirrored
+	rejected  bool   // the push must fail
+	wantError string // expected in lastError, if the push succeeds but the queue is not mirrored
 }
 
 // nameCases returns the names that a lake must support.
@@ -65,8 +65,8 @@ func nameCases() []nameCase {
 var oneWindow = regexp.MustCompile(`^queen_s3_windows_committed_total\{queue="([^"\\\n]|\\["\\n])*"\} 1\n$`)
 
 // TestUnusualQueueNamesAreMirrored mirrors a queue of each name, with a partition of that name,
-// into a real store. Each gets its own key prefix. If no store would accept a name, only the status
-// of that queue reports it.
+// into a real store. Each queue gets its own key prefix. If a name is too long for an object key,
+// that queue reports an error in its status, and the other queues are not affected.
 func TestUnusualQueueNamesAreMirrored(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	b := harness.StartBroker(t, t.TempDir(), harness.SinkEnv(g.URL, "lake").

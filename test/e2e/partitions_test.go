@@ -16,7 +16,9 @@ import (
 // TestManyPartitions writes a window of very many partitions with the smallest recommended memory.
 // All records have the same timestamp, so that no rule can split the window.
 func TestManyPartitions(t *testing.T) {
-	const partitions = 20_000 // the manifest is uploaded in parts; 100,000 take the same memory, and five times as long
+	// This is enough for the manifest to need a multipart upload. 100,000 partitions would take the
+	// same memory, but five times as long.
+	const partitions = 20_000
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, nil)
@@ -60,13 +62,15 @@ func TestManyPartitions(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), "") // comparing with the log would take one request per partition
 }
 
-// distinctPartitions is the number of partitions in the window of TestDistinctPartitions.
-// QUEEN_PARTITIONS=1000000 takes seven minutes on two busy cores (go test -timeout 20m).
+// distinctPartitions is the default number of partitions in TestDistinctPartitions.
+// QUEEN_PARTITIONS overrides it. A million partitions take seven minutes on two busy cores, so add
+// -timeout 20m.
 const distinctPartitions = 20_000
 
-// TestDistinctPartitions writes one object of very many partitions, all new to the broker, which
-// are pushed ten thousand at a time. The sink gets the memory that the list of such a window needs
-// (contract B3: it may take half), and must not exceed it.
+// TestDistinctPartitions writes one object with very many partitions. They are all new to the
+// broker, and are pushed ten thousand at a time. The sink keeps a list of the window's partitions
+// and appends, which may take half of the memory budget (contract B3). The test sets a budget that
+// is large enough for this list, and the sink must stay within that budget.
 func TestDistinctPartitions(t *testing.T) {
 	partitions := distinctPartitions
 	if text := os.Getenv("QUEEN_PARTITIONS"); text != "" {

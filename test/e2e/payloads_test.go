@@ -19,8 +19,9 @@ type payload struct {
 	rejected   bool
 }
 
-// payloads returns typical payloads, and ones that break careless systems. Texts are Go strings:
-// escapes in back quotes are the producer's.
+// payloads returns typical payloads, and payloads that break careless systems. An escape inside
+// back quotes is JSON that the producer sends as it is. Inside double quotes, Go turns the escape
+// into raw bytes.
 func payloads() []payload {
 	nested := func(n int) string { return strings.Repeat("[", n) + strings.Repeat("]", n) }
 	keys := make([]string, 50_000)
@@ -72,9 +73,9 @@ func payloads() []payload {
 	}
 }
 
-// TestPayloadsSurviveByteForByte sends every payload through push, restart, object and fetch. A
-// rejected one stores nothing. An accepted one is returned byte for byte, and in the object each
-// raw line break is one space.
+// TestPayloadsSurviveByteForByte pushes every payload, restarts the broker, and reads the payload
+// from the log and from the lake. A rejected push must store nothing. A fetch must return an
+// accepted payload byte for byte. So must the lake, except that each raw CR or LF becomes a space.
 func TestPayloadsSurviveByteForByte(t *testing.T) {
 	g := harness.StartGateway(t, t.TempDir(), "lake")
 	env := harness.SinkEnv(g.URL, "lake").With("QUEEN_S3_MAX_WINDOW_MS", "1000", "QUEEN_S3_SAFE_GUARD_MS", "100",
@@ -88,7 +89,8 @@ func TestPayloadsSurviveByteForByte(t *testing.T) {
 		status, out, err := b.Do("POST", "/api/v1/push", body)
 		switch {
 		case err != nil && (!p.rejected || len(body) <= 32<<20):
-			// a server may close the connection before it has read all of a body that is too large
+			// An error is allowed only for a body that is too large, because the server may then
+			// close the connection before it has read the whole body.
 			t.Errorf("%s: %v", p.name, err)
 		case p.rejected && err == nil && status != 400 && status != 413:
 			t.Errorf("%s: %d %.200s, want a rejection", p.name, status, out)
@@ -109,7 +111,8 @@ func TestPayloadsSurviveByteForByte(t *testing.T) {
 	harness.MustBeClean(t, g.Lake("lake"), "")
 }
 
-// pushThousandTwice pushes 1,000 records with one timestamp, and one transaction id twice.
+// pushThousandTwice sends the same push twice. The push has 1,000 records, each in its own
+// partition.
 func pushThousandTwice(t *testing.T, b *harness.Broker, want map[string]string) {
 	t.Helper()
 	items := make([]harness.Item, 1000)
@@ -141,8 +144,8 @@ func checkFetched(t *testing.T, b *harness.Broker, want map[string]string, when 
 	}
 }
 
-// fetchOnlyPayload returns the payload of a partition's only record. It cuts it from the text of
-// the response, because some payloads are too deep for a parser.
+// fetchOnlyPayload returns the payload of a partition's only record. It searches the text of the
+// response, because some payloads are nested too deeply for a JSON parser.
 func fetchOnlyPayload(t *testing.T, b *harness.Broker, partition string) string {
 	t.Helper()
 	name, err := json.Marshal(partition)

@@ -15,8 +15,8 @@ import (
 
 // The tests in this file follow the runbooks of docs/recovery.md.
 
-// pushIDs pushes one record for each transaction ID to partition p of the queue orders. It retries
-// during an election.
+// pushIDs pushes one record for each transaction ID to partition "p" of the queue "orders". It
+// retries during an election.
 func pushIDs(t *testing.T, b *harness.Broker, ids ...string) {
 	t.Helper()
 	for _, id := range ids {
@@ -27,7 +27,8 @@ func pushIDs(t *testing.T, b *harness.Broker, ids ...string) {
 	}
 }
 
-// waitForIDs waits until a node has exactly these records of pushIDs.
+// waitForIDs waits until the partition that pushIDs writes to has exactly the transaction IDs in
+// want.
 func waitForIDs(t *testing.T, b *harness.Broker, want ...string) {
 	t.Helper()
 	harness.Eventually(t, 30*time.Second, func() (bool, string) {
@@ -68,7 +69,8 @@ func removeDataDir(t *testing.T, dir string) {
 	}
 }
 
-// growToThree follows "Grow to three nodes" from node 1. The new nodes get the settings in pairs.
+// growToThree follows the runbook "Grow to three nodes", starting from node 1. pairs has extra
+// settings for the new nodes, as names and values.
 func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
 	t.Helper()
 	for _, id := range []int{2, 3} {
@@ -162,7 +164,8 @@ func TestFailedBackupOrRestoreLeavesNothing(t *testing.T) {
 	}
 }
 
-// The survivor is behind the nodes that are lost. The variable stays set, on all nodes.
+// Nodes 2 and 3 are lost, and node 1 lacks their last record. After the recovery,
+// QUEEN_RAFT_FORCE_RECOVER stays set on all nodes, which must do no harm.
 func TestRunbookLostQuorum(t *testing.T) {
 	force := []string{"QUEEN_RAFT_FORCE_RECOVER", "1"}
 	lake := newLakeFixture(t)
@@ -198,7 +201,8 @@ func TestRunbookLostQuorum(t *testing.T) {
 	for _, b := range c.Nodes {
 		b.Kill()
 	}
-	requireVoters(t, c.Launch(1, force...), 1, 2, 3) // alone, and yet it does not recover again
+	// Node 1 starts alone with the variable still set, but must not force a second recovery.
+	requireVoters(t, c.Launch(1, force...), 1, 2, 3)
 	c.Launch(2, force...)
 	c.Launch(3, force...)
 	for _, b := range c.Nodes {

@@ -21,9 +21,10 @@ type outputSpec struct {
 
 func (w outputSpec) env() []string { return append(w.outputFormat.env(), "QUEEN_S3_PREFIX", w.prefix) }
 
-// TestRedoAcrossSettings checks contract B1 with processes. A broker aborts during a window, and
-// restarts with other settings. The redo keeps the settings of the intent, so that one object has
-// the records, and the next window uses the new ones. It tries ten changes and every crash point.
+// TestRedoAcrossSettings checks B1 of docs/reference/contract.md with real processes. A broker
+// crashes during a window, and restarts with other settings. The broker must redo the window with
+// the old settings, which the intent has recorded, so that no record is in two objects. The next
+// window must use the new settings. The test tries ten changes and every crash point.
 func TestRedoAcrossSettings(t *testing.T) {
 	origin := filepath.Join(t.TempDir(), "data")
 	fill(t, origin, 1, randomPayload)
@@ -57,8 +58,9 @@ func TestRedoAcrossSettings(t *testing.T) {
 	}
 }
 
-// testRedo aborts a window of origin at a crash point, redoes it with other settings, writes one
-// more, and checks the content of the bucket.
+// testRedo copies the data directory origin, and crashes a broker on the copy during window 1. It
+// restarts the broker with other settings, writes one more window, and checks the content of the
+// bucket.
 func testRedo(t *testing.T, origin, point string, from, to outputSpec) {
 	dir := filepath.Join(t.TempDir(), "data")
 	harness.CopyDir(t, origin, dir)
@@ -80,7 +82,8 @@ func testRedo(t *testing.T, origin, point string, from, to outputSpec) {
 	checkWindowObjects(t, lake, 2, 1, to)
 	if from.prefix == to.prefix {
 		harness.MustBeClean(t, lake, b.URL)
-	} else { // the log is compared with both prefixes together, below
+	} else {
+		// Each prefix has only a part of the log, so checkExactlyOnce does the comparison.
 		harness.MustBeClean(t, lake, "", "--prefix", from.prefix)
 	}
 	checkExactlyOnce(t, lake, b, from.prefix, to.prefix)
@@ -113,8 +116,8 @@ func checkWindowObjects(t *testing.T, lake string, k, partitions int, w outputSp
 	}
 }
 
-// checkExactlyOnce checks that every record of the log is once in the objects under all prefixes
-// together.
+// checkExactlyOnce checks that every record of the log is in the lake exactly once, counted across
+// all prefixes.
 func checkExactlyOnce(t *testing.T, lake string, b *harness.Broker, prefixes ...string) {
 	t.Helper()
 	bins, err := harness.Build()

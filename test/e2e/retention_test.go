@@ -67,9 +67,10 @@ func (o *retentionFixture) setRetention(b *harness.Broker, seconds int) {
 	}
 }
 
-// pushAndExpire runs the broker without a sink until retention has removed records that the sink
-// has not read, and kills it. Whatever the settings, retention first waits for a sink that may keep
-// up: two windows, the guard and a minute.
+// pushAndExpire starts the broker without a sink, and calls o.push for each number in pushes. It
+// waits until retention has removed those records, and then kills the broker. This takes over a
+// minute: retention always gives a sink the time of two windows, the guard and one more minute to
+// read a record.
 func (o *retentionFixture) pushAndExpire(pushes ...int) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, nil)
@@ -79,7 +80,7 @@ func (o *retentionFixture) pushAndExpire(pushes ...int) {
 		all += 2 * n
 	}
 	o.setRetention(b, 1)
-	// a round may come between the deadlines of two pushes
+	// Add up the log lines, because retention may remove the pushes in separate rounds.
 	harness.Eventually(o.t, 3*time.Minute, func() (bool, string) {
 		removed := 0
 		for _, line := range b.Lines() {
@@ -103,7 +104,7 @@ func (o *retentionFixture) crash(point string) {
 	}
 }
 
-// runUntilWindow runs a sink until window k is committed, and kills it without a drain.
+// runUntilWindow runs a sink until window k is committed, and then kills the broker.
 func (o *retentionFixture) runUntilWindow(k int64) {
 	o.t.Helper()
 	b := harness.StartBroker(o.t, o.dir, o.env)
@@ -111,7 +112,7 @@ func (o *retentionFixture) runUntilWindow(k int64) {
 	b.Kill()
 }
 
-// waitStarted waits until the sink has written where it starts.
+// waitStarted waits until the sink has recorded where it starts to mirror the queue.
 func (o *retentionFixture) waitStarted(b *harness.Broker) {
 	o.t.Helper()
 	harness.Eventually(o.t, 30*time.Second, func() (bool, string) {
@@ -128,8 +129,8 @@ func (o *retentionFixture) withBroker(do func(b *harness.Broker)) {
 	b.Kill()
 }
 
-// lost returns the lost ranges in the manifest of window k, as "partition from-to", and its number
-// of records.
+// lost reads the manifest of window k. It returns the lost ranges, as "partition from-to", and the
+// number of records that the window does have.
 func (o *retentionFixture) lost(k int) (ranges []string, records int) {
 	o.t.Helper()
 	for key := range harness.Keys(o.t, o.g.Lake("lake")) {
@@ -174,11 +175,12 @@ func (o *retentionFixture) audit() {
 	harness.MustBeClean(o.t, o.g.Lake("lake"), b.URL)
 }
 
-// TestRetentionOverrun checks contract S10 and B6 with processes. Records that retention removed
-// before the sink read them are in `lost` of one manifest, with exact offsets, and all others are
-// in an object. This holds after kill -9 between removal and commit, at the edges of a window,
-// twice in a row, with `latest`, and in a redo. The cases run concurrently, because each waits a
-// minute or two for retention.
+// TestRetentionOverrun checks S10 and B6 of docs/reference/contract.md with real processes. If
+// retention removes records before the sink has read them, one manifest must list their exact
+// offsets as lost. All other records must be in an object. This must hold after a kill -9 between
+// the removal and the commit, at the edges of a window, twice in a row, with the start "latest",
+// and when a window is redone. The cases run concurrently, because each waits a minute or two for
+// retention.
 func TestRetentionOverrun(t *testing.T) {
 	t.Parallel() // it mostly waits
 	scenarios := map[string]func(o *retentionFixture){
@@ -190,7 +192,7 @@ func TestRetentionOverrun(t *testing.T) {
 			o.crash("after_intent") // the manifest is written by a redo
 			o.crash("before_commit")
 			o.runUntilWindow(2)
-			o.pushAndExpire(6) // 45 to 50
+			o.pushAndExpire(6) // offsets 45 to 50
 			o.withBroker(func(b *harness.Broker) { o.push(b, 2) })
 			o.runUntilWindow(3)
 			o.checkWindow(1, 20)
@@ -200,10 +202,11 @@ func TestRetentionOverrun(t *testing.T) {
 		"at the edges of an open window": func(o *retentionFixture) {
 			o.withBroker(func(b *harness.Broker) { o.push(b, 10) })
 			o.runUntilWindow(1)
-			// 10 to 13: the open window is protected, later records are not
+			// Offsets 10 to 13 are in the open window, whose intent protects them from retention.
+			// Later records are not protected.
 			o.withBroker(func(b *harness.Broker) { o.push(b, 4) })
 			o.crash("after_intent")
-			o.pushAndExpire(3) // 14 to 16
+			o.pushAndExpire(3) // offsets 14 to 16
 			o.withBroker(func(b *harness.Broker) { o.push(b, 1) })
 			o.crash("mid_upload")
 			o.runUntilWindow(3)
@@ -215,7 +218,7 @@ func TestRetentionOverrun(t *testing.T) {
 			b := harness.StartBroker(o.t, o.dir, o.env)
 			o.waitStarted(b)
 			b.Kill()
-			o.pushAndExpire(5) // 7 to 11
+			o.pushAndExpire(5) // offsets 7 to 11
 			o.withBroker(func(b *harness.Broker) { o.push(b, 1) })
 			o.runUntilWindow(1)
 			o.checkWindow(1, 2, "p-0 7-11", "p-1 7-11")
@@ -238,10 +241,10 @@ func TestRetentionOverrun(t *testing.T) {
 	wg.Wait()
 }
 
-// TestRetentionShorterThanWindowLosesNothing sets retention to a fifth of a window, like 60 s for
-// five minutes. Each record is past its deadline long before its window closes, but none is lost
-// while the sink keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp of package
-// broker uses the full sizes.
+// TestRetentionShorterThanWindowLosesNothing sets retention to 1 s, with windows of 5 s. Each
+// record is due for removal long before its window closes. But no record may be lost while the sink
+// keeps up, even after kill -9. TestRetentionWaitsForASinkThatKeepsUp in package broker checks the
+// same with realistic durations.
 func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 	t.Parallel() // it mostly waits
 	o := newRetentionFixture(t, "earliest")
@@ -249,8 +252,8 @@ func TestRetentionShorterThanWindowLosesNothing(t *testing.T) {
 	b := harness.StartBroker(t, o.dir, o.env)
 	for i := range 70 {
 		o.push(b, 2)
-		// retention waits for a sink that has claimed the queue, and this one may have polled
-		// before the queue existed
+		// Turn retention on only after the sink has started on the queue. The sink may have last
+		// looked for queues before the first push created this queue.
 		if i == 0 {
 			o.waitStarted(b)
 			o.setRetention(b, 1)
@@ -297,14 +300,14 @@ func TestRecreatedQueueReportsUnreadRecordsAsLost(t *testing.T) {
 	o.withBroker(func(b *harness.Broker) { o.push(b, 4) }) // offsets 10 to 13
 	o.crash("after_intent")
 	o.withBroker(func(b *harness.Broker) {
-		o.push(b, 3) // 14 to 16: after the open window
+		o.push(b, 3) // offsets 14 to 16, after the open window
 		if status, out, err := b.Do("DELETE", "/api/v1/resources/queues/orders", nil); err != nil || status != 200 {
 			t.Fatalf("delete: %d %s %v", status, out, err)
 		}
 	})
-	o.withBroker(func(b *harness.Broker) { o.push(b, 5) }) // another queue of that name: 0 to 4
+	o.withBroker(func(b *harness.Broker) { o.push(b, 5) }) // offsets 0 to 4 of a new queue with the same name
 	o.crash("mid_upload")
-	o.crash("before_commit") // of window 2, or 3
+	o.crash("before_commit") // crashes in window 2 or 3
 	b := harness.StartBroker(t, o.dir, o.env)
 	b.WaitWindows(t, "orders", 3, 60*time.Second)
 	b.Signal(syscall.SIGTERM)

@@ -21,7 +21,7 @@ const walkthroughToken = "the-control-plane-token-of-the-test"
 type tenantCell struct {
 	*harness.Cluster
 	t     *testing.T
-	ports [4]int // of the proxies, by node ID
+	ports [4]int // the port of each node's proxy, by node ID
 }
 
 func (c *tenantCell) launch(id int, pairs ...string) *harness.Broker {
@@ -91,8 +91,8 @@ func (n *testTenant) putSink(secret string) {
 		n.store.URL, n.slug, secret, n.format))
 }
 
-// push sends the next record, to one of three queues. Until that is acknowledged, it sends the
-// same.
+// push sends the next record to one of three queues. If the record is not acknowledged, the next
+// call sends the same record again.
 func (n *testTenant) push(node int) (status int) {
 	i := n.acknowledged.Load()
 	body := harness.PushBody([]harness.Item{{
@@ -107,7 +107,8 @@ func (n *testTenant) push(node int) (status int) {
 	return status
 }
 
-// waitMirrored waits until the lake has each acknowledged record, and this many more, exactly once.
+// waitMirrored waits until the lake has each acknowledged record exactly once. It also waits for as
+// many further records as more says.
 func (n *testTenant) waitMirrored(more int64) {
 	n.cell.t.Helper()
 	want := n.acknowledged.Load() + more
@@ -135,7 +136,7 @@ func (n *testTenant) waitUntilSinkIsGone() {
 	}
 }
 
-// It follows the walk-through of docs/tenants.md on three nodes, under load.
+// This test follows the walk-through of docs/tenants.md on three nodes, under load.
 func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	c := &tenantCell{t: t, Cluster: harness.NewCluster(t, harness.Env{
 		"QUEEN_PROXY_EMBEDDED": "true", "QUEEN_S3_EMBEDDED": "true", "QUEEN_PROXY_SHARED_HOSTS": "127.0.0.1",

@@ -14,7 +14,7 @@ import (
 	"queen/test/harness"
 )
 
-// oldRevision is a commit from before cluster versions.
+// oldRevision is a git commit from before Queen had cluster versions.
 const oldRevision = "5cb5f37"
 
 // oldBinary returns the program that QUEEN_TEST_OLD_BINARY names, or else builds oldRevision.
@@ -51,8 +51,8 @@ func waitForClusterVersion(t *testing.T, b *harness.Broker, version int) {
 	})
 }
 
-// The cluster version stays while one member runs the old build. Once it is raised, that build has
-// no way back into the cluster.
+// The cluster version is not raised while any member runs the old build. Once the version is
+// raised, the old build cannot join the cluster again.
 func TestUpgradeFromOldBuild(t *testing.T) {
 	old := oldBinary(t)
 	c := harness.NewCluster(t, harness.Env{"QUEEN_RAFT_CLUSTER_VERSION_MS": "100"})
@@ -67,7 +67,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 		}
 	}
 
-	// A new node follows an old leader.
+	// A node with the new build follows a leader with the old build.
 	launchOld(2)
 	launchOld(3).WaitHealthy(t)
 	c.Launch(1).WaitHealthy(t)
@@ -76,7 +76,7 @@ func TestUpgradeFromOldBuild(t *testing.T) {
 	c.Stop(2)
 	c.Launch(2).WaitHealthy(t)
 
-	// Node 1 goes back to the old build, and follows a new leader.
+	// Node 1 goes back to the old build, and follows a leader with the new build.
 	c.Stop(1)
 	c.Stop(3)
 	c.Launch(3).WaitHealthy(t)
