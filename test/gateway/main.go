@@ -1,11 +1,11 @@
 // Command gateway is a real S3 server (versitygw on a directory) for the suites in this module. It
-// is a process of its own because the gateway changes the working directory of its process and
-// allows one instance in it.
+// runs as a separate process because versitygw changes the working directory, and allows only one
+// instance per process.
 //
 //	gateway ROOT ADDR ACCESS SECRET BUCKET...
 //
-// Objects are plain files under ROOT/buckets/<bucket>/<key>, so any reader opens them directly. It
-// prints "ready" and then serves until SIGTERM.
+// Objects are plain files under ROOT/buckets/<bucket>/<key>, so any reader can open them directly.
+// The gateway prints "ready" and then serves until SIGTERM.
 package main
 
 import (
