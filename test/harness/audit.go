@@ -21,8 +21,8 @@ type AuditResult struct {
 	Output string
 }
 
-// Audit runs both audits on a lake: `queen lake verify` and the one in Python. broker may be
-// empty.
+// Audit checks a lake with two independent programs: `queen lake verify` and
+// test/lakecheck/check.py. If broker is a URL, both also compare the lake with that broker's log.
 func Audit(t testing.TB, lake, broker string, args ...string) []AuditResult {
 	t.Helper()
 	b, err := Build()
@@ -51,8 +51,9 @@ func runAudit(t testing.TB, name, program string, args []string) AuditResult {
 	return AuditResult{Name: name, Clean: code == 0, Output: string(out)}
 }
 
-// uploadInProgress reports whether everything that an audit found may be an upload in progress: a
-// new hour may have begun, which ends a window.
+// uploadInProgress reports whether the audit failed only with findings that an unfinished upload
+// would explain. An upload can start at any point in a test, because the end of an hour closes a
+// window.
 func (v AuditResult) uploadInProgress() bool {
 	lines := strings.Split(strings.TrimSpace(v.Output), "\n")
 	for _, finding := range lines[:len(lines)-1] { // the last line is the count
@@ -65,8 +66,9 @@ func (v AuditResult) uploadInProgress() bool {
 	return !v.Clean
 }
 
-// MustBeClean fails unless both audits pass. With a broker, whose sink may run, it
-// checks again if the findings may be an upload in progress.
+// MustBeClean fails the test unless both audits pass. If broker is set, its sink may still be
+// uploading. MustBeClean then retries up to ten times, as long as an unfinished upload would
+// explain the findings.
 func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	t.Helper()
 	results := Audit(t, lake, broker, args...)
@@ -87,13 +89,13 @@ func MustBeClean(t testing.TB, lake, broker string, args ...string) {
 	}
 }
 
-// Keys returns every object of a lake with the sha256 of its bytes, in key order.
+// Keys returns the SHA-256 of every object in a lake, by key.
 func Keys(t testing.TB, lake string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	err := filepath.WalkDir(lake, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && d.Name() == ".sgwtmp" {
-			return fs.SkipDir // where the gateway keeps the parts of uploads that were never completed: no objects
+			return fs.SkipDir // the gateway keeps the parts of unfinished uploads here
 		}
 		if err != nil || d.IsDir() {
 			return err

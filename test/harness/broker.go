@@ -20,8 +20,8 @@ type Broker struct {
 	Dir string
 }
 
-// Env are the variables of one broker; the process sees no other QUEEN_, JWT_, AWS_ or proxy
-// variable.
+// Env holds the environment variables of one broker. The broker inherits no QUEEN_, JWT_, AWS_ or
+// proxy variable from the test.
 type Env map[string]string
 
 // With returns a copy with the given pairs changed; an empty value removes a variable.
@@ -36,7 +36,7 @@ func (e Env) With(pairs ...string) Env {
 	return out
 }
 
-// List returns the variables as a process takes them.
+// List returns the variables as NAME=value pairs.
 func (e Env) List() []string {
 	var out []string
 	for k, v := range e {
@@ -45,8 +45,8 @@ func (e Env) List() []string {
 	return out
 }
 
-// SinkEnv are the variables of the user guide's example against a gateway: queue orders, ten-second
-// windows, from the first record.
+// SinkEnv returns the settings of the user guide's example, for the S3 endpoint s3. The sink
+// mirrors the queue "orders" from its first record, in windows of ten seconds.
 func SinkEnv(s3, bucket string) Env {
 	return Env{
 		"QUEEN_S3_EMBEDDED": "true", "QUEEN_S3_QUEUES": "orders", "QUEEN_S3_ENDPOINT": s3,
@@ -56,8 +56,8 @@ func SinkEnv(s3, bucket string) Env {
 	}
 }
 
-// StartBroker starts a broker on dir and waits until it is healthy. wrap, when given, is a command
-// line that runs it (strace).
+// StartBroker starts a broker on dir and waits until it is healthy. wrap is an optional command
+// line that runs the broker, such as strace with its flags.
 func StartBroker(t testing.TB, dir string, env Env, wrap ...string) *Broker {
 	t.Helper()
 	b := LaunchBroker(t, dir, env, wrap...)
@@ -212,7 +212,7 @@ type TableStatus struct {
 	LastError           string
 }
 
-// QueueStatus returns the status of a queue of the environment's sink.
+// QueueStatus returns a queue's status from the first sink in /status that has the queue.
 func (b *Broker) QueueStatus(queue string) (QueueStatus, error) {
 	_, out, err := b.Do("GET", "/status", nil)
 	if err != nil {
@@ -245,7 +245,7 @@ func (b *Broker) WaitTable(t testing.TB, queue string, k int64, limit time.Durat
 	})
 }
 
-// WaitWindows waits until the sink's pointer of a queue is at k or beyond.
+// WaitWindows waits until the sink has committed window k of a queue.
 func (b *Broker) WaitWindows(t testing.TB, queue string, k int64, limit time.Duration) QueueStatus {
 	t.Helper()
 	var last QueueStatus

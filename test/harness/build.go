@@ -13,7 +13,7 @@ import (
 type Binaries struct {
 	Queen, Gateway string
 	Python         string // an interpreter with zstandard and duckdb
-	Root           string // of the repository
+	Root           string // the root directory of the repository
 }
 
 var built = sync.OnceValues(func() (Binaries, error) {
@@ -27,8 +27,8 @@ var built = sync.OnceValues(func() (Binaries, error) {
 	return BuildInto(dir)
 })
 
-// BinDirVar names a variable with the directory in which a parent process has put the programs by
-// BuildInto.
+// BinDirVar names an environment variable. A parent process that has called BuildInto sets it to
+// the output directory, so that its child does not build the programs again.
 const BinDirVar = "HARNESS_BUILT"
 
 // Build compiles the broker and the gateway, or returns what an earlier call compiled.
@@ -45,7 +45,8 @@ func binaries(dir string) Binaries {
 	}
 }
 
-// BuildInto compiles the broker, with these flags of go build, and the gateway into a directory.
+// BuildInto compiles the broker and the gateway into dir. flags are passed to `go build` for the
+// broker only.
 func BuildInto(dir string, flags ...string) (Binaries, error) {
 	b := binaries(dir)
 	queen := append(append([]string{"build"}, flags...), "-o", b.Queen, "./cmd/queen")
@@ -62,8 +63,8 @@ func BuildInto(dir string, flags ...string) (Binaries, error) {
 	return b, nil
 }
 
-// python prefers the interpreter that `make e2e` prepared, then what the environment names, then
-// the system's.
+// python returns the Python interpreter to use. It prefers QUEEN_TEST_PYTHON, then the interpreter
+// that `make e2e` prepared, then the system's python3.
 func python(root string) string {
 	if p := os.Getenv("QUEEN_TEST_PYTHON"); p != "" {
 		return p

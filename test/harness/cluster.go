@@ -69,7 +69,8 @@ func (c *Cluster) Env(id int) Env {
 		"QUEEN_RAFT_LISTEN", c.raftAddress(id), "QUEEN_RAFT_TOKEN", "a-token-of-the-test")
 }
 
-// Launch starts a node with its usual settings, changed by pairs as in Env.With. It does not wait.
+// Launch starts a node and does not wait for it. pairs overrides the node's usual settings, as in
+// Env.With.
 func (c *Cluster) Launch(id int, pairs ...string) *Broker {
 	c.t.Helper()
 	c.Nodes[id] = LaunchBroker(c.t, c.Dir(id), c.Env(id).With(pairs...))
@@ -85,7 +86,8 @@ func (c *Cluster) Stop(id int) {
 	}
 }
 
-// AddLearner asks the node via to add a learner, and returns the response.
+// AddLearner adds node id as a learner, and returns the response. The request goes to the node
+// whose ID is via.
 func (c *Cluster) AddLearner(via, id int) (status int, body string) {
 	c.t.Helper()
 	status, out, err := c.Nodes[via].Do("POST", MembershipPath+"/learners",

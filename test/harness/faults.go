@@ -9,11 +9,11 @@ import (
 	"time"
 )
 
-// Fault is what a broken connection to the bucket does with one request; next forwards it to the
-// bucket.
+// Fault handles one request in the way that a broken bucket or connection would. It can call next
+// to forward the request to the real bucket.
 type Fault func(w http.ResponseWriter, r *http.Request, next http.Handler)
 
-// SetFault applies a fault to every request from now on; nil ends that.
+// SetFault applies a fault to every request from now on. SetFault(nil) ends the fault.
 func (p *Proxy) SetFault(f Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -32,7 +32,7 @@ func StartGateway(t testing.TB, root string, buckets ...string) *Gateway {
 	return g
 }
 
-// SetAccount starts the gateway again, so that it accepts only these credentials.
+// SetAccount starts or restarts the gateway, which then accepts only these credentials.
 func (g *Gateway) SetAccount(t testing.TB, accessKey, secretKey string) {
 	t.Helper()
 	b, err := Build()

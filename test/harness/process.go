@@ -33,7 +33,7 @@ func Start(t testing.TB, cmd *exec.Cmd) *Process {
 	r, w := io.Pipe()
 	cmd.Stdout = w
 	cmd.Stderr = w
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that Kill ends what a tracer traces, too
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // lets Kill end the children too, as under strace
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start %s: %v", cmd.Path, err)
 	}
@@ -149,8 +149,8 @@ func (p *Process) Done() <-chan struct{} { return p.done }
 // Pid returns the process id.
 func (p *Process) Pid() int { return p.cmd.Process.Pid }
 
-// Attach starts a tracer on a running process and waits until the kernel says that every thread of
-// it is traced: a tracer attaches to them one after another.
+// Attach runs the command line of a tracer, such as strace, for a running process. A tracer
+// attaches to one thread after another, so Attach waits until every thread is traced.
 func Attach(t testing.TB, traced *Process, line ...string) *Process {
 	t.Helper()
 	p := Start(t, exec.Command(line[0], line[1:]...))
@@ -167,8 +167,8 @@ func Attach(t testing.TB, traced *Process, line ...string) *Process {
 	return p
 }
 
-// The ports of FreePort are below those that the kernel gives to connections and to listeners that
-// ask for any port.
+// FreePort picks from a range below the kernel's ephemeral ports, so that no outgoing connection
+// and no listener on port 0 can take the port.
 const (
 	lowestPort = 12_000
 	portCount  = 20_000
@@ -176,12 +176,12 @@ const (
 
 var portsUsed atomic.Int64
 
-// FreePort returns a loopback port that nobody listens on, and never the same one twice: it may
-// take a while until the caller listens on it.
+// FreePort returns a loopback port that nobody listens on. A caller may take a while to start
+// listening, so FreePort never returns the same port twice.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	for range 100 {
-		// another process of the suite begins elsewhere
+		// The PID makes test processes that run in parallel start at different ports.
 		port := lowestPort + (os.Getpid()*101+int(portsUsed.Add(1)))%portCount
 		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			l.Close()

@@ -10,24 +10,25 @@ import (
 	"testing"
 )
 
-// Request is what the proxy saw of one request, in order of arrival.
+// Request describes one request that reached the proxy.
 type Request struct {
 	Method, Key string
 	Manifest    bool // a PUT of a manifest
 	Data        bool // a PUT of a data object, or of one of its parts
 }
 
-// Proxy is between a broker and its bucket. It forwards every request, records it, and can hold it.
+// Proxy sits between a broker and its bucket. It records and forwards every request, and can hold a
+// request back.
 type Proxy struct {
 	URL string
 
 	mu       sync.Mutex
 	seen     []Request
-	hold     func(Request) <-chan struct{} // nil: pass
+	hold     func(Request) <-chan struct{} // nil holds no request
 	inFlight map[int]Request               // requests that have arrived and have no response yet
 	next     int
 
-	fault Fault // nil: pass
+	fault Fault // nil injects no fault
 }
 
 // StartProxy starts a proxy in front of target.
@@ -97,16 +98,16 @@ func (p *Proxy) endRequest(id int) {
 	delete(p.inFlight, id)
 }
 
-// Hold sets a function that is called for each new request. If it returns a channel, the request is
-// held until that is closed; nil lets it pass.
+// Hold makes the proxy call f for each new request. If f returns a channel, the request is held
+// until the channel is closed. If f returns nil, the request passes.
 func (p *Proxy) Hold(f func(Request) <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.hold = f
 }
 
-// Uploads returns how many requests so far uploaded a data object, or a part of one, whose key
-// holds text.
+// Uploads counts the PUTs so far of data objects whose keys contain text. Each part of a multipart
+// upload counts as one PUT.
 func (p *Proxy) Uploads(text string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
