@@ -74,7 +74,8 @@ func TestOnlySynctestPackagesSleep(t *testing.T) {
 	}
 }
 
-// Go finds a corpus by the name of its target, so renaming or moving a target can silently drop it.
+// Go finds a fuzz corpus by the name of its target, so a target that is renamed or moved can
+// silently lose its corpus.
 func TestEveryFuzzTargetHasACorpus(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, decl := range s.file.Decls {

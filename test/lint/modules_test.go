@@ -28,15 +28,16 @@ func moduleVersions(t *testing.T, path string) map[string]string {
 	return versions
 }
 
-// TestVersionsAgree checks that other modules use the same versions of libraries that affect bytes,
-// bucket requests or the log. Otherwise the demo and the suites would show and test another
-// program.
+// TestVersionsAgree checks the libraries that affect object bytes, bucket requests or the log. The
+// other modules must use the same versions as the main module. Otherwise the demo and the test
+// suites would run different code from the product.
 func TestVersionsAgree(t *testing.T) {
 	broker := moduleVersions(t, "go.mod")
 	for other, prefixes := range map[string][]string{
 		"cmd/demo/go.mod": {"github.com/klauspost/compress", "github.com/hashicorp/raft", "github.com/aws/",
 			"github.com/cockroachdb/pebble"},
-		"test/go.mod": {"github.com/klauspost/compress"}, // it links no broker: its gateway has an AWS SDK of its own
+		// The test module links no broker, and its gateway uses its own version of the AWS SDK.
+		"test/go.mod": {"github.com/klauspost/compress"},
 	} {
 		versions := moduleVersions(t, other)
 		for name, version := range versions {

@@ -7,8 +7,10 @@ import (
 	"testing"
 )
 
-// TestGoroutinesDoNotUseNamedResults checks that no goroutine or timer uses a named result. A
-// return writes it, so that would be a data race, and could turn a connection into nil.
+// TestGoroutinesDoNotUseNamedResults checks that no goroutine or timer uses a named result of the
+// enclosing function. A return statement writes the named results, which would race with the
+// goroutine. For example, `return nil, err` could set a connection to nil while the goroutine uses
+// it.
 func TestGoroutinesDoNotUseNamedResults(t *testing.T) {
 	for _, s := range sources(t) {
 		for _, id := range sharedResults(s.file) {
@@ -32,8 +34,8 @@ func dial() (c net.Conn, err error) {
 	}
 }
 
-// sharedResults returns the uses of a function's named results in function literals that run in a
-// goroutine, a group's Go or an AfterFunc.
+// sharedResults returns the uses of a function's named results inside concurrent function literals.
+// A literal is concurrent if it is started by a go statement, or passed to Go or AfterFunc.
 func sharedResults(file *ast.File) []*ast.Ident {
 	var out []*ast.Ident
 	ast.Inspect(file, func(n ast.Node) bool {
