@@ -1,8 +1,8 @@
-// Package mutation checks that the tests of the five exactly-once invariants can fail
-// (docs/internals/guarantees.md), and those of the consumer rules. Each mutation changes one line
-// of the real source through `go test -overlay`, without touching the tree, and names a test that
-// must then fail with a given message.
-// Run it with `make mutation`. With -short it only checks that the mutations still apply.
+// Package mutation checks that the tests can detect a broken guarantee. It covers the five
+// exactly-once invariants (docs/internals/guarantees.md), the consumer rules and Iceberg tables.
+// Each mutation changes one line of the real source through `go test -overlay`, without touching
+// the tree, and names a test that must then fail with a given message. Run the suite with `make
+// mutation`. With -short, the suite only checks that the mutations still apply.
 package mutation
 
 import (
@@ -20,16 +20,16 @@ import (
 
 // mutation is one change that breaks an invariant.
 type mutation struct {
-	invariant   string // of docs/DESIGN.md section 3, consumers or tables
+	invariant   string // what it breaks; one of the constants in table_test.go
 	description string // the bug that it introduces
-	file        string // from the root of the repository
-	from, to    string // from must occur once in file
+	file        string // relative to the root of the repository
+	from, to    string // the text to replace, which must occur once in file, and its replacement
 	pkg, test   string // the test that must fail
 	wantMessage string // a part of the message with which it must fail
 
 	moreEdits  [][2]string // further replacements in file
 	faults     string      // SIM_FAULTS, for simulationTable
-	altMessage string      // another message for the same loss
+	altMessage string      // a message that is accepted instead of wantMessage
 }
 
 func root() string {
@@ -97,8 +97,8 @@ func checkDetected(t *testing.T, m mutation) {
 		m.pkg, m.test, time.Since(start).Seconds(), found)
 }
 
-// writeOverlay writes the changed file and the map that replaces the real one with it. line is
-// where the change is.
+// writeOverlay writes the mutated file, and an overlay file that makes go use it instead of the
+// real file. It returns the name of the overlay file and the number of the changed line.
 func writeOverlay(t *testing.T, m mutation) (name string, line int) {
 	t.Helper()
 	path := filepath.Join(root(), filepath.FromSlash(m.file))
@@ -135,7 +135,7 @@ func writeOverlay(t *testing.T, m mutation) (name string, line int) {
 	return name, strings.Count(before, "\n") + 1
 }
 
-// goTest runs tests of one package. With an overlay nothing is taken from a cache of results.
+// goTest runs tests of one package. With an overlay, go takes no results from its test cache.
 func goTest(pkg string, tests []string, overlay string) (string, error) {
 	args := []string{"test", "-v", "-timeout", "10m", "-vet", "off", "-run", "^(" + strings.Join(tests, "|") + ")$"}
 	if overlay != "" {

@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// simulationTable breaks invariants in simulated clusters, where no test targets the changed line.
-// Each entry selects the faults that expose it, so that a few seeds are enough.
+// simulationTable lists the mutations that the cluster simulation must detect, although no check in
+// it targets the changed line. Each entry selects the faults that expose its bug, so that a few
+// seeds are enough.
 var simulationTable = []mutation{
 	{invariant: tables, description: "a redo takes in the windows that were committed after its intent",
 		file: "iceberg/publisher.go", from: "p.readWindows(ctx, in.From, in.To)",
@@ -71,13 +72,13 @@ var simulationTable = []mutation{
 
 // Time limits for finding a seed that exposes a mutation.
 const (
-	// One of the first three seeds usually does.
+	// One of the first three seeds usually exposes the mutation.
 	searchTime  = 10 * time.Minute
 	maxSeedTime = 5 * time.Minute
 )
 
-// TestSimulationDetectsBrokenInvariants checks that the simulation fails with each mutation, and
-// passes with the same faults without it.
+// TestSimulationDetectsBrokenInvariants checks that the simulation fails with each mutation. It
+// also checks that the unchanged source passes under the same faults.
 func TestSimulationDetectsBrokenInvariants(t *testing.T) {
 	if testing.Short() {
 		t.Skip("run by make mutation")
@@ -150,9 +151,9 @@ func buildSimulation(t *testing.T, overlay string) (binary string) {
 	return binary
 }
 
-// runSimulation runs the simulation with setting (SEED or SIM) in its environment.
-// Consumers take part only in their own mutations: with a broken clock, they could stop the nodes
-// before the expected check fails.
+// runSimulation runs the simulation with setting (SEED or SIM) in its environment. Consumers run
+// only for mutations of the consumer rules. If a mutation breaks the clock, consumers could stop
+// the nodes before the expected check fails.
 func runSimulation(binary string, m mutation, setting string) (string, error) {
 	cmd := exec.Command(binary, "-test.v", "-test.run", "^TestSim$", "-test.timeout",
 		(searchTime + maxSeedTime).String())
