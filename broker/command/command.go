@@ -23,7 +23,7 @@ type Kind uint8
 // The kinds of commands.
 const (
 	KindBootstrap Kind = 1 // body: 16 bytes cluster ID
-	KindTick      Kind = 2 // no body: moves the clock and nothing else
+	KindTick      Kind = 2 // no body: only advances the log clock
 	KindPush      Kind = 3 // body: Push
 	KindKV        Kind = 4 // body: KV
 	KindConfigure Kind = 5 // body: Configure
@@ -39,13 +39,13 @@ const (
 	KindTransaction Kind = 14 // body: Transaction
 	KindFire        Kind = 15 // body: Fire
 	KindExpire      Kind = 16 // body: Expire
-	KindSweep       Kind = 17 // no body: continues work that was too much for the command that caused it
+	KindSweep       Kind = 17 // no body: continues work that an earlier command left unfinished
 )
 
 // Sizes, in bytes.
 const (
-	// MaxEntry is the maximum size of a raft entry. raft-wal cannot reopen a log with an entry of
-	// 64 MiB or more (contract R6).
+	// MaxEntry is the maximum size of a raft entry. The raft-wal library cannot reopen a log with
+	// an entry of 64 MiB or more (contract R6).
 	MaxEntry   = 48 << 20
 	HeaderSize = 36 // length of a command before its body
 )
@@ -197,7 +197,7 @@ func checksum(header, body []byte) uint32 {
 }
 
 // DecodeBootstrap returns the cluster ID of a bootstrap command. A cluster ID of zeros is rejected,
-// because the state uses that value for "none".
+// because the state uses zeros to mean "no ID".
 func DecodeBootstrap(body []byte) (clusterID [16]byte, err error) {
 	if len(body) != len(clusterID) {
 		return clusterID, fmt.Errorf("bootstrap body has %d bytes, expected %d", len(body), len(clusterID))

@@ -182,8 +182,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// TestCorruptEntryIsRejected checks that an entry with a flipped bit or a truncated one is
-// rejected, except if it ends between two commands.
+// TestCorruptEntryIsRejected checks that Decode rejects an entry with a flipped bit. Decode must
+// also reject a truncated entry, unless the cut falls between two commands.
 func TestCorruptEntryIsRejected(t *testing.T) {
 	entry := exampleEntry()
 	ends := map[int]bool{1: true}
@@ -304,8 +304,8 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 	}
 }
 
-// TestInapplicableFieldsAreNotEncoded checks that fields which a kind of operation does not have
-// are never encoded, whatever a caller sets.
+// TestInapplicableFieldsAreNotEncoded sets fields that do not apply to a get, and checks that the
+// encoder leaves them out.
 func TestInapplicableFieldsAreNotEncoded(t *testing.T) {
 	body := command.KV{
 		Ops: []kv.Op{

@@ -44,7 +44,7 @@ const (
 	TypeString  OptionType = 3
 )
 
-// Option is an option of a queue with its value. Only the field of its type is set.
+// Option is an option of a queue with its value. Type says which of Int, Bool and Str is set.
 type Option struct {
 	Number uint64
 	Type   OptionType
@@ -53,7 +53,7 @@ type Option struct {
 	Str    string
 }
 
-// OptionTypeOf returns the type of an option's values; ok is false if there is no option with this
+// OptionTypeOf returns the type of an option's value. ok is false if there is no option with this
 // number.
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
@@ -129,7 +129,7 @@ const (
 	Replace Mode = 1 // unnamed options go back to their defaults
 )
 
-// Configure is the body of a configure command. It creates the queue if there is none.
+// Configure is the body of a configure command. The command creates the queue if necessary.
 type Configure struct {
 	Tenant    [16]byte
 	Queue     string

@@ -11,13 +11,13 @@ import (
 	"queen/stages/record"
 )
 
-// Pop claims messages for a group. It creates the queue and the group if they do not exist.
+// Pop leases messages to a consumer group. It creates the queue and the group if they do not exist.
 type Pop struct {
 	Tenant    [16]byte
 	Queue     string
 	Partition string // empty: any
-	// Key is the fingerprint of the receiving node's key, or 0. A node that could not decrypt the
-	// queue's payloads gets no messages.
+	// Key is the fingerprint of the encryption key on the node that received the pop, or 0 if that
+	// node has no key. A node that cannot decrypt the queue's payloads gets no messages.
 	Key uint64
 	consume.Pop
 }
@@ -34,7 +34,7 @@ func (p Pop) Append(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(p.Partitions))
 	dst = append(dst, p.Lease[:]...)
 	dst = binary.AppendUvarint(dst, uint64(p.LeaseTime))
-	if p.MaxBytes > 0 { // needs BoundedWorkVersion
+	if p.MaxBytes > 0 { // this field needs cluster version BoundedWorkVersion
 		dst = binary.AppendUvarint(dst, uint64(p.MaxBytes))
 	}
 	return dst
@@ -78,7 +78,7 @@ func endBody(r *wire.Reader, kind Kind) error {
 	return nil
 }
 
-// Ack reports the status of messages. Its elements are independent of each other.
+// Ack reports the status of messages. Each element of Cursors succeeds or fails independently.
 type Ack struct {
 	Tenant  [16]byte
 	Cursors []CursorAcks
@@ -137,7 +137,8 @@ func readAcks(r *wire.Reader) (cursors []CursorAcks) {
 	return cursors
 }
 
-// ackNoDeadLetter is a flag in the status byte of an ack. It needs BoundedWorkVersion.
+// ackNoDeadLetter is a flag in the status byte of an ack. The flag needs cluster version
+// BoundedWorkVersion.
 const ackNoDeadLetter = 1 << 2
 
 func statusByte(a consume.Ack) byte {
@@ -173,7 +174,7 @@ func anyAck(cursors []CursorAcks, match func(consume.Ack) bool) bool {
 	return slices.ContainsFunc(cursors, func(c CursorAcks) bool { return slices.ContainsFunc(c.Acks, match) })
 }
 
-// Lease extends or releases a lease.
+// Lease extends or releases a consumer lease.
 type Lease struct {
 	Tenant   [16]byte
 	ID       consume.LeaseID
@@ -192,13 +193,13 @@ func DecodeLease(body []byte) (Lease, error) {
 	return l, endBody(r, KindLease)
 }
 
-// Group deletes or moves a consumer group of one queue.
+// Group deletes a consumer group of one queue, or moves the group's position (a seek).
 type Group struct {
 	Tenant       [16]byte
 	Queue, Group string
 	Delete       bool
-	// Unless Delete is set, the group seeks to To, which may be consume.FromNow: in one partition,
-	// or in all if Partition is empty.
+	// A seek moves the group to the timestamp To, which may be consume.FromNow. An empty Partition
+	// means all partitions. Both fields are unused if Delete is set.
 	Partition string
 	To        record.Micros
 }

@@ -13,8 +13,8 @@ import (
 // MaxFiredTimers limits the timers of one fire command.
 const MaxFiredTimers = 1024
 
-// Fire pushes the records of timers that are due. Below BoundedWorkVersion the body is empty and
-// names no timers, and every node searches for the due timers itself.
+// Fire pushes the records of timers that are due. In cluster versions before BoundedWorkVersion,
+// the body is empty, and every node searches for the due timers itself.
 type Fire struct{ Timers []DueTimer }
 
 // DueTimer names a timer. A timer that has since been cancelled or rescheduled does not fire.
@@ -44,7 +44,7 @@ func DecodeFire(body []byte) (f Fire, err error) {
 	return f, endBody(r, KindFire)
 }
 
-// Expire removes documents, unless they are live.
+// Expire removes the listed KV documents, except for any document that has not expired.
 type Expire struct{ Documents []kv.DocumentID }
 
 // Append appends the encoded body.

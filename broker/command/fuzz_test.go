@@ -17,8 +17,8 @@ func checksum(b []byte) []byte {
 
 const commandHead = 36 // bytes before the body
 
-// fixChecksums corrects the checksums of an entry's commands, as far as their lengths make sense,
-// because the fuzzer would not guess them.
+// fixChecksums corrects the checksums of an entry's commands, because the fuzzer would not guess
+// them. It stops at the first command whose length exceeds the entry.
 func fixChecksums(entry []byte) []byte {
 	out := bytes.Clone(entry)
 	for at := 1; len(out)-at >= commandHead; {
@@ -33,8 +33,8 @@ func fixChecksums(entry []byte) []byte {
 	return out
 }
 
-// FuzzDecode checks that an accepted entry encodes back to the same bytes, allocates at most a few
-// times its size, and is rejected with any one bit changed.
+// FuzzDecode checks that an accepted entry encodes back to the same bytes, and is rejected once a
+// bit is flipped. Decoding may allocate only a few times the size of the entry.
 func FuzzDecode(f *testing.F) {
 	f.Add(exampleEntry(), uint32(0))
 	f.Add([]byte{1}, uint32(3))
@@ -70,8 +70,9 @@ func checkEncodesTo(t *testing.T, commands []command.Command, entry []byte) {
 	}
 }
 
-// FuzzBodies checks that an accepted body encodes back to the same bytes, and allocates at most a
-// few times its size. Its checksum is outside of the body.
+// FuzzBodies checks that an accepted body encodes back to the same bytes, and that this allocates
+// at most 64 times the size of the body. No bits are flipped, because a body has no checksum of its
+// own.
 func FuzzBodies(f *testing.F) {
 	f.Add(byte(0), examplePush().Append(nil))
 	f.Add(byte(1), exampleKV().Append(nil))
@@ -109,7 +110,8 @@ func FuzzBodies(f *testing.F) {
 	})
 }
 
-// reencode returns a function that decodes and encodes a body, or returns it if it is rejected.
+// reencode returns a function that decodes a body and encodes it again. If decode rejects the body,
+// the function returns the body unchanged.
 func reencode[T interface{ Append([]byte) []byte }](decode func([]byte) (T, error)) func([]byte) []byte {
 	return func(body []byte) []byte {
 		if decoded, err := decode(body); err == nil {

@@ -26,8 +26,9 @@ const (
 type KV struct {
 	Tenant [16]byte
 	Ops    []kv.Op
-	// A Scan other than 0 leaves the getMany and getPrefix operations to the node that waits for
-	// this ID (state.LocalScan). The field needs BoundedWorkVersion.
+	// Scan, unless it is 0, identifies the node that waits for the result. Only that node runs the
+	// getMany and getPrefix operations (see state.LocalScan). The field needs cluster version
+	// BoundedWorkVersion.
 	Scan uint64
 }
 
@@ -55,7 +56,7 @@ func (k KV) size() int {
 	return n
 }
 
-// appendOp appends one operation. Fields that its kind does not have are left out.
+// appendOp appends one operation. It leaves out the fields that do not apply to op.Kind.
 func appendOp(dst []byte, op *kv.Op) []byte {
 	flags := opFlags(op) & allowedFlags(op.Kind)
 	dst = append(dst, byte(op.Kind), flags)
@@ -128,8 +129,8 @@ func allowedFlags(kind kv.Kind) byte {
 	return 0
 }
 
-// DecodeKV decodes the body of a KV command. It does not check the limits of the HTTP interface
-// (lengths, numbers) again.
+// DecodeKV decodes the body of a KV command. It does not repeat the HTTP interface's checks of
+// lengths and counts.
 func DecodeKV(body []byte) (KV, error) {
 	r := wire.NewReader(body)
 	k := KV{Tenant: r.ID()}

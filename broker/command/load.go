@@ -5,12 +5,12 @@ package command
 // depends on it.
 type Load struct {
 	Tenant [16]byte // zero for the broker's own commands
-	// Cost estimates the work of storing and applying the command. The unit is one small record of
-	// a push, which takes about a microsecond.
+	// Cost estimates the work of storing and applying the command. A cost of 1 is the work of
+	// pushing one small record, about a microsecond.
 	Cost int
-	// DeadLetters means that the command may store dead letters. The commands of a raft entry share
-	// one limit on dead letters, so the proposer does not put such commands of different tenants
-	// into one entry.
+	// DeadLetters means that the command may store dead letters. All commands of a raft entry share
+	// one limit on dead letters. So that no tenant can use up the limit for another, an entry has
+	// such commands from only one tenant.
 	DeadLetters bool
 }
 

@@ -9,13 +9,14 @@ import (
 	"queen/stages/record"
 )
 
-// MaxAppends is the maximum number of appends in one push. It bounds the time for which a push
-// blocks other writes (contract R6).
+// MaxAppends is the maximum number of appends in one push. An append holds the records for one
+// partition. The limit bounds how long a push blocks other writes (contract R6).
 const MaxAppends = 100_000
 
 const knownFrameFlags = record.FlagLineBreaks | record.FlagEncrypted
 
-// Push is the body of a push command: all or nothing, with one timestamp for all its partitions.
+// Push is the body of a push command. A push is applied completely or not at all, and all its
+// records get the same timestamp.
 type Push struct {
 	Tenant  [16]byte
 	Queues  []PushQueue // no queue twice
@@ -25,8 +26,8 @@ type Push struct {
 	Key uint64
 }
 
-// PushQueue names a queue and the configuration version for which the push was prepared; 0: the
-// queue did not exist.
+// PushQueue names a queue of a push. Config is the version of the queue's configuration when the
+// push was prepared, or 0 if the queue did not exist then.
 type PushQueue struct {
 	Name   string
 	Config uint64
@@ -37,9 +38,11 @@ type PushQueue struct {
 type PushAppend struct {
 	Queue     int    // index into Push.Queues
 	Partition string // name
-	Flags     uint32 // frame flags: record.FlagLineBreaks, record.FlagEncrypted
+	Flags     uint32 // any of record.FlagLineBreaks and record.FlagEncrypted
 	Count     int    // number of records in Block, at least 1
-	Block     []byte // record block (docs/reference/formats.md section 3); aliases the body after decoding
+	// Block holds the encoded records (docs/reference/formats.md section 3). After decoding, Block
+	// aliases the body.
+	Block []byte
 }
 
 // Append appends the encoded body. The caller must follow the rules on the fields; DecodePush
@@ -56,9 +59,9 @@ func (p Push) Append(dst []byte) []byte {
 	return dst
 }
 
-// AppendReserved is like Append, but only reserves space for blocks of these sizes. The caller must
-// append exactly that many bytes to each of the returned empty blocks: otherwise old content of
-// dst's memory ends up in the body.
+// AppendReserved is like Append, but only reserves sizes[i] bytes for the block of each append. The
+// returned blocks are empty slices of the body. The caller must append exactly sizes[i] bytes to
+// blocks[i], because the reserved space may still hold old data.
 func (p Push) AppendReserved(dst []byte, sizes []int) (body []byte, blocks [][]byte) {
 	start := make([]int, len(sizes))
 	total := 0
@@ -133,7 +136,7 @@ func DecodePush(body []byte) (Push, error) {
 	return p, nil
 }
 
-// decodeAppend decodes one append of a push with this many queues.
+// decodeAppend decodes one append. queues is the number of queues in the push.
 func decodeAppend(r *wire.Reader, queues int) PushAppend {
 	queue := r.Uvarint()
 	if r.Err() == nil && queue >= uint64(queues) {

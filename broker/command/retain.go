@@ -13,14 +13,15 @@ import (
 const MaxRetainQueues = 256
 
 // DefaultMaxAppends is the MaxAppends of the commands that the broker proposes. Applying such a
-// command takes a millisecond, or about 40 ms if a sink loses a range with every append.
+// command usually takes a millisecond. It takes about 40 ms in the worst case, when each removed
+// append must be recorded as a separate range that a sink has lost.
 const DefaultMaxAppends = 10_000
 
 // Retain removes the records that the retention rules of some queues no longer keep. The state
 // decides which records these are when the command is applied.
 type Retain struct {
-	// MaxAppends limits the appends examined, except that appends with the same timestamp stay
-	// together. The next command handles the rest.
+	// MaxAppends limits how many appends the command examines, and the next command handles the
+	// rest. The command may exceed the limit to keep appends with the same timestamp together.
 	MaxAppends uint64
 	Queues     []record.QueueID
 }
@@ -60,8 +61,9 @@ func DecodeRetain(body []byte) (Retain, error) {
 type Delete struct {
 	Tenant [16]byte
 	Queue  string
-	// MaxAppends limits the work of listing what sinks lose, as in Retain. Retain commands do the
-	// rest. 0 means no limit; any other value needs BoundedWorkVersion.
+	// MaxAppends limits how many appends the delete examines to list the records that sinks will
+	// lose. Later retain commands examine the rest. 0 means no limit. Any other value needs cluster
+	// version BoundedWorkVersion.
 	MaxAppends uint64
 }
 

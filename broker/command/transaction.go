@@ -8,20 +8,22 @@ import (
 	"queen/stages/record"
 )
 
-// Transaction is all or nothing, with one timestamp. Each part may be empty.
+// Transaction is the body of a transaction command. All its parts are applied with one timestamp,
+// or none is applied. Each part may be empty.
 type Transaction struct {
 	Tenant [16]byte
 	Push   []byte // the body of a push of the same tenant
 	KV     []byte // the body of a KV command of the same tenant
-	// Scheduled is the body of a push of the same tenant with the records of Timers. The records
-	// are stored until their timers fire.
+	// Scheduled holds the records of Timers, encoded as the body of a push of the same tenant. Each
+	// record is stored until its timer fires.
 	Scheduled []byte
 	Timers    []TimerOp
 	Acks      []CursorAcks
-	Leases    []consume.LeaseID // all must be live
-	// DeadLetters are removed. A transaction that also has a push is a replay of these dead
-	// letters. In a replay the dead letters must exist, and the pushed records may be duplicates.
-	// In any other transaction, a duplicate causes a rollback.
+	Leases    []consume.LeaseID // consumer leases that must still be live
+	// DeadLetters lists the dead letters to remove. If the transaction also has a push, it is a
+	// replay of these dead letters. A replay requires that the dead letters exist, and allows the
+	// pushed records to be duplicates. Any other transaction is rolled back if it pushes a
+	// duplicate.
 	DeadLetters []consume.LetterID
 }
 
@@ -29,12 +31,13 @@ type Transaction struct {
 type TimerOp struct {
 	Queue, Key string
 	Cancel     bool
-	// OwnOnly rolls the transaction back instead of replacing a timer of another producer, or a
-	// timer without a producer. The flag needs BoundedWorkVersion, and cannot be combined with
-	// Cancel.
+	// OwnOnly allows the operation to replace only a timer of the same producer. If the existing
+	// timer has another producer or no producer, the transaction is rolled back. The flag needs
+	// cluster version BoundedWorkVersion, and cannot be combined with Cancel.
 	OwnOnly bool
-	// Unless Cancel is set: the timer is due after Delay, and its record is the next unused record
-	// of the append with this index in Transaction.Scheduled.
+	// The timer is due after Delay. Append is the index of an append in Transaction.Scheduled, and
+	// the timer takes the next unused record of that append. Both fields are unused if Cancel is
+	// set.
 	Delay  record.Micros
 	Append int
 }

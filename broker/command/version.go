@@ -19,13 +19,15 @@ const (
 	MaxClusterVersion = 6
 
 	// RegistrationVersion added no command. From this version on, retention and deletes respect the
-	// registrations of sinks, and a window may exist only to list lost records.
+	// registrations of sinks, and a sink may write a window that has no records and only lists lost
+	// records.
 	RegistrationVersion = 4
 	// BoundedWorkVersion limits the work that one command may cause, and what a tenant may store
 	// (docs/reference/costs.md).
 	BoundedWorkVersion = 5
-	// ContinuedWorkVersion added no command. From this version on, later commands continue a push's
-	// search for duplicates, and the copying of a renamed or resumed sink's lost ranges.
+	// ContinuedWorkVersion added no command. From this version on, two more jobs may be spread over
+	// several commands: searching for the duplicates of a push, and copying a sink's list of lost
+	// records when the sink is renamed or resumed.
 	ContinuedWorkVersion = 6
 )
 
@@ -50,8 +52,8 @@ func AppendUpgrade(dst []byte, version int) []byte {
 	return binary.BigEndian.AppendUint32(dst, uint32(version))
 }
 
-// DecodeUpgrade returns the cluster version of an upgrade command. A version that this build does
-// not support is ErrVersion.
+// DecodeUpgrade returns the cluster version of an upgrade command. The error is ErrVersion if this
+// build does not support that version.
 func DecodeUpgrade(body []byte) (int, error) {
 	if len(body) != 4 {
 		return 0, fmt.Errorf("upgrade body has %d bytes, expected 4", len(body))
@@ -70,7 +72,7 @@ func CheckUpgrade(version int) error {
 }
 
 // DecodeRecover returns the recovery ID of a recover command. Zeros are rejected, because the state
-// uses that value for "none".
+// uses zeros to mean "no ID".
 func DecodeRecover(body []byte) (id [16]byte, err error) {
 	if len(body) != len(id) || [16]byte(body) == id {
 		return id, errors.New("recover body must be 16 bytes, not all zero")

@@ -2,7 +2,7 @@
 // big-endian integers, minimal unsigned LEB128 (uvarint), and strings with a uvarint length in
 // front (str).
 //
-// The package knows no format: broker/command and broker/state combine the fields, as
+// The package knows only single fields. broker/command and broker/state combine the fields, as
 // docs/reference/formats.md defines. The reader is strict, because what it accepts is replicated: a
 // uvarint that is longer than necessary is an error, and so are bytes left over.
 package wire
@@ -143,8 +143,9 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Count reads a uvarint as a number of items of at least size bytes each (size >= 1). It is an
-// error if the remaining bytes cannot hold that many, so the caller can safely allocate that much.
+// Count reads the length of a list whose items take at least size bytes each (size >= 1). Count
+// fails if the remaining bytes cannot hold that many items, so the caller can safely allocate the
+// list.
 func (r *Reader) Count(size int) int {
 	n := r.Uvarint()
 	if n > uint64(len(r.rest)/size) {

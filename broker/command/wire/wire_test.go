@@ -57,7 +57,7 @@ func TestEndRejectsTrailingBytes(t *testing.T) {
 }
 
 // TestCountIsBoundedByInput checks that an impossible number of items is rejected before anything
-// is allocated for it.
+// is allocated for the items.
 func TestCountIsBoundedByInput(t *testing.T) {
 	for n, ok := range map[uint64]bool{0: true, 2: true, 3: false, math.MaxUint64: false} {
 		r := wire.NewReader(append(binary.AppendUvarint(nil, n), 1, 2, 3, 4, 5))
