@@ -13,7 +13,7 @@ import (
 // message, the highest status counts.
 type Status uint8
 
-// The statuses. All but Completed end the lease of the partition.
+// The statuses. Every status except Completed is a nack, which ends the lease of the partition.
 const (
 	Completed  Status = iota // completes the message and all earlier messages
 	Retry                    // delivers the message again
@@ -32,7 +32,7 @@ type Ack struct {
 	// NoDeadLetter rejects the ack instead of storing a dead letter. The flag is only valid with
 	// the statuses Failed and DeadLetter.
 	NoDeadLetter bool
-	Error        string // for the dead letter
+	Error        string // stored with the dead letter, if the ack creates one
 }
 
 // MayStoreDeadLetter reports whether the ack could store a dead letter. Whether it does depends on
@@ -45,9 +45,9 @@ type Rejection uint8
 // The rejections.
 const (
 	InvalidLease     Rejection = iota + 1 // the lease is unknown, over, or covers other messages
-	AlreadyCommitted                      // a nack of a message that the cursor has passed
+	AlreadyCommitted                      // a nack of a message that the group has already finished
 	NotDelivered                          // the group has not received the message
-	Superseded                            // an earlier message of the call is delivered again, so this one is too
+	Superseded                            // the message will be delivered again with an earlier message of the same call
 	Overloaded                            // too many dead letters at once; the message is delivered again
 
 	// DeadLetterRefused is the result of Ack.NoDeadLetter. The message is delivered again.
@@ -57,12 +57,13 @@ const (
 // AckResult is the result of one Ack.
 type AckResult struct {
 	Rejection    Rejection
-	Noop         bool // an earlier call has had the effect
+	Noop         bool // an earlier call has already done what the ack asks for
 	DeadLettered bool
 	Released     bool // the lease no longer covers the partition
 }
 
-// Settlement is the effect that some acks for one cursor would have.
+// Settlement is the planned effect of a call's acks on one cursor. A cursor is the position of a
+// group in a partition.
 type Settlement struct {
 	Results []AckResult // one per ack
 
@@ -112,7 +113,8 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	return out, nil
 }
 
-// check returns the result of an ack that has no effect, and otherwise the zero result.
+// check returns the result of an ack that is rejected or changes nothing. For any other ack, it
+// returns the zero result.
 func (s *cursorState) check(a *Ack, ttlNow record.Micros, rules Rules) AckResult {
 	fenced := a.Lease != LeaseID{}
 	wasNacked := s.nack.lease != LeaseID{} && s.nack.lease == cmp.Or(a.Lease, s.lease.id)
@@ -137,8 +139,8 @@ func (s *cursorState) check(a *Ack, ttlNow record.Micros, rules Rules) AckResult
 	return AckResult{}
 }
 
-// apply evaluates the accepted acks in offset order, up to the first message that is delivered
-// again.
+// apply evaluates the accepted acks in offset order. It stops at the first message that must be
+// delivered again.
 func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error {
 	s := &out.next
 	next := s.next
@@ -149,7 +151,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 		if stopped && (a.Status == Completed || a.Status == DeadLetter) {
 			result.Rejection = Superseded
 		}
-		if stopped || a.Offset < next { // below next: an earlier ack of this call has settled the message
+		if stopped || a.Offset < next { // below next, an earlier ack of this call has settled the message
 			continue
 		}
 		if a.Status != Completed {
@@ -200,7 +202,7 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 	case a.Status == Failed && int64(s.failures) < rules.RetryLimit:
 		s.failures++
 		return false, nil
-	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // below Start: removed by retention
+	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // retention has removed the offsets below Start
 		return true, nil
 	case a.NoDeadLetter:
 		result.Rejection = DeadLetterRefused

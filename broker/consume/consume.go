@@ -3,10 +3,11 @@
 // the log, the store and the clocks only through Source and Tx.
 //
 // Invariants:
-//   - A cursor has at most one lease, so a group receives a partition in offset order.
+//   - A cursor (the position of a group in a partition) has at most one lease, so a group receives
+//     a partition in offset order.
 //   - A cursor only moves forward, except by a seek.
 //   - Every change to a group or cursor is stored with the raft entry that makes it. The indexes in
-//     memory are derived from what is stored, so a restarted node makes the same claims as its
+//     memory are derived from what is stored, so a restarted node leases the same messages as its
 //     peers.
 //   - This package never adds records to the log, and never removes any.
 //   - A request that cannot be granted gets a result that says so. An error means that the storage
@@ -35,7 +36,7 @@ const MaxGroups = 1024
 // LeaseID identifies the lease of one pop, which may cover several partitions. Zero means none.
 type LeaseID [16]byte
 
-// Partition is the current extent of a partition.
+// Partition describes which records a partition currently has.
 type Partition struct {
 	ID      record.PartitionID
 	Name    string
@@ -48,10 +49,10 @@ type Partition struct {
 // Rules are the options of a queue that concern its consumers.
 type Rules struct {
 	LeaseTime  record.Micros
-	RetryLimit int64         // failures after which a message is still delivered again
+	RetryLimit int64         // how often a failed message is delivered again
 	DeadLetter bool          // keep a copy of a message that is given up
-	Delay      record.Micros // minimum age of a message
-	Quiet      record.Micros // minimum age of the newest message of a partition
+	Delay      record.Micros // how old a message must be before it is delivered
+	Quiet      record.Micros // how long a partition must have had no push before it delivers
 }
 
 // Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order.
@@ -62,7 +63,7 @@ type Source interface {
 	PartitionIndex(id record.PartitionID) (index int, ok bool)
 	// LastAppends returns Partition.Last of all partitions. The caller must not modify the slice.
 	LastAppends() []record.Micros
-	// NotifyReady is called when a group can claim a partition that was not claimable before.
+	// NotifyReady is called when a group becomes able to pop from a partition.
 	NotifyReady(group string, partition int)
 	// NotifyAllReady is like NotifyReady, for any number of partitions.
 	NotifyAllReady(group string)
@@ -71,40 +72,42 @@ type Source interface {
 // Record is a copy of a record as stored. An encrypted payload stays encrypted.
 type Record struct {
 	TS    record.Micros
-	Flags uint32 // of its frame
-	Data  []byte // a record block with this one record (docs/reference/formats.md section 3)
+	Flags uint32 // the record.Header flags of the append that held the record
+	Data  []byte // this one record, encoded as in docs/reference/formats.md section 3
 }
 
-// ErrReadLimit means that the current raft entry has read as many record bodies as it may.
+// ErrReadLimit means that the current raft entry has reached its limit on reading record bodies.
 var ErrReadLimit = errors.New("read limit of a raft entry reached")
 
 // Tx is the state during one command.
 type Tx interface {
 	kv.Tx
 	DeleteRange(lower, upper []byte) error
-	// Now is the timestamp of the command. Leases run on TTLNow, which ignores jumps of the clock.
+	// Now is the timestamp of the command. Leases use TTLNow instead, a clock that ignores jumps of
+	// the wall clock.
 	Now() record.Micros
 	TTLNow() record.Micros
-	// First returns the oldest append of a partition that has a timestamp of from or later and a
-	// record at offset low or above.
+	// First finds the oldest append of a partition that meets two conditions: its timestamp is at
+	// least from, and it has a record whose offset is at least low.
 	First(q record.QueueID, p record.PartitionID, from record.Micros, low int64) (record.Header, bool, error)
-	// Log returns the log of a queue. Appends below the start of a partition must not be used.
+	// Log returns the log of a queue. The caller must ignore appends below Partition.Start.
 	Log(q record.QueueID) (segment.View, error)
-	// Record returns the record at an offset. The record must exist, and have a timestamp of from
-	// or later. The call may fail with ErrReadLimit.
+	// Record returns the record at an offset. The record must exist, and its timestamp must be at
+	// least from. The call may fail with ErrReadLimit.
 	Record(q record.QueueID, p record.PartitionID, from record.Micros, offset int64) (Record, error)
 }
 
-// Coordinator holds what spans all queues: the leases by ID, and the deadlines.
+// Coordinator holds the state that all queues share: the leases by ID, and the deadlines.
 type Coordinator struct {
 	leases   map[LeaseID][]*cursor // may include dropped cursors
 	expiries deadlineHeap          // leased cursors, by deadline
 	delays   deadlineHeap          // delayed cursors, by wake time
 
-	// dropped has the leased cursors that a seek or a delete has dropped, until Expire has taken
-	// them out of leases. Such cursors are in no other index, and have no effect on any result.
+	// dropped has the cursors that were leased when a seek or a delete dropped them. Expire removes
+	// them from the leases map, a few at a time. Until then they are in no other index, and have no
+	// effect on any result.
 	dropped [][]*cursor
-	waking  map[*Group]bool // the groups whose wakeBelow is not 0
+	waking  map[*Group]bool // the groups for which Wake still has delays to end
 }
 
 // NewCoordinator returns a Coordinator without queues.
@@ -112,7 +115,7 @@ func NewCoordinator() *Coordinator {
 	return &Coordinator{leases: make(map[LeaseID][]*cursor), waking: make(map[*Group]bool)}
 }
 
-// maxExpiries limits the leases, and the delays, that one call of Expire ends.
+// maxExpiries is how many leases, and how many delays, one call of Expire may end.
 const maxExpiries = 512
 
 // HasExpired reports whether Expire has anything to do.
@@ -188,7 +191,7 @@ type Extension struct {
 	Expires    record.Micros // earliest deadline, estimated on the log clock
 }
 
-// Extend makes a lease last for at least this long from now.
+// Extend makes a lease last for at least the given duration from now.
 func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration record.Micros) (out Extension, err error) {
 	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
 		next := c.cursorState
@@ -225,7 +228,7 @@ type Queue struct {
 	source      Source
 	groups      []*Group // sorted by name
 	deadLetters int64
-	consumed    int64 // see Consumed; not stored
+	consumed    int64 // returned by Consumed; kept only in memory
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.
@@ -252,8 +255,8 @@ func (q *Queue) searchGroup(name string) (int, bool) {
 	return slices.BinarySearchFunc(q.groups, name, func(g *Group, name string) int { return cmp.Compare(g.Name, name) })
 }
 
-// Appended tells the groups that the current command has added records to a partition, from offset
-// base on.
+// Appended tells the groups that the current command has added records to a partition, starting at
+// offset base.
 func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
 	index, _ := q.source.PartitionIndex(id)
 	now := tx.Now()
@@ -267,7 +270,9 @@ func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
 		case c != nil, now < g.Start, g.unclaimed.has(index):
 		case q.source.PartitionAt(index).Created == now:
 			g.markUnclaimed(index)
-		default: // these are the group's first records here, which spares a search later
+		// The group's first records in this partition have just arrived. Creating the cursor now
+		// saves a search for them later.
+		default:
 			err = g.cursorAt(index).update(tx, cursorState{next: base, head: now})
 		}
 		if err != nil {

@@ -24,7 +24,7 @@ type Letter struct {
 	Group     string
 	Partition record.PartitionID
 	Offset    int64
-	TxHash    uint64 // HashTxID of its transaction ID, so that a search need not read the records
+	TxHash    uint64 // HashTxID of the record's transaction ID, so that a search need not read the record
 	Retries   int
 	FailedAt  record.Micros
 	Error     string
@@ -36,7 +36,8 @@ func HashTxID(txID []byte) uint64 {
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// key returns the key of a dead letter in one of its two tables. The newest sorts first.
+// key returns the key of a dead letter in one of its two tables. The newest dead letter sorts
+// first.
 func (id LetterID) key(table byte) []byte {
 	return binary.BigEndian.AppendUint64(queueKey(table, id.Queue), ^id.Sequence)
 }

@@ -15,7 +15,7 @@ import (
 type deadlines struct {
 	cursorHeap
 	all   *deadlineHeap
-	index int // in all, unless there are no cursors
+	index int // position in the heap all; valid only while there are cursors
 }
 
 func newDeadlines(all *deadlineHeap, key func(*cursor) record.Micros) deadlines {
@@ -80,7 +80,7 @@ func (h *deadlineHeap) Pop() any {
 	return d
 }
 
-// due returns the cursor with the earliest deadline if that is at or before now, and otherwise nil.
+// due returns the cursor with the earliest deadline, or nil if no deadline is at or before now.
 func (h *deadlineHeap) due(now record.Micros) *cursor {
 	if len(*h) == 0 {
 		return nil

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// EndDelays makes the delayed partitions ready, so that the next pop applies changed Rules to them.
-// Ending a delay is a write, so at most limit delays are ended here. Groups with more delays are
-// left to Coordinator.Wake.
+// EndDelays makes the delayed partitions ready, so that the next pop checks them against the
+// changed Rules. Ending a delay takes a write, so EndDelays ends at most limit delays.
+// Coordinator.Wake later ends the delays of the remaining groups.
 func (q *Queue) EndDelays(tx Tx, limit int) error {
 	for _, g := range q.groups {
 		if len(g.delays.cursors) > limit {
@@ -41,7 +41,7 @@ func (g *Group) setWakeBelow(index int) {
 func (co *Coordinator) IsWaking() bool { return len(co.waking) > 0 }
 
 // Wake continues EndDelays for up to limit partitions. The group with the fewest partitions left
-// goes first, so that a large queue does not hold up a small one.
+// goes first, so that a large queue does not hold up a small queue.
 func (co *Coordinator) Wake(tx Tx, limit int) error {
 	groups := slices.SortedFunc(maps.Keys(co.waking), func(a, b *Group) int {
 		return cmp.Or(cmp.Compare(a.wakeBelow, b.wakeBelow), cmp.Compare(a.Created, b.Created))

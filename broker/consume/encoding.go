@@ -104,7 +104,8 @@ func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 		if r.Len() > 0 {
 			g.setWakeBelow(int(r.Uvarint()))
 		}
-		g.findUnclaimed() // loading a cursor corrects this for its partition
+		// Mark all partitions as having no cursor. loadCursor corrects this for each stored cursor.
+		g.findUnclaimed()
 		groups[g.Created] = g
 		return r.End()
 	}
@@ -131,7 +132,8 @@ func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 	)
 }
 
-// loadTable calls load for each entry of a table, with its queue and the rest of its key.
+// loadTable calls load for each entry of a table, and passes the entry's queue and the part of the
+// key after the queue ID.
 func loadTable(
 	store kv.Reader, table byte, find func(record.QueueID) *Queue, load func(q *Queue, key, value []byte) error,
 ) error {

@@ -7,15 +7,15 @@ import (
 	"queen/stages/record"
 )
 
-// FromNow stands for the timestamp of the command, as the start of a group.
+// FromNow, as the start of a group or the target of a seek, means the timestamp of the command.
 const FromNow = record.Micros(-1)
 
 // Subscription holds the settings that are fixed when a group first pops from a queue.
 type Subscription struct {
 	Name    string
-	Created record.Micros // unique among all groups: a command creates one at most
-	// Start is where the group begins in a partition without a cursor: at the first append at or
-	// after this timestamp. A seek replaces Start.
+	Created record.Micros // unique among all groups, because a command creates at most one group
+	// Start applies to partitions in which the group has no cursor yet. There, the group begins
+	// with the first append at or after this timestamp. A seek replaces Start.
 	Start      record.Micros
 	Conflation bool // only the newest message of a partition is delivered
 }
@@ -28,14 +28,14 @@ type Group struct {
 	// Pops visit the partitions in rounds. A round covers only the partitions that existed when the
 	// round began, so that new partitions cannot starve old partitions.
 	position, roundEnd int
-	// The partitions with an index below wakeBelow may still be delayed by earlier Rules
-	// (delays.go).
+	// The partitions with an index below wakeBelow may still have a delay from before the Rules
+	// changed (see delays.go).
 	wakeBelow int
 
 	cursors   map[int32]*cursor // by partition index
 	unclaimed bitset            // partitions that have records for the group, but no cursor
-	backlog   cursorHeap        // cursors that have records, by head
-	ready     bitset            // partitions of both kinds that are neither leased nor delayed
+	backlog   cursorHeap        // cursors that have records left to complete, oldest record first
+	ready     bitset            // partitions that have records for the group and are neither leased nor delayed
 	expiries  deadlines         // leased cursors
 	delays    deadlines         // delayed cursors
 }
@@ -44,19 +44,19 @@ type Group struct {
 type cursor struct {
 	cursorState
 	group                     *Group
-	partition                 int32 // index
+	partition                 int32 // index of the partition
 	backlogSlot, deadlineSlot int32
 }
 
 // cursorState is the stored part of a cursor.
 type cursorState struct {
-	next int64         // lowest offset that is not completed; retention may have passed it
+	next int64         // lowest offset that is not completed; retention may have removed that record
 	head record.Micros // timestamp of that record; 0 if and only if the record is not pushed yet
-	// attempts counts the deliveries of the record at next. All deliveries from before the cursor
-	// reached that record count as one, so that a message is not blamed for the failures of an
-	// earlier message in its batch.
+	// attempts counts the deliveries of the record at next. A message must not be blamed for the
+	// failures of an earlier message in its batch. So all deliveries from before the cursor reached
+	// the record count as one attempt.
 	attempts int32
-	failures int32 // of the message at the offset failed
+	failures int32 // how often one message has failed; the field failed has its offset
 	failed   int64
 	wakeAt   record.Micros // on the log clock; 0 unless the partition is delayed
 	lease    lease
@@ -70,12 +70,12 @@ type lease struct {
 	deadline  record.Micros // on the TTL clock; 0 once the lease was ended
 }
 
-// nack records the last call that gave up a lease, so that repeating the call has no further
-// effect.
+// nack records the last call that ended a lease by reporting a message as not completed. If the
+// client repeats that call, the repeat has no further effect.
 type nack struct {
 	lease LeaseID
 	from  int64 // lowest offset that the call did not complete
-	next  int64 // cursor after the call
+	next  int64 // cursorState.next after the call
 }
 
 func (q *Queue) addGroup(s Subscription) *Group {
@@ -111,8 +111,8 @@ func (g *Group) setReady(partition int, ready bool) {
 	g.ready.set(partition, ready)
 }
 
-// cursorAt returns the cursor of a partition. A missing cursor is created empty, and the caller
-// must then update it.
+// cursorAt returns the cursor of a partition. If there is no cursor yet, cursorAt creates an empty
+// one, which the caller must update.
 func (g *Group) cursorAt(partition int) *cursor {
 	c := g.cursors[int32(partition)]
 	if c == nil {
@@ -166,10 +166,11 @@ func (c *cursor) endDelay(tx Tx) error {
 	return c.update(tx, next)
 }
 
-// locate moves s to the first record of a partition that has a timestamp of from or later and an
-// offset of low or above, or to the end of the partition.
+// locate moves s to the first record of a partition whose timestamp is at least from and whose
+// offset is at least low. If there is no such record, s moves to the end of the partition.
 func (q *Queue) locate(tx Tx, s *cursorState, p Partition, from record.Micros, low int64) error {
-	low = max(low, p.Start) // nodes differ in which removed records they can still find
+	// Never search below Start. Some nodes can still find removed records there, and others cannot.
+	low = max(low, p.Start)
 	s.next = p.Next
 	s.head = 0
 	if low >= p.Next || from > p.Last {
@@ -229,7 +230,8 @@ func (g *Group) Delete(tx Tx) error {
 	return tx.Delete(g.key())
 }
 
-// deleteCursors drops the indexes as a whole, so its cost does not depend on the number of cursors.
+// deleteCursors removes all cursors of the group. It discards each index as a whole, so the cost
+// does not depend on the number of cursors.
 func (g *Group) deleteCursors(tx Tx) error {
 	stored := len(g.cursors) > 0
 	co := g.queue.coordinator
@@ -263,13 +265,13 @@ func (g *Group) IsReady(partition int) bool { return g.ready.has(partition) }
 // Progress is the position of a group in a partition.
 type Progress struct {
 	Next int64         // lowest offset that exists and is not completed
-	Head record.Micros // at or before the timestamp of that record; 0 if it is not pushed yet
+	Head record.Micros // at or before the timestamp of the record at Next; 0 if that record is not pushed yet
 	// Inexact means that the group starts somewhere within the partition and has no cursor yet.
-	// Next may then be too low. The true offset is that of the first append at or after Head.
+	// Next may then be too low. The true offset is the offset of the first append at or after Head.
 	Inexact bool
 	Ready   bool // neither leased nor delayed, and Head is not 0
 
-	// The last delivery, which may be over.
+	// These fields describe the last delivery. Its lease may have ended.
 	Lease               LeaseID
 	LeaseFrom, LeaseEnd int64         // offsets; the end is exclusive
 	Deadline            record.Micros // on the TTL clock; 0 if the lease was ended
@@ -299,7 +301,7 @@ func (g *Group) Progress(partition int) Progress {
 	} else if g.unclaimed.has(partition) {
 		out = Progress{Next: p.Start, Head: max(g.Start, p.Created), Inexact: g.Start > p.Created}
 	}
-	if out.Next == p.Next { // possibly by retention
+	if out.Next == p.Next { // no records are left, possibly because retention has removed them
 		out.Head = 0
 		out.Inexact = false
 	}

@@ -20,7 +20,8 @@ func atLeast(timestamps []record.Micros, from record.Micros) bitset {
 	for w := range b.words {
 		var word uint64
 		for i, ts := range timestamps[w*64 : min(w*64+64, len(timestamps))] {
-			word |= (^uint64(ts-from) >> 63) << (i % 64) // no branch: it would often be mispredicted
+			// Set bit i if ts >= from. An if statement would often be mispredicted.
+			word |= (^uint64(ts-from) >> 63) << (i % 64)
 		}
 		b.words[w] = word
 		b.count += bits.OnesCount64(word)

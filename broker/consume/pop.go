@@ -29,13 +29,13 @@ type Pop struct {
 
 	Batch      int // messages in total, 1 to MaxBatch
 	Partitions int // 1 to MaxPartitions
-	// MaxBytes limits the size of the pop: the message that reaches the limit is the last
-	// (pop_bytes.go). MaxBytes is at most MaxPopBytes, and 0 means no limit.
+	// MaxBytes limits the size of the pop. The pop ends with the message that reaches the limit
+	// (see pop_bytes.go). MaxBytes is at most MaxPopBytes, and 0 means no limit.
 	MaxBytes int64
-	// Lease is the ID for the lease. Zero completes the messages at once. If the lease exists, the
-	// pop is a retry, and gets the same messages again.
+	// Lease is the ID for the new lease. If Lease is zero, the messages are completed at once. If a
+	// lease with this ID already exists, the pop is a retry, and gets the same messages again.
 	Lease     LeaseID
-	LeaseTime record.Micros // 0: that of the Rules
+	LeaseTime record.Micros // 0 means Rules.LeaseTime
 }
 
 // Claim is a range of records that a pop delivers.
@@ -143,7 +143,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	p := q.source.PartitionAt(index)
 	c := g.cursorAt(index)
 	s := c.cursorState
-	if s.head == 0 || s.next < p.Start { // a new cursor, or one that retention has passed
+	if s.head == 0 || s.next < p.Start { // the cursor is new, or retention has removed its record
 		s.attempts = 0
 		if err := q.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
 			return Claim{}, err
@@ -179,7 +179,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 }
 
 // visibleEnd returns the offset after the last record that may be delivered now. If there are
-// records but none may be delivered yet, it sets the wake time of s.
+// records but none may be delivered yet, it sets s.wakeAt to the end of the delay.
 func (q *Queue) visibleEnd(tx Tx, s *cursorState, p Partition) (int64, error) {
 	if s.head == 0 {
 		return s.next, nil

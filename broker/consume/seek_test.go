@@ -78,10 +78,12 @@ func TestGroupCommandsDoNotVisitPartitionsOrCursors(t *testing.T) {
 	if g.NumReady() != 100 || !g.IsReady(partitions-100) || co.IsLive(source, [16]byte{}, LeaseID{1, 0}) {
 		t.Errorf("after the seek, %d partitions are ready, or a lease is still live", g.NumReady())
 	}
-	leaseAll("g", 1) // a repeated lease ID must not get the dropped cursors
+	// Reuse the lease IDs from before the seek. These pops must not get the dropped cursors.
+	leaseAll("g", 1)
 	requireCheap("delete", func() error { return g.Delete(source) })
 
-	// Only the leases of the other group expire, and nothing is left of any lease.
+	// Let the other group's leases expire. Afterwards, the coordinator must hold no lease of either
+	// group.
 	source.now += 2000
 	for co.HasExpired(source.now, source.now) {
 		if err := co.Expire(source); err != nil {
