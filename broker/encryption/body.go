@@ -7,8 +7,9 @@ import (
 )
 
 // DecryptBodies wraps a body callback so that the callback sees payloads as the producer sent them.
-// A payload that k cannot decrypt is passed on as stored, with record.Record.Encrypted set. The
-// result is not safe for concurrent use: create a new wrapper for each call of sinkapi.Log.Bodies.
+// If k cannot decrypt a payload, the callback gets the stored bytes, and record.Record.Encrypted is
+// set. The wrapper is not safe for concurrent use: create a new wrapper for each call of
+// sinkapi.Log.Bodies.
 func DecryptBodies(k *Key, fn func(i int, body record.Body) error) func(i int, body record.Body) error {
 	d := &decryptedBody{key: k}
 	d.records = d.iterate
@@ -22,8 +23,8 @@ func DecryptBodies(k *Key, fn func(i int, body record.Body) error) func(i int, b
 	}
 }
 
-// decryptedBody is the body of an append with encrypted payloads. It is reused for all appends of a
-// call.
+// decryptedBody is the body of an append with encrypted payloads. Each wrapper from DecryptBodies
+// reuses one decryptedBody for all appends.
 type decryptedBody struct {
 	record.Body
 	key     *Key

@@ -1,13 +1,14 @@
-// Package encryption implements encryption at rest: AES-256-GCM in the envelope format of
-// docs/reference/formats.md section 10. All nodes of a cluster share one key.
+// Package encryption implements encryption at rest: AES-256-GCM with each encrypted payload stored
+// as a JSON object, the envelope (docs/reference/formats.md section 10). All nodes of a cluster
+// share one key.
 //
 // A push is encrypted before it is proposed, so every node stores the same bytes. Encryption is
 // randomized, so nothing that must be reproducible (offsets, transaction IDs, lake objects) depends
-// on an envelope. Payloads are decrypted in one place for all readers, where bodies leave the
-// broker (DecryptBodies).
+// on an envelope. DecryptBodies decrypts the payloads for all readers, at the point where records
+// leave the broker.
 //
-// The package stores no key except the one it is given, and reveals only its fingerprint. The state
-// decides which queues encrypt, and with which key: broker/state/push.go.
+// The package holds only the key that it is given, and reveals only the fingerprint of that key.
+// broker/state/push.go decides which queues are encrypted, and with which key.
 package encryption
 
 import (
@@ -38,7 +39,7 @@ const (
 	tagPrefix        = `","authTag":"`
 	envelopeSuffix   = `"}`
 
-	encodedFieldLen  = (IVBytes + 2) / 3 * 4 // base64 length of 16 bytes: IV and tag
+	encodedFieldLen  = (IVBytes + 2) / 3 * 4 // length of the IV, and of the tag, in base64
 	envelopeOverhead = len(ciphertextPrefix) + len(ivPrefix) + encodedFieldLen + len(tagPrefix) + encodedFieldLen +
 		len(envelopeSuffix)
 )
@@ -141,8 +142,9 @@ func (k *Key) Encrypt(dst, plain []byte, iv [IVBytes]byte, scratch *Scratch) []b
 	return append(dst, envelopeSuffix...)
 }
 
-// Decrypt returns the payload of an envelope. The payload aliases scratch and is valid until its
-// next use. ok is false if stored is not an envelope or was encrypted with another key.
+// Decrypt returns the payload of an envelope. The payload aliases scratch and is valid until
+// scratch is used again. ok is false if stored is not an envelope or was encrypted with another
+// key.
 func (k *Key) Decrypt(stored []byte, scratch *Scratch) (plain []byte, ok bool) {
 	text, iv, tag, ok := splitEnvelope(stored)
 	if k == nil || !ok {

@@ -88,8 +88,8 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// inUnusedIVBytes reports whether a position of an envelope is in the four bytes that are stored
-// with the nonce and not used.
+// inUnusedIVBytes reports whether a position in an envelope belongs to the last four bytes of the
+// IV. Those bytes are stored, but are not part of the nonce.
 func inUnusedIVBytes(stored []byte, at int) bool {
 	first := bytes.Index(stored, []byte(ivPrefix)) + len(ivPrefix)
 	return at >= first+16 && at < first+encodedFieldLen
@@ -158,8 +158,9 @@ func (b memBody) Records() iter.Seq2[record.Record, error] {
 	}
 }
 
-// A reader gets the payloads as producers sent them. One that cannot be decrypted is returned as
-// stored, and marked. Payloads that were never encrypted are not touched, whatever they contain.
+// A reader gets the payloads as producers sent them. A payload that cannot be decrypted is returned
+// as stored, with Encrypted set. Payloads that were never encrypted are not touched, whatever they
+// contain.
 func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	k := mustParseKey(t, keyHex)
 	envelope := k.Encrypt(nil, []byte(`{"a":1}`), testIV(1), new(Scratch))
@@ -189,7 +190,8 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	if strings.Join(got, "|") != want {
 		t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "|"), want)
 	}
-	first := DecryptBodies(k, func(_ int, b record.Body) error { // a reader that stops is not called again
+	// A reader that leaves the loop after the first record must get no further records.
+	first := DecryptBodies(k, func(_ int, b record.Body) error {
 		for _, err := range b.Records() {
 			if err != nil {
 				return err
@@ -203,9 +205,9 @@ func TestDecryptBodiesReturnsOriginalPayloads(t *testing.T) {
 	}
 }
 
-// FuzzDecrypt checks that an envelope that decrypts is the canonical encryption of its payload and
-// IV, and that decryption fails with another key or a flipped bit. Both directions allocate at most
-// a small multiple of their input.
+// FuzzDecrypt checks that encrypting a decrypted payload with the same IV gives the same envelope
+// again. Decryption must fail with another key or a flipped bit. Encrypt and Decrypt may allocate
+// only a small multiple of their input.
 func FuzzDecrypt(f *testing.F) {
 	k, other := mustParseKey(f, keyHex), mustParseKey(f, "ff"+keyHex[2:])
 	f.Add([]byte(`{"a":1}`), uint32(3))
