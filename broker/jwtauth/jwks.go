@@ -24,11 +24,12 @@ const (
 	minRSABits       = 2048 // RFC 7518, section 3.3
 )
 
-// keyCache holds the keys of a JWKS. The keys are fetched again after an hour, or when a token's
-// key is missing. If a fetch fails, the old keys stay in use.
+// keyCache holds the keys of a JSON Web Key Set (JWKS). The keys are fetched again after an hour,
+// or when a token's key is missing. If a fetch fails, the old keys stay in use.
 //
-// keyfunc's own refresh is not used, because it charges the wait for its rate limiter to the
-// timeout of the fetch: a stream of unknown key IDs could then keep a new key from being loaded.
+// The keyfunc library can refresh keys itself, but its fetch timeout includes the wait for its rate
+// limiter. A stream of tokens with unknown key IDs could then make every fetch time out, and a new
+// key would never be loaded.
 type keyCache struct {
 	opts    Options
 	current atomic.Pointer[keySet] // nil until a fetch succeeds
@@ -49,15 +50,16 @@ func newKeyCache(opts Options) *keyCache {
 	return c
 }
 
-// find returns the key that a token names, or all keys if the token names no key. The error is
-// ErrUnknownKey.
+// find returns the key that a token names, or all keys if the token names no key. The only possible
+// error is ErrUnknownKey.
 func (c *keyCache) find(token *jwt.Token) (any, error) {
 	set := c.current.Load()
 	key, err := set.find(token)
 	if err != nil {
 		c.mu.Lock()
 	} else if c.opts.Now().Sub(set.fetched) < maxKeyAge || !c.mu.TryLock() {
-		return key, nil // at most one request with a known key waits for a fetch
+		// The key is fresh, or another request is already fetching new keys.
+		return key, nil
 	}
 	defer c.mu.Unlock()
 	if c.opts.Now().Sub(c.lastAttempt) >= minFetchInterval {
@@ -115,7 +117,7 @@ func removeWeakKeys(storage jwkset.Storage, log zerolog.Logger) error {
 	}
 	return storage.KeyReplaceAll(context.Background(), slices.DeleteFunc(keys, func(key jwkset.JWK) bool {
 		public, _ := key.Key().(*rsa.PublicKey)
-		if private, ok := key.Key().(*rsa.PrivateKey); ok { // keyfunc would verify with its public part
+		if private, ok := key.Key().(*rsa.PrivateKey); ok { // keyfunc would use the public part of this key
 			public = &private.PublicKey
 		}
 		weak := public != nil && public.N.BitLen() < minRSABits

@@ -1,7 +1,8 @@
 // Package jwtauth verifies JSON Web Tokens and maps their roles to the access levels of the API.
 //
-// A token cannot choose how it is verified. Its algorithm must be a configured one, an HMAC is only
-// checked with the shared secret, and keys or URLs in its header are ignored.
+// A token cannot choose how it is verified. The token's algorithm must be among the configured
+// algorithms. An HMAC is checked only with the shared secret. Keys and URLs in the token's header
+// are ignored.
 package jwtauth
 
 import (
@@ -87,7 +88,7 @@ func New(opts Options) *Verifier {
 }
 
 // Verify returns the caller that a token identifies, in the default tenant. A valid token without a
-// known role has no access level. The error is an Error.
+// known role has no access level. All errors have the type Error.
 func (v *Verifier) Verify(text string) (api.Principal, error) {
 	token, err := v.parser.Parse(text, v.configuredKey)
 	wrongKey := errors.Is(err, ErrUnknownKey) || errors.Is(err, jwt.ErrTokenSignatureInvalid)
@@ -145,11 +146,11 @@ func (v *Verifier) configuredKey(token *jwt.Token) (any, error) {
 }
 
 // hasPlausibleTimes reports whether exp, nbf and iat fit into a time.Time. The parser lets them
-// overflow, so that "nbf":1e30 can turn into a time in the past.
+// overflow, and then "nbf":1e30 can turn into a time in the past.
 func hasPlausibleTimes(token *jwt.Token) bool {
 	for _, name := range []string{"exp", "nbf", "iat"} {
 		number, _ := token.Claims.(jwt.MapClaims)[name].(json.Number)
-		seconds, _ := number.Float64() // infinite if it is too large, and 0 if there is none
+		seconds, _ := number.Float64() // infinite if the claim is too large, and 0 if it is missing
 		if math.Abs(seconds) > maxTimeClaim {
 			return false
 		}

@@ -153,7 +153,7 @@ func TestClaims(t *testing.T) {
 }
 
 func TestJWKSFollowsRotationAndSurvivesOutages(t *testing.T) {
-	var published, fetches atomic.Int32 // published is the seed of the only key; 0: the provider is down
+	var published, fetches atomic.Int32 // published is the seed of the provider's only key, or 0 during an outage
 	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fetches.Add(1)
 		seed := byte(published.Load())
