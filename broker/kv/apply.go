@@ -12,9 +12,9 @@ import (
 )
 
 // MaxRead limits the total size of the keys and values returned by the multi-key reads of a batch.
-// The excess is omitted and Truncated is set, but the first entry is always returned. A getPrefix
-// also counts expired documents and omitted values, because scanning these also blocks the state
-// machine.
+// A read that reaches the limit stops and sets Truncated, but the first entry of the batch is
+// always returned. A getPrefix counts everything that it scans, because the state machine waits
+// during the scan. That includes expired documents, and the values in a keys-only read.
 const MaxRead = 4 << 20
 
 // Reader reads the ordered entries of the state.
@@ -27,17 +27,19 @@ type Reader interface {
 	Scan(lower, upper []byte, fn func(key, value []byte) bool) error
 }
 
-// ScanLimitError is returned by the Scan of a Reader that limits its work, including the work of
-// stepping over deleted entries. A Tx has no such limit, because nodes differ in the deleted
-// entries that they still hold.
+// ScanLimitError means that a Scan stopped because the Reader limits its work. Stepping over
+// deleted entries counts as work. A Tx never returns this error: nodes differ in how many deleted
+// entries they still hold, so the nodes would get different results.
 type ScanLimitError struct {
-	Last []byte // the scan is complete up to this key, which may be deleted; nil if it has not begun
+	// Last is the last key that the scan has passed, and may belong to a deleted entry. Last is nil
+	// if the scan has not begun.
+	Last []byte
 }
 
 func (*ScanLimitError) Error() string { return "scan limit reached" }
 
-// Tx is the part of the state that Apply needs: ordered entries, in which reads see earlier writes,
-// and the version counter.
+// Tx is the part of the state that Apply needs: the ordered entries and the version counter. Reads
+// see the earlier writes of the same Tx.
 type Tx interface {
 	Reader
 	Set(key, value []byte) error
@@ -51,8 +53,8 @@ type Tx interface {
 //
 // Invariants:
 //   - Nothing is written before all single-key operations are decided. So a failed required
-//     operation leaves no trace, not even a used version.
-//   - staged has at most one write per key.
+//     operation changes nothing, not even the version counter.
+//   - The staged map has at most one write per key.
 //   - Versions are assigned in the order of evaluation.
 //
 // Outline:
@@ -74,8 +76,8 @@ type batch struct {
 	returnedAny bool               // some multi-key read has returned an entry
 }
 
-// change is a decided write: the stored document, live or expired, and its replacement; nil means
-// none.
+// change is a write that has been decided. old is the stored document, which may have expired, and
+// next is its replacement. Either is nil if there is no such document.
 type change struct{ old, next *document }
 
 // Apply runs one tenant's batch at the given log clock and TTL clock times. An error indicates a
@@ -183,8 +185,8 @@ func (b *batch) evalSingleKey(i int, op *Op) (conflict bool, err error) {
 	return false, nil
 }
 
-// decide returns the document that the operation writes (version and time are set later), or why it
-// fails.
+// decide returns the document that the operation writes, or the reason why the operation fails. The
+// caller sets the document's version and update time.
 func (b *batch) decide(op *Op, live *document) (next document, reason string) {
 	if reason := checkPrecondition(op, live); reason != "" {
 		return document{}, reason
@@ -257,8 +259,9 @@ func (b *batch) lookup(key string) (*document, error) {
 	return b.load(b.tx, key)
 }
 
-// load returns a stored document, or nil. Misses are cached: to find that a key was deleted, pebble
-// steps over all versions of the key in memory, and a batch may name that key a thousand times.
+// load returns a stored document, or nil. Looking up a deleted key is slow, because pebble steps
+// over all versions of the key in memory. A batch may name that key a thousand times, so load
+// remembers which keys are absent.
 func (b *batch) load(tx Reader, key string) (*document, error) {
 	if b.absent[key] {
 		return nil, nil
@@ -273,8 +276,8 @@ func (b *batch) load(tx Reader, key string) (*document, error) {
 	return d, err
 }
 
-// stage records a write that replaces stored, the result of lookup. A nil next deletes the
-// document.
+// stage records that next replaces stored, the document that lookup returned. If next is nil, the
+// document is deleted.
 func (b *batch) stage(key string, stored, next *document) {
 	if c := b.staged[key]; c != nil {
 		c.next = next
@@ -284,7 +287,7 @@ func (b *batch) stage(key string, stored, next *document) {
 	b.staged[key] = &change{old: stored, next: next}
 }
 
-// writeStaged writes the staged changes, each with its expiry entry.
+// writeStaged writes the staged changes, and updates the index of expiry times.
 func (b *batch) writeStaged() error {
 	for _, key := range b.order {
 		if err := writeChange(b.tx, []byte(key), *b.staged[key]); err != nil {
@@ -299,7 +302,7 @@ func (b *batch) writeStaged() error {
 
 // evalMultiKey runs the operations that read several documents.
 func (b *batch) evalMultiKey(tx Reader, ops []Op) (err error) {
-	clear(b.absent) // the batch may have created some
+	clear(b.absent) // the batch may have created some of these documents
 	for i := range ops {
 		op := &ops[i]
 		r := &b.results[i]
@@ -337,7 +340,9 @@ func (b *batch) getPrefix(tx Reader, op *Op, r *Result) error {
 			decodeErr = fmt.Errorf("entry %q: %w", key, err)
 			return false
 		}
-		if !d.isLive(b.ttlNow) { // expired but not swept yet; there may be millions of such documents to skip
+		// Skip an expired document that has not been removed yet. There may be millions of them, so
+		// they count against the read budget.
+		if !d.isLive(b.ttlNow) {
 			b.readBudget -= len(key) + len(value)
 			if b.readBudget <= 0 {
 				r.Truncated = true

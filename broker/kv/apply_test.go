@@ -15,8 +15,9 @@ import (
 	"queen/stages/record"
 )
 
-// TestApplyTranscripts runs the transcripts. Commands: batch (arguments now and ttlnow in µs,
-// tenant; the body is the HTTP form), fill, sweep, find, list and dump.
+// TestApplyTranscripts runs the files in testdata/transcripts. Their commands are batch, fill,
+// sweep, find, list and dump. The input of batch is the HTTP form of a batch, and its arguments are
+// tenant, now and ttlnow (both times in µs).
 func TestApplyTranscripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/transcripts", func(t *testing.T, path string) {
 		tx := newMemTx()
@@ -79,8 +80,8 @@ func runCommand(t *testing.T, tx *memTx, d *datadriven.TestData) string {
 	return ""
 }
 
-// TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, but
-// at least one entry, and report that there is more.
+// TestReadsAreBounded checks that the multi-key reads of a batch return at most 4 MiB together, and
+// that the reads which hit this limit set Truncated.
 func TestReadsAreBounded(t *testing.T) {
 	tx := newMemTx()
 	var keys []string
@@ -129,9 +130,10 @@ func (s *countingTx) Scan(lower, upper []byte, fn func(key, value []byte) bool) 
 	})
 }
 
-// TestScansAreBounded checks that the entries a batch reads are limited like those it returns,
-// because it runs under a lock. This also holds if only keys are requested, or if expired documents
-// are not swept yet. Following the cursor gives every key.
+// TestScansAreBounded checks that the 4 MiB limit also applies to entries that a batch scans but
+// does not return, because the batch holds a lock while it scans. The two cases are keys-only
+// reads, and expired documents that are not removed yet. Reading page after page must still return
+// every live key.
 func TestScansAreBounded(t *testing.T) {
 	tx := &countingTx{memTx: newMemTx()}
 	put := func(key string, ttl record.Micros) {
@@ -184,9 +186,9 @@ func TestScansAreBounded(t *testing.T) {
 	}
 }
 
-// TestRandomBatchesKeepInvariants checks after each random batch: a conflicting batch changes
-// nothing, expiry entries match their documents, the versions of a key strictly increase even
-// across deletes, and the same batch on the same entries has the same outcome.
+// TestRandomBatchesKeepInvariants checks four invariants after each random batch. A batch with a
+// conflict changes nothing. The index of expiry times matches the documents. The versions of a key
+// increase, even across deletes. The same batch on a copy of the store has the same outcome.
 func TestRandomBatchesKeepInvariants(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	tx, twin := newMemTx(), newMemTx()

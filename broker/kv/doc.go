@@ -4,8 +4,8 @@
 // pointer (contract S3, S4, S6).
 //
 // Apply is a pure function of a Tx, the two clocks and the operations, so its outcome is the same
-// on every node. broker/state owns the storage. The package is independent of raft and HTTP, except
-// that ParseBatch parses the HTTP form of a batch, because Apply relies on that parser's
-// validation. See op.go for the types, apply.go for the semantics, and parse.go and validate.go for
-// input validation.
+// on every node. broker/state owns the storage. The package is independent of raft and HTTP, with
+// one exception. ParseBatch, which parses the HTTP form of a batch, is here because Apply relies on
+// its validation. See op.go for the types, apply.go for the semantics, and parse.go and validate.go
+// for input validation.
 package kv

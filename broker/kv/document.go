@@ -34,7 +34,7 @@ func documentKey(tenant [16]byte, ns, key string) []byte {
 	return append(b, key...)
 }
 
-// expiryKey returns the key of the expiry entry of a document.
+// expiryKey returns a document's key in the index of expiry times.
 func expiryKey(expires record.Micros, docKey []byte) []byte {
 	b := make([]byte, 0, 8+len(docKey))
 	b = append(b, tableExpiry)
@@ -69,8 +69,8 @@ func decodeDocument(value []byte) (document, error) {
 // gone at the exact time of its expiry.
 func (d document) isLive(ttlNow record.Micros) bool { return d.expires > ttlNow }
 
-// toEntry returns the document as readers see it. Its expiry is converted to the log clock: now
-// plus the remaining time on the TTL clock.
+// toEntry returns the document as readers see it. The expiry is converted from the TTL clock to the
+// log clock, by adding the remaining time to now.
 func (d document) toEntry(key string, now, ttlNow record.Micros) Entry {
 	entry := Entry{Key: key, Value: d.value, Version: d.version, Expires: Never, Updated: d.updated}
 	if d.expires != Never {

@@ -8,12 +8,13 @@ const (
 	MaxKey       = 512      // bytes
 	MaxNamespace = 64       // bytes
 	MaxOps       = 256      // operations of a batch
-	MaxKeys      = 1024     // keys of all getMany of a batch
+	MaxKeys      = 1024     // keys in all getMany operations of a batch together
 	MaxLimit     = 1000     // entries of a getPrefix
 	DefaultLimit = 100
 
-	// MaxStoreKey limits the combined length of tenant (36 bytes of UUID text), namespace and key
-	// in batches that come over HTTP.
+	// MaxStoreKey limits the combined length of the tenant, the namespace and the key. The tenant
+	// counts as 36 bytes, the length of a UUID in text. The limit applies only to batches that come
+	// over HTTP.
 	MaxStoreKey = 511
 
 	// MaxTTL is the longest time to live except "forever", in seconds: a hundred years.

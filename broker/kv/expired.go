@@ -22,15 +22,15 @@ func (id DocumentID) Tenant() [16]byte { return [16]byte(id) }
 type Expired struct {
 	Documents []DocumentID // at most MaxSweep
 	More      bool         // there may be more
-	// Cursor is where the next search may begin. The cursor lies before Documents, because the
-	// command that removes them may fail. No later write can add an entry below the cursor, because
-	// a write expires in the future.
+	// Cursor is where the next search may begin. It points at the first of Documents instead of
+	// past the last, because the command that removes them may fail. No later write can add an
+	// entry below Cursor, because a new expiry time is always in the future.
 	Cursor []byte
 }
 
-// FindExpired searches for documents of the selected tenants that have expired at this time of the
-// TTL clock. cursor is nil or the Cursor of the previous page. With a cursor, the search need not
-// step over the deleted entries below it.
+// FindExpired searches for documents of the selected tenants that have expired by ttlNow. cursor is
+// nil or the Cursor of the previous page. With a cursor, the search need not step over the deleted
+// entries below it.
 func FindExpired(
 	store Reader, cursor []byte, ttlNow record.Micros, selected func(tenant [16]byte) bool,
 ) (Expired, error) {
@@ -62,7 +62,7 @@ func FindExpired(
 	return page, nil
 }
 
-// RemoveExpired removes a document if it exists and has expired at this time of the TTL clock.
+// RemoveExpired removes a document if it exists and has expired by ttlNow.
 func RemoveExpired(tx Tx, id DocumentID, ttlNow record.Micros) error {
 	key := append([]byte{tableDocument}, id...)
 	d, err := loadDocument(tx, key)

@@ -8,8 +8,8 @@ import (
 	"queen/stages/record"
 )
 
-// FuzzDocument checks that a valid document re-encodes to the same bytes and, while live, converts
-// to a consistent Entry.
+// FuzzDocument checks that a valid document encodes back to the same bytes. A live document must
+// also convert to an Entry with a matching version and expiry.
 func FuzzDocument(f *testing.F) {
 	value := document{version: 7, expires: 9, updated: 11, value: []byte(`{"n":42.00}`)}.append(nil)
 	f.Add(value, int64(8), int64(3))

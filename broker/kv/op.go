@@ -31,10 +31,10 @@ type Op struct {
 	Key      string        // getPrefix: the prefix; getMany: empty
 	Keys     []string      // getMany
 	Value    []byte        // put, putIfAbsent: compact JSON
-	TTL      record.Micros // put, putIfAbsent, incr: time to live on the TTL clock, > 0; 0 with Forever
+	TTL      record.Micros // put, putIfAbsent, incr: time to live on the TTL clock; 0 only with Forever
 	Forever  bool
 	Expect   *uint64 // put, delete, check: the expected version; 0 means there must be no live document
-	Required bool    // writes and check: if it fails, the whole batch writes nothing
+	Required bool    // writes and check: if this operation fails, the whole batch writes nothing
 	Limit    int     // getPrefix: maximum number of entries
 	After    *string // getPrefix: only keys above this one
 	KeysOnly bool    // getPrefix: entries without values
@@ -96,13 +96,15 @@ type Entry struct {
 	Updated record.Micros // timestamp of the command that wrote the document
 }
 
-// Result is the result of the operation at the same index.
+// Result is the result of one operation. Results have the same order as the operations of the
+// batch.
 type Result struct {
 	Kind Kind
 	Key  string // single-key operations
 
-	// Writes and check: the new value and version if applied, otherwise the current value and
-	// version (nil and 0 means no live document). An applied delete returns what it removed.
+	// These fields are for writes and check. If the operation was applied, Value and Version
+	// describe the new document, or for a delete the removed document. Otherwise they describe the
+	// current document. They are nil and 0 if there is no live document.
 	Applied bool
 	Reason  string // set if not applied
 	Value   []byte

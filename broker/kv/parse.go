@@ -61,7 +61,7 @@ func splitOperations(body []byte) ([]json.RawMessage, *Error) {
 
 // objectMembers returns the members of an object that have one of these names. If a name occurs
 // several times, the last occurrence counts. The result is nil if the text, which must be valid
-// JSON, is not an object. Other members are skipped without decoding: a body with millions of
+// JSON, is not an object. Other members are skipped, because decoding a body with millions of
 // members would take fifty times its size in memory.
 func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
 	c := jsontext.NewCursor(text)
@@ -71,7 +71,7 @@ func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
 	out := make(map[string]json.RawMessage)
 	err := c.Object(func(name jsontext.Name) error {
 		v, err := c.Value()
-		text, ok := name.Text() // decoded only once, because it may have escapes
+		text, ok := name.Text() // decode the name only once, because unescaping it is slow
 		if i := slices.IndexFunc(names, func(n string) bool { return ok && n == string(text) }); i >= 0 {
 			out[names[i]] = v.Text
 		}
@@ -83,9 +83,9 @@ func objectMembers(text []byte, names ...string) map[string]json.RawMessage {
 	return out
 }
 
-// arrayElements returns up to limit leading elements of a list and the length
-// of the list. ok is false if the text, which must be valid JSON, is not a list. The other elements
-// are skipped as in objectMembers.
+// arrayElements returns the first limit elements of a list, and the length n of the whole list. The
+// other elements are skipped without being decoded. The text must be valid JSON, and ok is false if
+// it is not a list.
 func arrayElements(text []byte, limit int) (list []json.RawMessage, n int, ok bool) {
 	c := jsontext.NewCursor(text)
 	if kind, _ := c.Peek(); kind != jsontext.Array {
@@ -119,7 +119,7 @@ func indexInvalidUTF8(b []byte) int {
 }
 
 // opParser holds the members of an operation while it is parsed. The first error is kept. A member
-// that is null counts as missing, except value.
+// that is null counts as missing, except for the member "value".
 type opParser struct {
 	members map[string]json.RawMessage
 	err     *Error
@@ -195,8 +195,8 @@ func (p *opParser) parseWriteFields(op *Op) {
 	}
 }
 
-// decodeField decodes a member into a pointer. A member of the wrong type is rejected with this
-// reason.
+// decodeField decodes the named member. If the member has the wrong type, the operation is rejected
+// with the given reason.
 func (p *opParser) decodeField(name, reason, what string, into any) {
 	if p.missing(name) {
 		return
@@ -204,7 +204,8 @@ func (p *opParser) decodeField(name, reason, what string, into any) {
 	switch raw := p.members[name]; {
 	case json.Unmarshal(raw, into) != nil:
 		p.fail(badRequest(reason, "%s is not %s", name, what))
-	case hasLoneSurrogate(raw): // the decoder replaces each with U+FFFD, which would make two different names equal
+	// The decoder turns every lone surrogate into U+FFFD, so two different keys could become equal.
+	case hasLoneSurrogate(raw):
 		p.fail(badRequest(reason, "%s has an unpaired surrogate", name))
 	}
 }
@@ -229,7 +230,8 @@ func hasLoneSurrogate(raw []byte) bool {
 	return false
 }
 
-// decodeEscape returns the code unit of an escape \\uXXXX at the start of valid JSON text, or -1.
+// decodeEscape returns the UTF-16 code unit of the \uXXXX escape with which raw begins, or -1 if
+// raw begins with something else.
 func decodeEscape(raw []byte) rune {
 	if len(raw) < 6 || raw[0] != '\\' || raw[1] != 'u' {
 		return -1

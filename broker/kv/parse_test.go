@@ -141,8 +141,8 @@ func TestParseBatchAcceptsLimits(t *testing.T) {
 	}
 }
 
-// TestSkippedElementsAreNotDecoded checks that elements that are rejected or ignored, however many
-// there are, take no more memory than the body.
+// TestSkippedElementsAreNotDecoded sends bodies with up to a million elements that are rejected or
+// ignored. Parsing may allocate only twice the size of the body.
 func TestSkippedElementsAreNotDecoded(t *testing.T) {
 	const n = 1 << 20
 	var members strings.Builder
@@ -154,7 +154,8 @@ func TestSkippedElementsAreNotDecoded(t *testing.T) {
 		`[{` + members.String() + `"op":"get","ns":"n","key":"k"}]`,
 		`[{"op":"getMany","ns":"n","keys":` + repeatedArray(n, `""`) + `}]`,
 	} {
-		// Once for the copy, once for escaped names.
+		// Allow the size of the body twice: once for the []byte copy, and once for unescaping
+		// names.
 		hostile.Bounded(t, len(body), 2, func() { _, _ = kv.ParseBatch([]byte(body)) })
 	}
 }
@@ -182,9 +183,8 @@ func TestKindNames(t *testing.T) {
 	}
 }
 
-// FuzzParseBatch checks that an accepted batch is JSON and UTF-8, passes Validate, and is the same
-// after it was encoded for the log and decoded. Parsing allocates at most a fixed multiple of the
-// body.
+// FuzzParseBatch checks that an accepted batch is JSON and UTF-8, passes Validate, and survives a
+// round trip through the log's encoding. Parsing allocates at most a fixed multiple of the body.
 func FuzzParseBatch(f *testing.F) {
 	f.Add([]byte(
 		`{"operations":[{"op":"put","ns":"n","key":"k","value":{"a":1},"ttlSeconds":3,"expect":1,"required":true}]}`))
@@ -214,8 +214,8 @@ func FuzzParseBatch(f *testing.F) {
 	})
 }
 
-// A key with an unpaired surrogate is rejected: it has no UTF-8 form, and as U+FFFD it would be the
-// same as another key.
+// A key with an unpaired surrogate is rejected. A surrogate has no UTF-8 form, and replacing it
+// with U+FFFD could make two different keys equal.
 func TestLoneSurrogateIsRejected(t *testing.T) {
 	for text, want := range map[string]bool{
 		`"a"`: false, `"\u0041"`: false, `"\ud83d\ude00"`: false, `"\\ud800"`: false, `"\\\ud800"`: true,

@@ -25,7 +25,7 @@ func loadDocument(tx Reader, key []byte) (*document, error) {
 	return &d, nil
 }
 
-// writeChange writes a change of a document and updates its expiry entry.
+// writeChange writes a change of a document and updates the index of expiry times.
 func writeChange(tx Tx, key []byte, c change) error {
 	old := c.old
 	next := c.next
@@ -59,8 +59,7 @@ func prefixEnd(prefix []byte) []byte {
 	return end
 }
 
-// Sweep removes up to MaxSweep documents that have expired at this time of the TTL clock, earliest
-// expiry first.
+// Sweep removes up to MaxSweep documents that have expired by ttlNow, earliest expiry first.
 func Sweep(tx Tx, ttlNow record.Micros) error {
 	var expired [][]byte
 	upper := binary.BigEndian.AppendUint64([]byte{tableExpiry}, uint64(ttlNow)+1)
@@ -93,7 +92,8 @@ func NextExpiry(tx Reader) (record.Micros, error) {
 	return next, err
 }
 
-// Find returns a live document at these times of the log clock and the TTL clock.
+// Find returns a document, unless it is missing or has expired by ttlNow. now is the time on the
+// log clock.
 func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string) (Entry, bool, error) {
 	d, err := loadDocument(tx, documentKey(tenant, ns, key))
 	if err != nil || d == nil || !d.isLive(ttlNow) {
@@ -102,7 +102,8 @@ func Find(tx Reader, tenant [16]byte, now, ttlNow record.Micros, ns, key string)
 	return d.toEntry(key, now, ttlNow), true, nil
 }
 
-// NextKey returns the first key of a namespace at or above from. The document may have expired.
+// NextKey returns the first key in a namespace that is at least from. The document may have
+// expired.
 func NextKey(tx Reader, tenant [16]byte, ns, from string) (next string, ok bool, err error) {
 	base := documentKey(tenant, ns, "")
 	err = tx.Scan(documentKey(tenant, ns, from), prefixEnd(base), func(key, _ []byte) bool {
@@ -133,8 +134,8 @@ func Page(tx Reader, tenant [16]byte, now, ttlNow record.Micros, op Op) (Result,
 // Name identifies a document of a tenant.
 type Name struct{ NS, Key string }
 
-// Names returns the names of up to limit documents of a tenant, from all namespaces. They include
-// expired documents that were not swept yet. The search begins at the key of from.
+// Names returns the names of up to limit documents of a tenant, from all namespaces. Expired
+// documents are included until they are removed. The search begins at the name from.
 func Names(tx Reader, tenant [16]byte, from Name, limit int) (names []Name, err error) {
 	prefix := append([]byte{tableDocument}, tenant[:]...)
 	err = tx.Scan(documentKey(tenant, from.NS, from.Key), prefixEnd(prefix), func(key, _ []byte) bool {
@@ -155,6 +156,6 @@ const Table = tableDocument
 // UsageOf returns the Usage for a number of entries of Table, given the total length of their keys
 // and values.
 func UsageOf(entries, bytes int64) Usage {
-	const overhead = 1 + 16 + 1 + documentHeaderSize // table, tenant and length of the namespace
+	const overhead = 1 + 16 + 1 + documentHeaderSize // table byte, tenant, namespace length and header
 	return Usage{Documents: entries, Bytes: bytes - entries*overhead}
 }
