@@ -48,7 +48,7 @@ func NewLimiter(measurer Measurer, now func() time.Time) *Limiter {
 type Tenant struct {
 	limiter *Limiter
 	id      [16]byte
-	copies  chan struct{} // a semaphore
+	copies  chan struct{} // semaphore of BeginCopy and EndCopy
 
 	mu              sync.Mutex
 	lastRequest     time.Time
@@ -71,8 +71,8 @@ func (l *Limiter) Tenant(id [16]byte) *Tenant {
 	return t
 }
 
-// evict forgets the tenant that was idle for longest among a few random tenants. An evicted tenant
-// that comes back starts with full token buckets.
+// evict picks a few random tenants, and forgets the one that has been idle longest. An evicted
+// tenant that comes back starts with full token buckets.
 func (l *Limiter) evict() {
 	var oldest *Tenant
 	var oldestRequest time.Time

@@ -29,7 +29,8 @@ func (f *fixture) Storage(context.Context, [16]byte, int64) (state.Storage, erro
 	return f.storage, nil
 }
 
-// requireWait checks that err asks for this wait. 0 means no error.
+// requireWait checks that err is a *RateError whose RetryAfter is want. If want is 0, err must be
+// nil.
 func requireWait(t *testing.T, err error, want time.Duration) {
 	t.Helper()
 	var got time.Duration
@@ -63,7 +64,7 @@ func TestLargeBodyIsAdmittedAndPaidForLater(t *testing.T) {
 	requireWait(t, tenant.AdmitRequest(limits, true), 0)
 	requireWait(t, tenant.AdmitBytes(limits, 11_000), 0)
 	requireWait(t, tenant.AdmitBytes(limits, 1), 10*time.Second)
-	requireWait(t, tenant.AdmitRequest(limits, true), 10*time.Second) // the longer of the two waits
+	requireWait(t, tenant.AdmitRequest(limits, true), 10*time.Second) // the bytes need 10 s, the request only 1 s
 	requireWait(t, tenant.AdmitRequest(limits, false), time.Second)
 
 	f.now = f.now.Add(10 * time.Second)
@@ -73,7 +74,9 @@ func TestLargeBodyIsAdmittedAndPaidForLater(t *testing.T) {
 		t.Errorf("the rates are %d and %d", requests, bytes)
 	}
 
-	f.now = f.now.Add(time.Hour) // saves up one second, not the size of the large body
+	// After an idle hour, the bucket holds only the 1,000 bytes of one second, not the 11,000 of
+	// the large body.
+	f.now = f.now.Add(time.Hour)
 	tenant.ChargeBytes(limits, 3000)
 	requireWait(t, tenant.AdmitBytes(limits, 1), 2*time.Second)
 }

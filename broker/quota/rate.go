@@ -14,8 +14,8 @@ const ratePeriod = 10
 type RateError struct {
 	Unit      string // "requests" or "bytes"
 	PerSecond int64
-	// RetryAfter is when the request will be admitted, unless other requests of the tenant come
-	// first.
+	// RetryAfter is the wait until the request would be admitted, unless other requests of the
+	// tenant come first.
 	RetryAfter time.Duration
 }
 
@@ -24,8 +24,8 @@ func (e *RateError) Error() string {
 		e.PerSecond, e.Unit)
 }
 
-// AdmitRequest counts a request, or fails with a *RateError. With hasBody, the call also fails if
-// AdmitBytes would fail later, so that the body need not be read.
+// AdmitRequest counts a request, or fails with a *RateError. If the request has a body that
+// AdmitBytes would reject, AdmitRequest fails too. That saves reading the body.
 func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -46,9 +46,9 @@ func (t *Tenant) AdmitRequest(limits Limits, hasBody bool) error {
 
 // AdmitBytes counts a body of n bytes, or fails with a *RateError.
 //
-// A single body may be larger than the quota for one second. So a body is admitted whenever the
-// tenant is not in debt, and later requests wait until the debt is paid. At 1 MB/s, a body of 11 MB
-// blocks the next body for 10 s.
+// A single body may be larger than the quota for one second. So a body is admitted even if it puts
+// the tenant in debt, and further bodies are rejected until the debt is paid. At 1 MB/s, a body of
+// 11 MB blocks the next body for 10 s.
 func (t *Tenant) AdmitBytes(limits Limits, n int64) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -85,14 +85,14 @@ func (t *Tenant) Rates() (requests, bytes int64) {
 	return t.requests.average(now), t.bytes.average(now)
 }
 
-// tokenBucket holds up to one second of tokens, and may go into debt. Its methods take the current
-// quota, because that can change at any time; 0 means no limit.
+// tokenBucket holds up to one second of tokens, and may go into debt. The quota can change at any
+// time, so it is passed to the methods as perSecond. 0 means no limit.
 type tokenBucket struct {
 	perSecond int64
 	limiter   *rate.Limiter // nil if perSecond is 0
 
 	period            int64 // Unix time divided by ratePeriod
-	current, previous int64 // tokens taken in that period and in the one before
+	current, previous int64 // tokens taken in that period, and in the period before
 }
 
 // update starts a full bucket if the quota has changed, and a new period if the current period is

@@ -8,10 +8,11 @@ import (
 )
 
 const (
-	// Measuring a tenant with 10,000 queues before each request would take too long. So a
-	// measurement is reused for one more request per partsPerReuse parts that had to be added up,
-	// for at most maxMeasurementAge. For example, a measurement of 6,400 parts is reused 100 times,
-	// and a tenant with a few queues is measured every time.
+	// Measuring a tenant with 10,000 queues before each request would take too long, so expensive
+	// measurements are reused. The cost of a measurement is the number of parts, such as queues and
+	// segments, that it adds up. Every partsPerReuse parts allow one reuse, within
+	// maxMeasurementAge. For example, a measurement of 6,400 parts is reused 100 times, and a
+	// tenant with a few queues is measured every time.
 	partsPerReuse     = 64
 	maxMeasurementAge = time.Second
 
@@ -34,10 +35,12 @@ func (e *StorageError) Error() string {
 		"and the quota is %d: delete data, shorten retention, or ask for a higher quota", e.Stored, e.Request, e.Quota)
 }
 
-// storageAccount keeps concurrent requests from each taking the same free space. A request reserves
-// its size until its command is applied. Both totals only grow. A measurement notes the value of
-// released when it begins, and the current reserved minus that value is an upper bound for the
-// bytes that the measurement has missed.
+// storageAccount keeps concurrent requests from each taking the same free space. A request adds its
+// size to reserved when it begins, and to released once its command is applied. Both totals only
+// grow.
+//
+// A measurement of the stored bytes includes every request that was released before the measurement
+// began. So it misses at most storageAccount.reserved - measurement.released bytes.
 type storageAccount struct {
 	reserved, released int64
 	latest             measurement
@@ -101,8 +104,9 @@ func (t *Tenant) Release(n int64) {
 	t.storage.released += n
 }
 
-// BeginCopy waits until the tenant may start another request that copies stored data, and whose
-// size is therefore not known. If it succeeds, the caller must call EndCopy.
+// BeginCopy limits the concurrent requests that copy stored data, such as acks that create dead
+// letters. Such a request cannot reserve its size, which is not known in advance. BeginCopy waits
+// until the tenant has fewer than maxCopies of them. If it succeeds, the caller must call EndCopy.
 func (t *Tenant) BeginCopy(ctx context.Context) error {
 	select {
 	case t.copies <- struct{}{}:
