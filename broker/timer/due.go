@@ -24,9 +24,9 @@ func Exists(store kv.Reader, q record.QueueID, at Position) (bool, error) {
 	return value != nil, err
 }
 
-// FindDue returns up to limit timers of a queue that are due at now, earliest first. from is a
-// lower bound for all timers of the queue. first is a tighter lower bound, for the next call.
-// first.Due is 0 if the queue has no timers.
+// FindDue returns up to limit timers of a queue that are due at now, earliest first. The search
+// begins at from, and the queue must have no timer before that position. Pass the result first as
+// from in the next call. first.Due is 0 if the queue has no timers.
 func FindDue(
 	store kv.Reader, q record.QueueID, from Position, now record.Micros, limit int,
 ) (due []Position, first Position, err error) {

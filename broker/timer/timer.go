@@ -31,10 +31,10 @@ const Table = tableTimer
 // Timer is a record that waits for its due time.
 type Timer struct {
 	Key       string
-	Due       record.Micros // on the log clock, so it also passes while the cluster is down
+	Due       record.Micros // on the log clock, so downtime of the cluster counts toward the delay
 	Partition string
-	Flags     uint32 // for its frame
-	Block     []byte // a record block with one record, as it will be stored
+	Flags     uint32 // the record.Header flags that the record gets when it is pushed
+	Block     []byte // the one record, encoded as it will be stored
 }
 
 func prefix(table byte, q record.QueueID) []byte {
@@ -68,8 +68,8 @@ func Find(store kv.Reader, q record.QueueID, key string) (*Timer, error) {
 	return decode(key, value)
 }
 
-// List calls fn for the timers whose keys are above after, in byte order, until fn returns false.
-// The Block of a timer is only valid during the call.
+// List calls fn for the timers in the byte order of their keys, starting after the given key, until
+// fn returns false. The Block of a timer is only valid during the call.
 func List(store kv.Reader, q record.QueueID, after string, fn func(*Timer) bool) error {
 	var decodeErr error
 	err := store.Scan(timerKey(q, after+"\x00"), prefix(tableTimer, q+1), func(key, value []byte) bool {
@@ -99,7 +99,8 @@ func Take(tx kv.Tx, q record.QueueID, key string) (*Timer, error) {
 }
 
 // Next returns the key and due time of the earliest timer of a queue; due is 0 if there is none.
-// from is a lower bound for the due time, and lets the search skip the entries of deleted timers.
+// The queue must have no timer that is due before from. Starting there lets the search skip the
+// entries of deleted timers.
 func Next(store kv.Reader, q record.QueueID, from record.Micros) (key string, due record.Micros, err error) {
 	err = store.Scan(dueKey(q, from, ""), prefix(tableDue, q+1), func(entry, _ []byte) bool {
 		due = record.Micros(binary.BigEndian.Uint64(entry[prefixLen:]))
