@@ -17,7 +17,7 @@ type Key struct {
 
 // Registry holds the waiters. The zero value is ready to use.
 type Registry struct {
-	count atomic.Int64 // waiters; spares notifications the lock while there are none
+	count atomic.Int64 // number of waiters; while it is 0, notify skips the lock
 
 	mu    sync.Mutex
 	lists map[Key]*list.List // of *Waiter, least recently woken first
@@ -83,8 +83,9 @@ func (r *Registry) NotifyAll(key Key) {
 	})
 }
 
-// NotifyOne wakes one waiter of a key; successive calls wake the waiters in turn. A woken waiter
-// that may have left work undone must pass the wakeup on, by calling NotifyOne after Stop.
+// NotifyOne wakes one waiter of a key; successive calls wake the waiters in turn. If the woken
+// request may have left work for others, it must wake the next waiter by calling Stop and then
+// NotifyOne.
 func (r *Registry) NotifyOne(key Key) {
 	r.notify(key, func(waiters *list.List) {
 		waiters.Front().Value.(*Waiter).wake()
