@@ -44,12 +44,13 @@ type Options struct {
 	// sent at once. Each delayed rejection occupies a connection, so MaxDelayed must be a small
 	// part of the port's connection limit.
 	MaxDelayed int
-	Delay      time.Duration // of a throttled rejection; 0 means a second
+	Delay      time.Duration // how long a throttled rejection waits; 0 means a second
 	Now        func() time.Time
 	Log        zerolog.Logger
 }
 
-// Guard handles the failures of one port. It is safe for concurrent use. A nil Guard ignores them.
+// Guard handles the failures of one port. It is safe for concurrent use. A nil Guard ignores all
+// failures.
 type Guard struct {
 	opts    Options
 	delayed *semaphore.Weighted
@@ -127,8 +128,8 @@ func (g *Guard) record(address, reason string) (allowed bool) {
 	return allowed
 }
 
-// network returns what one client controls: an IPv4 address, or the /64 of an IPv6 address. It is
-// the zero Prefix for any other kind of address.
+// network returns the addresses that count as one client: an IPv4 address, or the /64 of an IPv6
+// address. The result is the zero Prefix for any other kind of address.
 func network(address string) netip.Prefix {
 	parsed, _ := netip.ParseAddrPort(address)
 	ip := parsed.Addr().Unmap()

@@ -21,7 +21,8 @@ func TestFailuresAreCountedLoggedAndDelayed(t *testing.T) {
 		for i := range 200 {
 			g.Fail(t.Context(), fmt.Sprintf("192.0.2.1:%d", 1000+i), "wrong token")
 		}
-		// After the first 20, each delay of a second earns one failure without a delay.
+		// The first 20 failures are not delayed. Half of the other 180 are delayed, because each
+		// delay of 1 s refills the limiter for one more failure.
 		if g.Failures() != 200 || g.Throttled() != 90 || time.Since(start) != 90*time.Second {
 			t.Errorf("%d failures, %d throttled, in %v", g.Failures(), g.Throttled(), time.Since(start))
 		}
