@@ -47,7 +47,7 @@ func parsePeers(_ *Setting, c *Config, _ environment, v string) error {
 			cluster.Self = p
 		}
 	}
-	if len(cluster.Peers) == 0 { // each node would bootstrap its own cluster
+	if len(cluster.Peers) == 0 { // without peers, each node would bootstrap its own cluster
 		return fmt.Errorf("QUEEN_RAFT_PEERS=%s names no node", oneLine(v))
 	}
 	return nil
@@ -106,8 +106,8 @@ func parseForceRecover(_ *Setting, c *Config, _ environment, v string) (err erro
 	return nil
 }
 
-// parseConfirmedDate takes a date and not a boolean, so that a setting which stays in the
-// environment does not confirm the next jump too.
+// parseConfirmedDate parses the confirmation of a large clock jump. The setting is a date and not a
+// boolean, so that it cannot confirm a later jump if it stays in the environment.
 func parseConfirmedDate(_ *Setting, c *Config, _ environment, v string) (err error) {
 	if c.ConfirmedDate, err = time.Parse(time.DateOnly, v); err != nil {
 		return fmt.Errorf("QUEEN_CONFIRM_CLOCK_DATE=%s is not a date: set it to today's date in UTC, as YYYY-MM-DD, "+

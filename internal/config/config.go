@@ -16,15 +16,16 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Config holds all settings of a process.
+// Config holds all settings of a process. The comment on a field names its variable, followed by
+// the default.
 type Config struct {
 	Port    int    // PORT, 6632; 0 = the system picks a free one
-	Bind    string // QUEEN_BIND_ADDR, 127.0.0.1; with JWT, 0.0.0.0
+	Bind    string // QUEEN_BIND_ADDR, 127.0.0.1 (0.0.0.0 if JWT is enabled)
 	Dir     string // QUEEN_RAFT_DIR, ./queen-data
 	NodeID  int    // QUEEN_RAFT_NODE_ID, 1
 	MaxBody int64  // QUEEN_MAX_BODY_BYTES, 32 MiB, at most 48 MiB
 	LogJSON bool   // QUEEN_LOG_FORMAT=json
-	// LogLevel is QUEEN_LOG_LEVEL, info.
+	// LogLevel is QUEEN_LOG_LEVEL. The default is info.
 	LogLevel zerolog.Level
 	// PprofAddr is QUEEN_PPROF_ADDR, as host:port; unset = no profiles are served.
 	PprofAddr string
@@ -62,7 +63,7 @@ type Quotas struct {
 
 // Cluster holds the settings of a cluster member (contract R3).
 type Cluster struct {
-	Self   Peer          // this node's advertised addresses; empty if it is not in Peers
+	Self   Peer          // this node's entry in Peers; zero if Peers does not list this node
 	Peers  []Peer        // QUEEN_RAFT_PEERS
 	Join   bool          // QUEEN_RAFT_JOIN
 	Listen string        // QUEEN_RAFT_LISTEN
@@ -81,7 +82,7 @@ type Peer struct {
 
 // Sink holds the settings of one S3 sink (contract S11).
 type Sink struct {
-	Tenant string // the default tenant for the environment's sink
+	Tenant string // a sink that is configured in the environment belongs to the default tenant
 	Name   string // QUEEN_S3_SINK, default
 
 	All    bool     // QUEEN_S3_QUEUES=*
@@ -107,7 +108,7 @@ type Sink struct {
 	LeaseTTL           time.Duration
 	MultipartThreshold int64 // bytes
 	CheckpointEvery    int
-	Instance           string // with /node-<id> as in contract 4.9
+	Instance           string // this node's name in sink leases; see instanceName
 	CrashAt            string // never, or the name of a crash point
 	Threads            int
 	ShutdownGrace      time.Duration
@@ -118,8 +119,9 @@ type Sink struct {
 // HasQueues reports whether s describes a sink. Otherwise s has only the node-wide settings.
 func (s Sink) HasQueues() bool { return s.All || len(s.Queues) > 0 }
 
-// RetentionWait is how long retention waits for the sink past a record's deadline. A sink that
-// keeps up needs at most two windows, the guard and a minute (contract S10).
+// RetentionWait is how long retention keeps an expired record that the sink has not mirrored yet.
+// The wait is two windows, plus SafeGuard, plus a minute, which is enough for a sink that keeps up
+// (contract S10).
 func (s Sink) RetentionWait() record.Micros {
 	return record.Micros(0).Add(2*s.MaxWindow + s.SafeGuard + time.Minute)
 }
@@ -137,8 +139,8 @@ func (s Sink) Spec() sinkapi.SinkSpec {
 	}
 }
 
-// Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet,
-// else QUEEN_S3_COMPRESSION.
+// Codec is the compression of the objects that are written: QUEEN_S3_PARQUET_CODEC for Parquet, and
+// QUEEN_S3_COMPRESSION for JSONL.
 func (s Sink) Codec() string {
 	if s.Format == "parquet" {
 		return s.ParquetCodec

@@ -17,7 +17,8 @@ import (
 	"queen/stages/record"
 )
 
-// sinkEnv returns the minimal sink settings, preceded by overrides.
+// sinkEnv returns overrides, followed by the minimal sink settings. The first value of a variable
+// wins.
 func sinkEnv(overrides ...string) []string {
 	return append(overrides, "QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=orders", "QUEEN_S3_ENDPOINT=http://minio:9000",
 		"QUEEN_S3_REGION=us-east-1", "QUEEN_S3_BUCKET=lake", "QUEEN_S3_ACCESS_KEY=queen",
@@ -67,7 +68,7 @@ func withTLS(t TLS) func(*Config) {
 }
 
 // TestEverySetting checks that each variable of the table changes exactly its part of the
-// configuration. A setting without a case fails.
+// configuration. The test fails if a setting has no test case.
 func TestEverySetting(t *testing.T) {
 	type change func(*Config)
 	cases := map[string]map[string]change{
@@ -166,7 +167,7 @@ func TestEverySetting(t *testing.T) {
 			"Merged": func(*Config) {}, "per_partition": withLayout("per-partition"),
 			"PerPartition": withLayout("per-partition"),
 		},
-		"QUEEN_S3_ICEBERG": {"off": func(*Config) {}}, // true needs another format; see tenant_test.go
+		"QUEEN_S3_ICEBERG": {"off": func(*Config) {}}, // true needs the Parquet format; see tenant_test.go
 		"QUEEN_S3_ALIGN": {
 			"daily": withAlign("day"), "off": withAlign("none"), "hourly": withAlign("hour"), "none": withAlign("none"),
 		},

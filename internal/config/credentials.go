@@ -30,8 +30,9 @@ func (s *Sink) resolveCredentials(env environment) error {
 	return checkCredentialText(env, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
 }
 
-// checkCredentialText rejects credentials that were wrapped or joined when they were pasted. Some
-// stores allow spaces in a secret key. The error never includes a value.
+// checkCredentialText rejects credentials with line breaks, other control characters or spaces,
+// which usually come from a bad paste. The secret key may contain spaces, because some stores allow
+// them. The error never includes a value.
 func checkCredentialText(env environment, idVar, secretVar, tokenVar string) error {
 	for _, name := range []string{idVar, secretVar, tokenVar} {
 		v := env[name]

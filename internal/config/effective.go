@@ -11,9 +11,9 @@ import (
 // Value is the value that a setting has in an environment.
 type Value struct {
 	Name  string `json:"name"`
-	Value string `json:"value"` // masked if it is a secret; empty if it is unset or computed at startup
-	// Source is environment, file (the _FILE variable), default, or ignored: the setting is in the
-	// environment, but the sink is off.
+	Value string `json:"value"` // masked for a secret; empty if the setting is unset or computed at startup
+	// Source is "environment", "file" (the _FILE variable), "default" or "ignored". A sink setting
+	// is ignored if it is set while the sink is off.
 	Source      string `json:"source"`
 	Default     string `json:"default"` // a value or a description
 	Description string `json:"description"`
@@ -49,8 +49,9 @@ func Effective(environ []string) ([]Value, error) {
 	return values, err
 }
 
-// display returns a given value in its canonical form, without secrets. Other settings can hold
-// secrets too: a URL may have credentials, and a key may be given in place of its path.
+// display returns a value in its canonical form, with secrets masked. Even a setting that is not
+// meant for a secret can hold one: a URL may have credentials, and a key may be given in place of
+// its path.
 func (s *Setting) display(v string) string {
 	switch {
 	case s.FromFile, strings.Contains(v, "PRIVATE KEY"):

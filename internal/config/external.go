@@ -17,7 +17,8 @@ func IsExternal(name string) bool {
 		slices.Contains([]string{"NO_PROXY", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"}, name)
 }
 
-// checkProxies rejects an invalid proxy URL, with which net/http would silently bypass the proxy.
+// checkProxies rejects an invalid proxy URL. Given such a URL, net/http would silently bypass the
+// proxy.
 func checkProxies(env environment) error {
 	for _, name := range proxyVars() {
 		v, ok := env[name]

@@ -12,8 +12,8 @@ import (
 	"queen/internal/secret"
 )
 
-// fileSuffix is appended to the name of a setting to get the variable that holds the path of a file
-// with the value.
+// fileSuffix marks a variable that holds the path of a file with the value, such as JWT_SECRET_FILE
+// for JWT_SECRET.
 const fileSuffix = "_FILE"
 
 const maxSecretFileBytes = 64 << 10
@@ -43,7 +43,7 @@ func ReadSecretFile(path string) (secret.String, error) {
 	return secret.String(text), nil
 }
 
-// readFiles sets the variables of these scopes that are given as files. Call it only on the
+// readFiles resolves the _FILE variables of the settings in these scopes. Call it only on the
 // environment of the process, never on a tenant's document: a tenant must not be able to read this
 // node's files.
 func (env environment) readFiles(scopes ...Scope) error {
@@ -57,7 +57,8 @@ func (env environment) readFiles(scopes ...Scope) error {
 	return nil
 }
 
-// readFile sets the variable name from the file that name_FILE points to, if that is set.
+// readFile sets the variable NAME to the content of the file in NAME_FILE. It does nothing if
+// NAME_FILE is not set.
 func (env environment) readFile(name string) error {
 	path, ok := env[name+fileSuffix]
 	if !ok {

@@ -123,7 +123,8 @@ func (c *Config) loadSink(env environment) error {
 	return nil
 }
 
-// loadPerSink reads the settings that a tenant's document can hold too.
+// loadPerSink reads the settings of one sink. They come from the environment, or from the JSON
+// settings of a tenant.
 func (c *Config) loadPerSink(env environment) error {
 	if err := c.load(env, PerSink); err != nil {
 		return err
@@ -134,8 +135,8 @@ func (c *Config) loadPerSink(env environment) error {
 	return c.Sink.resolveCredentials(env)
 }
 
-// requireQueues returns an error that names the first per-sink variable set without
-// QUEEN_S3_QUEUES.
+// requireQueues fails if a per-sink variable is set while QUEEN_S3_QUEUES is not. The error names
+// the first such variable.
 func requireQueues(env environment) error {
 	if _, ok := env["QUEEN_S3_QUEUES"]; ok {
 		return nil

@@ -17,7 +17,7 @@ type Proxy struct {
 	SharedHosts  []string      // QUEEN_PROXY_SHARED_HOSTS
 	TenantHeader bool          // QUEEN_PROXY_TENANT_HEADER, true
 
-	// The items of QUEEN_PROXY_S3_ALLOW.
+	// S3Networks and S3Hosts are the networks and the host names in QUEEN_PROXY_S3_ALLOW.
 	S3Networks []netip.Prefix
 	S3Hosts    []string
 }
@@ -79,7 +79,7 @@ func parseProxyField(field func(*Proxy) any) func(*Setting, *Config, environment
 		if c.Proxy == nil {
 			return nil
 		}
-		if isKubernetesVar(s.Env, v) { // a Service named queen-proxy sets QUEEN_PROXY_PORT
+		if isKubernetesVar(s.Env, v) { // Kubernetes sets QUEEN_PROXY_PORT for a Service named queen-proxy
 			v = s.Default
 		}
 		return s.store(field(c.Proxy), v)
@@ -115,10 +115,13 @@ func parseS3Allow(s *Setting, c *Config, _ environment, v string) error {
 		switch {
 		case isNetwork:
 			c.Proxy.S3Networks = append(c.Proxy.S3Networks, network)
-		// Digits alone are an incomplete address, which would match the end of other addresses.
+		// Reject a host of only digits and dots, such as 10.1. Hosts match by suffix, so 10.1 would
+		// allow every address that ends in 10.1.
 		case strings.Trim(host, nameChars) == "" && strings.Trim(host, "0123456789.") != "":
 			c.Proxy.S3Hosts = append(c.Proxy.S3Hosts, host)
-		default: // also an empty item: a list of only commas would allow everything
+		// An empty item is an error too. Otherwise a list of only commas would be empty, and would
+		// allow every endpoint.
+		default:
 			return fmt.Errorf("%s has %q, which is not a network, or a host without scheme, port or wildcard. It is %s",
 				s.Env, hidePassword(item), s.Purpose)
 		}

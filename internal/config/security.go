@@ -26,7 +26,7 @@ type Security struct {
 	JWT             JWT
 }
 
-// JWT holds the JWT_* settings. If Enabled is set, there is a key for Algorithm.
+// JWT holds the JWT_* settings. If Enabled is set, the settings include a key that suits Algorithm.
 type JWT struct {
 	Enabled   bool
 	Algorithm string
@@ -223,7 +223,8 @@ func parseJWKSURL(s *Setting, c *Config, _ environment, v string) error {
 
 // parsePublicKey never includes the value in an error, because the value may be the private key.
 func parsePublicKey(s *Setting, c *Config, _ environment, v string) error {
-	block, _ := pem.Decode([]byte(strings.ReplaceAll(v, `\n`, "\n"))) // an env file has no line breaks in values
+	// A value in an env file cannot contain line breaks, so they may be written as \n.
+	block, _ := pem.Decode([]byte(strings.ReplaceAll(v, `\n`, "\n")))
 	if block == nil {
 		return fmt.Errorf("%s is not PEM text: to give a path, use %[1]s_FILE", s.Env)
 	}
@@ -249,7 +250,8 @@ func (c *Config) checkSecurity() error {
 	switch {
 	case (sec.TLSCert == "") != (sec.TLSKey == ""):
 		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be set together")
-	case strings.Contains(sec.TLSCert+sec.TLSKey, "-----BEGIN"): // the error of opening it would show the key
+	// Catch PEM text here, because the error from opening it as a path would print the key.
+	case strings.Contains(sec.TLSCert+sec.TLSKey, "-----BEGIN"):
 		return errors.New("QUEEN_TLS_CERT and QUEEN_TLS_KEY must be paths of files, not PEM text")
 	case sec.TenancyHeader && !sec.TrustedProxy:
 		return errors.New("QUEEN_TENANCY_HEADER=true lets every client of the port choose its tenant: " +

@@ -12,7 +12,7 @@ type Scope string
 // The scopes, in the order of the docs.
 const (
 	Broker  Scope = "the broker"    // always read
-	Process Scope = "the sink here" // how the process runs its sinks
+	Process Scope = "the sink here" // how this process runs its sinks
 	PerSink Scope = "per sink"      // destination and output of one sink
 	Node    Scope = "node-wide"     // shared by all sinks of a node
 )
@@ -41,19 +41,19 @@ type Setting struct {
 	Env        string
 	Scope      Scope
 	Kind       Kind
-	Default    string // as it would be written; empty = unset
+	Default    string // as it would be written in the environment; empty = unset
 	DefaultDoc string // describes a computed default in the docs
 	Required   bool
 	FromFile   bool // the variable Env+"_FILE" may name a file with the value; set for all secrets
 	Min, Max   int64
 	Unit       int64    // Number: multiplier that converts to the field's unit
-	Noun       string   // Choice: "is not a <noun>"
+	Noun       string   // Choice: completes the error "is not a <noun>"
 	Options    []Option // Choice
 	Integer    bool     // Number: errors use the form "is not an integer in a..=b"
-	Purpose    string   // follows "It is": no capital, no full stop
+	Purpose    string   // follows "It is" in errors, so it has no initial capital and no full stop
 
 	field func(*Config) any // returns a pointer to the target field
-	// parse replaces field for values that need custom parsing.
+	// parse, if set, is used instead of field, for a value that needs custom parsing.
 	parse func(s *Setting, c *Config, env environment, v string) error
 }
 

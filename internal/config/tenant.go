@@ -17,8 +17,8 @@ const sinkVarPrefix = "QUEEN_S3_"
 
 var sinkVar = regexp.MustCompile(sinkVarPrefix + `[A-Z_]+`)
 
-// fieldName returns the name of a sink's variable in a tenant's document: QUEEN_S3_TARGET_MB is
-// targetMb.
+// fieldName returns the name that a variable has in a tenant's document, the JSON object with the
+// settings of the tenant's sink. For example, QUEEN_S3_TARGET_MB becomes targetMb.
 func fieldName(env string) string {
 	words := strings.Split(strings.ToLower(strings.TrimPrefix(env, sinkVarPrefix)), "_")
 	for i, word := range words {
@@ -43,9 +43,9 @@ func (s *Setting) Field() string {
 	return fieldName(s.Env)
 }
 
-// ForTenant returns the settings of a tenant's sink (the guide, "A bucket per tenant"). document is
-// a JSON object of per-sink settings by their field names. The result has the node-wide settings of
-// s, and no other settings of s. A tenant's sink never uses the AWS credentials of the process.
+// ForTenant returns the settings of a tenant's sink (docs/tenants.md). document is a JSON object of
+// per-sink settings by their field names. The result inherits only the node-wide settings from s. A
+// tenant's sink never uses the AWS credentials of the process.
 //
 // The error is one sentence that names the field. The error never contains secretKey.
 func (s Sink) ForTenant(tenant string, document []byte, secretKey secret.String) (*Sink, error) {
@@ -91,7 +91,7 @@ func (s Sink) nodeWide() *Sink {
 	}
 }
 
-// parseDocument converts a document to the variables that mean the same.
+// parseDocument converts a document to the equivalent environment variables.
 func parseDocument(document []byte) (environment, error) {
 	var fields map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(document))

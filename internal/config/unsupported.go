@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// unsupportedVars lists variables of the wire-compatible product that have no effect here. Setting
-// such a variable logs a warning, so that the operator does not rely on it (contract R1).
+// unsupportedVars lists variables that have no effect in Queen. They belong to the product whose
+// API Queen implements. Setting such a variable logs a warning, so that the operator does not rely
+// on it (contract R1).
 func unsupportedVars() []string {
 	return []string{
 		"DEFAULT_SUBSCRIPTION_MODE", "PARTITION_CLEANUP_DAYS",
@@ -34,18 +35,19 @@ func unsupportedVars() []string {
 // unsupportedPrefixes lists prefixes of unsupported variables.
 func unsupportedPrefixes() []string { return []string{"QUEEN_RAFT_ADMIT_", "QUEEN_RAFT_SCRUB_"} }
 
-// obsoleteVars lists settings of the standalone sink, which are ignored with a single warning
-// (contract S11).
+// obsoleteVars lists settings for running the sink as a separate process, which Queen does not do.
+// They are ignored, with one warning for all of them (contract S11).
 func obsoleteVars() []string { return []string{"QUEEN_S3_LISTEN", "QUEEN_S3_LOG_FORMAT"} }
 
 // kubernetesVar matches the variables that Kubernetes sets in every pod for a Service named queen
-// or queen-<something>, except <service>_PORT.
+// or queen-<something>. The exception is <service>_PORT, which isKubernetesVar recognizes by its
+// value.
 var kubernetesVar = regexp.MustCompile(
 	`^QUEEN_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$`)
 
-// isKubernetesVar reports whether Kubernetes set a variable, in which case no warning is needed. A
-// user may also set QUEEN_PORT by mistake instead of PORT; the value from Kubernetes is a URL, such
-// as tcp://10.0.0.1:6632.
+// isKubernetesVar reports whether Kubernetes set a variable, in which case no warning is needed.
+// QUEEN_PORT may come from Kubernetes, or from a user who meant PORT. The value tells the two
+// apart, because Kubernetes sets a URL such as tcp://10.0.0.1:6632.
 func isKubernetesVar(name, value string) bool {
 	return kubernetesVar.MatchString(name) || (strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://"))
 }
@@ -152,8 +154,9 @@ func editDistance(a, b string) int {
 	return row[len(b)]
 }
 
-// rejectPartitions rejects a static partition list, because a window closes only against what
-// discovery reports. It parses the list only to give a precise error.
+// rejectPartitions rejects QUEEN_S3_PARTITIONS, a fixed list of partitions. A window must cover
+// every partition that the queue has, so the sink always finds the partitions itself. The list is
+// parsed only to give a precise error.
 func rejectPartitions(env environment) error {
 	const name = "QUEEN_S3_PARTITIONS"
 	v, ok := env[name]
@@ -173,8 +176,8 @@ func rejectPartitions(env environment) error {
 // maxRange is the maximum size of one range in a static partition list.
 const maxRange = 1_000_000
 
-// countPartitions reads queue:0..1023,queue2:a,b: an item without a colon belongs to the queue
-// before it.
+// countPartitions parses a list such as "orders:0..1023,events:a,b". An item without a colon, such
+// as b, belongs to the queue that was named last.
 func countPartitions(v string) (queues []string, partitions int, err error) {
 	for item := range strings.SplitSeq(v, ",") {
 		queue, rest, ok := strings.Cut(item, ":")

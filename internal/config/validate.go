@@ -31,8 +31,8 @@ func parseNodeID(s *Setting, c *Config, env environment, v string) error {
 	return nil
 }
 
-// parseEncryptionKey never includes the value in an error: a mistyped key still reveals the real
-// key.
+// parseEncryptionKey never includes the value in an error: a mistyped key would reveal most of the
+// real key.
 func parseEncryptionKey(s *Setting, c *Config, _ environment, v string) error {
 	if raw, err := hex.DecodeString(v); err != nil || len(raw) != 32 {
 		return fmt.Errorf("%s is not 64 hex digits. It is %s", s.Env, s.Purpose)

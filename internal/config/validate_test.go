@@ -175,8 +175,8 @@ func matchGlob(pattern, text string) bool {
 	return text == "" || strings.HasSuffix(pattern, "*")
 }
 
-// B11: without configured keys, the credentials of the process are used. If only one of the two
-// keys is set, the configuration is rejected.
+// Contract B11: without configured keys, the credentials of the process are used. If only one of
+// the two keys is set, the configuration is rejected.
 func TestIncompleteCredentialsAreRejected(t *testing.T) {
 	none := []string{"QUEEN_S3_ACCESS_KEY=", "QUEEN_S3_SECRET_KEY="}
 	for _, c := range []struct {
@@ -312,7 +312,7 @@ func TestEditDistance(t *testing.T) {
 }
 
 // FuzzFromEnv checks that no value of a variable makes an error or a warning show a secret. In an
-// accepted configuration, every number is in its range, every choice is one of the table, and
+// accepted configuration, every number is in its range, every choice is a listed option, and
 // nothing required is missing.
 func FuzzFromEnv(f *testing.F) {
 	f.Add("QUEEN_S3_ENDPOINT", "http://a:1/")
