@@ -13,11 +13,13 @@ import (
 	"queen/stages/record"
 )
 
-// maxClusters limits the clusters of a tenant, so that one KV batch can start their purge.
+// maxClusters limits the clusters of a tenant, so that a single KV batch can start the purge of all
+// of them.
 const maxClusters = 100
 
-// Cluster is a tenant's set of queues and KV entries, as it is stored. The broker calls this set a
-// tenant. It is not the raft cluster.
+// Cluster is the stored form of a cluster: a set of queues and KV entries that a tenant owns. This
+// is not the raft cluster. The broker knows each such set as a tenant of its own, here called the
+// broker tenant.
 type Cluster struct {
 	ID       string `json:"id"`
 	TenantID string `json:"tenant_id"`
@@ -55,7 +57,7 @@ func (c *ClusterInfo) checkNotDeleting() error {
 
 // ClusterRequest is the body of POST clusters.
 type ClusterRequest struct {
-	TenantID string `json:"tenant_id"` // or the tenant's slug
+	TenantID string `json:"tenant_id"` // the tenant's ID or slug
 	Slug     string `json:"slug"`
 	// BrokerTenant gives the cluster the queues of an existing broker tenant. Default: a new UUID.
 	BrokerTenant string `json:"broker_tenant_uuid,omitempty"`
@@ -64,7 +66,9 @@ type ClusterRequest struct {
 // ClusterList is the response to GET clusters.
 type ClusterList struct {
 	Clusters []*ClusterInfo `json:"clusters"`
-	Next     string         `json:"next,omitempty"` // if there are more: the parameter after of the next request
+	// Next is set if there are more clusters. Pass it as the query parameter "after" to get the
+	// next page.
+	Next string `json:"next,omitempty"`
 }
 
 // HasCluster reports whether a cluster has this slug.

@@ -25,7 +25,7 @@ const (
 	PathPrefix = "/api/cp/"
 	// TokenHeader carries QUEEN_PROXY_CP_TOKEN.
 	TokenHeader = "X-Queen-Cp-Token"
-	// subject stands for the holder of that token in the log.
+	// subject is the name under which the log shows the holder of that token.
 	subject = "control-plane"
 
 	maxBodyBytes   = 1 << 20
@@ -130,8 +130,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	WriteError(w, r, h.log, err)
 }
 
-// serveRoute runs a route after a barrier, so that the route sees the effects of all earlier
-// requests to any node.
+// serveRoute runs a route. It first waits until this node has caught up with the log, so that the
+// route sees the effects of all earlier requests to any node.
 func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request) error {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBodyBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {
@@ -146,7 +146,7 @@ func (h *handler) serveRoute(route Route, w http.ResponseWriter, r *http.Request
 		return err
 	}
 	req := &request{Request: r.WithContext(ctx), ref: r.PathValue("ref"), body: body}
-	if route.Method != http.MethodGet { // log the pattern, because the path may hold a key by mistake
+	if route.Method != http.MethodGet { // log the pattern, because the path may contain an API key by mistake
 		h.logChange(req).Str("request", r.Pattern).Msg("administrative request")
 	}
 	return route.handle(h, w, req)
@@ -157,7 +157,8 @@ func (h *handler) logChange(r *request) *zerolog.Event {
 	return h.log.Info().Str("client", r.RemoteAddr).Str("subject", subject)
 }
 
-// decode parses the body, a JSON object without unknown fields. The error quotes no value.
+// decode parses the body, a JSON object without unknown fields. The error never quotes a value from
+// the body.
 func (r *request) decode(into any) error {
 	if !json.Valid(r.body) || bytes.TrimSpace(r.body)[0] != '{' {
 		return CodeInvalid.Errorf("the body is not a JSON object")

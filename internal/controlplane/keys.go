@@ -32,8 +32,8 @@ const (
 
 func allScopes() []Scope { return []Scope{ScopeProduce, ScopeConsume, ScopeRead, ScopeAdmin} }
 
-// accessLevels translates scopes to the access levels of routes. consume alone is not read-write,
-// because that level includes pushing.
+// accessLevels translates scopes to the access levels of routes. The scope consume alone does not
+// give the level read-write, because that level allows pushing.
 func accessLevels(scopes []Scope) (levels []api.Access) {
 	has := func(scope Scope) bool { return slices.Contains(scopes, scope) }
 	if has(ScopeProduce) {
@@ -75,7 +75,7 @@ func (k keyRow) keys() (string, []string) {
 
 // KeyRequest is the body of POST keys.
 type KeyRequest struct {
-	ClusterID string  `json:"cluster_id"` // or the cluster's slug
+	ClusterID string  `json:"cluster_id"` // the cluster's ID or slug
 	Name      string  `json:"name,omitempty"`
 	Scopes    []Scope `json:"scopes"`
 	// KeyHash is the SHA-256, in hex, of a key that the caller made. Default: a key is generated.

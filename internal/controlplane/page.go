@@ -9,8 +9,9 @@ import (
 // maxPageRows limits the rows of one response to GET tenants or GET clusters.
 const maxPageRows = 1000
 
-// page calls fn for the rows that the query parameters after and limit select, in the order of IDs.
-// next is the value of after for the next page, or "" on the last page.
+// page calls fn for one page of rows, in the order of their IDs. The query parameters "after" and
+// "limit" select the page. The result is the value of "after" for the next page, or "" on the last
+// page.
 func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (next string, err error) {
 	query := r.URL.Query()
 	after := query.Get("after")

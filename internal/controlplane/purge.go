@@ -13,7 +13,7 @@ import (
 
 const (
 	sweepInterval = 5 * time.Second
-	// keysPerDelete is how many API keys one KV batch deletes, with three operations each.
+	// keysPerDelete is how many API keys one KV batch deletes. Each key takes three operations.
 	keysPerDelete = 64
 )
 
@@ -35,8 +35,8 @@ type PurgeResponse struct {
 }
 
 // tombstone marks a broker tenant whose data must be removed. The tombstone is written before
-// anything is removed, and is permanent: a request that was admitted earlier, or a node that is
-// behind, may still write at any later time.
+// anything is removed. Data can still arrive at any later time, from a request that was admitted
+// earlier or from a node that is behind. So a tombstone is never deleted.
 type tombstone struct {
 	BrokerTenant uuid.UUID `json:"broker_tenant"`
 }
@@ -151,8 +151,9 @@ func (h *handler) handleDeleteTenant(w http.ResponseWriter, r *request) error {
 	return writeJSON(w, http.StatusOK, DeleteResponse{ID: t.ID, Deleted: true})
 }
 
-// deleteTenantRows deletes some rows of a tenant, and reports whether they were the last. A row is
-// deleted only with or after the rows that refer to it, so an interrupted delete can be repeated.
+// deleteTenantRows deletes some rows of a tenant, and reports whether none are left. Keys are
+// deleted before their cluster, and clusters before their tenant, so an interrupted delete can be
+// repeated.
 func (tx *transaction) deleteTenantRows(tenantID string) (done bool, err error) {
 	t, err := tenants.get(tx, tenantID)
 	if err != nil || t == nil {

@@ -16,8 +16,8 @@ const maxQuota = 1<<53 - 1
 // For a quota that is absent, the node's default applies. 0 means no limit.
 type Quotas struct {
 	StoredBytes       *int64 `json:"stored_bytes,omitempty"`
-	RequestsPerSecond *int64 `json:"requests_per_second,omitempty"` // on each node
-	BytesPerSecond    *int64 `json:"bytes_per_second,omitempty"`    // of request bodies, on each node
+	RequestsPerSecond *int64 `json:"requests_per_second,omitempty"` // the limit for each node
+	BytesPerSecond    *int64 `json:"bytes_per_second,omitempty"`    // bytes of request bodies; the limit for each node
 }
 
 func (q Quotas) validate() error {

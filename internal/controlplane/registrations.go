@@ -13,10 +13,15 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// A sink is registered with the broker by the batch that writes its row, even if the sink is
-// disabled, and unregistered by the batch that deletes the row. New settings only add coverage at
-// first, because the old sink keeps running if the new settings turn out to be unusable (contract
-// B10).
+// changeRegistrations adds the writes that apply change to a tenant's registrations.
+//
+// A registration tells the broker which queues a sink covers, so that retention and deletes wait
+// for the sink. The KV batch that writes a sink's row also registers the sink, even if the sink is
+// disabled. The batch that deletes the row unregisters the sink.
+//
+// If new settings turn out to be unusable, the old sink keeps running (contract B10). So new
+// settings at first only add queues to the registration, and SinkStarted removes the old queues
+// later.
 
 func (tx *transaction) changeRegistrations(
 	tenant uuid.UUID, change func(sinkapi.Registrations) sinkapi.Registrations,
@@ -26,8 +31,8 @@ func (tx *transaction) changeRegistrations(
 	return err
 }
 
-// register covers the queues of a sink's settings. Newly covered queues are covered from the
-// timestamp since.
+// register adds the queues of spec to the tenant's registration. For a queue that was not covered
+// before, coverage begins at the timestamp since.
 func (tx *transaction) register(tenant uuid.UUID, spec sinkapi.SinkSpec, since record.Micros) error {
 	return tx.changeRegistrations(tenant, func(rs sinkapi.Registrations) sinkapi.Registrations {
 		return rs.Add(spec, since)
@@ -47,8 +52,8 @@ func (tx *transaction) sinkOf(tenant uuid.UUID) (*sinkRow, error) {
 	return sinks.get(tx, c.ID)
 }
 
-// SinkStarted ends the coverage of a tenant's earlier settings, now that a sink runs with cfg. It
-// does nothing if the settings have changed again since updatedAt.
+// SinkStarted is called once a tenant's sink runs with cfg. It unregisters the queues that only
+// earlier settings selected. It does nothing if the settings have changed again since updatedAt.
 func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int64) error {
 	tenant, err := uuid.Parse(cfg.Tenant)
 	if err != nil {
@@ -65,8 +70,9 @@ func (s *Store) SinkStarted(ctx context.Context, cfg *config.Sink, updatedAt int
 	})
 }
 
-// RepairRegistrations makes the registrations match the sinks that an older build has written or
-// deleted. After one success in a raft cluster without older members, later calls do nothing.
+// RepairRegistrations makes the registrations match the stored sinks, because an older build writes
+// and deletes sinks without registering them. Once a call has succeeded after all nodes were
+// upgraded, later calls do nothing.
 func (s *Store) RepairRegistrations(ctx context.Context) error {
 	if s.opts.Sink == nil || s.opts.SingleTenant || s.repaired.Load() {
 		return nil
@@ -85,7 +91,7 @@ func (s *Store) RepairRegistrations(ctx context.Context) error {
 	if err := state.ScanRegisteredTenants(func(tenant [16]byte) { tenants[tenant] = true }); err != nil {
 		return err
 	}
-	delete(tenants, defaultTenant) // its sinks come from the settings of the nodes
+	delete(tenants, defaultTenant) // the default tenant's sinks come from the nodes' settings, not from rows
 	for tenant := range tenants {
 		if err := s.update(ctx, func(tx *transaction) error { return s.repairRegistration(tx, tenant) }); err != nil {
 			return err

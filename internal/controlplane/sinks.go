@@ -186,8 +186,8 @@ func (s *Store) findSink(tx *transaction, ref string) (*ClusterInfo, *sinkRow, e
 	return c, row, err
 }
 
-// putSink validates and writes a cluster's sink. It writes nothing if req has no secret and changes
-// nothing.
+// putSink validates and writes a cluster's sink. It skips the write if req has no secret and equals
+// the stored sink.
 func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp SinkResponse, err error) {
 	c, row, err := s.findSink(tx, ref)
 	if err != nil {
@@ -199,7 +199,8 @@ func (s *Store) putSink(tx *transaction, ref string, req sinkRequest) (resp Sink
 	if row == nil {
 		row = &sinkRow{ClusterID: c.ID, BrokerTenant: c.BrokerTenant.String()}
 	}
-	// The settings can be validated, and a sink disabled, on a node that cannot decrypt the secret.
+	// Ignore a failure to decrypt the secret. Even a node without the right key can validate the
+	// settings, or disable a sink.
 	stored, _ := s.decrypt(row.EncryptedSecret)
 	secretKey := cmp.Or(req.secretKey, stored, secret.Mask)
 	cfg, err := s.opts.Sink.ForTenant(row.BrokerTenant, req.config, secretKey)

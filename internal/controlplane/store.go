@@ -1,7 +1,9 @@
 // Package controlplane manages tenants, their clusters, API keys and S3 sinks, and serves them
-// under /api/cp (docs/tenants.md). A cluster is a set of queues and KV entries, which the broker
-// calls a tenant; here, a tenant is the owner of clusters. In this package, "cluster" does not mean
-// the raft cluster.
+// under /api/cp (docs/tenants.md).
+//
+// Two words have a different meaning here than in the broker. A cluster is a set of queues and KV
+// entries, not the raft cluster. A tenant is the owner of one or more clusters. What the broker
+// calls a tenant is the data of one cluster, and is called a broker tenant here.
 //
 // All state is in the replicated KV, under record.ProxyTenant (docs/reference/formats.md).
 package controlplane
@@ -25,7 +27,7 @@ import (
 	"queen/stages/record"
 )
 
-// The revision is the version of this KV entry.
+// Every change to the control plane rewrites this KV entry. The entry's version is the revision.
 const (
 	revisionNamespace = "px.meta"
 	revisionKey       = "revision"
@@ -39,7 +41,7 @@ var (
 // Options configures a Store.
 type Options struct {
 	Broker *broker.Broker  // must be open
-	Key    *encryption.Key // encrypts S3 secrets; nil: none can be stored
+	Key    *encryption.Key // encrypts S3 secrets; if it is nil, no secret can be stored
 	Sink   *config.Sink    // the node-wide sink settings; nil: this node runs no sinks
 	// Quotas is the limiter of the broker's HTTP API, which knows the current rates.
 	Quotas        *quota.Limiter
@@ -47,7 +49,7 @@ type Options struct {
 	// SingleTenant maps every cluster to the broker's default tenant.
 	SingleTenant bool
 	Log          zerolog.Logger
-	// CheckEndpoint, if set, rejects the endpoint of a sink that would not be allowed to connect.
+	// CheckEndpoint, if set, returns an error if sinks are not allowed to connect to the endpoint.
 	CheckEndpoint func(ctx context.Context, endpoint string) error
 }
 
@@ -56,7 +58,7 @@ type Options struct {
 //   - A transaction reads one view of the applied state, and writes one KV batch.
 //   - Every batch advances the revision, and applies only if the revision has not changed since the
 //     view. So transactions are serializable across nodes.
-//   - Authenticate, HasCluster and Sinks need no log entry, so their view may be behind.
+//   - Authenticate, HasCluster and Sinks read only this node's state, which may be behind the log.
 type Store struct {
 	opts Options
 	// writer is held during an update, so that only updates on different nodes can conflict.
@@ -81,7 +83,8 @@ type transaction struct {
 // now returns the log clock as an ISO 8601 time.
 func (tx *transaction) now() string { return tx.reader.SafeTime().ISO() }
 
-// checkReady fails while the node replays its log, because the state may still have revoked keys.
+// checkReady fails while the node replays its log, because the state may still contain API keys
+// that have been revoked since.
 func (s *Store) checkReady() error {
 	select {
 	case <-s.opts.Broker.Ready():

@@ -30,7 +30,8 @@ const (
 
 // row is a JSON document in a table.
 type row interface {
-	// keys returns the row's ID and the keys of its index entries. They never change.
+	// keys returns the row's ID and the keys of its index entries. The ID and the keys of a row
+	// never change.
 	keys() (id string, indexes []string)
 }
 
@@ -96,7 +97,8 @@ func (t table[T]) ownedBy(tx *transaction, owner string, limit int) ([]*T, error
 	return rows, nil
 }
 
-// scan calls fn for every row in the order of IDs, with the view that the row is from.
+// scan calls fn for every row in the order of IDs, and passes the transaction in which the row was
+// read.
 func (t table[T]) scan(s *Store, fn func(*transaction, *T) error) error {
 	if err := s.checkReady(); err != nil {
 		return err

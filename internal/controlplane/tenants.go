@@ -29,7 +29,9 @@ type TenantRequest struct {
 // TenantList is the response to GET tenants.
 type TenantList struct {
 	Tenants []Tenant `json:"tenants"`
-	Next    string   `json:"next,omitempty"` // if there are more: the parameter after of the next request
+	// Next is set if there are more tenants. Pass it as the query parameter "after" to get the next
+	// page.
+	Next string `json:"next,omitempty"`
 }
 
 const maxNameBytes = 200

@@ -14,11 +14,11 @@ type Usage struct {
 	Cluster        string `json:"cluster"`
 	Queues         int    `json:"queues"`
 	Partitions     int    `json:"partitions"`
-	Messages       int64  `json:"messages"`        // retained
+	Messages       int64  `json:"messages"`        // records that are still stored
 	MessagesPushed int64  `json:"messages_pushed"` // including records that retention has removed
-	Bytes          int64  `json:"bytes"`           // of the segment files on this node
+	Bytes          int64  `json:"bytes"`           // size of the segment files on this node
 	KVRows         int64  `json:"kv_rows"`
-	KVBytes        int64  `json:"kv_bytes"` // of their namespaces, keys and values
+	KVBytes        int64  `json:"kv_bytes"` // size of the namespaces, keys and values of the KV entries
 
 	Stored StoredUsage `json:"stored"`
 	Quotas QuotaUsage  `json:"quotas"`
@@ -27,22 +27,22 @@ type Usage struct {
 // StoredUsage has the parts of the stored bytes, as they count against the quota.
 type StoredUsage struct {
 	Records     int64 `json:"records"` // segment files and their indexes
-	Dedup       int64 `json:"dedup"`   // transaction IDs
+	Dedup       int64 `json:"dedup"`   // transaction IDs, kept to detect duplicates
 	DeadLetters int64 `json:"dead_letters"`
 	Timers      int64 `json:"timers"`
 	KV          int64 `json:"kv"`
-	LostRanges  int64 `json:"lost_ranges"` // that a sink has yet to report
+	LostRanges  int64 `json:"lost_ranges"` // lists of lost records that a sink has yet to report
 }
 
-// QuotaUsage has each quota with its use. The rates are measured on the node that responds, over
-// the last complete period of ten seconds.
+// QuotaUsage shows each quota, and how much of it is used. The rates are measured on the node that
+// responds, over the last complete period of ten seconds.
 type QuotaUsage struct {
 	StoredBytes       QuotaFigure `json:"stored_bytes"`
 	RequestsPerSecond QuotaFigure `json:"requests_per_second"`
 	BytesPerSecond    QuotaFigure `json:"bytes_per_second"`
 }
 
-// QuotaFigure is a quota and its use.
+// QuotaFigure is the limit of a quota and the amount that is used.
 type QuotaFigure struct {
 	Used  int64 `json:"used"`
 	Limit int64 `json:"limit"` // 0: no limit
