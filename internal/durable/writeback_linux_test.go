@@ -9,8 +9,8 @@ import (
 	"queen/internal/durable"
 )
 
-// TestStartWritebackAcceptsAnyFile checks that any file is accepted, even if the system does not
-// support the call for it, and that it can be written and synced as before.
+// TestStartWritebackAcceptsAnyFile checks that StartWriteback does no harm, even to a file for
+// which the system call fails. The file can still be written and synced afterwards.
 func TestStartWritebackAcceptsAnyFile(t *testing.T) {
 	disk, err := vfs.Default.Create(filepath.Join(t.TempDir(), "file"), vfs.WriteCategoryUnspecified)
 	if err != nil {
