@@ -1,29 +1,30 @@
 // Package fdlimit divides the process's limit on open files (RLIMIT_NOFILE) among the components
 // whose use of file descriptors grows with the load. Failing to open a segment or a log file is
-// fatal, so no component may take descriptors that another one needs.
+// fatal, so no component may take descriptors that another component needs.
 package fdlimit
 
 import "syscall"
 
-// Min is the lowest supported limit. Below it, the shares leave too few descriptors for everything
-// else: the raft log, snapshots, listeners, raft streams and 64 handshakes on the raft port.
+// Min is the lowest supported limit. With a lower limit, the components in Shares would leave too
+// few descriptors for everything else: the raft log, snapshots, listeners, raft streams and 64
+// handshakes on the raft port.
 const Min = 1024
 
-// Shares holds the maximum for each component. In a cluster of five nodes they add up to 13/16 of
-// the limit.
+// Shares holds the maximum for each component. In a cluster of five nodes these maximums add up to
+// 13/16 of the limit.
 type Shares struct {
-	Limit int // of the whole process
+	Limit int // the limit of the whole process
 
-	// AppendFiles counts segments that are open for appending. Each has two descriptors, and twice
-	// as many may be open during a sync.
+	// AppendFiles counts segments that are open for appending. Each segment has two descriptors,
+	// and during a sync twice as many segments may be open.
 	AppendFiles int
 	ReadFiles   int // segments and indexes that are cached for reading
 	StateFiles  int // pebble's tables
-	// ClientConns counts connections to the HTTP API. Each may need a second descriptor, for the
-	// segment that it reads.
+	// ClientConns counts connections to the HTTP API. Each connection may need a second descriptor,
+	// to read a segment.
 	ClientConns  int
-	ForwardConns int // from each follower to the leader
-	BucketConns  int // to the S3 endpoint
+	ForwardConns int // connections from each follower to the leader
+	BucketConns  int // connections to the S3 endpoint
 	// TenantSinks counts the sinks of tenants, each of which may have TenantConns connections.
 	TenantSinks, TenantConns int
 }
