@@ -31,8 +31,8 @@ type AsyncWriter struct {
 	lines  chan []byte
 }
 
-// NewAsyncWriter starts a writer. If lines were dropped, report is called with their number once
-// out has caught up. report may call Write.
+// NewAsyncWriter starts a writer. After lines were dropped, the writer waits until its queue is
+// empty, and then calls report with the number of dropped lines. report may call Write.
 func NewAsyncWriter(out io.Writer, report func(dropped int64)) *AsyncWriter {
 	w := &AsyncWriter{out: out, report: report, done: make(chan struct{}), lines: make(chan []byte, maxQueuedLines)}
 	go w.run()

@@ -11,7 +11,8 @@ import (
 )
 
 func TestStalledOutputDropsLinesAndReportsThem(t *testing.T) {
-	// The line that is being written counts towards the bytes, but has left the queue.
+	// While the output is stalled, one line has left the queue and is being written. That line
+	// still counts toward maxQueuedBytes, but not toward maxQueuedLines.
 	for size, kept := range map[int]int{8: maxQueuedLines + 1, 1 << 16: maxQueuedBytes >> 16} {
 		synctest.Test(t, func(t *testing.T) {
 			r, out := io.Pipe()

@@ -60,8 +60,8 @@ type textWriter struct {
 
 var _ io.Writer = (*textWriter)(nil)
 
-// Write implements io.Writer: event is one JSON object. Anything else is written unchanged, rather
-// than lost.
+// Write converts event, one JSON object, to a text line. Input that is not a JSON object is written
+// unchanged, so that it is not lost.
 func (w *textWriter) Write(event []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,8 +147,8 @@ func quoteValue(text string) string {
 	return text
 }
 
-// escapeJSON escapes non-printable characters in a JSON value such as an array. They can only occur
-// inside its strings.
+// escapeJSON escapes non-printable characters in a JSON value such as an array. Such characters can
+// occur only inside the value's strings.
 func escapeJSON(text string) string {
 	if !strings.ContainsFunc(text, isUnprintable) {
 		return text

@@ -65,11 +65,12 @@ func TestNonJSONIsPassedThrough(t *testing.T) {
 }
 
 // FuzzOneLine checks that every log entry is one line of printable characters, and that each value
-// can be read back: none can end the line or pass for another.
+// can be read back. No value may end the line or look like another field.
 func FuzzOneLine(f *testing.F) {
 	f.Add("queue", "orders", "message")
 	f.Add("a\nb", "\xff", "\r\n")
-	f.Add("a\u0085b", "a\u2028b", "\u202etxet") // some readers take these for line ends, and one reverses the text
+	// Some readers treat U+0085 and U+2028 as line ends, and U+202E reverses the text.
+	f.Add("a\u0085b", "a\u2028b", "\u202etxet")
 	f.Fuzz(func(t *testing.T, first, second, msg string) {
 		var out bytes.Buffer
 		log := New(&out, false, clock)
