@@ -15,7 +15,8 @@ import (
 
 const descriptionFile = "../../docs/reference/openapi.yaml"
 
-// security is the security of an operation: alternatives, each with access levels by scheme.
+// security lists the alternative ways to authorize an operation. Each alternative maps a security
+// scheme to the required access levels.
 type security []map[string][]string
 
 func TestOperationsMatchRouteTables(t *testing.T) {

@@ -41,8 +41,9 @@ var packageDirs = map[string]string{
 	"status":       "internal/sink/status",
 }
 
-// overrides has the schemas that declarations do not show: of types with their own encoding, of
-// members that hold raw JSON, and of the members that a handler adds to a struct.
+// overrides has the schemas that cannot be derived from a Go declaration. There are three cases:
+// types with their own encoding, members that hold raw JSON, and members that a handler adds to a
+// struct.
 var overrides = map[string]schema{
 	"string":          {Type: "string"},
 	"bool":            {Type: "boolean"},
@@ -196,7 +197,8 @@ func (d *deriver) declaration(name string) (string, ast.Expr) {
 	return pkg, d.types[name].Decl.Specs[0].(*ast.TypeSpec).Type
 }
 
-// add derives the schema of a named type. The constants of a string type are its values.
+// add derives the schema of a named type. For a string type, the declared constants become the
+// enum.
 func (d *deriver) add(name string) {
 	s := d.schemaOf(d.declaration(name))
 	s.Description = oneLine(d.types[name].Doc)
@@ -232,7 +234,8 @@ func qualify(pkg string, name ast.Expr) string {
 	return types.ExprString(name)
 }
 
-// schemaOf returns the schema of what encoding/json makes of a type in a package.
+// schemaOf returns the schema of the JSON that encoding/json produces for the type expr in package
+// pkg.
 func (d *deriver) schemaOf(pkg string, expr ast.Expr) schema {
 	for _, name := range []string{types.ExprString(expr), qualify(pkg, expr)} {
 		if s, ok := overrides[name]; ok {
@@ -282,7 +285,7 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 	if name == "-" {
 		return
 	}
-	if !strings.Contains(options, "omit") { // so a nil pointer is null
+	if !strings.Contains(options, "omit") { // without omitempty or omitzero, a nil pointer becomes null
 		s.Required = append(s.Required, name)
 		target = field.Type
 	}
@@ -293,7 +296,8 @@ func (d *deriver) addField(s *schema, pkg string, field *ast.Field) {
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }
 
-// addQueueOptions derives the options of a queue, as they are returned and as they are set.
+// addQueueOptions derives two schemas for the options of a queue: one for responses, and one for
+// updates.
 func (d *deriver) addQueueOptions() {
 	all := map[string]schema{"namespace": {Type: "string"}, "task": {Type: "string"}}
 	for _, spec := range state.OptionSpecs() {
@@ -324,7 +328,8 @@ func (d *deriver) addQueueOptions() {
 	}
 }
 
-// addSinkSettings derives the settings of a tenant's sink, which are returned as they were set.
+// addSinkSettings derives the schemas for the settings of a tenant's sink. A response returns each
+// setting in the form in which it was set.
 func (d *deriver) addSinkSettings() {
 	settings := schema{
 		Description: "The per-sink settings. Each may also be a string, as in the environment, or null.",
