@@ -2,10 +2,12 @@ package proxy
 
 import "sync"
 
-// requestLimiter divides a number of concurrent requests among tenants (each a `cluster` in the
-// control plane's routes), and with the requests the connections and long polls. A tenant may use
-// half of what the other tenants leave: 50 of 100 slots, or 30 if the others hold 40. When n
-// tenants flood the node, each gets about 1/(n+1) of the slots.
+// requestLimiter divides a fixed number of slots for concurrent requests among the tenants. That
+// also limits each tenant's busy connections and long polls. (The control plane calls these tenants
+// clusters.)
+//
+// A tenant may use half of what the other tenants leave: 50 of 100 slots, or 30 if the others hold
+// 40. When n tenants flood the node, each gets about 1/(n+1) of the slots.
 type requestLimiter struct {
 	mu   sync.Mutex
 	free int

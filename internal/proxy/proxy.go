@@ -28,7 +28,7 @@ const drainTimeout = time.Second
 type Options struct {
 	Store  *controlplane.Store
 	Broker http.Handler  // the broker's HTTP API
-	Token  secret.String // of the control plane; unset: the control plane is not served
+	Token  secret.String // the control plane's token; if unset, the control plane is not served
 	// Failures is told of each missing or invalid key or token. It may be nil.
 	Failures *authfail.Guard
 	// SharedHosts are the hosts, in lower case, on which the API key selects the tenant.
@@ -112,7 +112,8 @@ func (p *proxy) forward(w http.ResponseWriter, r *http.Request, principal api.Pr
 }
 
 // authenticate returns the holder of the request's API key, or nil if the request has no valid key.
-// The call fails if the host names no cluster, or a cluster other than the key's.
+// Unless the host is shared, its first label must be the slug of a cluster, and a valid key must
+// belong to that cluster. Otherwise the call fails.
 func (p *proxy) authenticate(r *http.Request) (*controlplane.Caller, error) {
 	caller, err := p.opts.Store.Authenticate(api.BearerToken(r))
 	if err != nil {

@@ -6,8 +6,9 @@ import (
 	"queen/broker/api"
 )
 
-// newRecheck returns the api.Principal.Recheck of a request. Thousands of long polls may call the
-// function every second, so the key is looked up again only if the control plane has changed.
+// newRecheck returns a function that authorizes a waiting request again (api.Principal.Recheck).
+// Thousands of long polls may call the function every second, so the key is looked up again only if
+// the control plane has changed.
 func (p *proxy) newRecheck(r *http.Request, route *api.Route) func() http.Handler {
 	var checked uint64 // the revision at the last call
 	return func() http.Handler {
