@@ -12,11 +12,12 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// aheadQueue gets records only from the faults in this file. These faults strike while the sink has
-// encoded a window ahead of time, before writing the window's intent.
+// aheadQueue gets records only from the faults in this file. The sink may encode a window ahead of
+// time, before it writes the window's intent. These faults strike between those two steps.
 const aheadQueue = "ahead"
 
-// previewLog reports the previews of aheadQueue.
+// previewLog notes in simulation.lastPreview which node encodes a window of aheadQueue ahead of
+// time. The sink calls Preview to list the records of such a window.
 type previewLog struct {
 	sinkapi.Log
 	proc *process
@@ -44,7 +45,8 @@ func aheadFault(name string, strike func(sim *simulation, owner *process, releas
 			sim.s3.Script(fakes3.Rule{Op: "put", Key: "queen/*/queue=" + aheadQueue + "/*/*/*", Hold: ctx.Done()})
 			return release
 		}
-		// A backlog builds up behind one window, so that the next run of the pipeline cuts several.
+		// Hold one upload while more records arrive. The sink then has a backlog of several
+		// windows, and can encode a window while the previous window is uploaded.
 		releaseFirst := hold()
 		for range 4 {
 			sim.history.pushAheadWindow()
@@ -83,7 +85,7 @@ func aheadFaults() []fault {
 	}
 }
 
-// pushAheadWindow pushes one record that closes a window of aheadQueue by its size.
+// pushAheadWindow pushes one record that is large enough to fill a window of aheadQueue.
 func (h *history) pushAheadWindow() {
 	h.aheadPushes++
 	h.pushUntilAcked([]pushedRecord{{

@@ -16,10 +16,11 @@ import (
 
 // balance compares what was acknowledged in one partition with what the lake has of that partition.
 //
-// Offsets restart at 0 when a queue is deleted and created again, and a manifest does not say which
-// incarnation a lost offset belongs to. So a record in the lake is identified by its offset and
-// payload, and lost offsets are counted: if two records were acknowledged at offset 5 and neither
-// is in the lake, then offset 5 must be listed as lost twice.
+// Offsets restart at 0 when a queue is deleted and created again, and a manifest does not say
+// whether a lost offset belongs to the old queue or the new queue. So a record in the lake is
+// identified by its offset and payload, and lost offsets are counted. For example, if two records
+// were acknowledged at offset 5 and neither is in the lake, then offset 5 must be listed as lost
+// twice.
 //
 // A record whose push had an unknown outcome may be in the lake at most once. If the record is not
 // in the lake, it may account for one lost offset that no acknowledged record explains.
@@ -32,7 +33,7 @@ type balance struct {
 
 	missing       []int64 // acknowledged, but neither in the lake nor listed as lost
 	surplusInLake []int64 // in the lake twice, or not acknowledged at this offset
-	surplusLost   []int64 // listed as lost, but also in the lake, listed twice, or never written
+	surplusLost   []int64 // wrongly listed as lost: also in the lake, listed twice, or never written
 }
 
 // storedRecord identifies a record of a partition.
@@ -41,7 +42,7 @@ type storedRecord struct {
 	payload string // empty in the queues of the consumers
 }
 
-// lakePartition is what the manifests and their objects have of one partition.
+// lakePartition holds the records and the lost offsets that the lake has for one partition.
 type lakePartition struct {
 	records []storedRecord
 	lost    []int64

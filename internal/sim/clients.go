@@ -14,9 +14,9 @@ import (
 
 const (
 	clients             = 4
-	queues              = 4 // the last one has a short retention
+	queues              = 4 // the last queue has a short retention
 	shortRetentionQueue = "q3"
-	targetBytes         = 16 << 10 // of a window
+	targetBytes         = 16 << 10 // the size at which a window closes
 )
 
 // pushedRecord is one record of a push.
@@ -27,8 +27,8 @@ type pushedRecord struct {
 	Payload       json.RawMessage `json:"payload"`
 }
 
-// runClient pushes batches one after the other until ctx ends: each goes to any node, and is
-// repeated with the same transaction IDs until it succeeds.
+// runClient pushes batches one after the other until ctx ends. Each batch goes to a random node,
+// and is repeated with the same transaction IDs until it succeeds.
 func (h *history) runClient(ctx context.Context, id int) {
 	g := h.sim.newGenerator(clientStream, id)
 	retries := g.split()
@@ -57,8 +57,9 @@ func (h *history) configureQueues() {
 	}
 }
 
-// configure creates a queue or sets its retention. Its dedup window is longer than any step of a
-// clock: the window runs on the log's clock, which follows a leader that is an hour ahead.
+// configure creates a queue or sets its retention. The log clock jumps by an hour when a leader's
+// clock does. The dedup window is much longer than that, so that a repeated push is still
+// recognized as a duplicate.
 func (h *history) configure(queue string, r retention) {
 	h.update(queue, func(q *queueHistory) {
 		q.mayRemove = q.mayRemove || r.options != nil
@@ -73,8 +74,8 @@ func (h *history) configure(queue string, r retention) {
 	h.sim.requestUntilAccepted("POST", "/api/v1/configure", body)
 }
 
-// deleteQueue repeats a delete until it is acknowledged. With wait, the broker first waits a while
-// for the sink.
+// deleteQueue repeats a delete until it is acknowledged. If wait is set, the broker first waits a
+// while for the sink.
 func (h *history) deleteQueue(queue string, wait bool) {
 	h.update(queue, func(q *queueHistory) {
 		q.mayRemove = true

@@ -15,12 +15,12 @@ import (
 // fault is a kind of injectable fault.
 type fault struct {
 	name       string
-	usesBucket bool // it changes how the bucket responds
+	usesBucket bool // the fault changes how the bucket responds
 	inject     func(in injection)
 }
 
-// injection is one occurrence of a fault. All its choices come from its own generator, so they do
-// not depend on how many numbers an earlier fault has used.
+// injection is one occurrence of a fault. Each injection has its own random generator, so its
+// choices do not depend on how many random numbers an earlier fault has used.
 type injection struct {
 	sim     *simulation
 	machine *machine // the target, if the fault has one
@@ -45,7 +45,7 @@ var faults = append(aheadFaults(), []fault{
 	{name: "stop", inject: func(in injection) {
 		in.restart(in.rand.oneIn(2), in.rand.duration(0, 20*time.Second))
 	}},
-	// long enough for the log to be truncated
+	// The node stays down until the others have truncated their raft logs.
 	{name: "away", inject: func(in injection) {
 		in.restart(true, in.rand.duration(20*time.Second, 60*time.Second))
 		in.sim.count("long downtime")
@@ -79,7 +79,8 @@ var faults = append(aheadFaults(), []fault{
 	{name: "manifests", usesBucket: true, inject: func(in injection) {
 		in.outage(fakes3.Rule{Op: "put", Key: "*.json", Status: 503, Code: "SlowDown"})
 	}},
-	// One kind of a table's files is stored without a response, or late, while a sink stalls.
+	// The uploads of one kind of Iceberg file are delayed or get no response, and then a sink
+	// stalls.
 	{name: "tables", usesBucket: true, inject: func(in injection) {
 		rule := pick(in.rand,
 			fakes3.Rule{Op: "put", Disconnect: fakes3.BeforeResponse},
@@ -97,8 +98,8 @@ var faults = append(aheadFaults(), []fault{
 	}},
 }...)
 
-// defaultFaultMix weights the kinds by repetition. Outages are rare because they take up much of a
-// run.
+// defaultFaultMix lists each kind of fault several times to make it more likely. Outages are rare
+// because they take up much of a run.
 const defaultFaultMix = "crash,crash,crash,crash,crash,crash,stop,stop,stop,away,away,away," +
 	"partition,partition,partition,clock,clock,clock,stall,stall,stall,bucket,bucket,bucket," +
 	"deaf,deaf,deaf,blackout,blackout,blackout,outage,manifests,voters,voters,voters," +
@@ -173,8 +174,8 @@ func (in injection) script(r fakes3.Rule) {
 	in.sim.s3.Script(r)
 }
 
-// outage breaks the bucket for longer than retention waits for a sink: a minute and two windows, on
-// top of the retention time.
+// outage breaks the bucket for 60 to 110 s. That is often longer than retention waits for a sink,
+// which is a minute and two windows after a record has expired.
 func (in injection) outage(rule fakes3.Rule) {
 	in.script(rule)
 	time.Sleep(in.rand.duration(60*time.Second, 110*time.Second))

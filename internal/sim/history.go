@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// history is what was acknowledged to clients. The checks read it after the clients have stopped,
-// and need no lock.
+// history records what was acknowledged to the clients. The checks run after the clients have
+// stopped, and so need no lock.
 type history struct {
 	sim    *simulation
 	mu     sync.Mutex
@@ -22,7 +22,7 @@ type queueHistory struct {
 	total         int  // acknowledged records that the lake must have or list as lost
 	unknown       int  // records that may have been stored without an acknowledgement
 	mayRemove     bool // records may be gone from the log
-	mayLose       bool // records may be removed before they are mirrored, with no response saying so
+	mayLose       bool // records may be lost without a delete response that reports the loss
 	lostByDeletes int  // records that the responses to deletes have reported as lost
 	deleted       bool // a delete was sent, so the queue may not exist
 	ofConsumers   bool // consumetest checks the log of this queue, and only offsets are known here

@@ -60,12 +60,15 @@ func wait[T any](ctx context.Context, done <-chan T) error {
 
 // ownershipChecker checks that only the holder of a queue's sink lease writes the queue's KV
 // entries (contract S4). It records every write of a lease entry, and what else the same batch
-// wrote. Versions come from the log, so they order the writes no matter when the responses arrived.
+// wrote. Versions come from the log, so they give the true order of the writes, even if the
+// responses arrived in another order.
 //
-// A batch that writes a queue's start, intent or commit pointer also rewrites the lease; a refresh
-// rewrites only leases. Either kind of batch is valid only if the same owner made the preceding
-// write of the lease. Writes without a response are not recorded. That causes no false alarms,
-// because an owner has always received the response to its claim.
+// A node gets a lease with a claim, a batch that writes only the lease. Two other kinds of batch
+// rewrite the lease: a refresh, and a batch that writes the queue's start, intent or commit
+// pointer. These two kinds are valid only if the same owner made the preceding write of the lease.
+//
+// Writes without a response are not recorded. That causes no false alarms, because a node acts as
+// the owner only after it has received the response to its claim.
 type ownershipChecker struct {
 	mu     sync.Mutex
 	writes map[string][]leaseWrite // by lease key

@@ -22,15 +22,15 @@ type machine struct {
 	id   int
 	disk *crashdisk.FS
 	wal  *crashwal.FS
-	hook *diskHook // of wal
-	log  *journal  // of all its processes
+	hook *diskHook // receives the events of wal
+	log  *journal  // shared by all processes that run on this machine
 
 	// lifecycle serializes starts and stops. It is a semaphore because simulated time does not
 	// advance while a goroutine waits for a mutex.
 	lifecycle *semaphore.Weighted
 
 	mu          sync.Mutex
-	clockOffset time.Duration // of its wall clock
+	clockOffset time.Duration // how far the machine's wall clock is from the true time
 	proc        *process      // nil while the machine is off
 }
 
@@ -144,7 +144,7 @@ func (m *machine) stop(drain bool) {
 	m.sim.count("stop")
 }
 
-// restartForSnapshot restarts the node because a snapshot came in.
+// restartForSnapshot restarts the node after it has received a raft snapshot.
 func (m *machine) restartForSnapshot(proc *process) {
 	m.mu.Lock()
 	current := m.proc == proc
@@ -153,7 +153,7 @@ func (m *machine) restartForSnapshot(proc *process) {
 	}
 	m.mu.Unlock()
 	if !current {
-		return // the power was cut before
+		return // the process has already stopped or lost power
 	}
 	proc.shutdown(false)
 	m.start()

@@ -48,13 +48,13 @@ type process struct {
 
 	eventsUntilCrash atomic.Int64 // disk events until power loss; 0 if none is scheduled
 	unsyncedPercent  int          // share of unsynced data that survives the crash
-	crashRand        generator    // chooses that data
+	crashRand        generator    // chooses which unsynced data survives
 	once             sync.Once
 	crashed          chan struct{} // closed after power loss
 	poweredOff       atomic.Bool   // once set, nothing the process does is observable
 
 	mu     sync.Mutex
-	conns  map[net.Conn]bool // to the bucket
+	conns  map[net.Conn]bool // connections to the bucket
 	sink   *sink.Sink
 	resume chan struct{} // see stall
 
@@ -218,7 +218,7 @@ func (sim *simulation) sinkConfig(id int) *config.Sink {
 		Region:             "us-east-1",
 		Bucket:             "lake",
 		Prefix:             "queen",
-		AccessKey:          fmt.Sprint("node-", id), // tells who has sent a request
+		AccessKey:          fmt.Sprint("node-", id), // shows which node sent a request
 		SecretKey:          secret,
 		PathStyle:          true,
 		Format:             format,
@@ -253,7 +253,7 @@ func (proc *process) dialPeer(ctx context.Context, to string) (net.Conn, error) 
 	return c, err
 }
 
-// dialBucket opens a connection to the bucket. It is closed on power loss.
+// dialBucket opens a connection to the bucket. The connection is closed on power loss.
 func (proc *process) dialBucket(ctx context.Context, network, address string) (net.Conn, error) {
 	if proc.poweredOff.Load() {
 		return nil, net.ErrClosed
@@ -325,7 +325,7 @@ func (proc *process) stall(duration time.Duration) {
 	proc.machine.sim.count("sink stalled")
 }
 
-// resumed returns a channel that is closed unless the sink is stalled.
+// resumed returns a channel that blocks while the sink is stalled.
 func (proc *process) resumed() <-chan struct{} {
 	proc.mu.Lock()
 	defer proc.mu.Unlock()

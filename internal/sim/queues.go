@@ -24,7 +24,8 @@ var (
 		retentionByAge(5),
 		{options: map[string]any{"retentionEnabled": true, "completedRetentionSeconds": 1}, needsAcks: true},
 		{options: map[string]any{"maxWaitTimeSeconds": 3}},
-		// By default a hold lasts for a week, which is longer than any outage or step of a clock.
+		// retentionSinkHold keeps records for up to a week by default, which is longer than any
+		// outage or clock step.
 		{options: map[string]any{"retentionEnabled": true, "retentionSeconds": 1, "retentionSinkHold": sinkName},
 			lossless: true},
 		{options: map[string]any{"retentionEnabled": true, "retentionSeconds": 1, "retentionSinkHold": sinkName,
@@ -41,18 +42,19 @@ const deletedQueues = 4
 
 // queueClient creates a queue while the sinks are running, pushes to it, and may delete it.
 //
-// It never repeats a push. A delete removes the transaction IDs of a queue, so a repeated push
-// could be stored twice, and a delete with an unknown outcome may take effect at any time. Instead,
-// the history notes that the records of such a push may exist.
+// A queueClient never repeats a push. A delete removes the queue's transaction IDs, so a push that
+// is repeated after a delete could be stored twice. The client cannot rule that out, because a
+// delete with an unknown outcome may take effect at any time. So if a push has an unknown outcome,
+// the history only notes that its records may exist.
 type queueClient struct {
 	history *history
 	queue   string
 	pushes  int
 }
 
-// runQueueClients runs one client for each kind of retention, which keeps its queue, and four
-// clients that delete their queues. It returns when all clients have finished, at the latest soon
-// after ctx ends.
+// runQueueClients runs one client for each kind of retention, and these clients keep their queues.
+// It also runs four clients that delete their queues. It returns when all clients have finished,
+// which is soon after ctx ends at the latest.
 func (h *history) runQueueClients(ctx context.Context, runTime time.Duration) {
 	var work sync.WaitGroup
 	for n := range len(retentions) + deletedQueues {
@@ -79,8 +81,8 @@ func (c *queueClient) keep(ctx context.Context, g generator, r retention) {
 	c.pushFor(ctx, g.split(), r, pick(g, time.Second, 15*time.Second, 80*time.Second))
 }
 
-// createAndDelete creates the queue and deletes it, one or more times. In the end the queue may
-// exist or not.
+// createAndDelete creates the queue and deletes it, one or more times. In the end the queue may or
+// may not exist.
 func (c *queueClient) createAndDelete(ctx context.Context, g generator) {
 	for again := false; ctx.Err() == nil; again = true {
 		if again {
@@ -108,7 +110,7 @@ func (c *queueClient) createAndDelete(ctx context.Context, g generator) {
 	}
 }
 
-// delete deletes the queue. Sometimes the pushes go on meanwhile, and may create it again.
+// delete deletes the queue. Sometimes the pushes go on meanwhile, and may create the queue again.
 func (c *queueClient) delete(ctx context.Context, g generator) {
 	wait := g.oneIn(2)
 	var deleting sync.WaitGroup

@@ -18,7 +18,7 @@ const (
 	clientStream
 	queueStream
 	setupStream
-	earlyFaultStream // while the bucket fails at the start
+	earlyFaultStream // the faults during the bucket's first outage
 )
 
 // newGenerator returns the generator of the nth fault or client. Its numbers depend only on the

@@ -17,12 +17,12 @@ const (
 )
 
 // journal is a log of bounded size that is printed only if the run fails. Each line begins with the
-// simulated time since the start of the run, which no step of a node's clock changes.
+// simulated time since the start of the run. Steps of a node's clock do not affect that time.
 type journal struct {
 	start time.Time
 
 	mu    sync.Mutex
-	lines []journalLine // the first lines, followed by a ring of the last ones
+	lines []journalLine // the first lines, followed by a ring buffer of the last lines
 	total int           // lines ever written
 }
 

@@ -21,7 +21,8 @@ type setup struct {
 func (sim *simulation) chooseSetup() setup {
 	g := sim.newGenerator(setupStream, 0)
 	return setup{
-		// Odd seeds have tables, so four seeds in a row have all combinations.
+		// Odd seeds have Iceberg tables. Dividing by 2 makes four consecutive seeds cover both
+		// start modes, with and without tables.
 		start:   []string{"earliest", "latest"}[sim.seed/2%2],
 		backlog: g.oneIn(2),
 		firstError: pick(g,
@@ -34,8 +35,8 @@ func (sim *simulation) chooseSetup() setup {
 	}
 }
 
-// startCluster starts the nodes and creates the queues of the clients. When it returns, the sink
-// covers every record that is pushed.
+// startCluster starts the nodes and creates the queues of the clients. When it returns, the sink is
+// registered, and must mirror every record that is pushed from then on.
 func (sim *simulation) startCluster() {
 	s := sim.setup
 	sim.faultLog.printf("start=%s backlog=%t tables=%t; the bucket fails for %s with status %d",
@@ -55,7 +56,7 @@ func (sim *simulation) startCluster() {
 func (sim *simulation) addSinkAfterBacklog() {
 	g := sim.newGenerator(setupStream, 1)
 	for n := range queues {
-		const firstBatch = 1_000_000 * queues // no client gets this far
+		const firstBatch = 1_000_000 * queues // higher than any client's batch number
 		sim.history.pushUntilAcked(newBatch(g, 0, firstBatch+n))
 	}
 	if sim.setup.start == "latest" {

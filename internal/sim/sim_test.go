@@ -29,7 +29,7 @@ const faultTime = 150 * time.Second
 //   - SIM_FAULTS lists the kinds of faults to inject (see faults.go). A kind that is listed twice
 //     is twice as likely.
 //   - SIM_CONSUMERS=false leaves out the consumers.
-//   - SIM_REPORT=true prints the report of a failure also for a seed that passes.
+//   - SIM_REPORT=true prints the detailed report even if the seed passes.
 func TestSim(t *testing.T) {
 	withConsumers := os.Getenv("SIM_CONSUMERS") != "false"
 	chosen, err := parseFaultMix(cmp.Or(os.Getenv("SIM_FAULTS"), defaultFaultMix))
@@ -90,7 +90,8 @@ func TestTakeoversWhileTablesArePublished(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// A run has about 100; how many windows share a version depends on the order of goroutines.
+	// A run publishes about 100 versions. The number varies, because the order of goroutines
+	// decides how many windows share a version.
 	if counts := run(t, 1, chosen, false); counts["table versions"] < 30 {
 		t.Errorf("too few versions: %v", counts)
 	}

@@ -28,7 +28,7 @@ type simulation struct {
 	machines [nodes]*machine
 	history  *history
 
-	lastPreview atomic.Pointer[process] // the node that last encoded a window of aheadQueue ahead
+	lastPreview atomic.Pointer[process] // the last node to encode a window of aheadQueue before its intent
 
 	hasSink atomic.Bool // nodes that start now run a sink
 
@@ -65,8 +65,8 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	return sim
 }
 
-// hasTables reports whether the sinks write Parquet and publish Iceberg tables. That needs a bucket
-// that can be read, which only odd seeds have.
+// hasTables reports whether the sinks write Parquet and publish Iceberg tables. Tables need a
+// readable bucket, and with an even seed the bucket appears empty (see resetBucket).
 func (sim *simulation) hasTables() bool { return sim.seed%2 == 1 }
 
 // anyNode returns the process of a random node, or nil if that node is not serving. The seed does

@@ -23,8 +23,8 @@ type stateDigest struct {
 	node int
 }
 
-// watch polls all nodes until ctx ends. They apply a raft entry at the same simulated instant, so
-// most samples can be compared.
+// watch polls all nodes until ctx ends. All nodes apply a raft entry at the same simulated instant,
+// so most samples have the same raft index and can be compared.
 func (s *stateChecker) watch(ctx context.Context, sim *simulation) {
 	for ctx.Err() == nil {
 		for _, m := range sim.machines {

@@ -15,16 +15,17 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// hintRepairTime is how long a table's hint may name an older version after the bucket has executed
-// a delayed PUT. The table's owner checks the hint two minutes after publishing its last version.
+// hintRepairTime is how long a table's hint (the file version-hint.text) may name an older version
+// after the bucket has executed a delayed PUT. The table's owner checks the hint two minutes after
+// publishing its last version.
 const hintRepairTime = 2*time.Minute + settleTime
 
 // checkTables checks the Iceberg tables, and returns the versions that their hints name.
 //
 // Two places name a table's current version. The catalog and the status use the table's KV entry,
 // which must be up to date as soon as the status shows no lag. Readers without the catalog use the
-// hint. A former owner can set the hint back, and the status does not show that (docs/DESIGN.md,
-// "Iceberg tables").
+// hint. A late PUT from a former owner can set the hint back to an older version, and the status
+// does not show that (docs/DESIGN.md, "Iceberg tables").
 func (sim *simulation) checkTables() map[string]tabletest.Head {
 	if !sim.hasTables() {
 		return nil
@@ -45,7 +46,8 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 		if heads[queue].Records >= sim.lakeRecords(queue) {
 			continue
 		}
-		// A publisher that sets the hint back itself notices that, and repairs it in its next step.
+		// If the current owner has set the hint back, it notices and repairs the hint in its next
+		// step.
 		limit := settleTime
 		puts := sim.hintPuts(queue)
 		if len(puts) > 0 && wasDelayed(puts[len(puts)-1]) {
@@ -68,8 +70,8 @@ func (sim *simulation) checkTables() map[string]tabletest.Head {
 	return heads
 }
 
-// readHeads checks that every snapshot that was ever written holds exactly the windows up to some
-// k, and returns the versions that the hints name.
+// readHeads returns the version that each table's hint names. It also checks that every snapshot
+// ever written holds exactly the windows 1 to k, for some k.
 func (sim *simulation) readHeads() map[string]tabletest.Head {
 	heads, err := tabletest.Check(sim.s3)
 	if err != nil {
@@ -112,8 +114,8 @@ func (sim *simulation) findUnsettledQueue() (queue string, found bool) {
 			}
 		}
 	}
-	// A node reports the lease holder that it saw last, so all three nodes may report that another
-	// node holds the queue. Require that some node owns the queue.
+	// A node reports the lease holder that it saw last, so all three nodes may report a queue as
+	// held by another node. Such a queue is settled only if some node reports owning it.
 	for _, name := range held {
 		if !owned[name] {
 			return name, true
@@ -188,7 +190,7 @@ func (m *machine) tableEntry(queue string) (table sinkapi.Table) {
 	return table
 }
 
-// hintPuts returns the PUTs of a table's hint that took effect, in that order.
+// hintPuts returns the PUTs of a table's hint that took effect, in the order in which they did so.
 func (sim *simulation) hintPuts(queue string) []fakes3.Request {
 	key := sinkapi.TableRoot("queen", record.DefaultTenant, queue) + "/metadata/version-hint.text"
 	puts := slices.DeleteFunc(sim.s3.Requests(), func(r fakes3.Request) bool {
