@@ -1,7 +1,7 @@
 // Package committest is an in-memory key-value store that executes batches as the broker does: a
 // batch is atomic, versions are unique and increasing, a required operation that fails rolls
 // everything back, and entries expire on a clock that the test sets. Faults are scripted per batch.
-// It is not a broker: it has no log and no tenants. Package commit is tested with it.
+// Unlike a broker, the store has no log and no tenants. The tests of package commit use it.
 package committest
 
 import (
@@ -303,8 +303,8 @@ func (k *KV) applyMultiKey(op sinkapi.Op, r *sinkapi.Result) {
 	}
 }
 
-// mustBeValid panics on what the broker would reject as a bad request: such a batch is a bug in the
-// code under test.
+// mustBeValid panics if the broker would reject the batch as a bad request. Such a batch is a bug
+// in the code under test.
 func mustBeValid(ops []sinkapi.Op) {
 	written := map[string]bool{}
 	for _, op := range ops {

@@ -7,7 +7,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// render shows a batch and its response, one line per operation, keys by their last part.
+// render formats a batch and its response, with one line per operation. Each key is shortened to
+// the part after its last colon.
 func render(ops []sinkapi.Op, results []sinkapi.Result, conflict *sinkapi.Conflict, err error) string {
 	var b strings.Builder
 	for i, op := range ops {

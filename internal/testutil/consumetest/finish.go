@@ -9,8 +9,8 @@ const maxViolations = 20
 
 // Report is the result of a Workload.
 type Report struct {
-	Violations []string            // the first few
-	Records    map[string]int      // by queue: how many the lake must have, or report as lost
+	Violations []string            // at most maxViolations
+	Records    map[string]int      // by queue: how many records the lake must have, or report as lost
 	Partitions map[string][]string // by queue
 	Counts     map[string]int      // what happened, and how often
 }
@@ -22,7 +22,7 @@ func (w *Workload) Finish() Report {
 	w.finishing.Store(true)
 	w.producers.Wait()
 	inputs := w.pushLastMessages()
-	w.eventually(func() (done bool) { // checkPartition reports what is left
+	w.eventually(func() (done bool) { // after a timeout, checkPartition reports what is left
 		h.locked(func() {
 			done = true
 			for at, payloads := range inputs {
@@ -62,8 +62,8 @@ func (w *Workload) Finish() Report {
 	return report
 }
 
-// pushLastMessages adds a message to each partition, so that its last ack has a known outcome. It
-// returns the payloads of all partitions.
+// pushLastMessages adds a message to each partition, so that the partition's last ack is sent after
+// the faults and has a known outcome. It returns the payloads of all partitions.
 func (w *Workload) pushLastMessages() map[partitionKey][]string {
 	inputs := map[partitionKey][]string{}
 	for _, queue := range inputQueues {
@@ -88,7 +88,7 @@ func (w *Workload) pushLastMessages() map[partitionKey][]string {
 	return inputs
 }
 
-// fetchUntil repeats a fetch until it is complete, because a follower may be behind.
+// fetchUntil repeats a fetch until complete returns true, because a follower may be behind.
 func (w *Workload) fetchUntil(at partitionKey, complete func([]string, int) bool) (payloads []string, start int) {
 	w.eventually(func() bool {
 		payloads, start = w.fetch(at)
@@ -97,7 +97,7 @@ func (w *Workload) fetchUntil(at partitionKey, complete func([]string, int) bool
 	return payloads, start
 }
 
-// fetch returns the payloads of a partition, and the offset of the first.
+// fetch returns the payloads of a partition, and the offset of the first payload.
 func (w *Workload) fetch(at partitionKey) (payloads []string, start int) {
 	for {
 		var response struct {

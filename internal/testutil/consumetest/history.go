@@ -35,7 +35,7 @@ type delivery struct {
 	lease            string
 	messages         []message
 	called, returned instant
-	ackSent          int // seq of its first ack; 0 if there was none
+	ackSent          int // seq of the first ack for this delivery; 0 if there was none
 }
 
 // mayPrecede reports whether d's lease may have ended before other's lease began.
@@ -47,7 +47,7 @@ func (d *delivery) mayPrecede(other *delivery) bool {
 // unknown outcome, so the position has an upper bound (attempted) and a lower bound (confirmed).
 type cursor struct {
 	attempted  int64       // no ack was sent that could complete this offset or a higher one
-	confirmed  []confirmed // increasing in both fields
+	confirmed  []confirmed // both seq and end increase along the slice
 	deliveries []*delivery
 }
 
@@ -57,7 +57,7 @@ type confirmed struct {
 	end int64
 }
 
-// confirmedAt returns the end of what was known to be completed at seq.
+// confirmedAt returns the offset below which all messages were known to be completed at seq.
 func (c *cursor) confirmedAt(seq int) int64 {
 	for _, known := range slices.Backward(c.confirmed) {
 		if known.seq <= seq {
@@ -101,7 +101,7 @@ func newHistory(now func() time.Time) *history {
 	}
 }
 
-// locked runs do, which may use the fields of h and the methods that need the lock.
+// locked runs do while holding h.mu.
 func (h *history) locked(do func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -171,7 +171,7 @@ func (h *history) addDelivery(d *delivery) {
 	h.counts["messages delivered"] += len(d.messages)
 }
 
-// beginAck records that an ack is about to be sent, which may complete the offsets below end.
+// beginAck records that an ack is about to be sent. The ack may complete the offsets below end.
 func (h *history) beginAck(d *delivery, end int64) {
 	h.locked(func() {
 		h.seq++
@@ -191,13 +191,13 @@ func (h *history) confirm(key cursorKey, end int64) {
 	})
 }
 
-// addNack records that a message may have become a dead letter or, if known is set, that it
-// certainly has.
+// addNack records that a message may have become a dead letter. If known is set, the message has
+// certainly become one.
 func (h *history) addNack(key letterKey, known bool) {
 	h.locked(func() { h.letters[key] = h.letters[key] || known })
 }
 
-// checkPartition compares what each group got from a partition with its payloads.
+// checkPartition compares the payloads of a partition with what the groups received and completed.
 func (h *history) checkPartition(at partitionKey, payloads []string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -228,8 +228,8 @@ func (h *history) checkLetters(letters []letterKey) {
 	checkAtMostOnce(h, "dead letter", h.letters, letters)
 }
 
-// checkAtMostOnce checks that every key in found was requested and occurs only once, and that found
-// has every key whose request was acknowledged (true in requested).
+// checkAtMostOnce checks that every key in found was requested, and occurs only once. A key that is
+// true in requested was acknowledged, and must be in found.
 func checkAtMostOnce[K comparable](h *history, kind string, requested map[K]bool, found []K) {
 	rest := maps.Clone(requested)
 	for _, key := range found {

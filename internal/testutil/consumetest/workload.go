@@ -3,12 +3,13 @@
 //
 //   - each group receives every acknowledged push, in partition order;
 //   - no partition has two live leases in a group;
-//   - an acknowledged ack is never undone;
+//   - an ack that the broker has confirmed is never undone;
 //   - a transaction that acks and pushes takes effect exactly once;
 //   - an acknowledged timer fires once, and an acknowledged dead letter exists once;
 //   - completedRetentionSeconds removes nothing that a group has not completed.
 //
-// This file has the clients, history.go the checks while they run, and finish.go those at the end.
+// This file has the clients. history.go has the checks during the run, and finish.go has the final
+// checks.
 package consumetest
 
 import (
@@ -25,8 +26,8 @@ import (
 // The queues of the workload.
 const (
 	JobsQueue    = "jobs"    // gets pushes and timers
-	TrimmedQueue = "trimmed" // gets pushes, and removes the completed ones
-	ResultsQueue = "results" // gets a copy of each message of the other two, by a transaction
+	TrimmedQueue = "trimmed" // gets pushes; retention removes the completed messages
+	ResultsQueue = "results" // transactions copy each message of the other two queues here
 )
 
 const (
@@ -46,7 +47,8 @@ var (
 // Options connect a Workload to a cluster.
 type Options struct {
 	// Do sends a request to a random node, once. It returns an error if the request was rejected
-	// because of a fault, or if its outcome is unknown. It must allow for a long poll of 2 s.
+	// because of a fault, or if its outcome is unknown. Its timeout must allow for a long poll of 2
+	// s.
 	Do   func(method, path string, body []byte) (status int, response []byte, err error)
 	Now  func() time.Time
 	Seed uint64
@@ -74,7 +76,7 @@ func Start(opts Options) *Workload {
 	seeds := rand.New(rand.NewPCG(opts.Seed, 0))
 	newRand := func() *rand.Rand { return rand.New(rand.NewPCG(opts.Seed, seeds.Uint64())) }
 	for _, queue := range inputQueues {
-		// The dedup window runs on the log's clock, and must outlast its steps.
+		// The dedup window uses the log clock, so it must be longer than any step of that clock.
 		options := object{"dedupWindowSeconds": 1_000_000, "retryLimit": 1}
 		if queue == TrimmedQueue {
 			options["retentionEnabled"] = true
@@ -97,11 +99,12 @@ func Start(opts Options) *Workload {
 
 type object = map[string]any
 
-// try sends a request once. If it succeeds, try decodes the response into out, unless that is nil.
+// try sends a request once. If the request succeeds and out is not nil, try decodes the response
+// into out.
 func (w *Workload) try(method, path string, in, out any) bool {
 	var body []byte
 	if in != nil {
-		body, _ = json.Marshal(in) // maps of strings and numbers
+		body, _ = json.Marshal(in) // maps of strings and numbers always encode
 	}
 	status, response, err := w.opts.Do(method, path, body)
 	if err != nil {
@@ -168,8 +171,8 @@ func (w *Workload) push(at partitionKey, count int) {
 	}
 }
 
-// schedule tries once to schedule a timer. Its message has no transaction ID, so deduplication
-// cannot hide that it fires twice.
+// schedule tries once to schedule a timer. The timer's message has no transaction ID, so
+// deduplication cannot hide a timer that fires twice.
 func (w *Workload) schedule(delay time.Duration) (key string, ok bool) {
 	h := w.history
 	key = fmt.Sprint("timer-", h.tick().seq)
@@ -202,10 +205,11 @@ func popPath(queue, group string) string {
 func (w *Workload) consume(ctx context.Context, r *rand.Rand, queue, group string) {
 	for ctx.Err() == nil {
 		deliveries := w.pop(r, queue, group)
-		time.Sleep(randomDuration(r, retryDelay)) // meanwhile, the other consumer must not get them
+		// Hold the lease for a while. The other consumer must not get these messages meanwhile.
+		time.Sleep(randomDuration(r, retryDelay))
 		for _, d := range deliveries {
 			switch {
-			case !w.finishing.Load() && r.IntN(40) == 0: // the lease expires
+			case !w.finishing.Load() && r.IntN(40) == 0: // do nothing, so that the lease expires
 			case group == forwardGroup:
 				w.forward(r, d)
 			default:
@@ -291,7 +295,8 @@ func (w *Workload) forward(r *rand.Rand, d *delivery) {
 	}
 	end := d.messages[len(d.messages)-1].Offset + 1
 	w.history.beginAck(d, end)
-	for again := true; again; again = r.IntN(8) == 0 { // as if the response had been lost
+	// Sometimes repeat the transaction, as if the response had been lost.
+	for again := true; again; again = r.IntN(8) == 0 {
 		var response struct{ Success bool }
 		w.call("POST", "/api/v1/transaction", object{"operations": operations}, &response)
 		if response.Success {

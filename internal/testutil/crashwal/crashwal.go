@@ -2,10 +2,10 @@
 // for every byte and every directory entry whether it was synced, and CrashClone returns the disk
 // that a machine would find after a power cut.
 //
-// It is for tests of the raft log within one process (the broker's simulation): there are no files
-// and no fsync, and a crash can come at any moment. It gives the same durability guarantees as
-// raft-wal's fs package and broker/raftlog's meta file. It does not simulate read errors or a full
-// disk.
+// The disk is for tests that run the raft log within one process, such as the broker's simulation.
+// There are no files and no fsync, and a crash can come at any moment. The disk gives the same
+// durability guarantees as raft-wal's fs package and broker/raftlog's meta file. It does not
+// simulate read errors or a full disk.
 //
 // Read FS, then CrashClone.
 package crashwal
@@ -79,7 +79,7 @@ var (
 )
 
 // New returns an empty disk. hook, if not nil, is called at every crash point, by the goroutine
-// that changes the disk. No lock is held, so it may call CrashClone.
+// that changes the disk. No lock is held, so hook may call CrashClone.
 func New(hook func(Event)) *FS {
 	return &FS{hook: hook, live: make(map[string]*file), synced: make(map[string]*file), meta: newMeta()}
 }
@@ -97,7 +97,7 @@ func Open(disk *FS) (*wal.WAL, error) {
 	return w, nil
 }
 
-// file is one file's bytes. All of it is guarded by FS.mu.
+// file is one file's bytes. All fields are guarded by FS.mu.
 type file struct {
 	data   []byte   // what a reader sees
 	synced []byte   // what survives a crash
@@ -116,7 +116,7 @@ func (f *file) sync() {
 	f.dirty = nil
 }
 
-// mutate runs one change between its two events.
+// mutate runs change, and calls the hook before and after it.
 func (d *FS) mutate(op Op, name string, change func() error) error {
 	d.emit(Event{Op: op, Name: name})
 	d.mu.Lock()
@@ -253,7 +253,7 @@ func (r *reader) ReadAt(b []byte, off int64) (int, error) {
 type writer struct {
 	reader
 	name    string
-	created bool // from Create: the first Sync makes the directory durable too
+	created bool // the handle comes from Create, so its first Sync also syncs the directory
 }
 
 func (w *writer) WriteAt(b []byte, off int64) (int, error) {
@@ -288,7 +288,7 @@ const sectorSize = 512
 
 // CrashClone returns the disk as a crash at this point would leave it. Durable data survives. Each
 // unsynced name, sector and pending commit survives with the given probability in percent; rng may
-// be nil if that is 0. The clone reports to hook, and d remains usable.
+// be nil if percent is 0. The clone sends its events to hook, and d remains usable.
 func (d *FS) CrashClone(percent int, rng *rand.Rand, hook func(Event)) *FS {
 	keep := func() bool { return percent > 0 && rng.IntN(100) < percent }
 	d.mu.Lock()

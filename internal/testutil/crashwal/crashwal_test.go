@@ -83,8 +83,8 @@ func checkOpen(w *wal.WAL, want ackedState, term int) error {
 	return nil
 }
 
-// runLog stores, votes and truncates, and calls stop at every crash point,
-// with all that was acknowledged so far.
+// runLog appends entries, stores votes and truncates the log. At every crash point, it calls stop
+// with everything that was acknowledged so far.
 func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 	t.Helper()
 	var mu sync.Mutex // the log creates its next segment in a goroutine of its own
@@ -120,12 +120,12 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 		must(w.StoreLogs(batch))
 		update(func() { ack.last, ack.first = next-1, max(ack.first, 1) })
 		switch round % 10 {
-		case 7: // from the front, as after a snapshot
+		case 7: // delete the oldest entries, as after a snapshot
 			to := ack.first + (next-ack.first)/2
 			update(func() { ack.deleteBefore = to + 1 })
 			must(w.DeleteRange(ack.first, to))
 			update(func() { ack.first, ack.deleteBefore = to+1, 0 })
-		case 4: // from the back, as after a conflict
+		case 4: // delete the newest entries, as after a conflict
 			update(func() { ack.deleteFrom = next - 2 })
 			must(w.DeleteRange(next-2, next-1))
 			next -= 2
@@ -139,9 +139,11 @@ func runLog(t *testing.T, stop func(disk *FS, want ackedState, at Event)) {
 }
 
 // Entries acknowledged by StoreLogs survive a crash at any moment, whatever unsynced data the disk
-// kept, and the log accepts new entries. There is one exception, caused by raft-wal (v0.4.2) and
-// not by the disk: after a stop between the sync that fills a file and the commit of the next one,
-// the log rejects every append. broker/raftlog repairs that when it opens the log.
+// kept, and the log then accepts new entries.
+//
+// There is one exception, caused by raft-wal (v0.4.2). When a file is full, raft-wal syncs it, and
+// then commits the next file to the meta store. After a crash between those two steps, the log
+// rejects every append. broker/raftlog repairs that when it opens the log.
 func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	ops := make(map[Op]int)
@@ -149,7 +151,7 @@ func TestAcknowledgedEntriesSurvive(t *testing.T) {
 	runLog(t, func(disk *FS, want ackedState, at Event) {
 		ops[at.Op]++
 		if at.Done && at.Op == Write {
-			return // the same disk as before the sync that follows
+			return // the event before the next sync has the same disk, and is tested
 		}
 		for _, percent := range []int{0, 50, 95} {
 			n++
@@ -209,7 +211,7 @@ func appendAndCrash(disk *FS) error {
 }
 
 // The simulated disk loses exactly what was not made durable. On a disk that never loses anything,
-// the test above would always pass.
+// TestAcknowledgedEntriesSurvive would always pass.
 func TestOnlySyncedDataSurvives(t *testing.T) {
 	disk := New(nil)
 	lost := func(name string) bool {
@@ -288,7 +290,8 @@ func TestDeleteIsDurable(t *testing.T) {
 	}
 }
 
-// Without the sync, acknowledged entries are missing. This shows that the test above can fail.
+// checkLog must fail for a disk that was cloned before the last entry was stored. This shows that
+// TestAcknowledgedEntriesSurvive can fail.
 func TestCheckLogDetectsLostEntry(t *testing.T) {
 	disk := New(nil)
 	w, err := Open(disk)

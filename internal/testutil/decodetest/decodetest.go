@@ -1,5 +1,5 @@
-// Package decodetest reads data objects back for the tests of the encoders, with the strict readers
-// of package lake. They accept only what docs/reference/formats.md section 7 allows.
+// Package decodetest reads data objects back, for the tests of the encoders. It uses the strict
+// readers of package lake, which accept only what docs/reference/formats.md section 7 allows.
 package decodetest
 
 import (

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// Transcript lists requests as "op key status" with the named headers. Consecutive parts are sorted
-// by number, in place.
+// Transcript lists requests as "op key status" with the named headers. It first sorts consecutive
+// multipart_part requests by part number, which modifies reqs.
 func Transcript(reqs []Request, headers ...string) string {
 	var out strings.Builder
 	slices.SortStableFunc(reqs, func(a, b Request) int {
@@ -45,8 +45,8 @@ func SHA256(data []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Pattern returns n deterministic pseudo-random bytes. It shares no memory, and the race detector
-// would make it twenty times slower.
+// Pattern returns n deterministic pseudo-random bytes. The race detector is off for this function,
+// because it would be twenty times slower and touches no shared memory.
 //
 //go:norace
 func Pattern(n int) []byte {

@@ -16,7 +16,7 @@ import (
 
 // Request is one request as it arrived.
 type Request struct {
-	Seq    int    // from 1
+	Seq    int    // order of arrival, starting at 1
 	Op     string // put, get, head, list, delete, multipart_create, multipart_part, multipart_complete, multipart_abort
 	Method string
 	Host   string
@@ -24,10 +24,10 @@ type Request struct {
 	Key    string
 	Query  url.Values
 	Header http.Header
-	Bytes  int64  // of the body that was read
-	SHA256 string // of the body that was read, hex; "" while it is not read
-	Body   []byte // of requests other than put and multipart_part
-	Status int    // of the response; 0 = none was sent
+	Bytes  int64  // how much of the body was read
+	SHA256 string // hash of the body that was read, in hex; "" until the body is read
+	Body   []byte // not kept for put and multipart_part
+	Status int    // status of the response; 0 = none was sent
 
 	Arrived  time.Time
 	Executed time.Time // when the operation took effect; zero if it did not
@@ -45,8 +45,8 @@ const (
 	MidResponse                    // after half of the response's body
 )
 
-// Rule changes the responses to some requests. The first rule that matches a request and is not
-// used up acts on it.
+// Rule changes the responses to some requests. A request follows the first matching rule that is
+// not used up.
 type Rule struct {
 	Op        string // "" = any
 	Key       string // path.Match pattern over the whole key or its last segment; "" = any
@@ -55,16 +55,16 @@ type Rule struct {
 	Times     int    // then apply this many times; 0 = always
 	SkipEvery int    // ignore every nth matching request; 0 = none
 
-	Delay      time.Duration   // before anything else
-	Hold       <-chan struct{} // wait for it after the body was read; nil = do not wait
-	Stall      <-chan struct{} // read half of the body, then wait for it; nil = do not
+	Delay      time.Duration   // wait this long before doing anything else
+	Hold       <-chan struct{} // if set, read the body, then wait for this channel
+	Stall      <-chan struct{} // if set, read half of the body, then wait for this channel
 	Disconnect DisconnectPoint
-	// Trickle sends the response body byte by byte, with this delay before each.
+	// Trickle sends the response body byte by byte, with this delay before each byte.
 	Trickle time.Duration
 	// Status, if not 0, is returned with Body and Header instead of the real response. The
 	// operation then takes effect only if Apply is set.
 	Status int
-	Code   string // makes Body an S3 error document
+	Code   string // if set, the response is an S3 error with this code, and Body is its message
 	Body   string
 	Header http.Header
 	Apply  bool

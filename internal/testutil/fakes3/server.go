@@ -1,11 +1,13 @@
-// Package fakes3 is a scripted S3 server for tests: objects in memory, every request recorded, and
-// rules that delay, hold, interrupt or replace any response.
+// Package fakes3 is a scripted S3 server for tests. It keeps objects in memory and records every
+// request. Rules can delay, hold, interrupt or replace any response.
 //
-// It listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext), so the real AWS SDK
-// runs against it inside testing/synctest, where ten minutes of backoff take no time. It speaks
-// PUT, GET, HEAD, LIST v2 and multipart, of one bucket in path style, and checks signatures when it
-// is given a secret (sigv4.go). It is not a real store: it keeps nothing on disk and has no
-// versions or permissions. script.go has the rules, handle.go the operations.
+// The server listens on TCP and on net.Pipe (Dial fits http.Transport.DialContext). Over a pipe,
+// the real AWS SDK can run inside testing/synctest, where ten minutes of backoff take no time.
+//
+// The server has one bucket, addressed in path style, and supports PUT, GET, HEAD, LIST v2 and
+// multipart uploads. If it is given a secret, it checks signatures (sigv4.go). It keeps nothing on
+// disk, and has no versions or permissions. script.go has the rules, and handle.go has the
+// operations.
 package fakes3
 
 import (
@@ -24,7 +26,7 @@ type Options struct {
 	// Now, if set, is the server's clock. It sets the Date header, and requests with a skew above
 	// 15 minutes are rejected.
 	Now func() time.Time
-	// Proxy changes a request before its signature is checked, as a front end in between would.
+	// Proxy changes a request before its signature is checked, as a reverse proxy would.
 	Proxy func(r *http.Request)
 	// DenyMissingKeys returns 403 for a key that does not exist, as AWS does when the access key
 	// lacks s3:ListBucket.

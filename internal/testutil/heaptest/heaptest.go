@@ -3,7 +3,8 @@ package heaptest
 
 import "runtime"
 
-// Live returns the bytes in use after collections that also empty all pools.
+// Live returns the bytes in use on the heap. It first runs three garbage collections, which also
+// empty every sync.Pool.
 func Live() int64 {
 	for range 3 {
 		runtime.GC()

@@ -24,8 +24,8 @@ func Flip(b []byte, bit uint32) []byte {
 }
 
 // Bounded runs a decoder, and fails the test if the decoder allocates more than `times` bytes per
-// byte of input, plus 128 KiB. Allocations of other goroutines are counted too, so the best of up
-// to three runs is used.
+// byte of input, plus 128 KiB. Allocations of other goroutines are counted too, so a run that
+// exceeds the limit is repeated up to twice.
 func Bounded(t testing.TB, input, times int, decode func()) {
 	t.Helper()
 	limit := uint64(times)*uint64(input) + slack

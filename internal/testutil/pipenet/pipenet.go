@@ -2,10 +2,9 @@
 // one process, also inside of a testing/synctest bubble, where sockets do not work.
 //
 // A cut link loses nothing and reports nothing. A write waits until the link heals, its deadline
-// passes or the stream is closed; a dial waits until its context ends. The end of a stream does not
-// cross a cut link either: the other side learns of a Close when the link heals. That is what a
-// partition looks like to a program. There is no delay, loss or reordering, since streams have
-// none.
+// passes or the stream is closed; a dial waits until its context ends. The other side also learns
+// of a Close only when the link heals. That is what a network partition looks like to a program.
+// The network does not delay, lose or reorder data in any other way.
 package pipenet
 
 import (
@@ -23,7 +22,7 @@ type Net struct {
 	listeners    map[string]*listener
 	cut          map[[2]string]bool
 	conns        map[*conn]bool
-	pendingClose map[*conn]bool // closed while their link was cut: the other side does not know
+	pendingClose map[*conn]bool // streams that were closed on a cut link; the other side does not know yet
 	changed      chan struct{}  // closed at each change of a link
 }
 

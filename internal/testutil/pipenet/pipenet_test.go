@@ -14,8 +14,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestCutLinkBlocksWritesAndClose checks that data written on a cut link, and the end of a stream,
-// arrive when the link is restored. Close returns immediately.
+// TestCutLinkBlocksWritesAndClose checks that a write on a cut link blocks until its deadline.
+// Close returns immediately, but the other end sees the close only when the link heals.
 func TestCutLinkBlocksWritesAndClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n Net

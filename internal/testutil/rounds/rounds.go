@@ -1,6 +1,6 @@
-// Package rounds scales the iteration counts of tests: enough to hit rare cases by default, and
-// each kind of case once with -short. `make test` and the race targets use -short, and `make
-// test-long` does not.
+// Package rounds scales the iteration counts of tests. By default, a test runs enough rounds to hit
+// rare cases. With -short, it runs just enough to cover each kind of case once. `make test` and the
+// race targets use -short, and `make test-long` does not.
 package rounds
 
 import "testing"

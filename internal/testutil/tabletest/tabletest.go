@@ -37,7 +37,8 @@ func (d Dir) Keys() (keys []string) {
 		if err == nil && !entry.IsDir() {
 			keys = append(keys, key)
 		}
-		return nil // temporary files of the server come and go
+		// Ignore errors, because the server's temporary files may vanish during the walk.
+		return nil
 	})
 	return keys
 }
@@ -48,7 +49,7 @@ func (d Dir) Object(key string) ([]byte, bool) {
 	return data, err == nil
 }
 
-// Head is the version of a table that its hint names.
+// Head is the version of a table that the file version-hint.text names.
 type Head struct {
 	Version int64
 	K       uint64
@@ -56,8 +57,9 @@ type Head struct {
 }
 
 // Check checks all tables, and returns their heads by queue. Every snapshot of every metadata file
-// must list exactly the objects of the windows up to its queen.k, each once. Windows that are not
-// Parquet, that span days, or whose day was dropped must be left out.
+// must list exactly the objects of the windows 1 to k, each object once, where k is the snapshot's
+// property queen.k. A window must be left out if it is not Parquet, if it spans two days, or if its
+// day was dropped.
 func Check(b Bucket) (map[string]Head, error) {
 	c := checker{bucket: b, checked: map[string]bool{}, windows: map[string]*window{}, entries: map[string][]entry{}}
 	heads := map[string]Head{}
@@ -85,7 +87,7 @@ func Check(b Bucket) (map[string]Head, error) {
 
 type checker struct {
 	bucket  Bucket
-	checked map[string]bool    // snapshots, as text
+	checked map[string]bool    // the snapshots that were checked already, formatted as text
 	windows map[string]*window // by key; nil if there is no such manifest
 	entries map[string][]entry // by the URL of a manifest file
 }
@@ -106,7 +108,7 @@ type window struct {
 	}
 }
 
-// The fields that are read.
+// These schemas have only the fields that the checks read.
 var (
 	listSchema = avro.MustParse(`{"type":"record","name":"manifest_file","fields":[
 		{"name":"manifest_path","type":"string"},{"name":"manifest_length","type":"long"}]}`)
@@ -207,7 +209,8 @@ func (c checker) checkSnapshot(s snapshot, windows string) error {
 	return nil
 }
 
-// checkObjects compares the objects of a manifest list with want, which it empties.
+// checkObjects compares the objects of a manifest list with want, and removes each matching object
+// from want.
 func (c checker) checkObjects(list string, want map[string]object) error {
 	type manifest struct {
 		Path   string `avro:"manifest_path"`
