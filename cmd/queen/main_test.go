@@ -140,7 +140,7 @@ func TestInvalidSettingFailsStartup(t *testing.T) {
 	}
 	want := " ERROR boot: FATAL: QUEEN_S3_EMBEDDED=true: QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. " +
 		"It is how long a window may stay open; " +
-		"the lag SLO is about this plus the safe lag\n"
+		"the lake trails the log by about this long\n"
 	if !strings.HasSuffix(string(text), want) || strings.Count(string(text), "\n") != 1 {
 		t.Errorf("%s", text)
 	}

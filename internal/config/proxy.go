@@ -48,12 +48,12 @@ func proxySettings() []Setting {
 		{
 			Env: "QUEEN_PROXY_SHARED_HOSTS", Scope: Broker,
 			Purpose: "the comma-separated host names or IP addresses on which the API key selects the cluster; " +
-				"on any other host, the first label of its name does",
+				"on any other host, the first label of the host name selects the cluster",
 			parse: parseSharedHosts,
 		},
 		{
 			Env: "QUEEN_PROXY_TENANT_HEADER", Scope: Broker, Kind: Boolean, Default: "true",
-			Purpose: "whether each cluster has its own queues; if false, all API keys reach the default tenant's",
+			Purpose: "whether each cluster has its own queues; if false, all use the default tenant's queues",
 			parse:   parseProxyField(func(p *Proxy) any { return &p.TenantHeader }),
 		},
 		{

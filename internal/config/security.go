@@ -78,7 +78,8 @@ func securitySettings() []Setting {
 		{
 			Env: "QUEEN_ALLOWED_HOSTS", Scope: Broker,
 			Purpose: "the comma-separated host names, besides localhost, that a node without authentication " +
-				"accepts; if unset, any is accepted, except on a loopback address or with an Origin header",
+				"accepts; if unset, the host is checked only when the node listens on a loopback address " +
+				"or the request has an Origin header",
 			parse: parseAllowedHosts,
 		},
 		{

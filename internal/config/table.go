@@ -450,7 +450,7 @@ func outputSettings() []Setting {
 		{
 			Env: "QUEEN_S3_MAX_WINDOW_MS", Scope: PerSink, Kind: Number, Default: "300000", Min: 100,
 			Max: 86_400_000, Unit: ms,
-			Purpose: "how long a window may stay open; the lag SLO is about this plus the safe lag",
+			Purpose: "how long a window may stay open; the lake trails the log by about this long",
 			field:   func(c *Config) any { return &c.Sink.MaxWindow },
 		},
 	}
@@ -465,7 +465,7 @@ func nodeSettings() []Setting {
 		},
 		{
 			Env: "QUEEN_S3_FETCH_CONCURRENCY", Scope: Node, Kind: Number, Default: "4", Min: 1, Max: 256, Unit: 1,
-			Purpose: "how many cores read and compress one window, at most; the throttle for a backfill",
+			Purpose: "how many cores may read and compress one window; lower it to slow down a backfill",
 			field:   func(c *Config) any { return &c.Sink.FetchConcurrency },
 		},
 		{

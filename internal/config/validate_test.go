@@ -18,7 +18,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 	for _, c := range []struct{ env, want string }{
 		{"QUEEN_S3_MAX_WINDOW_MS=50",
 			sink + "QUEEN_S3_MAX_WINDOW_MS=50 is outside 100..=86400000. It is how long a window may stay open; " +
-				"the lag SLO is about this plus the safe lag"},
+				"the lake trails the log by about this long"},
 		{"QUEEN_S3_MAX_WINDOW_MS=86400001",
 			sink + "QUEEN_S3_MAX_WINDOW_MS=86400001 is outside 100..=86400000. It is *"},
 		{"QUEEN_S3_TARGET_MB=1e3",

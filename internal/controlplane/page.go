@@ -16,7 +16,7 @@ func (t table[T]) page(s *Store, r *request, fn func(*transaction, *T) error) (n
 	query := r.URL.Query()
 	after := query.Get("after")
 	if after != "" && !isID(after) {
-		return "", CodeInvalid.Errorf("after is %.64q: it must be the next of an earlier response", after)
+		return "", CodeInvalid.Errorf("after is %.64q: use the field next of an earlier response", after)
 	}
 	limit := maxPageRows
 	if query.Has("limit") {
