@@ -47,7 +47,7 @@ const (
 	InvalidLease     Rejection = iota + 1 // the lease is unknown, over, or covers other messages
 	AlreadyCommitted                      // a nack of a message that the group has already finished
 	NotDelivered                          // the group has not received the message
-	Superseded                            // the message will be delivered again with an earlier message of the same call
+	Superseded                            // the message is delivered again with an earlier message of the same call
 	Overloaded                            // too many dead letters at once; the message is delivered again
 
 	// DeadLetterRefused is the result of Ack.NoDeadLetter. The message is delivered again.
