@@ -106,7 +106,7 @@ func checkEndpoint(v string) (string, error) {
 	scheme, rest, ok := strings.Cut(v, "://")
 	scheme = strings.ToLower(scheme)
 	if !ok || (scheme != "http" && scheme != "https") {
-		return "", fmt.Errorf("has no scheme: it starts with http:// or https://")
+		return "", fmt.Errorf("has no scheme: it must start with http:// or https://")
 	}
 	host, path, _ := strings.Cut(rest, "/")
 	if strings.ContainsAny(host, "?#") || strings.ContainsAny(path, "?#") {
@@ -161,7 +161,8 @@ var bucketName = regexp.MustCompile(`^(\w*:)?[\w.-]{1,255}$`)
 func parseBucket(s *Setting, c *Config, _ environment, v string) error {
 	if strings.ContainsFunc(v, func(r rune) bool { return r == '/' || r == '\\' || r <= ' ' || r == 0x7f }) {
 		return fmt.Errorf(
-			"%s=%s is not a bucket name: it has no slash or space. A path inside the bucket goes into QUEEN_S3_PREFIX",
+			"%s=%s is not a bucket name: remove the slash or space. "+
+				"A path inside the bucket goes into QUEEN_S3_PREFIX",
 			s.Env, oneLine(v))
 	}
 	if !bucketName.MatchString(v) || strings.Trim(v, ".") == "" {

@@ -55,7 +55,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_SSE=rot13", sink + "QUEEN_S3_SSE=rot13 is not a mode: AES256 *"},
 		{"QUEEN_S3_CRASH_AT=always", sink + "QUEEN_S3_CRASH_AT=always is not a fault point: never *"},
 		{"QUEEN_S3_ENDPOINT=minio:9000",
-			sink + "QUEEN_S3_ENDPOINT=minio:9000 has no scheme: it starts with http:// or https://. It is *"},
+			sink + "QUEEN_S3_ENDPOINT=minio:9000 has no scheme: it must start with http:// or https://. It is *"},
 		{"QUEEN_S3_ENDPOINT=ftp://minio", sink + "QUEEN_S3_ENDPOINT=ftp://minio has no scheme: *"},
 		{"QUEEN_S3_ENDPOINT=http://", sink + "QUEEN_S3_ENDPOINT=http:// has no host. *"},
 		{"QUEEN_S3_ENDPOINT=http://:9000", sink + "QUEEN_S3_ENDPOINT=http://:9000 has no host. *"},
@@ -68,7 +68,7 @@ func TestInvalidSettingsAreRejected(t *testing.T) {
 		{"QUEEN_S3_ENDPOINT=http://minio:70000", sink + "QUEEN_S3_ENDPOINT=http://minio:70000 has no usable port. *"},
 		{"QUEEN_S3_ENDPOINT=http://mi nio", sink + "QUEEN_S3_ENDPOINT=http://mi nio is not an address. *"},
 		{"QUEEN_S3_BUCKET=lake/raw",
-			sink + "QUEEN_S3_BUCKET=lake/raw is not a bucket name: it has no slash or space. " +
+			sink + "QUEEN_S3_BUCKET=lake/raw is not a bucket name: remove the slash or space. " +
 				"A path inside the bucket goes into QUEEN_S3_PREFIX"},
 		{"QUEEN_S3_BUCKET=my lake", sink + "QUEEN_S3_BUCKET=my lake is not a bucket name: *"},
 		{"QUEEN_S3_PREFIX=//", sink + "QUEEN_S3_PREFIX=// is empty without its slashes. *"},
