@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -382,28 +381,39 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 	return s.finishList(r, list, err)
 }
 
-// changeGroup applies a command to each subscription that the path parameters select: group, and
-// optionally queue and partition. It returns the queues concerned and the sum of their partitions.
-func (s *server) changeGroup(
-	r *http.Request, params []string, message string, change func(subscription) command.Group,
-) (queues []Text, partitions int, err error) {
+// groupCommands returns a command for each subscription that the path parameters select: group, and
+// optionally queue and partition. Each command moves its group back to the group's start.
+func (s *server) groupCommands(r *http.Request, params []string) ([]command.Group, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
 	if err := s.catchUp(ctx); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	subscriptions, err := s.subscriptions(r, params[0])
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	params = append(slices.Clone(params), "", "")
-	queues = []Text{}
+	var commands []command.Group
 	for _, sub := range subscriptions {
-		if cmp.Or(params[1], sub.queue.Name) != sub.queue.Name {
-			continue
+		if cmp.Or(params[1], sub.queue.Name) == sub.queue.Name {
+			commands = append(commands, command.Group{
+				Tenant: sub.queue.Tenant, Queue: sub.queue.Name, Group: sub.Name, Partition: params[2], To: sub.Start,
+			})
 		}
-		cmd := change(sub)
-		cmd.Tenant, cmd.Queue, cmd.Group, cmd.Partition = sub.queue.Tenant, sub.queue.Name, sub.Name, params[2]
+	}
+	return commands, nil
+}
+
+// changeGroups proposes the commands one after the other, and logs each with message. It returns
+// the queues concerned and the sum of their partitions.
+func (s *server) changeGroups(
+	r *http.Request, commands []command.Group, message string,
+) (queues []Text, partitions int, err error) {
+	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
+	defer cancel()
+	queues = []Text{}
+	for _, cmd := range commands {
 		result, err := propose[state.GroupResult](ctx, s, command.KindGroup, cmd.Append(nil))
 		if err != nil {
 			return nil, 0, err
@@ -430,7 +440,7 @@ type DeleteGroupResponse struct {
 // handleDeleteGroup serves DELETE /api/v1/consumer-groups/:group, for all queues or a single queue.
 // With deleteMetadata=false the group is kept, and is moved back to its start: the position of its
 // last seek, or else where it first began.
-func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) (err error) {
+func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, params []string) error {
 	q := parseQuery(r)
 	resp := DeleteGroupResponse{Success: true, ConsumerGroup: Text(params[0])}
 	resp.MetadataDeleted = q.flag("deleteMetadata", true)
@@ -440,59 +450,16 @@ func (s *server) handleDeleteGroup(w http.ResponseWriter, r *http.Request, param
 	if len(params) > 1 {
 		resp.QueueName = new(Text(params[1]))
 	}
-	resp.Queues, resp.DeletedPartitions, err = s.changeGroup(r, params, "consumer group deleted",
-		func(sub subscription) command.Group {
-			return command.Group{Delete: resp.MetadataDeleted, To: sub.Start}
-		})
+	commands, err := s.groupCommands(r, params)
 	if err != nil {
 		return err
 	}
-	return writeJSON(w, http.StatusOK, resp)
-}
-
-// SeekResponse is the body of the routes that move a group.
-type SeekResponse struct {
-	Success           bool    `json:"success"`
-	ConsumerGroup     Text    `json:"consumerGroup"`
-	Queues            []Text  `json:"queues"`
-	NewTimestamp      *string `json:"newTimestamp"` // null: the end
-	RowsUpdated       int     `json:"rowsUpdated"`  // queues
-	PartitionsUpdated int     `json:"partitionsUpdated"`
-	Updated           bool    `json:"updated"`
-}
-
-// handleSeek serves the routes that move a group to a time or to the end: in all its queues
-// (subscription), in one queue, or in one partition.
-func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
-	var timestamp jsontext.Value
-	var toEnd bool
-	body, err := s.decodeBody(w, r,
-		member{name: "timestamp", to: &timestamp},
-		member{name: "subscriptionTimestamp", to: &timestamp},
-		member{name: "toEnd", to: &toEnd})
+	for i := range commands {
+		commands[i].Delete = resp.MetadataDeleted
+	}
+	resp.Queues, resp.DeletedPartitions, err = s.changeGroups(r, commands, "consumer group deleted")
 	if err != nil {
 		return err
-	}
-	// Without toEnd, only a body without any member means the end: a misspelled timestamp must not
-	// skip a backlog.
-	toEnd = toEnd || (len(params) > 1 && !bytes.ContainsRune(body.Text(), ':'))
-	to, ok := parseTimestamp(timestamp)
-	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: true}
-	switch {
-	case toEnd && timestamp.Absent():
-		to = consume.FromNow
-	case toEnd || !ok:
-		return badRequestf(`send either "toEnd":true or a timestamp such as "2026-10-03T06:00:00Z"`)
-	default:
-		to = max(to, 0)
-		resp.NewTimestamp = new(to.ISO())
-	}
-	resp.Queues, resp.PartitionsUpdated, err = s.changeGroup(r, params, "consumer group moved",
-		func(subscription) command.Group { return command.Group{To: to} })
-	resp.RowsUpdated = len(resp.Queues)
-	if err != nil || resp.RowsUpdated == 0 {
-		return cmp.Or[error](err, newError(codeNotFound,
-			"no such consumer group, queue or partition: a group is created by its first pop"))
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

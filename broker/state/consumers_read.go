@@ -64,16 +64,13 @@ const progressPageSize = 256
 func (s *State) ScanProgress(
 	ctx context.Context, tenant [16]byte, id record.QueueID, group string, fn func(Partition, consume.Progress) error,
 ) error {
-	var page []position
+	var page progressPage
 	for from := 0; ; from += progressPageSize {
-		err := s.InTurn(ctx, tenant, func() (err error) {
-			page, err = s.readProgress(page[:0], id, group, from)
-			return err
-		})
-		for i := 0; i < len(page) && err == nil; i++ {
-			err = fn(page[i].partition, page[i].progress)
+		err := s.InTurn(ctx, tenant, func() error { return page.read(s, id, group, from, from+progressPageSize) })
+		for i := 0; i < len(page.positions) && err == nil; i++ {
+			err = fn(page.positions[i].partition, page.positions[i].progress)
 		}
-		if err != nil || len(page) < progressPageSize {
+		if err != nil || len(page.positions) < progressPageSize {
 			return err
 		}
 	}
@@ -85,18 +82,23 @@ type position struct {
 	progress  consume.Progress
 }
 
-// readProgress reads one page of partitions, starting at the index from, and appends the group's
-// position in each partition to page.
-func (s *State) readProgress(page []position, id record.QueueID, group string, from int) ([]position, error) {
-	var view segment.View
+// progressPage has the positions of a group in some partitions, and the log at that moment.
+type progressPage struct {
+	positions []position
+	view      segment.View
+}
+
+// read replaces the page with the partitions whose index is at least from and below end.
+func (page *progressPage) read(s *State, id record.QueueID, group string, from, end int) error {
+	page.positions = page.positions[:0]
 	err := s.Read(func(*Reader) error {
 		q := s.queues[id]
 		if q == nil {
 			return nil
 		}
 		g := q.consumers.Group(group)
-		view = s.segments.View(id)
-		for i := from; i < min(from+progressPageSize, len(q.partitions)); i++ {
+		page.view = s.segments.View(id)
+		for i := from; i < min(end, len(q.partitions)); i++ {
 			p := q.partitions[i].Partition
 			progress := consume.Progress{Next: p.Start}
 			if g != nil {
@@ -107,14 +109,14 @@ func (s *State) readProgress(page []position, id record.QueueID, group string, f
 			if progress.Head != 0 {
 				progress.Head = max(progress.Head, q.removed.Below)
 			}
-			page = append(page, position{partition: p, progress: progress})
+			page.positions = append(page.positions, position{partition: p, progress: progress})
 		}
 		return nil
 	})
-	for i := 0; i < len(page) && err == nil; i++ {
-		err = ResolveProgress(view, page[i].partition.ID, &page[i].progress)
+	for i := 0; i < len(page.positions) && err == nil; i++ {
+		err = ResolveProgress(page.view, page.positions[i].partition.ID, &page.positions[i].progress)
 	}
-	return page, err
+	return err
 }
 
 // ResolveProgress makes an inexact position exact, by looking up the group's next record in the

@@ -1,0 +1,161 @@
+package api
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/internal/jsontext"
+	"queen/stages/record"
+)
+
+// MaxClockSkew is how far a client's clock may be ahead of the log clock. A time that is further
+// ahead is in the future.
+const MaxClockSkew = time.Minute
+
+// SeekRequest is the body of the routes that move a group. It has either Timestamp or ToEnd.
+type SeekRequest struct {
+	Timestamp RawJSON `json:"timestamp,omitempty"` // a time, or milliseconds since the epoch
+	ToEnd     bool    `json:"toEnd,omitempty"`
+	DryRun    bool    `json:"dryRun,omitempty"`
+}
+
+// SeekResponse is the body of the routes that move a group. A dry run has the numbers of a real
+// seek.
+type SeekResponse struct {
+	Success           bool    `json:"success"`
+	ConsumerGroup     Text    `json:"consumerGroup"`
+	Queues            []Text  `json:"queues"`
+	NewTimestamp      *string `json:"newTimestamp"` // null: the end
+	RowsUpdated       int     `json:"rowsUpdated"`  // queues
+	PartitionsUpdated int     `json:"partitionsUpdated"`
+	Updated           bool    `json:"updated"`  // false for a dry run
+	Skipped           int64   `json:"skipped"`  // messages that the group moves forward over, and never gets
+	Repeated          int64   `json:"repeated"` // messages that the group moves back over, and gets again
+}
+
+// handleSeek serves the routes that move a group to a time or to the end: in all its queues
+// (subscription), in one queue, or in one partition.
+func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
+	if r.URL.RawQuery != "" { // ?dryRun=true must not become a real seek
+		return badRequestf("this route takes no query parameters: put everything in the body")
+	}
+	body, err := s.readBody(w, r)
+	if err != nil {
+		return err
+	}
+	req, isEmpty, err := parseSeek(body)
+	if err != nil {
+		return err
+	}
+	req.ToEnd = req.ToEnd || (isEmpty && len(params) > 1)
+	seeks, err := s.groupCommands(r, params)
+	if err != nil {
+		return err
+	}
+	to, err := req.target(s.opts.Broker.State().Now())
+	if err != nil {
+		return err
+	}
+	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun}
+	if to != consume.FromNow {
+		resp.NewTimestamp = new(to.ISO())
+	}
+	var found []command.Group
+	for _, seek := range seeks {
+		seek.To = to
+		preview, err := s.opts.Broker.State().PreviewSeek(r.Context(), seek)
+		if err != nil {
+			return err
+		}
+		if preview.Found {
+			found = append(found, seek)
+			resp.Queues = append(resp.Queues, Text(seek.Queue))
+			resp.PartitionsUpdated += preview.Partitions
+			resp.Skipped += preview.Skipped
+			resp.Repeated += preview.Repeated
+		}
+	}
+	if !req.DryRun {
+		resp.Queues, resp.PartitionsUpdated, err = s.changeGroups(r, found, "consumer group moved")
+		if err != nil {
+			return err
+		}
+	}
+	resp.RowsUpdated = len(resp.Queues)
+	if resp.RowsUpdated == 0 {
+		return seekNotFound(params, len(seeks) > 0)
+	}
+	return writeJSON(w, http.StatusOK, resp)
+}
+
+// parseSeek parses the body of a seek, and reports whether the body has no members. Unlike other
+// bodies it may have no unknown members, because a misspelled dryRun must not become a real seek.
+func parseSeek(body []byte) (req SeekRequest, isEmpty bool, err error) {
+	if len(body) == 0 {
+		return req, true, nil
+	}
+	var timestamp jsontext.Value
+	members := []member{
+		{name: "timestamp", to: &timestamp},
+		{name: "subscriptionTimestamp", to: &timestamp},
+		{name: "toEnd", to: &req.ToEnd},
+		{name: "dryRun", to: &req.DryRun},
+	}
+	isEmpty = true
+	c := jsontext.NewCursor(body)
+	err = c.Object(func(name jsontext.Name) error {
+		isEmpty = false
+		text, _ := name.Text()
+		if i := slices.IndexFunc(members, func(m member) bool { return m.name == string(text) }); i >= 0 {
+			return members[i].decode(c)
+		}
+		v, err := c.Value()
+		if err == nil && !v.Absent() { // clients send null for an unset value
+			err = badRequestf("unknown member %.64q: a seek takes timestamp or toEnd, and dryRun", text)
+		}
+		return err
+	})
+	if err == nil {
+		err = c.End()
+	}
+	if !timestamp.Absent() {
+		req.Timestamp = timestamp.Text
+	}
+	return req, isEmpty, asBadBody(err)
+}
+
+// target returns the timestamp to seek to, or consume.FromNow for the end. now is the log clock.
+//
+// A group that starts in the future would skip everything that is pushed until then, and show no
+// lag. So a time that is ahead by up to MaxClockSkew counts as now, and a later time is an error.
+func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
+	if req.ToEnd && req.Timestamp == nil {
+		return consume.FromNow, nil
+	}
+	to, ok := parseTimestamp(jsontext.Value{Text: req.Timestamp})
+	switch {
+	case req.ToEnd || !ok:
+		return 0, badRequestf(`send either "toEnd":true or a timestamp such as "2026-10-03T06:00:00Z"`)
+	case to > now+record.Micros(MaxClockSkew.Microseconds()):
+		return 0, badRequestf("the timestamp %.64s is in the future, so the group would skip messages that are "+
+			"not pushed yet. It is now %s: check the time zone, or seek to the end", req.Timestamp, now.ISO())
+	}
+	return min(max(to, 0), now+1), nil
+}
+
+// seekNotFound names the path parameter that a seek has not found. hasGroup says whether the
+// selected queues have the group.
+func seekNotFound(params []string, hasGroup bool) error {
+	switch {
+	case len(params) == 1:
+		return groupNotFound(params[0])
+	case len(params) == 3 && hasGroup:
+		return newError(codeNotFound, fmt.Sprintf("queue %.256q has no partition %.256q", params[1], params[2]))
+	}
+	return newError(codeNotFound, fmt.Sprintf("consumer group %.256q not found in queue %.256q: "+
+		"its first pop from the queue creates it", params[0], params[1]))
+}

@@ -1,0 +1,77 @@
+package state
+
+import (
+	"context"
+
+	"queen/broker/command"
+	"queen/broker/consume"
+	"queen/broker/segment"
+	"queen/stages/record"
+)
+
+// SeekPreview is what a seek would do.
+type SeekPreview struct {
+	GroupResult       // what applying the seek would return
+	Skipped     int64 // messages that the group would move forward over
+	Repeated    int64 // messages that the group would move back over
+}
+
+// PreviewSeek counts the messages between a group's position and the target of a seek.
+//
+// Applying a seek visits no partition, so it cannot count. PreviewSeek takes up to two searches in
+// the index per partition, and reads in pages, each of which waits for the tenant's turn (InTurn).
+// Pushes and acks go on meanwhile, so the counts are exact only for a queue that is idle.
+func (s *State) PreviewSeek(ctx context.Context, seek command.Group) (out SeekPreview, err error) {
+	var id record.QueueID
+	var from, end int // indexes of partitions
+	err = s.Read(func(*Reader) error {
+		q := s.findQueue(seek.Tenant, seek.Queue)
+		if q == nil || q.consumers.Group(seek.Group) == nil {
+			return nil
+		}
+		id = q.config.ID
+		if seek.Partition == "" {
+			end = len(q.partitions)
+		} else if p := q.byName[seek.Partition]; p != nil {
+			from = q.searchPartition(p.ID)
+			end = from + 1
+		} else {
+			return nil
+		}
+		out.GroupResult = GroupResult{Found: true, Partitions: end - from}
+		return nil
+	})
+	var page progressPage
+	for ; from < end && err == nil; from += progressPageSize {
+		err = s.InTurn(ctx, seek.Tenant, func() error {
+			if err := page.read(s, id, seek.Group, from, min(from+progressPageSize, end)); err != nil {
+				return err
+			}
+			for _, p := range page.positions {
+				target, err := seekTarget(page.view, p.partition, seek.To)
+				if err != nil {
+					return err
+				}
+				out.Skipped += max(target-p.progress.Next, 0)
+				out.Repeated += max(p.progress.Next-target, 0)
+			}
+			return nil
+		})
+	}
+	return out, err
+}
+
+// seekTarget returns the offset at which a group continues in a partition after a seek.
+func seekTarget(view segment.View, p Partition, to record.Micros) (int64, error) {
+	switch {
+	case to == consume.FromNow || to > p.Last || p.Start == p.Next:
+		return p.Next, nil
+	case to <= p.Created:
+		return p.Start, nil
+	}
+	h, ok, err := view.First(p.ID, to, p.Start)
+	if !ok {
+		return p.Next, err
+	}
+	return max(h.Base, p.Start), nil
+}
