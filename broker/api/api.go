@@ -80,8 +80,6 @@ type Options struct {
 	// Status returns the `s3` field of /status for one tenant, or for all if tenant is empty. If
 	// Status is nil or returns nil, the field is omitted.
 	Status func(tenant string) any
-	// Configured, if not nil, is called after a request to this node has configured a queue.
-	Configured func(*state.QueueConfig)
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
 	// request is invalid. It is nil if the node runs no sink.
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)

@@ -13,9 +13,25 @@ import (
 	"queen/broker/command"
 	"queen/broker/state"
 	"queen/internal/jsontext"
+	"queen/stages/sinkapi"
 )
 
 const configureTimeout = 30 * time.Second
+
+// ConfigureRequest is the body of POST /api/v1/configure, as the CLI sends it.
+type ConfigureRequest struct {
+	Queue   string         `json:"queue"`
+	Options map[string]any `json:"options"`
+	// Strict rejects the request if one of its options is unknown, or would not do what it says.
+	Strict bool `json:"strict"`
+}
+
+// parsedConfigure is a valid request to configure a queue.
+type parsedConfigure struct {
+	command.Configure
+	strict  bool
+	unknown []string // a few of the names that are not options
+}
 
 // handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
 // returns all of them.
@@ -24,24 +40,28 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	if err != nil {
 		return err
 	}
-	cmd, unknown, err := parseConfigure(body)
+	req, err := parseConfigure(body)
 	if err != nil {
 		return err
 	}
-	cmd.Tenant = callerOf(r.Context()).tenantID
-	meta, err := s.proposeConfigure(r.Context(), cmd)
+	req.Tenant = callerOf(r.Context()).tenantID
+	if req.strict {
+		if err := s.checkStrictly(r, req); err != nil {
+			return err
+		}
+	}
+	meta, err := s.proposeConfigure(r.Context(), &req.Configure)
 	if err != nil {
-		s.logIfOutcomeUnknown(r, err, cmd.Queue, "queue may have been configured")
+		s.logIfOutcomeUnknown(r, err, req.Queue, "queue may have been configured")
 		return err
 	}
 	s.logChange(r).Str("queue", meta.Name).Dict("options", nonDefaultOptions(meta)).Msg("queue configured")
-	if s.opts.Configured != nil {
-		s.opts.Configured(meta)
+	warnings := s.optionWarnings(meta)
+	for _, name := range req.unknown {
+		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
 	}
-	s.warnIneffectiveOptions(r, meta, cmd.Options)
-	for _, name := range unknown {
-		s.logFor(r).Warn().Str("queue", meta.Name).Str("option", name).
-			Msg("ignoring unknown queue option")
+	for _, warning := range warnings {
+		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
 	}
 	return writeJSON(w, http.StatusOK, ConfigureResponse{
 		Configured: true,
@@ -51,7 +71,54 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 		Task:       Text(meta.Task),
 		Storage:    "segments",
 		Options:    encodeOptions(meta),
+		Warnings:   warnings,
 	})
+}
+
+// checkStrictly returns an error if an option of the request would not do what it says. Options
+// that the request leaves out are not checked, so that retentionEnabled=false can stop retention at
+// once, although the queue's retentionSeconds then has no effect.
+func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
+	if len(req.unknown) > 0 {
+		return badRequestf("%q is not an option", req.unknown[0])
+	}
+	var meta *state.QueueConfig
+	err := s.readCurrent(r, func(rd *state.Reader) error {
+		meta = rd.PreviewConfigure(req.Configure)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	var reasons []string
+	for _, p := range s.optionProblems(meta) {
+		if slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == p.Option.Number }) {
+			reasons = append(reasons, p.Text)
+		}
+	}
+	if len(reasons) > 0 {
+		return badRequestf("%s. Nothing was changed", strings.Join(reasons, "; "))
+	}
+	return nil
+}
+
+// optionProblems returns the options of a queue that do not do what they say on this node.
+func (s *server) optionProblems(meta *state.QueueConfig) []state.OptionProblem {
+	var sinks sinkapi.Registrations
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		sinks, err = rd.Registrations(meta.Tenant)
+		return err
+	})
+	return meta.OptionProblems(s.opts.Key.Fingerprint(), sinks)
+}
+
+// optionWarnings returns the texts of optionProblems.
+func (s *server) optionWarnings(meta *state.QueueConfig) (warnings []Text) {
+	for _, p := range s.optionProblems(meta) {
+		warnings = append(warnings, Text(p.Text))
+	}
+	return warnings
 }
 
 // proposeConfigure proposes cmd, unless the command would create a queue beyond the limit.
@@ -88,77 +155,61 @@ func (s *server) checkNewQueue(ctx context.Context, name string) error {
 	return s.checkStorage(ctx)
 }
 
-// warnIneffectiveOptions warns about options that were set but have no effect, in this version or
-// without an encryption key, because the user may rely on them.
-func (s *server) warnIneffectiveOptions(r *http.Request, meta *state.QueueConfig, set []command.Option) {
-	specs := state.OptionSpecs()
-	for _, o := range set {
-		spec := specs[o.Number-1]
-		text := "stored; has no effect in this version"
-		switch {
-		case meta.Option(o.Number) == spec.Default:
-			continue
-		case o.Number == command.OptEncryptionEnabled && s.opts.Key == nil:
-			text = plaintextWarning
-		case o.Number == command.OptCompletedRetentionSeconds && !meta.Bool(command.OptRetentionEnabled):
-			text = "stored; has no effect until retentionEnabled is set"
-		case spec.Implemented:
-			continue
-		}
-		s.logFor(r).Warn().Str("queue", meta.Name).Str("option", spec.Name).Msg(text)
-	}
-}
-
 // queueUUID returns the id of a queue as users see it.
 func (s *server) queueUUID(meta *state.QueueConfig) string {
 	clusterID, _ := s.opts.Broker.State().ClusterID() // set before any queue can exist
 	return state.UUID(clusterID, state.KindQueue, uint64(meta.ID))
 }
 
-// parseConfigure parses the body and also returns the unknown option names. Every error is an
-// *Error.
-func parseConfigure(body []byte) (_ *command.Configure, unknown []string, _ error) {
+// parseConfigure parses the body. Every error is an *Error.
+func parseConfigure(body []byte) (*parsedConfigure, error) {
 	top, err := objectMembers(jsontext.Value{Text: body})
 	if err != nil {
-		return nil, nil, badBody(err)
+		return nil, badBody(err)
 	}
 	queue, err := parseString(top["queue"], "queue")
 	if err != nil {
-		return nil, nil, badBody(err)
+		return nil, badBody(err)
 	}
 	if len(queue) == 0 {
-		return nil, nil, badBodyAt(0, "queue is missing")
+		return nil, badBodyAt(0, "queue is missing")
 	}
-	cmd := &command.Configure{Queue: string(queue)}
+	cmd := &parsedConfigure{Configure: command.Configure{Queue: string(queue)}}
 	if err := CheckNames(cmd.Queue, ""); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	mode, err := parseString(top["mode"], "mode")
 	if err != nil {
-		return nil, nil, badBody(err)
+		return nil, badBody(err)
 	}
 	switch string(mode) {
 	case "", "merge":
 	case "replace":
 		cmd.Mode = command.Replace
 	default:
-		return nil, nil, newError(codeBadRequest, `mode must be "merge" or "replace"`)
+		return nil, newError(codeBadRequest, `mode must be "merge" or "replace"`)
+	}
+	if strict := top["strict"]; !strict.Absent() {
+		if strict.Kind() != jsontext.Bool {
+			return nil, newError(codeBadRequest, "strict must be true or false")
+		}
+		cmd.strict = strict.Text[0] == 't'
 	}
 	options, err := optionMembers(top)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if cmd.Options, err = parseOptions(options); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if !top["options"].Absent() {
-		unknown = unknownOptions(options)
+		cmd.unknown = unknownOptions(options)
 	}
-	return cmd, unknown, parseLabels(cmd, top, options)
+	return cmd, parseLabels(&cmd.Configure, top, options)
 }
 
-// unknownOptions returns a few of the names that are not options. They are logged, because a
-// misspelled retention option would silently remove nothing.
+// unknownOptions returns a few of the names that are not options. They are reported, because
+// a misspelled retention option would silently remove nothing.
 func unknownOptions(members map[string]jsontext.Value) []string {
 	known := map[string]bool{"namespace": true, "task": true}
 	for _, spec := range state.OptionSpecs() {

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -12,40 +11,70 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// TestIneffectiveOptionsAreLogged checks that an option without effect is logged each time it is
-// set to a non-default value. For encryption, the warning states the consequence.
-func TestIneffectiveOptionsAreLogged(t *testing.T) {
-	for options, want := range map[string][]string{
-		`{}`: nil,
-		`{"leaseTime":300,"retentionEnabled":false,"encryptionEnabled":false,"retentionSinkHold":""}`: nil, // defaults
-		`{"leaseTime":null}`:        nil,
-		`{"dedupWindowSeconds":60}`: nil, // has an effect
-		`{"minPopWaitTime":-5}`:     nil, // clamped to the default
-		`{"encryptionEnabled":true}`: {"encryptionEnabled: encryptionEnabled is on and this node has no " +
-			"QUEEN_ENCRYPTION_KEY: payloads are stored unencrypted"},
-		`{"retentionEnabled":true,"retentionSeconds":60,"completedRetentionSeconds":5,"maxWaitTimeSeconds":7}`: nil,
-		`{"completedRetentionSeconds":5}`: {
-			"completedRetentionSeconds: stored; has no effect until retentionEnabled is set"},
-		`{"retentionSinkHold":"lake","leaseTime":30,"priority":2}`: {
-			"priority: stored; has no effect in this version"},
-		`{"retentionSecond":60,"maxQueueSize":0,"task":"t"}`: {"retentionSecond: ignoring unknown queue option"},
+// An option that does not do what it says is rejected by a strict request. Any other request
+// stores the option, and has a warning in its response, in the log and in the queue's details.
+func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
+	var lines bytes.Buffer
+	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })
+	const day = `"retentionEnabled":true,"retentionSeconds":86400,`
+	for i, c := range []struct{ options, want string }{
+		{options: `"leaseTime":null,"retentionEnabled":false,"retentionSinkHold":"","priority":0,"ttl":3600`},
+		{options: `"dedupWindowSeconds":0,"retryLimit":0,"maxWaitTimeSeconds":5`},
+		{options: day + `"completedRetentionSeconds":5,"maxWaitTimeSeconds":86400,"delayedProcessing":60`},
+		{options: `"deadLetterQueue":false,"dlqAfterMaxRetries":false`},
+		{options: `"encryptionEnabled":true`, want: "encryptionEnabled=true has no key"},
+		{options: `"retentionSeconds":60`, want: "retentionSeconds=60 has no effect: set retentionEnabled"},
+		{options: `"completedRetentionSeconds":5`, want: "completedRetentionSeconds=5 has no effect: set retentionEn"},
+		{options: `"retentionEnabled":true`, want: "retentionEnabled=true has no effect"},
+		{options: day + `"maxWaitTimeSeconds":60`, want: "retentionSeconds=86400 has no effect, because maxWait"},
+		{options: day + `"completedRetentionSeconds":86401`, want: "because retentionSeconds=86400 removes"},
+		{options: `"retentionSinkHold":"lake"`, want: "retentionSinkHold=lake has no effect: set retentionEnabled"},
+		{options: day + `"retentionSinkHold":"typo"`, want: "retentionSinkHold=typo names no sink"},
+		{options: `"retentionSinkHoldMaxSeconds":60`, want: "set retentionSinkHold too"},
+		{options: `"deadLetterQueue":false`, want: "set dlqAfterMaxRetries=false too"},
+		{options: `"dlqAfterMaxRetries":false`, want: "set deadLetterQueue=false too"},
+		{options: day + `"delayedProcessing":86400`, want: "delays messages until retentionSeconds=86400"},
+		{options: `"maxWaitTimeSeconds":5,"windowBuffer":9`, want: "delays messages until maxWaitTimeSeconds=5"},
+		{options: `"leaseTime":0`, want: "leaseTime=0 counts as 60"},
+		{options: `"retryLimit":-1`, want: "retryLimit=-1 counts as 0"},
+		{options: `"maxQueueSize":9`, want: "maxSize=9 has no effect in this version"},
 	} {
-		var lines bytes.Buffer
-		f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })
-		for range 2 {
-			f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"orders","options":`+options+`}`)
+		body := func(strict bool) string {
+			return fmt.Sprintf(`{"queue":"q%d","strict":%t,"options":{%s}}`, i, strict, c.options)
 		}
-		var all strings.Builder
-		for range 2 {
-			for _, line := range want {
-				option, text, _ := strings.Cut(line, ": ")
-				fmt.Fprintf(&all, `{"level":"warn","client":"192.0.2.1:1234","queue":"orders","option":%q,"message":%q}`+"\n", option, text)
+		detail := fmt.Sprint("GET resources/queues/q", i)
+		lines.Reset()
+		if c.want == "" {
+			text := f.contains(t, 200, "POST configure", body(true)) + f.contains(t, 200, detail, "")
+			if strings.Contains(text, "warnings") || lines.Len() > 0 {
+				t.Errorf("%s: %s%s", c.options, text, &lines)
 			}
+			continue
 		}
-		if lines.String() != all.String() {
-			t.Errorf("%s:\n%swant\n%s", options, lines.String(), all.String())
+		f.contains(t, 400, "POST configure", body(true), c.want)
+		f.contains(t, 404, detail, "")
+		resp := decodeAs[ConfigureResponse](t, f.contains(t, 200, "POST configure", body(false), c.want))
+		f.contains(t, 200, detail, "", c.want)
+		if len(resp.Warnings) != 1 || !strings.Contains(lines.String(), c.want) {
+			t.Errorf("%s: warnings %q, log %s", c.options, resp.Warnings, &lines)
 		}
 	}
+	const typo = `"queue":"q","options":{"retentionSecond":60}}`
+	f.contains(t, 400, "POST configure", `{"strict":true,`+typo, `retentionSecond\" is not an option`)
+	f.contains(t, 200, "POST configure", `{`+typo, `retentionSecond\" is not an option`)
+}
+
+func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
+	f := newFixture(t, nil)
+	configure := func(status int, members string, parts ...string) {
+		t.Helper()
+		f.contains(t, status, "POST configure", `{"queue":"q","strict":true,`+members+"}", parts...)
+	}
+	configure(200, `"retentionEnabled":true,"retentionSeconds":60`)
+	configure(200, `"retentionSeconds":90`)
+	configure(400, `"mode":"replace","retentionSeconds":30`)
+	configure(200, `"retentionEnabled":false`, `"warnings":["retentionSeconds=90 has no effect`)
+	configure(400, `"retentionSeconds":30`)
 }
 
 func TestQueueChangesAreLogged(t *testing.T) {

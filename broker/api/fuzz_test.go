@@ -143,9 +143,9 @@ func FuzzConfigure(f *testing.F) {
 		f.Add([]byte(body))
 	}
 	f.Fuzz(func(t *testing.T, body []byte) {
-		var cmd *command.Configure
+		var cmd *parsedConfigure
 		var err error
-		hostile.Bounded(t, len(body), 512, func() { cmd, _, err = parseConfigure(body) })
+		hostile.Bounded(t, len(body), 512, func() { cmd, err = parseConfigure(body) })
 		if err != nil {
 			checkRejection(t, body, err)
 			return

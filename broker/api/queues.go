@@ -148,6 +148,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		CreatedAt:         meta.Created.ISO(),
 		Options:           encodeOptions(meta),
 		OldestUncompleted: q.oldest,
+		Warnings:          s.optionWarnings(meta),
 	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), &resp, "partitions")
 	if err != nil {

@@ -115,6 +115,8 @@ type ConfigureResponse struct {
 	Task        Text         `json:"task"`
 	Storage     string       `json:"storage"`
 	Options     QueueOptions `json:"options"`
+	// Warnings describe the options that are unknown, or do not do what they say.
+	Warnings []Text `json:"warnings,omitempty"`
 }
 
 // QueueListResponse is the body of GET /api/v1/resources/queues.
@@ -188,6 +190,8 @@ type QueueDetailResponse struct {
 	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
 
 	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if there is none
+	// Warnings describe the options that do not do what they say.
+	Warnings []Text `json:"warnings,omitempty"`
 }
 
 // PartitionInfo is one partition of a QueueDetailResponse.

@@ -21,10 +21,6 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 		return config, err
 	}
 	config := *q.config
-	if c.Mode == command.Replace {
-		config.Options = nil
-		config.Namespace, config.Task = nameParts(config.Name)
-	}
 	c.applyTo(&config)
 	config.Version++
 	old := q.config
@@ -39,8 +35,22 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
+// PreviewConfigure returns the configuration that a queue would have after a command.
+func (r *Reader) PreviewConfigure(c command.Configure) *QueueConfig {
+	config := QueueConfig{Tenant: c.Tenant, Name: c.Queue}
+	if q := r.s.findQueue(c.Tenant, c.Queue); q != nil {
+		config = *q.config
+	}
+	configureEffect{Configure: c}.applyTo(&config)
+	return &config
+}
+
 // applyTo applies the command's settings to config.
 func (c configureEffect) applyTo(config *QueueConfig) {
+	if c.Mode == command.Replace {
+		config.Options = nil
+		config.Namespace, config.Task = nameParts(config.Name)
+	}
 	if c.Namespace != nil {
 		config.Namespace = *c.Namespace
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"queen/broker/api"
+	"queen/broker/encryption"
 	"queen/broker/raftnode"
 	"queen/broker/state"
 	"queen/internal/config"
@@ -48,6 +49,7 @@ type Options struct {
 	Sinks   Sinks  // nil if the sink is off
 	Version string
 	Now     func() time.Time
+	Key     encryption.Fingerprint // of this node's encryption key; 0 if it has none
 }
 
 // Console implements api.Console. It is safe for concurrent use.

@@ -55,7 +55,7 @@ type causeSpec struct {
 
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
 // comes before its usual consequences.
-var causes = []causeSpec{
+var causes = append([]causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"It serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
 			"Add this node with `queen cluster add`, or stop it.", ""},
@@ -114,7 +114,7 @@ var causes = []causeSpec{
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
 		"It is mirrored once something is pushed to it. If it should exist, check its spelling in the settings.",
 		""},
-}
+}, settingsCauses...)
 
 func (c Cause) rank() int {
 	return slices.IndexFunc(causes, func(spec causeSpec) bool { return spec.cause == c })

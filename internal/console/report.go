@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"queen/broker/encryption"
 	"queen/internal/config"
 	"queen/internal/sink/status"
 	"queen/stages/record"
@@ -26,6 +27,7 @@ type query struct {
 type nodeReport struct {
 	Node  Node
 	Sinks []sinkReport
+	Key   *encryption.Fingerprint // 0 if the node has no key; nil if it did not respond or is too old to say
 }
 
 type sinkReport struct {
@@ -71,6 +73,7 @@ func (c *Console) report(all bool) nodeReport {
 		DiskFull:      raft.DiskFull,
 		Failure:       raft.Failure,
 	}}
+	r.Key = new(c.opts.Key)
 	for _, s := range c.opts.Sinks.Status("").Sinks {
 		cfg, _ := c.opts.Sinks.Bucket(s.Tenant)
 		sink := sinkReport{

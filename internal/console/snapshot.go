@@ -48,7 +48,9 @@ func (c *Console) snapshot() *snapshot {
 	defer c.refreshing.Unlock()
 	if c.latest == nil || c.opts.Now().Sub(c.latest.taken).Abs() >= snapshotTTL {
 		members := c.opts.Broker.Node().Membership()
-		c.latest = merge(c.collect(members), members.Leader != nil)
+		reports := c.collect(members)
+		c.latest = merge(reports, members.Leader != nil)
+		c.latest.addProblems(c.settingsProblems(reports))
 		c.latest.taken = c.opts.Now()
 	}
 	return c.latest
@@ -149,16 +151,23 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 		summarize(sinks[tenant], s.mirrors[tenant], problems, noLeader)
 	}
 	for _, p := range problems {
-		s.problems = append(s.problems, *p)
 		if sink := sinks[p.Tenant]; sink != nil && sink.Severity != SeverityError {
 			sink.Severity = p.Severity
 		}
+	}
+	s.addProblems(problems)
+	return s
+}
+
+// addProblems adds problems to a snapshot that is still being built, and keeps them in order.
+func (s *snapshot) addProblems(problems problemSet) {
+	for _, p := range problems {
+		s.problems = append(s.problems, *p)
 	}
 	slices.SortFunc(s.problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(a.Severity, b.Severity), // "error" comes before "warning"
 			a.Cause.rank()-b.Cause.rank(), cmp.Compare(a.Tenant, b.Tenant))
 	})
-	return s
 }
 
 // authority ranks the reports of different nodes about the same queue. The highest rank wins, and

@@ -29,7 +29,6 @@ import (
 	"queen/broker/api"
 	"queen/broker/encryption"
 	"queen/broker/quota"
-	"queen/broker/state"
 	"queen/internal/config"
 	"queen/internal/console"
 	"queen/internal/controlplane"
@@ -232,7 +231,6 @@ func (n *Node) startSink() {
 	select {
 	case <-n.ready:
 		n.sink.start()
-		n.checkAllSinkHolds()
 		n.keepSinkRegistered()
 	case <-n.stopping:
 	}
@@ -272,13 +270,12 @@ func (n *Node) newHandler() (http.Handler, error) {
 		o.Gatherers = []prometheus.Gatherer{n.sink}
 	}
 	o.Gatherers = append(o.Gatherers, n.processMetrics(), n.authMetrics)
-	o.Configured = func(q *state.QueueConfig) { n.checkSinkHolds(q) }
 	o.Security = n.apiSecurity()
 	return api.New(o)
 }
 
 func (n *Node) newConsole() *console.Console {
-	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now}
+	o := console.Options{Broker: n.broker, Version: Version, Now: n.opts.Now, Key: n.key.Fingerprint()}
 	if n.sink != nil {
 		o.Sinks = n.sink
 	}

@@ -168,14 +168,6 @@ func (m *Manager) supervisor(tenant string) *Supervisor {
 	return nil
 }
 
-// Settings returns the settings with which a tenant's sink runs, or nil.
-func (m *Manager) Settings(tenant string) *config.Sink {
-	if supervisor := m.supervisor(tenant); supervisor != nil {
-		return supervisor.opts.Config
-	}
-	return nil
-}
-
 // Bucket returns the settings and the S3 client of a tenant's sink, or nil if it has none.
 func (m *Manager) Bucket(tenant string) (*config.Sink, *s3client.Client) {
 	if supervisor := m.supervisor(tenant); supervisor != nil {

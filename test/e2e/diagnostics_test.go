@@ -137,26 +137,3 @@ func TestAdministrativeChangesAreLogged(t *testing.T) {
 	}
 	expectLine(t, b.Process, "membership change requested", "nodes=[1]", "ok=false")
 }
-
-func TestUnknownSinkHoldIsLogged(t *testing.T) {
-	const warning = "retentionSinkHold names no running sink"
-	dir := t.TempDir()
-	env := quickSinkEnv(harness.StartGateway(t, t.TempDir(), "lake").URL)
-	hold := func(b *harness.Broker, queue, sink string) {
-		requestOK(t, b, "POST", "/api/v1/configure",
-			fmt.Sprintf(`{"queue":%q,"options":{"retentionSinkHold":%q}}`, queue, sink))
-	}
-	b := harness.StartBroker(t, dir, env)
-	hold(b, "orders", "typo")
-	expectLine(t, b.Process, "sink=typo queue=orders", warning)
-	hold(b, "orders", "default")
-	hold(b, "unmirrored", "default")
-	expectLine(t, b.Process, "sink=default queue=unmirrored", warning)
-	if b.Count("sink=default queue=orders other_queues") != 0 {
-		t.Error("a correct hold caused a warning")
-	}
-	expectCleanExit(t, b)
-
-	b = harness.StartBroker(t, dir, env.With("QUEEN_S3_SINK", "renamed"))
-	expectLine(t, b.Process, warning, "sink=default queue=orders other_queues=1")
-}

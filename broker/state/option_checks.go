@@ -1,0 +1,150 @@
+package state
+
+import (
+	"fmt"
+
+	"queen/broker/command"
+	"queen/broker/encryption"
+	"queen/stages/sinkapi"
+)
+
+// The public clients expect the broker to store any option that has the right type, even if the
+// option then does nothing: retentionSeconds=60 removes no record without retentionEnabled. This
+// file is the one list of such cases. A strict configure request (the CLI sends only those) is
+// rejected for them, any other request gets a warning, and the status reports them as problems.
+
+// OptionProblem is an option of a queue that does not do what its value says.
+type OptionProblem struct {
+	Option OptionSpec
+	Text   string // names the option and its value, the reason, and what to do
+}
+
+// OptionProblems checks the options that differ from their defaults. key is the encryption key of
+// the node, or 0, and sinks are the registered sinks of the queue's tenant.
+func (q *QueueConfig) OptionProblems(key encryption.Fingerprint, sinks sinkapi.Registrations) []OptionProblem {
+	var problems []OptionProblem
+	for _, o := range q.Options {
+		spec := specOf(o.Number)
+		if spec == nil || o == spec.Default {
+			continue
+		}
+		if reason := q.checkOption(spec, o, key, sinks); reason != "" {
+			text := fmt.Sprintf("%s=%v %s", spec.Name, optionValue(o), reason)
+			problems = append(problems, OptionProblem{Option: *spec, Text: text})
+		}
+	}
+	return problems
+}
+
+func optionValue(o command.Option) any {
+	switch o.Type {
+	case command.TypeBool:
+		return o.Bool
+	case command.TypeString:
+		return o.Str
+	}
+	return o.Int
+}
+
+// checkOption returns what is wrong with an option, as the rest of a sentence that begins with
+// "name=value". It returns "" if the option works.
+func (q *QueueConfig) checkOption(
+	spec *OptionSpec, o command.Option, key encryption.Fingerprint, sinks sinkapi.Registrations,
+) string {
+	const needsRetention = "has no effect: set retentionEnabled=true too"
+	switch {
+	case !spec.Implemented:
+		return "has no effect in this version: restore its default"
+	case o.Number == command.OptLeaseTime && o.Int <= 0:
+		return fmt.Sprintf("counts as %d: use 1 or more", defaultLeaseSeconds)
+	case o.Int < 0:
+		return "counts as 0: use 0 or more"
+	}
+	rules := q.retentionRules()
+	switch o.Number {
+	case command.OptEncryptionEnabled:
+		return q.CheckEncryptionKey(key)
+	case command.OptRetentionEnabled:
+		if rules.Seconds <= 0 && rules.Completed <= 0 {
+			return "has no effect: set retentionSeconds or completedRetentionSeconds too"
+		}
+	case command.OptRetentionSeconds, command.OptCompletedRetentionSeconds:
+		if !q.Bool(command.OptRetentionEnabled) {
+			return needsRetention
+		}
+		if name, age := q.maxAge(); age > 0 && age < o.Int {
+			return fmt.Sprintf("has no effect, because %s=%d removes the records earlier: change either", name, age)
+		}
+	case command.OptRetentionSinkHold:
+		if !q.Bool(command.OptRetentionEnabled) {
+			return needsRetention
+		}
+		return q.checkSinkHold(sinks)
+	case command.OptRetentionSinkHoldMaxSeconds:
+		if q.Option(command.OptRetentionSinkHold).Str == "" {
+			return "has no effect: set retentionSinkHold too"
+		}
+	case command.OptDeadLetterQueue:
+		if q.Bool(command.OptDLQAfterMaxRetries) {
+			return "has no effect: set dlqAfterMaxRetries=false too"
+		}
+	case command.OptDLQAfterMaxRetries:
+		if q.Bool(command.OptDeadLetterQueue) {
+			return "has no effect: set deadLetterQueue=false too"
+		}
+	case command.OptDelayedProcessing, command.OptWindowBuffer:
+		if name, age := q.maxAge(); age > 0 && age <= o.Int {
+			return fmt.Sprintf("delays messages until %s=%d has removed them: change either", name, age)
+		}
+	}
+	return ""
+}
+
+// CheckEncryptionKey returns why a node with this key (0 for none) cannot encrypt the payloads of
+// the queue, as the rest of a sentence that begins with "encryptionEnabled=true". It returns "" if
+// the node can, or if the queue is not to be encrypted.
+func (q *QueueConfig) CheckEncryptionKey(key encryption.Fingerprint) string {
+	switch {
+	case !q.EncryptionEnabled():
+	case q.Key != 0 && q.Key != key:
+		return fmt.Sprintf("needs the key %s, so pushes and pops fail: set QUEEN_ENCRYPTION_KEY to that key", q.Key)
+	case key == 0:
+		return "has no key, so payloads are stored unencrypted: start every node with QUEEN_ENCRYPTION_KEY"
+	}
+	return ""
+}
+
+// checkSinkHold is checkOption for a retentionSinkHold of a queue with retentionEnabled.
+func (q *QueueConfig) checkSinkHold(sinks sinkapi.Registrations) string {
+	rules := q.retentionRules()
+	sink, _ := sinks.Find(rules.Hold)
+	if _, mirrored := sink.Coverage(q.Name); !mirrored {
+		return "names no sink that mirrors the queue: `queen sink list` shows the sinks and their queues"
+	}
+	// A hold protects a record from the age at which retention would remove it until the age at
+	// which the hold ends. With retentionSeconds of 30 days and the default end of 7 days, the hold
+	// ends before it begins.
+	begins := rules.Seconds
+	if rules.Completed > 0 && (begins <= 0 || rules.Completed < begins) {
+		begins = rules.Completed
+	}
+	name, ends := "retentionSinkHoldMaxSeconds", rules.HoldMax
+	if rules.MaxWait > 0 && rules.MaxWait < ends {
+		name, ends = "maxWaitTimeSeconds", rules.MaxWait
+	}
+	if ends <= begins {
+		return fmt.Sprintf("has no effect, because %s=%d ends the hold before any record expires: "+
+			"raise %s above %d, or remove the hold", name, ends, name, begins)
+	}
+	return ""
+}
+
+// maxAge returns the age in seconds at which retention removes a record even if it is not
+// completed, and the option that sets this age. The age is 0 or less if there is no such age.
+func (q *QueueConfig) maxAge() (option string, seconds int64) {
+	rules := q.retentionRules()
+	if rules.Seconds > 0 && (rules.MaxWait <= 0 || rules.Seconds < rules.MaxWait) {
+		return "retentionSeconds", rules.Seconds
+	}
+	return "maxWaitTimeSeconds", rules.MaxWait
+}

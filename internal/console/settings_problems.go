@@ -1,0 +1,120 @@
+package console
+
+import (
+	"github.com/google/uuid"
+
+	"queen/broker/api"
+	"queen/broker/command"
+	"queen/broker/state"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
+)
+
+// This file reports what the API has accepted for compatibility with the public clients, although
+// it does not do what the user expects. The checks of options are in package state.
+
+// The causes that lie in the settings of a queue or a group.
+const (
+	CauseEncryptionKey Cause = "encryption_key"
+	CauseQueueOption   Cause = "queue_option"
+	CauseFutureStart   Cause = "future_start"
+)
+
+var settingsCauses = []causeSpec{
+	{
+		cause:    CauseEncryptionKey,
+		severity: SeverityError,
+		label:    "Missing key",
+		title:    "A node lacks the key of an encrypted queue",
+		advice:   "Give every node the same QUEEN_ENCRYPTION_KEY. Payloads that are stored unencrypted stay so.",
+		docs:     "#missing-encryption-key",
+	},
+	{
+		cause:    CauseQueueOption,
+		severity: SeverityWarning,
+		label:    "Ineffective option",
+		title:    "An option of a queue does not do what it says",
+		advice:   "`queen queue describe` lists all such options of a queue, and `queen queue configure` changes them.",
+		docs:     "#ineffective-option",
+	},
+	{
+		cause:    CauseFutureStart,
+		severity: SeverityWarning,
+		label:    "Future start",
+		title:    "A consumer group starts in the future",
+		advice: "Until then the group skips every message, and shows no lag. If that is a mistake, move the group " +
+			"with `queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
+		docs: "#group-starts-in-the-future",
+	},
+}
+
+// settingsProblems checks the queues of all tenants. The reports supply the keys of the nodes. The
+// state is locked for one queue at a time.
+func (c *Console) settingsProblems(reports []nodeReport) problemSet {
+	st := c.opts.Broker.State()
+	var ids []record.QueueID
+	// Errors are ignored: a state that has failed is reported as a problem of its node.
+	_ = st.Read(func(rd *state.Reader) error {
+		ids = rd.QueueIDs()
+		return nil
+	})
+	problems := problemSet{}
+	sinks := map[[16]byte]sinkapi.Registrations{} // by tenant
+	future := st.Now() + record.Micros(api.MaxClockSkew.Microseconds())
+	for _, id := range ids {
+		var q *state.QueueConfig
+		var futureStart *Problem
+		_ = st.Read(func(rd *state.Reader) (err error) {
+			config, exists := rd.QueueByID(id)
+			if !exists || rd.IsHidden(id) {
+				return nil
+			}
+			q = config
+			for _, g := range rd.Consumers(id).Groups() {
+				if g.Start > future {
+					futureStart = newProblem(CauseFutureStart, "Group %.256q of queue %.256q starts at %s.",
+						g.Name, q.Name, g.Start.ISO())
+					break
+				}
+			}
+			if _, known := sinks[q.Tenant]; !known {
+				sinks[q.Tenant], err = rd.Registrations(q.Tenant)
+			}
+			return err
+		})
+		if futureStart != nil {
+			problems.add(futureStart, uuid.UUID(q.Tenant).String(), 0, q.Name)
+		}
+		if q != nil {
+			addOptionProblem(problems, q, sinks[q.Tenant])
+			addKeyProblem(problems, q, reports)
+		}
+	}
+	return problems
+}
+
+// addOptionProblem adds the first option of a queue that does not work, other than encryption.
+func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.Registrations) {
+	for _, p := range q.OptionProblems(0, sinks) {
+		if p.Option.Number != command.OptEncryptionEnabled {
+			problem := newProblem(CauseQueueOption, "Queue %.256q: %s.", q.Name, p.Text)
+			problems.add(problem, uuid.UUID(q.Tenant).String(), 0, q.Name)
+			return
+		}
+	}
+}
+
+// addKeyProblem adds the nodes that cannot encrypt the payloads of a queue.
+func addKeyProblem(problems problemSet, q *state.QueueConfig, reports []nodeReport) {
+	name := q.Name
+	for _, r := range reports {
+		if r.Key == nil {
+			continue
+		}
+		if reason := q.CheckEncryptionKey(*r.Key); reason != "" {
+			problem := newProblem(CauseEncryptionKey, "Queue %.256q: encryptionEnabled=true %s.", q.Name, reason)
+			problems.add(problem, uuid.UUID(q.Tenant).String(), r.Node.ID, name)
+			name = "" // the queue counts once
+		}
+	}
+}

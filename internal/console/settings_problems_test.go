@@ -1,0 +1,42 @@
+package console
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"queen/broker/command"
+	"queen/broker/encryption"
+	"queen/broker/state"
+)
+
+func TestKeyProblemNamesOnlyTheNodesThatLackTheKey(t *testing.T) {
+	const key, otherKey = encryption.Fingerprint(0xa), encryption.Fingerprint(0xb)
+	reports := []nodeReport{
+		{Node: Node{ID: 1}, Key: new(key)},
+		{Node: Node{ID: 2}, Key: new(encryption.Fingerprint(0))},
+		{Node: Node{ID: 3}, Key: new(otherKey)},
+		{Node: Node{ID: 4, Role: roleUnreachable}},
+	}
+	encrypted := []command.Option{{Number: command.OptEncryptionEnabled, Type: command.TypeBool, Bool: true}}
+	for _, c := range []struct {
+		queueKey encryption.Fingerprint
+		nodes    []int
+		detail   string
+	}{
+		{queueKey: 0, nodes: []int{2}, detail: "stored unencrypted"},
+		{queueKey: key, nodes: []int{2, 3}, detail: "needs the key " + key.String()},
+	} {
+		problems := problemSet{}
+		addKeyProblem(problems, &state.QueueConfig{Name: "plain", Tenant: [16]byte{1}}, reports)
+		addKeyProblem(problems, &state.QueueConfig{Name: "q", Options: encrypted, Key: c.queueKey}, reports)
+		if len(problems) != 1 {
+			t.Fatalf("%d problems, want 1", len(problems))
+		}
+		for _, p := range problems {
+			if !slices.Equal(p.Nodes, c.nodes) || p.QueueCount != 1 || !strings.Contains(p.Detail, c.detail) {
+				t.Errorf("a queue with the key %q: %+v", c.queueKey, p)
+			}
+		}
+	}
+}
