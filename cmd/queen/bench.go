@@ -114,7 +114,7 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 // checkBenchBucket fails if the sink of c cannot write to its bucket, as "queen check" would.
 func checkBenchBucket(ctx context.Context, c config.Config) error {
 	for _, check := range node.Check(ctx, c, time.Now) {
-		if check.Name == "bucket" && !check.OK {
+		if check.Name == "bucket" && check.Failed() {
 			return errors.New(check.Detail)
 		}
 	}

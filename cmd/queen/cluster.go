@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -33,11 +34,12 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Example: "  queen cluster list\n  queen cluster add 4 --raft 10.0.0.4:7400 --http 10.0.0.4:6632",
 	}
 	// add registers a subcommand that sends one request, built from the node IDs in its arguments.
-	add := func(cmd *cobra.Command, request func(ids []int) (method, path string, body any)) {
+	// ask is nil for a change that needs no confirmation.
+	add := func(cmd *cobra.Command, ask confirmation, request func(ids []int) (method, path string, body any)) {
 		do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 			ids, err := parseNodeIDs(args)
-			if err == nil && cmd.Flag("yes") != nil {
-				err = confirmRemoval(ctx, cmd, c, ids[0])
+			if err == nil && ask != nil {
+				err = confirmChange(ctx, cmd, c, ids, ask)
 			}
 			if err != nil {
 				return err
@@ -58,7 +60,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Long:    "List the nodes. LAG is in log entries. Only the leader knows LIVE and LAG.",
 		Example: "  queen cluster list --broker 10.0.0.1:6632",
 		Args:    cobra.NoArgs,
-	}, func([]int) (string, string, any) { return http.MethodGet, "", nil })
+	}, nil, func([]int) (string, string, any) { return http.MethodGet, "", nil })
 
 	var learner api.AddLearnerRequest
 	join := &cobra.Command{
@@ -70,7 +72,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	join.Flags().StringVar(&learner.Raft, "raft", "", "the node's `address` for other nodes, as HOST:PORT (required)")
 	join.Flags().StringVar(&learner.HTTP, "http", "", "the node's `address` for clients, as HOST:PORT (required)")
 	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http")) // both are defined
-	add(join, func(ids []int) (string, string, any) {
+	add(join, nil, func(ids []int) (string, string, any) {
 		learner.ID = json.Number(strconv.Itoa(ids[0]))
 		return http.MethodPost, "/learners", learner
 	})
@@ -85,15 +87,16 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Short:   "Give learners a vote",
 		Example: "  queen cluster promote 4",
 		Args:    exactArgs(anyNumber, "ID"),
-	}), func(ids []int) (string, string, any) {
+	}), nil, func(ids []int) (string, string, any) {
 		return http.MethodPost, "/promote", api.PromoteRequest{IDs: ids, Force: force}
 	})
-	add(withForce(&cobra.Command{
+	add(withConfirmation(withForce(&cobra.Command{
 		Use:     "set-voters ID...",
 		Short:   "Make exactly these members the voters",
-		Example: "  queen cluster set-voters 1 2 4",
+		Long:    "Make exactly these members the voters. If other members would lose their vote, it asks first.",
+		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    exactArgs(anyNumber, "ID"),
-	}), func(ids []int) (string, string, any) {
+	})), describeDemotion, func(ids []int) (string, string, any) {
 		return http.MethodPut, "/voters", api.SetVotersRequest{Voters: ids, Force: force}
 	})
 	add(withConfirmation(&cobra.Command{
@@ -102,24 +105,48 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Short:   "Remove a node from the cluster",
 		Example: "  queen cluster remove 3 --yes",
 		Args:    exactArgs(0, "ID"),
-	}), func(ids []int) (string, string, any) {
+	}), describeRemoval, func(ids []int) (string, string, any) {
 		return http.MethodDelete, "/members/" + strconv.Itoa(ids[0]), nil
 	})
 	return parent
 }
 
-// confirmRemoval asks for confirmation, and then checks that the node is a member. The broker would
-// report success for an unknown node, which would hide a mistyped ID.
-func confirmRemoval(ctx context.Context, cmd *cobra.Command, c *client.Client, id int) error {
-	if err := confirm(ctx, cmd, fmt.Sprintf("remove node %d from the cluster", id)); err != nil {
-		return err
+// confirmation describes the part of a change that the user has to confirm, or returns "" if there
+// is no such part. ids are the nodes in the arguments.
+type confirmation func(current raftnode.Membership, ids []int) string
+
+func describeRemoval(_ raftnode.Membership, ids []int) string {
+	return fmt.Sprintf("remove node %d from the cluster", ids[0])
+}
+
+func describeDemotion(current raftnode.Membership, voters []int) string {
+	var demoted []string
+	for _, id := range current.Voters {
+		if !slices.Contains(voters, id) {
+			demoted = append(demoted, strconv.Itoa(id))
+		}
 	}
+	if len(demoted) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("take the vote from node %s, and leave %s, of which %d may fail",
+		strings.Join(demoted, " and node "), terminal.Count(len(voters), "voter"), (len(voters)-1)/2)
+}
+
+// confirmChange checks that the nodes are members, and then asks for confirmation. The broker would
+// report success for the removal of an unknown node, which would hide a mistyped ID.
+func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, ids []int, ask confirmation) error {
 	var resp api.MembershipResponse
 	if err := c.Get(ctx, membershipPath, &resp); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(resp.Membership.Members, func(m raftnode.Member) bool { return m.NodeID == id }) {
-		return fmt.Errorf(`node %d is not a member: "queen cluster list" shows those that are`, id)
+	for _, id := range ids {
+		if !slices.ContainsFunc(resp.Membership.Members, func(m raftnode.Member) bool { return m.NodeID == id }) {
+			return fmt.Errorf(`node %d is not a member: "queen cluster list" shows those that are`, id)
+		}
+	}
+	if change := ask(resp.Membership, ids); change != "" {
+		return confirm(ctx, cmd, change)
 	}
 	return nil
 }
@@ -129,6 +156,9 @@ func parseNodeIDs(args []string) (ids []int, _ error) {
 		id, err := strconv.Atoi(arg)
 		if err != nil || id < 1 {
 			return nil, usagef("%q is not a node ID: use the node's QUEEN_RAFT_NODE_ID, such as 3", arg)
+		}
+		if slices.Contains(ids, id) {
+			return nil, usagef("node %d is given twice", id)
 		}
 		ids = append(ids, id)
 	}

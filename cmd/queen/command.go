@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"queen/internal/cli/terminal"
 	"queen/internal/config"
@@ -69,7 +70,7 @@ func usagef(format string, args ...any) error {
 // clean up; the second signal ends the process.
 func action(do func(context.Context, *cobra.Command, []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		if err := rejectEmptyFlags(cmd, "queue", "partition", "into"); err != nil {
+		if err := rejectEmptyFlags(cmd); err != nil {
 			return err
 		}
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
@@ -86,15 +87,15 @@ func action(do func(context.Context, *cobra.Command, []string) error) func(*cobr
 	}
 }
 
-// rejectEmptyFlags fails if any of the named flags was given with an empty value. Otherwise a
-// script that passes --queue "$Q" with Q unset would act on all queues.
-func rejectEmptyFlags(cmd *cobra.Command, names ...string) error {
-	for _, name := range names {
-		if f := cmd.Flag(name); f != nil && f.Changed && f.Value.String() == "" {
-			return usagef("--%s must not be empty", name)
+// rejectEmptyFlags fails if a flag was given with an empty value. Otherwise a script that passes
+// --queue "$Q" with Q unset would act on all queues, and --id "$ID" would push duplicates.
+func rejectEmptyFlags(cmd *cobra.Command) (err error) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Value.Type() == "string" && f.Value.String() == "" {
+			err = usagef("--%s must not be empty", f.Name)
 		}
-	}
-	return nil
+	})
+	return err
 }
 
 // printError reports the error that ended cmd and returns the exit code. An error that is not an
@@ -186,9 +187,15 @@ func withConfirmation(cmd *cobra.Command) *cobra.Command {
 	return cmd
 }
 
+// isConfirmed reports whether --yes was given.
+func isConfirmed(cmd *cobra.Command) bool {
+	yes, _ := cmd.Flags().GetBool("yes")
+	return yes
+}
+
 // confirm asks before a change that cannot be undone, and returns nil if it may go ahead.
 func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
-	if yes, _ := cmd.Flags().GetBool("yes"); yes {
+	if isConfirmed(cmd) {
 		return nil
 	}
 	if !terminal.Is(cmd.InOrStdin()) {
@@ -210,8 +217,8 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	return errors.New("nothing was changed")
 }
 
-const timeHelp = `A time is a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z, UTC unless it has a zone),
-how long ago it was (90s, 15m, 6h, 7d), or start.`
+const timeHelp = `A time is a timestamp with a zone (2026-10-02T10:00:00Z, 2026-10-02T12:00:00+02:00), a date
+(2026-10-02, which begins at midnight UTC), how long ago it was (90s, 15m, 6h, 7d), or start.`
 
 // timeFlag is a flag that takes a time as timeHelp describes it.
 type timeFlag struct {
@@ -231,15 +238,21 @@ func (f *timeFlag) Set(text string) error {
 			text = fmt.Sprint(days*24, "h")
 		}
 	}
-	if ago, err := time.ParseDuration(text); err == nil && text != "0" { // 0 could mean an offset
+	// 0 could mean an offset, and +2h a time in the future.
+	if ago, err := time.ParseDuration(text); err == nil && text != "0" && text[0] != '+' {
 		f.at = new(record.MicrosOf(time.Now().Add(-ago.Abs())))
 		return nil
 	}
-	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", time.DateTime, time.DateOnly} {
+	for _, layout := range []string{time.RFC3339, time.DateOnly} {
 		if t, err := time.Parse(layout, text); err == nil {
 			f.at = new(record.MicrosOf(t))
 			return nil
 		}
+	}
+	// Neither UTC nor this machine's zone is a safe guess: a wrong guess is off by hours.
+	if t, err := time.Parse(time.DateTime, strings.Replace(text, "T", " ", 1)); err == nil {
+		return fmt.Errorf("add a time zone: %[1]sZ for UTC, or an offset as in %[1]s+02:00",
+			t.Format("2006-01-02T15:04:05.999999"))
 	}
 	return errors.New("use a date (2026-10-02), a timestamp (2026-10-02T10:00:00Z), an age (15m) or start")
 }

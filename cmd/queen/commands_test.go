@@ -20,6 +20,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"queen/broker/api"
+	"queen/broker/raftnode"
 	"queen/internal/testutil/fakes3"
 )
 
@@ -178,6 +180,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 		t.Errorf("the last 0 are %q", stdout+stderr)
 	}
 	sh.expect(exitOK, "tail q --from 7d --raw -p a", "1 2 4")
+	sh.expect(exitFailed, "tail q -p typo", `has no partition "typo"`)
 	tail, push := selfCommand(t, "queen", sh.with().env...), selfCommand(t, "queen", sh.with().env...)
 	tail.Args = append(tail.Args, "tail", "q", "-n", "1", "-f", "--raw")
 	push.Args = append(push.Args, "push", "q", "-p", "new")
@@ -207,20 +210,23 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	t.Parallel()
 	sh, broker := startBroker(t)
 	sh.expect(exitOK, "queue list --json", "[]")
-	sh.expect(exitOK, "queue create a/b leaseTime=7 retentionEnabled=true", "created queue a/b")
+	sh.expect(exitOK, "queue create a/b leaseTime=7 retentionEnabled=true retentionSeconds=60", "created queue a/b")
 	sh.expect(exitFailed, "queue create a/b", "already exists")
 	sh.expect(exitFailed, "queue configure typo leaseTime=1", "does not exist")
 	sh.expect(exitUsage, "queue configure a/b leasetime=1", `unknown option "leasetime"`)
 	sh.expect(exitUsage, "queue configure a/b retentionSeconds=-5", "0 or more")
-	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9")
+	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9", "warning: retentionSeconds=60 has no effect")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
 
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true", "")
 	sh.expect(exitOK, "group list", "g a/b Stable 0 2")
-	sh.expect(exitOK, "group seek g --to end")
+	sh.expect(exitFailed, "group seek g --to 2999-01-01 --yes", "is in the future")
+	sh.expect(exitOK, "group seek g --to start --dry-run", "skips 0 messages and repeats 1", "nothing was changed")
+	sh.expect(exitUsage, "group seek g --to end", `add --yes to move group "g" to the end in 1 queue, which skips 2`)
+	sh.expect(exitOK, "group seek g --to end --yes", `moved group "g" to the end in 1 queue, which skips 2`)
 	sh.expect(exitOK, "group describe g", "a/b p 3 0")
-	sh.expect(exitOK, "group seek g --queue a/b --partition p --to start")
+	sh.expect(exitOK, "group seek g --queue a/b --partition p --to start --yes", "repeats 3")
 	sh.expect(exitOK, "group describe g --json", `"offsetLag": 3`)
 	sh.expect(exitOK, "__complete group describe g", "g :4")
 	sh.expect(exitUsage, "group delete g", "add --yes")
@@ -237,6 +243,57 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "cluster list", "1 leader")
 	sh.expect(exitFailed, "cluster remove 9 --yes", "node 9 is not a member")
 	sh.expect(exitFailed, "cluster add 2 --raft 127.0.0.1:1 --http 127.0.0.1:2", "single-node mode")
+}
+
+// What the CLI rejects, the API accepts for compatibility, and the status then reports.
+func TestIneffectiveSettingsAreRejectedOrReported(t *testing.T) {
+	t.Parallel()
+	_, env := startBucket(t)
+	sh, broker := startBroker(t, env...)
+	sh.expect(exitFailed, "queue create secret encryptionEnabled=true", "has no key", "Nothing was changed")
+	sh.expect(exitFailed, "queue create old retentionSeconds=60", "set retentionEnabled=true too")
+	sh.expect(exitUsage, "queue create old retryLimit=1 retryLimit=2", "retryLimit is given twice")
+	const month = "queue create held retentionEnabled=true retentionSeconds=2592000 retentionSinkHold=default"
+	sh.expect(exitFailed, month, "raise retentionSinkHoldMaxSeconds above 2592000")
+	sh.expect(exitOK, month+" retentionSinkHoldMaxSeconds=3000000")
+
+	request(t, broker, "POST", "/api/v1/configure", `{"queue":"secret","encryptionEnabled":true}`)
+	request(t, broker, "POST", "/api/v1/configure", `{"queue":"old","retentionSeconds":60,"priority":5}`)
+	request(t, broker, "GET", "/api/v1/pop/queue/held?consumerGroup=g&subscriptionFrom=2999-01-01T00:00:00Z", "")
+	sh.expect(exitFailed, "status", "Unhealthy: 3 problems",
+		`Nodes: 1 Queues: secret Detail: Queue "secret": encryptionEnabled=true has no key`,
+		`Queues: old Detail: Queue "old": priority=5 has no effect`,
+		`Group "g" of queue "held" starts at 2999-01-01`)
+	sh.expect(exitOK, "queue configure old priority=")
+	sh.expect(exitOK, "queue describe old", "warning: retentionSeconds=60 has no effect")
+}
+
+func TestSetVotersAsksOnlyBeforeADemotion(t *testing.T) {
+	t.Parallel()
+	members := raftnode.Membership{Voters: []int{1, 2, 3}}
+	for id := 1; id <= 4; id++ {
+		members.Members = append(members.Members, raftnode.Member{NodeID: id, Voter: id <= 3})
+	}
+	var changes atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			changes.Add(1)
+		}
+		_ = json.NewEncoder(w).Encode(api.MembershipResponse{OK: true, Membership: members})
+	}))
+	defer server.Close()
+	sh := shell{t: t, env: []string{"QUEEN_BROKER=" + server.URL}}
+	sh.expect(exitUsage, "cluster set-voters 1 4",
+		"add --yes to take the vote from node 2 and node 3, and leave 2 voters, of which 0 may fail")
+	sh.expect(exitFailed, "cluster set-voters 1 2 33", "node 33 is not a member")
+	if changes.Load() != 0 {
+		t.Error("the voters were changed without a confirmation")
+	}
+	sh.expect(exitOK, "cluster set-voters 1 2 3 4")
+	sh.expect(exitOK, "cluster set-voters 1 2 4 --yes")
+	if changes.Load() != 2 {
+		t.Errorf("%d changes were sent, want 2", changes.Load())
+	}
 }
 
 func TestNamesAreEscaped(t *testing.T) {
@@ -294,6 +351,9 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_DISK_RESERVE_MB=2000000000").expect(exitFailed, "check", "FAILED data directory", "MiB free")
 	shell{t: t}.expect(exitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
+	shell{t: t}.expect(exitConfig, "check", "FAILED settings this environment has none of the broker's settings")
+	shell{t: t, env: env[2:]}.expect(exitConfig, "check", "none of the broker's settings") // only for lake commands
+	shell{t: t, env: []string{"QUEEN_RAFT_DIR=" + dir}}.expect(exitOK, "check", "skipped bucket the sink is off")
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,11 @@ const groupsPath = "/api/v1/consumer-groups"
 const seekHelp = `Move a consumer group to a time, or to the end, and end its leases.
 
 The group gets the records from that time on, again if it has already completed them. Earlier
-ones count as completed. Without --queue, it is moved in all its queues.
+ones count as completed. Without --queue, it is moved in all its queues. The time must not be in
+the future.
+
+The command says how many messages the group skips and how many it repeats, and asks before it
+moves the group. The numbers are exact if nothing is pushed or consumed meanwhile.
 
 ` + timeHelp
 
@@ -54,13 +59,15 @@ func newGroupCommand(environ []string) *cobra.Command {
 	}, describeGroup)
 
 	var f groupFlags
-	seek := &cobra.Command{
-		Use:     "seek GROUP --to TIME",
-		Short:   "Move a group to a time, the start or the end",
-		Long:    seekHelp,
-		Example: "  queen group seek billing --to 2h\n  queen group seek billing --queue orders --to end",
-		Args:    exactArgs(0, "GROUP"),
-	}
+	seek := withConfirmation(&cobra.Command{
+		Use:   "seek GROUP --to TIME",
+		Short: "Move a group to a time, the start or the end",
+		Long:  seekHelp,
+		Example: "  queen group seek billing --to 2h --dry-run\n" +
+			"  queen group seek billing --queue orders --to end --yes",
+		Args: exactArgs(0, "GROUP"),
+	})
+	seek.Flags().BoolVar(&f.dryRun, "dry-run", false, "show what would be skipped and repeated, and change nothing")
 	seek.Flags().StringVar(&f.to, "to", "", "the `time` to move to, or end (required)")
 	seek.Flags().StringVar(&f.queue, "queue", "", "move it only in the queue with this `name`")
 	seek.Flags().StringVar(&f.partition, "partition", "", "and only in the partition with this `name`")
@@ -123,7 +130,21 @@ func describeGroup(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 }
 
 // groupFlags are the flags of the commands that change a group.
-type groupFlags struct{ queue, partition, to string }
+type groupFlags struct {
+	queue, partition, to string
+	dryRun               bool
+}
+
+// scope says where the group is changed.
+func (f *groupFlags) scope() string {
+	switch {
+	case f.partition != "":
+		return fmt.Sprintf("partition %q of queue %q", f.partition, f.queue)
+	case f.queue != "":
+		return fmt.Sprintf("queue %q", f.queue)
+	}
+	return "all its queues"
+}
 
 func (f *groupFlags) path(group string) string {
 	path := groupPath(group)
@@ -140,34 +161,60 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 	if f.partition != "" && f.queue == "" {
 		return usagef("--partition needs --queue")
 	}
-	request := map[string]any{"toEnd": true}
-	position := "the " + f.to
-	if f.to != "end" {
+	request := api.SeekRequest{ToEnd: f.to == "end"}
+	if !request.ToEnd {
 		var to timeFlag
 		if err := to.Set(f.to); err != nil {
 			return usagef("--to must be end, or a time: %w", err)
 		}
-		request = map[string]any{"timestamp": to.at.ISO()}
-		if f.to != "start" {
-			position = to.at.ISO()
-		}
+		request.Timestamp = api.RawJSON(strconv.Quote(to.at.ISO()))
 	}
-	route := "/seek"
+	path := f.path(args[0]) + "/seek"
 	if f.queue == "" {
-		route = "/subscription"
+		path = f.path(args[0]) + "/subscription"
 	}
 	var resp api.SeekResponse
-	if err := c.Call(ctx, http.MethodPost, f.path(args[0])+route, request, &resp); err != nil {
+	send := func(dryRun bool) error {
+		request.DryRun = dryRun
+		return c.Call(ctx, http.MethodPost, path, request, &resp)
+	}
+	if !f.dryRun && !isConfirmed(cmd) {
+		if err := send(true); err != nil {
+			return err
+		}
+		if err := confirm(ctx, cmd, "move "+f.describeSeek(resp)); err != nil {
+			return err
+		}
+	}
+	if err := send(f.dryRun); err != nil {
 		return err
 	}
 	return report(cmd, resp, func(w io.Writer) {
-		fmt.Fprintf(w, "moved group %s to %s in %s\n",
-			terminal.Escape(args[0]), position, terminal.Count(len(resp.Queues), "queue"))
+		if f.dryRun {
+			fmt.Fprintf(w, "would move %s\ndry run: nothing was changed\n", f.describeSeek(resp))
+		} else {
+			fmt.Fprintln(w, "moved", f.describeSeek(resp))
+		}
 	})
 }
 
+// describeSeek returns a text like `group "g" to the end in queue "q", which skips 2 messages and
+// repeats 0`.
+func (f *groupFlags) describeSeek(resp api.SeekResponse) string {
+	position := "the " + f.to
+	if resp.NewTimestamp != nil && f.to != "start" {
+		position = *resp.NewTimestamp
+	}
+	scope := f.scope()
+	if f.queue == "" {
+		scope = terminal.Count(len(resp.Queues), "queue")
+	}
+	return fmt.Sprintf("group %q to %s in %s, which skips %s and repeats %d",
+		resp.ConsumerGroup, position, scope, terminal.Count(resp.Skipped, "message"), resp.Repeated)
+}
+
 func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	if err := confirm(ctx, cmd, fmt.Sprintf("delete group %q and its positions", args[0])); err != nil {
+	if err := confirm(ctx, cmd, fmt.Sprintf("delete group %q and its positions in %s", args[0], f.scope())); err != nil {
 		return err
 	}
 	var resp api.DeleteGroupResponse

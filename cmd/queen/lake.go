@@ -183,6 +183,11 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	case l.options.Log == nil:
 		return usagef("--wait needs --broker or QUEEN_BROKER")
 	}
+	for _, name := range []string{"token", "token-file", "ca-file"} {
+		if l.options.Log == nil && cmd.Flags().Changed(name) {
+			return usagef("--%s needs --broker or QUEEN_BROKER", name)
+		}
+	}
 	problems, warnings := []lake.Problem{}, []lake.Problem{}
 	bar := l.showProgress(cmd)
 	l.options.Warn = func(p lake.Problem) {

@@ -110,6 +110,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := json.Unmarshal(q.Options, &options); err != nil {
 		return err
 	}
+	defer warnAboutOptions(cmd, q.Warnings) // after the tables, which may be long
 	return report(cmd, q, func(w io.Writer) {
 		t := terminal.NewTable(w)
 		t.Row("Queue:", q.Name)
@@ -161,44 +162,62 @@ func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, a
 	if err != nil {
 		return err
 	}
+	warnAboutOptions(cmd, resp.Warnings)
 	return report(cmd, resp, func(w io.Writer) {
 		fmt.Fprintf(w, "%sd queue %s\n", cmd.Name(), terminal.Escape(name))
 	})
 }
 
-// optionTypes returns the options of a queue that have an effect.
+func warnAboutOptions(cmd *cobra.Command, warnings []api.Text) {
+	for _, warning := range warnings {
+		warnf(cmd, "%s", warning)
+	}
+}
+
+// optionTypes returns all options of a queue. Options without an effect are included, so that they
+// can be set back to their defaults.
 func optionTypes() map[string]command.OptionType {
 	types := map[string]command.OptionType{"namespace": command.TypeString, "task": command.TypeString}
 	for _, spec := range state.OptionSpecs() {
-		if spec.Implemented {
-			types[spec.Name] = spec.Type
-		}
+		types[spec.Name] = spec.Type
 	}
 	return types
 }
 
-func optionNames() []string { return slices.Sorted(maps.Keys(optionTypes())) }
+// optionNames returns the options that have an effect, in order.
+func optionNames() []string {
+	types := optionTypes()
+	for _, spec := range state.OptionSpecs() {
+		if !spec.Implemented {
+			delete(types, spec.Name)
+		}
+	}
+	return slices.Sorted(maps.Keys(types))
+}
 
 func optionsHelp() string {
-	text := "An empty VALUE restores the default. The options are:"
+	text := "An option that would have no effect is an error, such as retentionSeconds without\n" +
+		"retentionEnabled=true. An empty VALUE restores the default. The options are:"
 	for names := range slices.Chunk(optionNames(), 4) {
 		text += "\n  " + strings.Join(names, ", ")
 	}
 	return text
 }
 
-// parseOptions parses and validates OPTION=VALUE arguments. The check is needed here because the
-// broker would ignore a misspelled name and would store a negative number.
+// parseOptions parses OPTION=VALUE arguments. The broker checks whether the values work together.
 func parseOptions(args []string) (map[string]any, error) {
 	options := map[string]any{}
 	for _, arg := range args {
 		name, value, hasValue := strings.Cut(arg, "=")
+		_, repeated := options[name]
 		var err error
 		switch kind, known := optionTypes()[name]; {
 		case !hasValue:
 			return nil, usagef("%q is not of the form OPTION=VALUE", arg)
 		case !known:
 			return nil, usagef("unknown option %q: use %s", name, strings.Join(optionNames(), ", "))
+		case repeated:
+			return nil, usagef("%s is given twice", name)
 		case value == "":
 			options[name] = nil
 		case kind == command.TypeString:

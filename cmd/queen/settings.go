@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -72,8 +73,21 @@ const checkHelp = `Check the settings in this environment without starting a bro
 
 It validates every setting, loads the TLS certificates, and tests the data directory, its free
 space and the bucket. For the bucket, it starts an upload and aborts it. A broker may be running.
+The command does not ask that broker for its settings, so run it in the broker's environment.
 
-The exit code is 78 for a missing or invalid setting, and 1 if another check fails.`
+The exit code is 78 if no setting is set, or if a setting is missing or invalid. It is 1 if another
+check fails.`
+
+var errNoSettings = errors.New("this environment has none of the broker's settings, so nothing was checked: " +
+	`run the command with the broker's environment, or ask a running broker with "queen status"`)
+
+// hasSettings reports whether the environment has any setting that a broker would use.
+func hasSettings(environ []string) bool {
+	values, _ := config.Effective(environ) // the caller reports invalid settings
+	return slices.ContainsFunc(values, func(v config.Value) bool {
+		return v.Source == "environment" || v.Source == "file"
+	})
+}
 
 func newCheckCommand(environ []string) *cobra.Command {
 	return withJSON(&cobra.Command{
@@ -88,6 +102,9 @@ func newCheckCommand(environ []string) *cobra.Command {
 			if err == nil && c.Sink != nil {
 				err = s3client.CheckCABundle()
 			}
+			if err == nil && !hasSettings(environ) {
+				err = errNoSettings
+			}
 			code := exitOK
 			checks := []node.CheckResult{{Name: "settings", OK: err == nil, Detail: "all are valid"}}
 			if err != nil {
@@ -95,7 +112,7 @@ func newCheckCommand(environ []string) *cobra.Command {
 				checks[0].Detail = err.Error()
 			} else {
 				checks = append(checks, node.Check(ctx, c, time.Now)...)
-				if slices.ContainsFunc(checks, func(r node.CheckResult) bool { return !r.OK }) {
+				if slices.ContainsFunc(checks, node.CheckResult.Failed) {
 					code = exitFailed
 				}
 			}
@@ -114,7 +131,13 @@ func printChecks(w io.Writer, checks []node.CheckResult, warnings []string) {
 		t.Row("warning", "settings", warning)
 	}
 	for _, r := range checks {
-		t.Row(map[bool]string{true: "ok", false: "FAILED"}[r.OK], r.Name, r.Detail)
+		outcome := "ok"
+		if r.Failed() {
+			outcome = "FAILED"
+		} else if r.Skipped {
+			outcome = "skipped"
+		}
+		t.Row(outcome, r.Name, r.Detail)
 	}
 	t.Flush()
 }

@@ -116,11 +116,7 @@ func listSinks(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []st
 }
 
 func unregisterSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	queue := cmd.Flag("queue")
-	if queue.Changed && queue.Value.String() == "" {
-		return usagef("--queue is empty: give the name of a queue, or leave the flag out to unregister the whole sink")
-	}
-	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: queue.Value.String()}
+	req := sinkapi.UnregisterRequest{Sink: args[0], Queue: cmd.Flag("queue").Value.String()}
 	var resp sinkapi.SinksResponse
 	if err := c.Call(ctx, http.MethodPost, sinkapi.UnregisterPath, req, &resp); err != nil {
 		return err

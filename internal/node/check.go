@@ -24,10 +24,14 @@ const bucketCheckTimeout = 10 * time.Second
 
 // CheckResult is the outcome of one check.
 type CheckResult struct {
-	Name   string `json:"name"`
-	OK     bool   `json:"ok"`
-	Detail string `json:"detail"` // what was checked, or why it failed
+	Name    string `json:"name"`
+	OK      bool   `json:"ok"`
+	Skipped bool   `json:"skipped,omitempty"` // the settings leave nothing to check; OK is false
+	Detail  string `json:"detail"`            // what was checked, or why it failed or was skipped
 }
+
+// Failed reports whether the check ran and found a problem.
+func (r CheckResult) Failed() bool { return !r.OK && !r.Skipped }
 
 // Check tests what a node needs besides valid settings: its data directory, TLS files and bucket.
 // Check binds no port and does not open the data directory, so it is safe while a node is running.
@@ -37,6 +41,9 @@ func Check(ctx context.Context, c config.Config, now func() time.Time) (results 
 			detail = err.Error()
 		}
 		results = append(results, CheckResult{Name: name, OK: err == nil, Detail: detail})
+	}
+	skip := func(name, reason string) {
+		results = append(results, CheckResult{Name: name, Skipped: true, Detail: reason})
 	}
 	add("data directory", c.Dir+" is writable and has free space", checkDir(c.Dir, c.Limits.DiskReserve))
 	if c.Security.TLSCert != "" {
@@ -49,9 +56,9 @@ func Check(ctx context.Context, c config.Config, now func() time.Time) (results 
 	}
 	switch s := c.Sink; {
 	case s == nil:
-		add("bucket", "not checked: the sink is off, because QUEEN_S3_EMBEDDED is not true", nil)
+		skip("bucket", "the sink is off, because QUEEN_S3_EMBEDDED is not true")
 	case !s.HasQueues():
-		add("bucket", "not checked: only tenants have sinks, because QUEEN_S3_QUEUES is not set", nil)
+		skip("bucket", "only tenants have sinks, because QUEEN_S3_QUEUES is not set")
 	default:
 		opts := BucketOptions(s)
 		opts.Attempts = 1

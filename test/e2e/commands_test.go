@@ -215,5 +215,5 @@ func TestCommandsChangeTheMembers(t *testing.T) {
 	queen("4 learner "+http, "cluster", "add", "4", "--raft", raft, "--http", http)
 	queen("4 voter", "cluster", "promote", "4")
 	queen(`"voters": [ 1, 2, 3 ]`, "cluster", "remove", "4", "--yes", "--json")
-	queen(`"voters": [ 1, 2 ]`, "cluster", "set-voters", "1", "2", "--json")
+	queen(`"voters": [ 1, 2 ]`, "cluster", "set-voters", "1", "2", "--yes", "--json")
 }

@@ -64,9 +64,10 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 }
 
 // Configure creates a queue if necessary, and sets the given options. Others keep their values.
+// The broker rejects an option that would not do what it says.
 func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) (api.ConfigureResponse, error) {
 	var resp api.ConfigureResponse
-	request := map[string]any{"queue": queue, "options": options}
+	request := api.ConfigureRequest{Queue: queue, Options: options, Strict: true}
 	err := c.CallWithRetry(ctx, http.MethodPost, "/api/v1/configure", request, &resp)
 	return resp, err
 }

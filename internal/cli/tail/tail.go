@@ -89,12 +89,14 @@ type cursor struct {
 // poll returns a cursor for each partition that has new records since the last poll.
 func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	safeTime := ""
+	hasPartition := r.opts.Partition == ""
 	for page, err := range r.broker.Partitions(ctx, r.opts.Queue, r.since) {
 		if err != nil {
 			return nil, err
 		}
 		safeTime = cmp.Or(safeTime, page.SafeTime)
 		for _, p := range page.Partitions {
+			hasPartition = hasPartition || p.Name == r.opts.Partition
 			c := cursor{
 				FetchEntry: client.FetchEntry{
 					Queue: r.opts.Queue, Partition: p.Name, Offset: max(p.LogStart, r.next[p.ID]),
@@ -107,6 +109,10 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 				r.next[p.ID] = c.end
 			}
 		}
+	}
+	if !hasPartition && !r.opts.Follow { // with Follow, a later push may create the partition
+		return nil, fmt.Errorf(`queue %q has no partition %q: "queen queue describe" lists its partitions`,
+			r.opts.Queue, r.opts.Partition)
 	}
 	r.since = safeTime
 	return cursors, nil
