@@ -619,12 +619,14 @@ paths:
             schema:
               type: object
               required: [subscriptionTimestamp]
+              additionalProperties: false
               properties:
                 subscriptionTimestamp: {$ref: '#/components/schemas/TimeOrMillis'}
+                dryRun: {type: boolean, description: 'Only count what the seek would skip and repeat.'}
             example: {subscriptionTimestamp: '2026-10-02T10:00:00Z'}
       responses:
         '200':
-          description: The group was moved.
+          description: The group was moved, unless this was a dry run.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.SeekResponse'}
@@ -648,7 +650,7 @@ paths:
             example: {timestamp: '2026-10-02T10:00:00Z'}
       responses:
         '200':
-          description: The group was moved.
+          description: The group was moved, unless this was a dry run.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.SeekResponse'}
@@ -673,7 +675,7 @@ paths:
             example: {toEnd: true}
       responses:
         '200':
-          description: The group was moved.
+          description: The group was moved, unless this was a dry run.
           content:
             application/json:
               schema: {$ref: '#/components/schemas/api.SeekResponse'}
@@ -2662,6 +2664,9 @@ components:
           enum: [merge, replace]
           default: merge
           description: Whether options that are left out keep their values or get their defaults.
+        strict:
+          type: [boolean, 'null']
+          description: Reject the request if one of its options is unknown or would have no effect.
         namespace: {type: [string, 'null']}
         task: {type: [string, 'null']}
         options: {$ref: '#/components/schemas/QueueOptionsUpdate'}
@@ -2794,11 +2799,15 @@ components:
         index: {type: integer, format: int64, minimum: 0}
         type: {const: timer}
     SeekRequest:
-      description: One of the two. No body or an empty object means the end.
+      description: >-
+        Either `timestamp` or `toEnd`. No body or an empty object means the end. The time must not
+        be more than 60 s in the future.
       type: object
+      additionalProperties: false
       properties:
         timestamp: {$ref: '#/components/schemas/TimeOrMillis'}
         toEnd: {type: boolean}
+        dryRun: {type: boolean, description: 'Only count what the seek would skip and repeat.'}
     ReplayRequest:
       description: Where to push it. By default, where it was.
       type: object
@@ -3192,6 +3201,10 @@ components:
         queueId: {type: string}
         storage: {type: string}
         task: {type: string}
+        warnings:
+          description: Warnings describe the options that are unknown, or do not do what they say.
+          type: array
+          items: {type: string}
     api.Counter:
       description: Counter is a total since startup and its average per second.
       type: object
@@ -3708,6 +3721,10 @@ components:
         segments: {$ref: '#/components/schemas/api.SegmentCounts'}
         task: {type: string}
         totals: {$ref: '#/components/schemas/api.MessageStats'}
+        warnings:
+          description: Warnings describe the options that do not do what they say.
+          type: array
+          items: {type: string}
     api.QueueInfo:
       description: QueueInfo is one queue of a QueueListResponse.
       type: object
@@ -3826,7 +3843,7 @@ components:
         value: {}
         version: {type: integer, minimum: 0}
     api.SeekResponse:
-      description: SeekResponse is the body of the routes that move a group.
+      description: SeekResponse is the body of the routes that move a group. A dry run has the numbers of a real seek.
       type: object
       required:
         - success
@@ -3836,14 +3853,24 @@ components:
         - rowsUpdated
         - partitionsUpdated
         - updated
+        - skipped
+        - repeated
       properties:
         consumerGroup: {type: string}
         newTimestamp: {description: 'null: the end', type: [string, "null"]}
         partitionsUpdated: {type: integer}
         queues: {type: array, items: {type: string}}
+        repeated:
+          description: messages that the group moves back over, and gets again
+          type: integer
+          format: int64
         rowsUpdated: {description: queues, type: integer}
+        skipped:
+          description: messages that the group moves forward over, and never gets
+          type: integer
+          format: int64
         success: {type: boolean}
-        updated: {type: boolean}
+        updated: {description: false for a dry run, type: boolean}
     api.SegmentCounts:
       description: SegmentCounts is the number of segments of a queue and of the messages in them.
       type: object
@@ -3946,6 +3973,9 @@ components:
         - iceberg
         - records_lost
         - missing_queue
+        - encryption_key
+        - queue_option
+        - future_start
     console.FetchConcurrency:
       description: FetchConcurrency is the fetch concurrency on the node that responded, or on another node if that node does not run the sink. All values are 0 if the sink has not started.
       type: object
