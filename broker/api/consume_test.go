@@ -295,7 +295,21 @@ func TestDeadLettersArePagedNewestFirst(t *testing.T) {
 	}
 	f.contains(t, 200, "POST messages/1/7/retry", `{"queue":"other"}`, `"queue":"other"`)
 	f.contains(t, 200, "DELETE messages/1/8", "", `"deleted":1`)
-	f.contains(t, 200, "DELETE dlq?queue=q", "", `"deleted":520`)
+
+	// A page begins at the next of the page before, even if that dead letter is gone by then.
+	next := decodeAs[MessageListResponse](t, f.contains(t, 200, "GET dlq?limit=2", "")).Next
+	f.contains(t, 200, "GET dlq?id="+next, "", `"transactionId":"519"`, `"payload":"519"`, `"total":1`)
+	f.contains(t, 200, "DELETE dlq?queue=q&id="+next, "", `"deleted":1`)
+	f.contains(t, 200, "GET dlq?id="+next, "", `"messages":[]`)
+	f.contains(t, 200, "GET dlq?limit=1&payloads=false&upTo="+next, "",
+		`"transactionId":"518"`, `"payload":null`, `"total":1,`, `"next":`)
+	if last := f.contains(t, 200, "GET dlq?limit=517&upTo="+next, "", `"total":517`); strings.Contains(last, "next") {
+		t.Error("the last page has a next")
+	}
+	f.contains(t, 400, "DELETE dlq?queue=q&id=", "", "must be the ID of a dead letter")
+	f.contains(t, 200, "DELETE dlq?queue=q&id=00000000-0000-0000-0000-000000000000", "", `"deleted":0`)
+	f.contains(t, 200, "DELETE dlq?queue=q&upTo="+next, "", `"deleted":517`)
+	f.contains(t, 200, "DELETE dlq?queue=q", "", `"deleted":2`)
 }
 
 func TestAckWorksOnAnotherNodeForAnOldBacklog(t *testing.T) {
@@ -539,6 +553,7 @@ func TestTenantCannotTouchAnotherTenantsMessages(t *testing.T) {
 		"POST ack " + toJSON(leased):               "no partition 1",
 		"POST lease/" + leased.LeaseID + "/extend": `"renewed":0`,
 		"POST dlq/" + id + "/replay":               "gone",
+		"GET dlq?id=" + id:                         `"messages":[]`,
 		"GET dlq":                                  `"total":0`,
 		"DELETE dlq?queue=q":                       `"deleted":0`,
 		"GET messages/1/leased":                    "not found",

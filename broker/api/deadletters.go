@@ -49,8 +49,11 @@ func parsePagination(q *query, defaultLimit int) Pagination {
 // MessageListResponse is the body of GET /api/v1/dlq and GET /api/v1/messages.
 type MessageListResponse struct {
 	Messages   []any      `json:"messages"` // DeadLetterInfo or MessageInfo
-	Total      int64      `json:"total"`    // all matching dead letters; the messages of this page
+	Total      int64      `json:"total"`    // all matching dead letters; for messages, or with upTo, this page
 	Pagination Pagination `json:"pagination"`
+	// Next is the ID of the first dead letter after this page, if there is one. A client sends Next
+	// as upTo. Unlike an offset, an ID keeps its place while dead letters are added and removed.
+	Next string `json:"next,omitempty"`
 	// Truncated means that the search for messages gave up: narrow it, or begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
 }
@@ -87,10 +90,24 @@ func parseLetterID(text string) consume.LetterID {
 	}
 }
 
-// letterFilter selects dead letters. Empty names match all.
+// letterID returns a parameter that is the ID of a dead letter, or nil if the parameter is absent.
+// An empty value is an error, because a delete would otherwise remove all dead letters.
+func (q *query) letterID(name string) *consume.LetterID {
+	if !q.values.Has(name) {
+		return nil
+	}
+	if _, ok := parseUUID([]byte(q.values.Get(name))); !ok {
+		q.fail(name, "the ID of a dead letter")
+	}
+	return new(parseLetterID(q.values.Get(name)))
+}
+
+// letterFilter selects dead letters. Empty names and nil IDs match all.
 type letterFilter struct {
 	group, partition string
 	from, before     record.Micros
+	id               *consume.LetterID // only this dead letter
+	upTo             *consume.LetterID // this dead letter and older ones, of any queue
 }
 
 func parseLetterFilter(q *query) letterFilter {
@@ -99,6 +116,8 @@ func parseLetterFilter(q *query) letterFilter {
 		partition: q.text("partition"),
 		from:      q.timestamp("from", 0),
 		before:    q.timestamp("to", math.MaxInt64),
+		id:        q.letterID("id"),
+		upTo:      q.letterID("upTo"),
 	}
 }
 
@@ -108,13 +127,22 @@ func parseLetterFilter(q *query) letterFilter {
 func (s *server) scanLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, fn func([]consume.Letter) error,
 ) error {
+	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
+	if f.upTo != nil {
+		from.Sequence = f.upTo.Sequence
+	}
+	if f.id != nil {
+		if f.id.Queue != queue {
+			return nil
+		}
+		from.Sequence = min(from.Sequence, f.id.Sequence)
+	}
 	st := s.opts.Broker.State()
 	var partition state.Partition
 	err := st.Read(func(rd *state.Reader) error {
 		partition, _ = rd.Partition(queue, f.partition)
 		return nil
 	})
-	from := consume.LetterID{Queue: queue, Sequence: math.MaxUint64}
 	for more := true; more && err == nil; {
 		var page []consume.Letter
 		err = st.ReadEntries(ctx, callerOf(ctx).tenantID, func(entries kv.Reader) (err error) {
@@ -129,10 +157,10 @@ func (s *server) scanLetters(
 		}
 		oldest := page[len(page)-1]
 		from.Sequence = oldest.ID.Sequence - 1
-		more = oldest.FailedAt >= f.from
+		more = oldest.FailedAt >= f.from && f.id == nil
 		err = fn(slices.DeleteFunc(page, func(l consume.Letter) bool {
 			return cmp.Or(f.group, l.Group) != l.Group || (f.partition != "" && l.Partition != partition.ID) ||
-				l.FailedAt < f.from || l.FailedAt >= f.before
+				l.FailedAt < f.from || l.FailedAt >= f.before || (f.id != nil && l.ID != *f.id)
 		}))
 	}
 	if errors.Is(err, errStopReading) {
@@ -200,10 +228,12 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	q := parseQuery(r)
 	name, filter := q.text("queue"), parseLetterFilter(q)
 	resp := MessageListResponse{Pagination: parsePagination(q, 100)}
+	withPayloads := q.flag("payloads", true)
 	if q.err != nil {
 		return q.err
 	}
-	wanted := resp.Pagination.Offset + resp.Pagination.Limit
+	end := resp.Pagination.Offset + resp.Pagination.Limit
+	wanted := end + 1 // one more for resp.Next
 	if err := s.reserveResponse(r, 4*wanted*letterIDMemory); err != nil {
 		return err
 	}
@@ -228,14 +258,23 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 		}
 	}
 	keepNewest()
+	if len(ids) > end {
+		resp.Next = formatLetterID(ids[end])
+	}
+	page := ids[min(resp.Pagination.Offset, len(ids)):min(end, len(ids))]
+	if filter.upTo != nil {
+		resp.Total = int64(len(page))
+	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
-	for i := resp.Pagination.Offset; i < len(ids) && err == nil; i++ {
-		err = s.writeLetter(r, list, ids[i])
+	for i := 0; i < len(page) && err == nil; i++ {
+		err = s.writeLetter(r, list, page[i], withPayloads)
 	}
 	return s.finishList(r, list, err)
 }
 
-// newestLetters returns the IDs of up to limit matching dead letters, and how many there are.
+// newestLetters returns the IDs of up to limit matching dead letters, and how many there are. With
+// f.upTo, the count ends at the limit. Otherwise a client that pages through a million dead letters
+// would cause a scan of all remaining ones for each of 1,000 pages.
 func (s *server) newestLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, limit int,
 ) (ids []consume.LetterID, total int64, err error) {
@@ -253,7 +292,11 @@ func (s *server) newestLetters(
 		for _, l := range page[:min(len(page), limit-len(ids))] {
 			ids = append(ids, l.ID)
 		}
-		if len(ids) == limit && f == (letterFilter{before: math.MaxInt64}) {
+		switch {
+		case len(ids) < limit:
+		case f.upTo != nil:
+			return errStopReading
+		case f == letterFilter{before: math.MaxInt64}:
 			total = max(total, all)
 			return errStopReading
 		}
@@ -262,14 +305,17 @@ func (s *server) newestLetters(
 	return ids, total, err
 }
 
-func (s *server) writeLetter(r *http.Request, list *listStream, id consume.LetterID) error {
+func (s *server) writeLetter(r *http.Request, list *listStream, id consume.LetterID, withPayload bool) error {
 	d, err := s.loadLetter(r, id)
 	if d == nil || err != nil { // the dead letter may have been removed meanwhile
 		return err
 	}
-	payload, err := s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
-	if err != nil {
-		return err
+	payload := []byte("null")
+	if withPayload {
+		payload, err = s.plainPayload(d.at.Queue, d.record.Flags, d.message.Payload, &encryption.Scratch{})
+		if err != nil {
+			return err
+		}
 	}
 	return list.next().writeWithPayload(DeadLetterInfo{
 		ID:            formatLetterID(id),

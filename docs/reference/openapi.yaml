@@ -799,9 +799,15 @@ paths:
           description: 1000 at most.
           schema: {type: integer, minimum: 1, default: 100}
         - {$ref: '#/components/parameters/offset'}
+        - {$ref: '#/components/parameters/deadLetterId'}
+        - {$ref: '#/components/parameters/deadLetterUpTo'}
+        - name: payloads
+          in: query
+          description: If false, `data` and `payload` are null.
+          schema: {type: boolean, default: true}
       responses:
         '200':
-          description: A page. `total` is the number of all matching dead letters.
+          description: A page. `total` is the number of all matching dead letters, or with `upTo` of those on the page.
           content:
             application/json:
               schema:
@@ -810,6 +816,7 @@ paths:
                 properties:
                   messages: {type: array, items: {$ref: '#/components/schemas/api.DeadLetterInfo'}}
                   total: {type: integer, format: int64}
+                  next: {type: string, format: uuid, description: Send it as `upTo` to get the next page.}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
@@ -825,6 +832,8 @@ paths:
         - {$ref: '#/components/parameters/partitionFilter'}
         - {$ref: '#/components/parameters/from'}
         - {$ref: '#/components/parameters/to'}
+        - {$ref: '#/components/parameters/deadLetterId'}
+        - {$ref: '#/components/parameters/deadLetterUpTo'}
       responses:
         '200':
           description: They were deleted.
@@ -2354,6 +2363,16 @@ components:
       in: query
       description: Only this partition.
       schema: {type: string}
+    deadLetterId:
+      name: id
+      in: query
+      description: Only the dead letter with this ID.
+      schema: {type: string, format: uuid}
+    deadLetterUpTo:
+      name: upTo
+      in: query
+      description: Only the dead letter with this ID, and older ones. That dead letter need not exist any more.
+      schema: {type: string, format: uuid}
     groupFilter:
       name: consumerGroup
       in: query
