@@ -259,6 +259,23 @@ func (f *timeFlag) Set(text string) error {
 
 func (f *timeFlag) or(otherwise record.Micros) record.Micros { return *cmp.Or(f.at, &otherwise) }
 
+// timeRange is the flags --from and --to. The range includes its start, but not its end.
+type timeRange struct{ from, to timeFlag }
+
+// register adds the flags to cmd. usage begins their help, such as "print the records".
+func (r *timeRange) register(cmd *cobra.Command, usage string) {
+	cmd.Flags().Var(&r.from, "from", usage+" from this time on")
+	cmd.Flags().Var(&r.to, "to", usage+" before this time")
+}
+
+// check fails if the range is empty.
+func (r *timeRange) check() error {
+	if r.to.at != nil && r.from.or(record.Beginning) >= *r.to.at {
+		return usagef("--from must be before --to")
+	}
+	return nil
+}
+
 // anyNumber is for exactArgs: there is no limit on the optional arguments.
 const anyNumber = 1 << 20
 

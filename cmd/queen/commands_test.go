@@ -83,16 +83,23 @@ func (s shell) expectPayloads(queue, want string) {
 // loseResponses returns a shell whose requests to path take effect, but where the connection breaks
 // instead of the response if lose returns true for their number, which starts at 1.
 func (s shell) loseResponses(broker *process, path string, lose func(n int64) bool) shell {
-	target, _ := url.Parse(broker.url)
-	proxy := httputil.NewSingleHostReverseProxy(target)
 	var count atomic.Int64
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return s.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
 		if r.URL.Path != path || !lose(count.Add(1)) {
-			proxy.ServeHTTP(w, r)
+			forward(w, r)
 			return
 		}
-		proxy.ServeHTTP(httptest.NewRecorder(), r)
+		forward(httptest.NewRecorder(), r)
 		panic(http.ErrAbortHandler)
+	})
+}
+
+// intercept returns a shell whose requests go to handle, which may forward them to the broker.
+func (s shell) intercept(broker *process, handle func(http.ResponseWriter, *http.Request, http.HandlerFunc)) shell {
+	target, _ := url.Parse(broker.url)
+	proxy := httputil.NewSingleHostReverseProxy(target)
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handle(w, r, proxy.ServeHTTP)
 	}))
 	s.t.Cleanup(server.Close)
 	return s.with("QUEEN_BROKER=" + server.URL)
@@ -204,6 +211,36 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 		t.Errorf("tail: %v, push: %v", err, push.ProcessState)
 	}
 	sh.expect(exitOK, "group list", "no consumer groups")
+}
+
+func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
+	t.Parallel()
+	l := startLake(t)
+	for n, partition := range []string{"a", "b", "a", "c", "a"} {
+		request(t, l.broker, "POST", "/api/v1/push",
+			fmt.Sprintf(`{"items":[{"queue":"q","partition":%q,"payload":%d}]}`, partition, n))
+	}
+	stdout, _ := l.run(exitOK, "", "tail q --json")
+	lines := strings.SplitAfter(stdout, "\n")
+	timeOf := func(n int) string {
+		var line struct{ TS string }
+		if err := json.Unmarshal([]byte(lines[n]), &line); err != nil {
+			t.Fatal(err)
+		}
+		return line.TS
+	}
+	l.wait(5)
+	between := " --from " + timeOf(1) + " --to " + timeOf(4)
+	for line, want := range map[string]string{
+		"tail q --raw" + between:              "1\n2\n3\n",
+		"tail q --raw -n 1 --to " + timeOf(2): "1\n", // in the partition that was written least recently
+		"tail q --json -p a" + between:        lines[2],
+		"lake cat s3://lake -p a" + between:   lines[2],
+	} {
+		if got, _ := l.run(exitOK, "", line); got != want {
+			t.Errorf("%s: got %q, want %q", line, got, want)
+		}
+	}
 }
 
 func TestQueueGroupAndCluster(t *testing.T) {

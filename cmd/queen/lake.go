@@ -30,6 +30,13 @@ With --broker or QUEEN_BROKER, it also compares each record with the broker's lo
 many records are not mirrored yet and the age of the oldest. That is no error, unless --wait is
 given: it then waits for the records that the broker has now, and fails if they do not arrive.`
 
+const catHelp = `Print the records of a lake as uncompressed JSON lines.
+
+With --from or --to, it downloads only the windows that overlap that range. With --partition, it
+downloads only the objects of that partition, if the lake has the per-partition layout.
+
+` + timeHelp
+
 func newLakeCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
 		Use:     "lake",
@@ -57,11 +64,16 @@ func newLakeCommand(environ []string) *cobra.Command {
 		Short:   "List the windows of a lake",
 		Example: "  queen lake ls s3://lake --queue orders",
 	}), listLake)
-	add(&cobra.Command{
-		Use:     "cat TARGET",
-		Short:   "Print the records of a lake as uncompressed JSON lines",
-		Example: "  queen lake cat s3://lake --queue orders | jq .payload",
-	}, catLake)
+	var catOptions catFlags
+	cat := add(&cobra.Command{
+		Use:   "cat TARGET",
+		Short: "Print the records of a lake as uncompressed JSON lines",
+		Long:  catHelp,
+		Example: "  queen lake cat s3://lake --queue orders | jq .payload\n" +
+			"  queen lake cat s3://lake --queue orders --partition cust-1 --from 2026-10-01 --to 2026-10-02",
+	}, catOptions.cat)
+	cat.Flags().StringVarP(&catOptions.partition, "partition", "p", "", "print only the partition with this `name`")
+	catOptions.times.register(cat, "print the records")
 	add(withJSON(&cobra.Command{
 		Use:     "stats TARGET",
 		Short:   "Print the windows, records, bytes, gaps, losses and lag of each queue",
@@ -117,12 +129,22 @@ func listLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	return l.finish(ctx, cmd, summary, map[string]any{"entries": entries}, out)
 }
 
-func catLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+// catFlags select the records that lake cat prints.
+type catFlags struct {
+	partition string
+	times     timeRange
+}
+
+func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) error {
+	if err := f.times.check(); err != nil {
+		return err
+	}
+	filter := lake.Filter{Partition: f.partition, From: f.times.from.at, To: f.times.to.at}
 	var bar terminal.Progress
 	if !terminal.Is(cmd.OutOrStdout()) {
 		bar = l.showProgress(cmd)
 	}
-	summary, err := lake.Cat(ctx, l.store, l.options, payloadOutput(cmd))
+	summary, err := lake.Cat(ctx, l.store, l.options, filter, payloadOutput(cmd))
 	bar.Close()
 	if err != nil {
 		return err

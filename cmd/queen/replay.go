@@ -52,7 +52,7 @@ const replayExamples = `  queen lake replay s3://lake --broker 10.0.1.1:6632
 func newReplayCommand(environ []string) *cobra.Command {
 	var source lakeFlags
 	var r replay.Replayer
-	var from, to timeFlag
+	var times timeRange
 	var dryRun bool
 	cmd := withJSON(&cobra.Command{
 		Use:     "replay TARGET",
@@ -61,21 +61,20 @@ func newReplayCommand(environ []string) *cobra.Command {
 		Example: replayExamples,
 	})
 	source.register(cmd)
+	times.register(cmd, "replay the records")
 	flags := cmd.Flags()
-	flags.Var(&from, "from", "replay the records from this time on")
-	flags.Var(&to, "to", "replay the records before this time")
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
 	flags.BoolVar(&r.Append, "append", false, "allow records from elsewhere in the target, a gap, or another order")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-		r.From = from.or(record.Beginning)
-		r.To = to.or(math.MaxInt64)
-		switch {
-		case r.From >= r.To:
-			return usagef("--from must be before --to")
-		case r.Into != "" && source.queue == "":
+		if err := times.check(); err != nil {
+			return err
+		}
+		if r.Into != "" && source.queue == "" {
 			return usagef("--into needs --queue")
 		}
+		r.From = times.from.or(record.Beginning)
+		r.To = times.to.or(math.MaxInt64)
 		l, err := source.open(cmd, environ, args[0])
 		if err != nil {
 			return err

@@ -12,6 +12,7 @@ import (
 )
 
 const tailHelp = `Print the last records of a queue, or those from a time on, and with --follow wait for more.
+With --to and without --from, it prints the last records before that time.
 
 It reads by offset, so it creates no consumer group and consumes nothing. Each line has the time,
 the partition, the offset and the payload. The records of each partition are in order.
@@ -24,11 +25,12 @@ characters are shown as \uXXXX.
 const tailExamples = `  queen tail orders
   queen tail orders -f --partition cust-1
   queen tail orders --from 15m --json | jq .payload.total
+  queen tail orders --partition cust-1 --from 2026-10-02T10:00:00Z --to 2026-10-02T10:05:00Z
   queen tail orders --from start --raw | queen push orders-copy`
 
 func newTailCommand(environ []string) *cobra.Command {
 	var opts tail.Options
-	var from timeFlag
+	var times timeRange
 	var raw bool
 	cmd := &cobra.Command{
 		Use:        "tail QUEUE",
@@ -40,19 +42,24 @@ func newTailCommand(environ []string) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.IntVarP(&opts.Last, "lines", "n", 10, "print the last `N` records")
-	flags.Var(&from, "from", "print all records from this time on")
+	times.register(cmd, "print the records")
 	flags.BoolVarP(&opts.Follow, "follow", "f", false, "print new records until interrupted")
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "read only the partition with this `name`")
 	flags.BoolVar(&raw, "raw", false, "print only the payloads")
 	flags.Bool("json", false, "print JSON lines, as in a lake")
 	cmd.MarkFlagsMutuallyExclusive("lines", "from")
+	cmd.MarkFlagsMutuallyExclusive("follow", "to")
 	cmd.MarkFlagsMutuallyExclusive("raw", "json")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if opts.Last < 0 {
 			return usagef("--lines must not be negative")
 		}
+		if err := times.check(); err != nil {
+			return err
+		}
 		opts.Queue = args[0]
-		opts.From = from.at
+		opts.From = times.from.at
+		opts.To = times.to.at
 		out := payloadOutput(cmd)
 		asJSON := wantsJSON(cmd)
 		printed := 0
@@ -76,6 +83,8 @@ func newTailCommand(environ []string) *cobra.Command {
 		switch {
 		case opts.Follow && ctx.Err() != nil:
 			return nil
+		case err == nil && printed == 0 && opts.To != nil:
+			fmt.Fprintln(cmd.ErrOrStderr(), "no records in this range of time")
 		case err == nil && printed == 0 && opts.Last > 0:
 			fmt.Fprintln(cmd.ErrOrStderr(), "no records: add --follow to wait for some")
 		}

@@ -2,85 +2,160 @@ package lake
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
+
+	"queen/stages/record"
 )
+
+// Filter selects the records that Cat writes. The zero value selects all records.
+type Filter struct {
+	Partition string         // only this partition; empty = all
+	From, To  *record.Micros // only the records with From <= ts < To; nil = no limit
+}
 
 // Cat writes the records of every committed window as JSON lines, queue by queue and in window
 // order. It is like `zstd -dc` for a whole lake, in any format and compression: a Parquet row is
-// printed as the equivalent line.
+// printed as the equivalent line. Cat does not read an object if its manifest shows that the filter
+// selects none of its records.
 //
-// Cat stops with an error at an object that is corrupt or does not match its manifest. The records
-// before that point have already been written. If a manifest is missing between two windows, Cat
-// continues, and counts a problem in the summary.
-func Cat(ctx context.Context, store Store, o Options, to io.Writer) (Summary, error) {
+// Cat stops with an error at an object that is corrupt or does not match its manifest; the records
+// before that point have already been written. A manifest that is missing between two windows only
+// counts as a problem in the summary, and only if the gap overlaps the filter's range of time.
+func Cat(ctx context.Context, store Store, o Options, f Filter, to io.Writer) (Summary, error) {
 	a := &audit{store: store, options: o, report: func(Problem) {}}
 	queues, err := a.list(ctx)
 	if err != nil {
 		return a.summary, err
 	}
-	out := bufio.NewWriterSize(to, 1<<16)
+	p := &printer{
+		audit:     a,
+		partition: f.Partition,
+		from:      *cmp.Or(f.From, new(record.Beginning)),
+		to:        *cmp.Or(f.To, new(record.Micros(math.MaxInt64))),
+		out:       bufio.NewWriterSize(to, 1<<16),
+	}
 	for _, q := range queues {
 		a.summary.Queues++
-		ks := slices.Sorted(maps.Keys(q.manifests))
-		for i, k := range ks {
-			if i > 0 {
-				a.summary.Problems += int(k - ks[i-1] - 1)
-			}
-			if err := a.cat(ctx, q.manifests[k], out); err != nil {
-				return a.summary, errors.Join(err, out.Flush())
-			}
+		if err := p.printQueue(ctx, q); err != nil {
+			return a.summary, errors.Join(err, p.out.Flush())
 		}
 	}
-	return a.summary, out.Flush()
+	return a.summary, p.out.Flush()
 }
 
-// catObject writes the lines of one object.
-func (a *audit) catObject(ctx context.Context, key string, m *Manifest, out *bufio.Writer) (objectStats, error) {
-	if m.Format == "parquet" {
-		var line []byte
-		return readParquet(ctx, a.store, key, m, func(_ int64, row Row) error {
-			line = appendLine(line[:0], row)
-			_, err := out.Write(line)
+// printer writes the records that a Filter selects.
+type printer struct {
+	*audit
+	partition string
+	from, to  record.Micros
+	out       *bufio.Writer
+}
+
+func (p *printer) wantsPartition(name string) bool { return p.partition == "" || p.partition == name }
+
+func (p *printer) wantsTime(ts record.Micros) bool { return p.from <= ts && ts < p.to }
+
+func (p *printer) wantsRow(row Row) bool {
+	return p.wantsPartition(row.Partition) && p.wantsTime(row.TS)
+}
+
+func (p *printer) printQueue(ctx context.Context, q *queueKeys) (err error) {
+	ks := slices.Sorted(maps.Keys(q.manifests))
+	first := 0
+	if p.from != record.Beginning {
+		if first, err = p.searchWindows(ctx, q, ks, p.from); err != nil {
 			return err
-		})
+		}
 	}
-	return readObject(ctx, a.store, key, m.Compression, func(_ int64, line []byte) error {
-		_, err := out.Write(line)
-		return errors.Join(err, out.WriteByte('\n'))
-	})
+	for i := first; i < len(ks); i++ {
+		key := q.manifests[ks[i]]
+		text, err := p.read(ctx, key)
+		if err != nil {
+			return err
+		}
+		m, err := parseManifest(text)
+		if err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+		if i > 0 && m.Start > p.from {
+			p.summary.Problems += int(ks[i] - ks[i-1] - 1)
+		}
+		if m.Start >= p.to {
+			return nil
+		}
+		if err := m.checkReadable(); err != nil {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+		if err := p.printWindow(ctx, &m); err != nil || m.End >= p.to {
+			return err
+		}
+	}
+	return nil
 }
 
-// cat writes the lines of one window.
-func (a *audit) cat(ctx context.Context, key string, out *bufio.Writer) error {
-	text, err := a.read(ctx, key)
-	if err != nil {
-		return err
+func (p *printer) printWindow(ctx context.Context, m *Manifest) error {
+	p.summary.Windows++
+	for _, l := range m.Lost {
+		if p.wantsPartition(l.Partition) {
+			p.summary.Lost += l.To - l.From + 1
+		}
 	}
-	m, err := parseManifest(text)
-	if err == nil {
-		err = m.checkReadable()
+	oldest, newest := *cmp.Or(m.MinTS, &m.Start), *cmp.Or(m.MaxTS, &m.End)
+	if newest < p.from || oldest >= p.to {
+		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", key, err)
-	}
-	a.summary.Windows++
-	a.summary.Lost += m.lostRecords()
 	for _, o := range m.Objects {
-		s, err := a.catObject(ctx, o.Key, &m, out)
+		if o.Partition != nil && !p.wantsPartition(*o.Partition) {
+			continue
+		}
+		wantsAll := p.wantsTime(oldest) && p.wantsTime(newest) && (p.partition == "" || o.Partition != nil)
+		s, err := p.printObject(ctx, o.Key, m, wantsAll)
 		if err == nil && s.sum != o.SHA256 {
 			err = fmt.Errorf("sha256 is %s, its manifest says %s", s.sum, o.SHA256)
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", o.Key, err)
 		}
-		a.summary.Objects++
-		a.summary.Records += s.records
-		a.summary.Bytes += s.bytes
+		p.summary.Objects++
+		p.summary.Bytes += s.bytes
 	}
 	return nil
+}
+
+// printObject writes the selected records of one object. If wantsAll is set, lines are copied
+// without being parsed.
+func (p *printer) printObject(ctx context.Context, key string, m *Manifest, wantsAll bool) (objectStats, error) {
+	if m.Format == "parquet" {
+		var line []byte
+		return readParquet(ctx, p.store, key, m, func(_ int64, row Row) error {
+			if !p.wantsRow(row) {
+				return nil
+			}
+			p.summary.Records++
+			line = appendLine(line[:0], row)
+			_, err := p.out.Write(line)
+			return err
+		})
+	}
+	return readObject(ctx, p.store, key, m.Compression, func(n int64, line []byte) error {
+		if !wantsAll {
+			row, err := parseLine(line)
+			if err != nil {
+				return fmt.Errorf("line %d %w", n, err)
+			}
+			if !p.wantsRow(row) {
+				return nil
+			}
+		}
+		p.summary.Records++
+		_, err := p.out.Write(line)
+		return errors.Join(err, p.out.WriteByte('\n'))
+	})
 }

@@ -14,14 +14,14 @@ func TestOnlyVerifyRejectsUnknownManifestFields(t *testing.T) {
 	m := validLake(t)
 	o := Options{Prefix: "queen"}
 	var want, got bytes.Buffer
-	if _, err := Cat(t.Context(), m, o, &want); err != nil {
+	if _, err := Cat(t.Context(), m, o, Filter{}, &want); err != nil {
 		t.Fatal(err)
 	}
 	const key = manifestDir + "0000000002.json"
 	m[key] = []byte(strings.NewReplacer(`,"k"`, `,"new":{"k":[9]},"k"`, `,"sha256"`, `,"crc":1,"sha256"`).
 		Replace(string(m[key])))
 
-	if _, err := Cat(t.Context(), m, o, &got); err != nil || got.String() != want.String() {
+	if _, err := Cat(t.Context(), m, o, Filter{}, &got); err != nil || got.String() != want.String() {
 		t.Errorf("cat: %v\n%s", err, &got)
 	}
 	if s, err := List(t.Context(), m, o, func(Entry) {}); err != nil || s.Problems > 0 || s.Windows != 3 {
@@ -86,7 +86,7 @@ func TestReadersRejectAnUnknownFormat(t *testing.T) {
 	m := validLake(t)
 	convertToCSV(m, 2, key2)
 	o := Options{Prefix: "queen"}
-	_, catErr := Cat(t.Context(), m, o, io.Discard)
+	_, catErr := Cat(t.Context(), m, o, Filter{}, io.Discard)
 	_, _, replayErr := Windows(t.Context(), m, o, record.Beginning, never)
 	_, ddlErr := DDL(t.Context(), m, o, "duckdb", Location{Dir: "lake"}, io.Discard)
 	for _, err := range []error{catErr, replayErr, ddlErr} {

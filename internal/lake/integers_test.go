@@ -47,7 +47,8 @@ func TestNoIntegerIsRounded(t *testing.T) {
 		`"maxTs":1791009457501943`, `"maxTs":1791009457501942`).Replace(string(parquet[metaKey])))
 	for format, store := range map[string]memStore{"jsonl": m, "parquet": parquet} {
 		var out strings.Builder
-		if _, err := Cat(t.Context(), store, Options{Prefix: "queen"}, &out); err != nil || out.String() != line {
+		_, err := Cat(t.Context(), store, Options{Prefix: "queen"}, Filter{}, &out)
+		if err != nil || out.String() != line {
 			t.Errorf("%s: cat: %v, got\n%swant\n%s", format, err, out.String(), line)
 		}
 	}

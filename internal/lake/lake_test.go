@@ -200,17 +200,17 @@ func TestValidLakePasses(t *testing.T) {
 func TestCat(t *testing.T) {
 	m := validLake(t)
 	var out strings.Builder
-	s, err := Cat(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, &out)
+	s, err := Cat(t.Context(), m, Options{Prefix: "queen", Queue: "orders"}, Filter{}, &out)
 	if err != nil || out.String() != lines1+lines2+lines3 || s.Records != 7 || s.Windows != 3 {
 		t.Errorf("%+v %v, got\n%s", s, err, out.String())
 	}
 	m[key3] = []byte(strings.Replace(lines3, "7", "8", 1))
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err == nil ||
+	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err == nil ||
 		!strings.Contains(err.Error(), key3) {
 		t.Errorf("an object that changed: %v", err)
 	}
 	delete(m, key3)
-	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("an object that is not there: %v", err)
 	}
 }
@@ -245,12 +245,12 @@ func TestGapIsReported(t *testing.T) {
 		!strings.Contains(out.String(), "\n           2  to 2 have no manifest\n") {
 		t.Errorf("ls: %v %+v\n%s", err, s, out.String())
 	}
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 1 {
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err != nil || s.Problems != 1 {
 		t.Errorf("cat: %v %+v", err, s)
 	}
 	// Missing windows at the start are no problem, because they may be under another prefix.
 	delete(m, manifestDir+"0000000001.json")
-	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, io.Discard); err != nil || s.Problems != 0 ||
+	if s, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, io.Discard); err != nil || s.Problems != 0 ||
 		s.Records != 1 {
 		t.Errorf("cat of the last window: %v %+v", err, s)
 	}
@@ -266,7 +266,7 @@ func requireRecords(t *testing.T, store Store, what string, want int64) {
 	commands := map[string]func(Store) (Summary, error){
 		"verify": func(s Store) (Summary, error) { return Verify(ctx, s, opts, func(Problem) {}) },
 		"ls":     func(s Store) (Summary, error) { return printList(ctx, s, opts, io.Discard) },
-		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, io.Discard) },
+		"cat":    func(s Store) (Summary, error) { return Cat(ctx, s, opts, Filter{}, io.Discard) },
 		"stats":  func(s Store) (Summary, error) { return printStats(ctx, s, opts, time.Time{}, io.Discard) },
 		"ddl": func(s Store) (Summary, error) {
 			return DDL(ctx, s, opts, "duckdb", Location{Dir: "/lake"}, io.Discard)

@@ -67,8 +67,8 @@ func TestPartitionedLake(t *testing.T) {
 		}
 	}
 	var out, list strings.Builder
-	if s, err := Cat(t.Context(), partitioned(t), Options{Prefix: "queen"}, &out); err != nil || s.Records != 6 ||
-		out.String() != parts[0].lines+parts[1].lines+parts[2].lines {
+	if s, err := Cat(t.Context(), partitioned(t), Options{Prefix: "queen"}, Filter{}, &out); err != nil ||
+		s.Records != 6 || out.String() != parts[0].lines+parts[1].lines+parts[2].lines {
 		t.Errorf("%v %v\n%s", s, err, out.String())
 	}
 	if s, err := printList(t.Context(), partitioned(t), Options{Prefix: "queen"}, &list); err != nil ||

@@ -90,8 +90,14 @@ func TestParquetLake(t *testing.T) {
 {"partition":"cust-1","offset":6,"transactionId":"t3","ts":"2026-10-03T06:37:37.501943Z","payload":null}
 {"partition":"ключ","offset":0,"transactionId":"😀","ts":"2026-10-03T06:37:37.501942Z","payload":{"n":9007199254740993123,"t":42.00}}
 `
-		if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, &out); err != nil || out.String() != want {
+		if _, err := Cat(t.Context(), m, Options{Prefix: "queen"}, Filter{}, &out); err != nil || out.String() != want {
 			t.Errorf("cat: %v, got\n%s", err, out.String())
+		}
+		out.Reset()
+		filter := Filter{Partition: "cust-1", To: new(record.Micros(1791009457501943))}
+		_, err := Cat(t.Context(), m, Options{Prefix: "queen"}, filter, &out)
+		if err != nil || out.String() != strings.SplitAfter(want, "\n")[1] {
+			t.Errorf("cat with a filter: %v, got\n%s", err, out.String())
 		}
 	}
 }

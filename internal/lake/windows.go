@@ -67,11 +67,7 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 			"restore %s/_queen/", q, count(len(q.data), "data object"), a.options.Prefix)
 	}
 	ks := slices.Sorted(maps.Keys(q.manifests))
-	first := sort.Search(len(ks), func(i int) bool {
-		m, readErr := a.readManifest(ctx, q.manifests[ks[i]])
-		err = cmp.Or(err, readErr)
-		return m.End > from
-	})
+	first, err := a.searchWindows(ctx, q, ks, from)
 	out.Expired = q.expired > 0 && first == 0
 	for i := first; i < len(ks) && err == nil; i++ {
 		key := q.manifests[ks[i]]
@@ -104,6 +100,17 @@ func (a *audit) selectWindows(ctx context.Context, q *queueKeys, from, to record
 		}
 	}
 	return out, err
+}
+
+// searchWindows returns the index in ks of the first window that ends after from. ks are the sorted
+// numbers of the queue's windows. The search is binary, so it reads 20 of a million manifests.
+func (a *audit) searchWindows(ctx context.Context, q *queueKeys, ks []uint64, from record.Micros) (_ int, err error) {
+	first := sort.Search(len(ks), func(i int) bool {
+		m, readErr := a.readManifest(ctx, q.manifests[ks[i]])
+		err = cmp.Or(err, readErr)
+		return m.End > from
+	})
+	return first, err
 }
 
 // readManifest reads a manifest, and fails unless it is valid.

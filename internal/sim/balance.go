@@ -156,7 +156,7 @@ func (sim *simulation) readLake(queue string) (map[string]lakePartition, error) 
 		}
 	}
 	var lines bytes.Buffer
-	_, catErr := lake.Cat(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, &lines)
+	_, catErr := lake.Cat(sim.t.Context(), store, lake.Options{Prefix: "queen", Queue: queue}, lake.Filter{}, &lines)
 	for line := range bytes.Lines(lines.Bytes()) {
 		var row struct {
 			Partition string

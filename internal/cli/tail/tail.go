@@ -29,6 +29,7 @@ type Options struct {
 	Queue     string
 	Partition string         // empty means all
 	From      *record.Micros // start at this time; if nil, with the Last records
+	To        *record.Micros // end before this time; must be nil with Follow
 	Last      int
 	Follow    bool // wait for new records until the context ends
 }
@@ -57,9 +58,12 @@ func Read(ctx context.Context, broker *client.Client, opts Options, emit func([]
 	if err != nil {
 		return err
 	}
+	if err := r.narrow(ctx, cursors); err != nil {
+		return err
+	}
 	if opts.From == nil {
 		err = r.readLast(ctx, cursors, emit)
-	} else if err = r.seek(ctx, cursors); err == nil {
+	} else {
 		err = r.read(ctx, cursors, emit)
 	}
 	for err == nil && opts.Follow && retry.Sleep(ctx, pollInterval) == nil {
@@ -119,13 +123,16 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 }
 
 // readLast emits the newest n records, where n is Options.Last. It is enough to read the last n
-// records of each of the n most recently written partitions.
+// records of each of the n most recently written partitions. With Options.To, any partition may
+// have the newest records before that time, so all partitions are read.
 func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	n := r.opts.Last
 	slices.SortFunc(cursors, func(a, b cursor) int {
 		return cmp.Or(cmp.Compare(b.lastWrite, a.lastWrite), cmp.Compare(b.Partition, a.Partition))
 	})
-	cursors = cursors[:min(n, len(cursors))]
+	if r.opts.To == nil {
+		cursors = cursors[:min(n, len(cursors))]
+	}
 	for i := range cursors {
 		cursors[i].Offset = max(cursors[i].Offset, cursors[i].end-int64(n))
 	}
@@ -146,11 +153,23 @@ func byTime(a, b Record) int {
 	return cmp.Or(cmp.Compare(a.TS, b.TS), cmp.Compare(a.Partition, b.Partition), cmp.Compare(a.Offset, b.Offset))
 }
 
-// seek moves cursors to Options.From.
-func (r *reader) seek(ctx context.Context, cursors []cursor) error {
+// narrow limits cursors to the records between Options.From and Options.To.
+func (r *reader) narrow(ctx context.Context, cursors []cursor) error {
+	if err := r.seek(ctx, cursors, r.opts.From, func(c *cursor, offset int64) { c.Offset = offset }); err != nil {
+		return err
+	}
+	return r.seek(ctx, cursors, r.opts.To, func(c *cursor, offset int64) { c.end = min(c.end, offset) })
+}
+
+// seek calls move for each cursor, with the offset of the partition's first record at or after a
+// time, or with the cursor's end if there is no such record. seek does nothing if at is nil.
+func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, move func(*cursor, int64)) error {
+	if at == nil {
+		return nil
+	}
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for i := range chunk {
-			chunk[i].Timestamp = max(*r.opts.From, 0).ISO()
+			chunk[i].Timestamp = max(*at, 0).ISO()
 		}
 		var resp struct{ Entries []struct{ Offset *int64 } }
 		request := map[string]any{"entries": chunk}
@@ -158,7 +177,7 @@ func (r *reader) seek(ctx context.Context, cursors []cursor) error {
 			return err
 		}
 		for i, e := range resp.Entries[:min(len(chunk), len(resp.Entries))] {
-			chunk[i].Offset = *cmp.Or(e.Offset, &chunk[i].end)
+			move(&chunk[i], *cmp.Or(e.Offset, &chunk[i].end))
 		}
 	}
 	return nil
@@ -202,7 +221,8 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 	for i, result := range results {
 		c := &cursors[i]
 		for _, row := range result.Records {
-			if row.Offset < c.end { // later records are for the next poll
+			tooEarly := r.opts.From != nil && row.TS < *r.opts.From // with Follow, From may be in the future
+			if row.Offset < c.end && !tooEarly {                    // later records are for the next poll
 				records = append(records, newRecord(row))
 			}
 			c.Offset = row.Offset + 1
