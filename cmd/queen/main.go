@@ -95,6 +95,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newTailCommand(environ),
 		newQueueCommand(environ),
 		newGroupCommand(environ),
+		newDLQCommand(environ),
 		newClusterCommand(environ),
 		newReferenceCommand(),
 		newVersionCommand(),

@@ -1,0 +1,357 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strings"
+
+	"github.com/google/uuid"
+	"github.com/spf13/cobra"
+
+	"queen/broker/api"
+	"queen/internal/cli/client"
+	"queen/internal/cli/dlq"
+	"queen/internal/cli/terminal"
+	"queen/stages/record"
+)
+
+const selectLettersHelp = `Select dead letters by their IDs, or with flags; "--from start" selects all. The command
+first lists them, and then changes only those. --from and --to refer to the time of failure.
+
+` + timeHelp
+
+const replayLettersHelp = `Push dead letters again, each to the end of its partition, and remove them.
+
+Every consumer group gets the new records, not only the group that failed. A message that fails
+again becomes a new dead letter, which this run leaves alone.
+
+The messages of a partition keep their order. If a replay fails, the later dead letters of its
+partition stay, and the exit code is 1. It is safe to interrupt the command and to run it again:
+no dead letter is pushed twice.
+
+` + selectLettersHelp
+
+const deleteLettersHelp = `Delete dead letters. Their original records stay in the queue and in the lake.
+
+With authentication, this command needs the admin role.
+
+` + selectLettersHelp
+
+// maxErrorCell is how many characters of an error the list shows.
+const maxErrorCell = 60
+
+func newDLQCommand(environ []string) *cobra.Command {
+	parent := &cobra.Command{
+		Use:        "dlq",
+		SuggestFor: []string{"dead-letters", "deadletters"},
+		Short:      "List, show, replay and delete dead letters",
+		Example:    "  queen dlq list --queue orders\n  queen dlq replay --queue orders --group billing",
+	}
+	add := func(cmd *cobra.Command, do brokerAction) { parent.AddCommand(withBroker(environ, withJSON(cmd), do)) }
+	var f letterFlags
+	list := f.register(&cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List dead letters, newest first",
+		Long:    "List dead letters, newest first. --from and --to refer to the time of the failure.\n\n" + timeHelp,
+		Example: "  queen dlq list --queue orders --from 1h\n  queen dlq list -n 0 --json | jq -r '.[].errorMessage'",
+		Args:    cobra.NoArgs,
+	})
+	list.Flags().UintVarP(&f.limit, "lines", "n", 20, "list the newest `N` dead letters, or all with 0")
+	add(list, f.list)
+
+	show := &cobra.Command{
+		Use:        "show ID",
+		SuggestFor: []string{"describe", "get"},
+		Short:      "Show a dead letter with its error and its payload",
+		Example:    "  queen dlq show 00000000-0000-0001-0000-00000000002a",
+		Args:       exactArgs(0, "ID"),
+	}
+	show.Flags().Bool("raw", false, "print only the payload")
+	add(show, showLetter)
+	show.MarkFlagsMutuallyExclusive("raw", "json")
+
+	addChange := func(cmd *cobra.Command, do brokerAction) {
+		cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the dead letters, and change nothing")
+		add(withConfirmation(f.register(cmd)), do)
+	}
+	addChange(&cobra.Command{
+		Use:        "replay [ID...]",
+		SuggestFor: []string{"redrive", "retry"},
+		Short:      "Push dead letters again",
+		Long:       replayLettersHelp,
+		Example: "  queen dlq replay --queue orders --group billing --from 2h --dry-run\n" +
+			"  queen dlq replay 00000000-0000-0001-0000-00000000002a",
+	}, f.replay)
+	addChange(&cobra.Command{
+		Use:        "delete [ID...]",
+		Aliases:    []string{"rm"},
+		SuggestFor: []string{"purge"},
+		Short:      "Delete dead letters",
+		Long:       deleteLettersHelp,
+		Example:    "  queen dlq delete --queue orders --to 30d --yes",
+	}, f.delete)
+	return parent
+}
+
+// letterFlags are the flags of the commands that select dead letters.
+type letterFlags struct {
+	queue, group, partition string
+	times                   timeRange
+	limit                   uint
+	dryRun                  bool
+}
+
+func (f *letterFlags) register(cmd *cobra.Command) *cobra.Command {
+	flags := cmd.Flags()
+	flags.StringVar(&f.queue, "queue", "", "select only the queue with this `name`")
+	flags.StringVar(&f.group, "group", "", "select only the consumer group with this `name`")
+	flags.StringVarP(&f.partition, "partition", "p", "", "select only the partition with this `name`")
+	f.times.register(cmd, "select the failures")
+	return cmd
+}
+
+// filter returns what the flags select. The broker would treat a misspelled queue as a queue
+// without dead letters, so filter checks that the queue exists.
+func (f *letterFlags) filter(ctx context.Context, c *client.Client) (client.LetterFilter, error) {
+	filter := client.LetterFilter{
+		Queue: f.queue, Group: f.group, Partition: f.partition, From: f.times.from.at, To: f.times.to.at,
+	}
+	if err := f.times.check(); err != nil || f.queue == "" {
+		return filter, err
+	}
+	queue, err := c.Queue(ctx, f.queue)
+	if err == nil && queue == nil {
+		err = client.QueueNotFound(f.queue)
+	}
+	return filter, err
+}
+
+func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []string) error {
+	filter, err := f.filter(ctx, c)
+	if err != nil {
+		return err
+	}
+	limit := math.MaxInt
+	if f.limit > 0 {
+		limit = int(min(f.limit, math.MaxInt))
+	}
+	letters := []api.DeadLetterInfo{}
+	total, err := dlq.List(ctx, c, filter, limit, func(l api.DeadLetterInfo) { letters = append(letters, l) })
+	if err != nil {
+		return err
+	}
+	err = report(cmd, letters, func(w io.Writer) {
+		if len(letters) == 0 {
+			fmt.Fprintln(w, "no dead letters")
+			return
+		}
+		t := terminal.NewTable(w, "ID", "FAILED", "QUEUE", "GROUP", "PARTITION", "OFFSET", "ERROR")
+		for _, l := range letters {
+			reason := []rune(string(l.ErrorMessage))
+			if len(reason) > maxErrorCell {
+				reason = append(reason[:maxErrorCell-1], '…')
+			}
+			t.Row(l.ID, l.FailedAt, l.Queue, l.ConsumerGroup, l.Partition, l.Offset, string(reason))
+		}
+		t.Flush()
+	})
+	if total > int64(limit) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "these are the newest %d of %d dead letters: -n 0 lists all\n", limit, total)
+	}
+	return err
+}
+
+// parseLetterIDs returns IDs as the broker writes them.
+func parseLetterIDs(args []string) (ids []string, _ error) {
+	for _, arg := range args {
+		id, err := uuid.Parse(arg)
+		if err != nil {
+			return nil, usagef(`%q is not the ID of a dead letter: "queen dlq list" shows the IDs`, arg)
+		}
+		ids = append(ids, id.String())
+	}
+	return ids, nil
+}
+
+func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	ids, err := parseLetterIDs(args)
+	if err != nil {
+		return err
+	}
+	l, err := c.DeadLetter(ctx, ids[0])
+	if err != nil {
+		return err
+	}
+	payload, err := c.DeadLetterPayload(ctx, l.ID)
+	if err != nil {
+		return err
+	}
+	// This does not use report, which would re-encode the payload.
+	var b strings.Builder
+	switch raw, _ := cmd.Flags().GetBool("raw"); {
+	case raw:
+		b.Write(payload)
+	case wantsJSON(cmd):
+		fields, err := json.Marshal(l)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(&b, `%s,"payload":%s}`, fields[:len(fields)-1], payload)
+	default:
+		t := terminal.NewTable(&b)
+		t.Row("ID:", l.ID)
+		t.Row("Queue:", l.Queue)
+		t.Row("Partition:", l.Partition)
+		t.Row("Offset:", l.Offset)
+		t.Row("Transaction ID:", l.TransactionID)
+		t.Row("Group:", l.ConsumerGroup)
+		t.Row("Failed:", l.FailedAt)
+		t.Row("Retries:", l.RetryCount)
+		t.Row("Error:", l.ErrorMessage)
+		t.Flush()
+		fmt.Fprintf(&b, "\n%s", payload)
+	}
+	_, err = fmt.Fprintln(payloadOutput(cmd), b.String())
+	return err
+}
+
+// selectLetters returns the dead letters that the IDs in args, or else the flags, select.
+func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args []string) (*dlq.Selection, error) {
+	ids, err := parseLetterIDs(args)
+	if err != nil {
+		return nil, err
+	}
+	filter, err := f.filter(ctx, c)
+	switch hasFilter := filter != (client.LetterFilter{}); {
+	case err != nil:
+		return nil, err
+	case hasFilter == (len(ids) > 0):
+		return nil, usagef("select dead letters either by ID, or with --queue, --group, --partition, --from or --to")
+	case hasFilter:
+		return dlq.Select(ctx, c, filter)
+	}
+	return dlq.SelectIDs(ctx, c, ids)
+}
+
+// reportSelection prints the result of --dry-run. verb is what the command would have done.
+func reportSelection(cmd *cobra.Command, s *dlq.Selection, verb string) error {
+	groups := s.Groups()
+	return report(cmd, map[string]any{"selected": s.Len(), "groups": orEmpty(groups)}, func(w io.Writer) {
+		if len(groups) > 0 {
+			t := terminal.NewTable(w, "QUEUE", "GROUP", "DEAD LETTERS", "OLDEST", "NEWEST")
+			for _, g := range groups {
+				t.Row(g.Queue, g.Name, g.Count, g.Oldest, g.Newest)
+			}
+			t.Flush()
+		}
+		fmt.Fprintf(w, "dry run: would %s %s\n", verb, terminal.Count(s.Len(), "dead letter"))
+	})
+}
+
+// confirmSelection asks whether to do what verb says, unless nothing is selected.
+func confirmSelection(ctx context.Context, cmd *cobra.Command, s *dlq.Selection, verb string) error {
+	groups := s.Groups()
+	if len(groups) == 0 {
+		return nil
+	}
+	where := "several queues"
+	if groups[0].Queue == groups[len(groups)-1].Queue {
+		where = fmt.Sprintf("queue %q", groups[0].Queue)
+	}
+	return confirm(ctx, cmd, fmt.Sprintf("%s %s of %s", verb, terminal.Count(s.Len(), "dead letter"), where))
+}
+
+func (f *letterFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	s, err := f.selectLetters(ctx, c, args)
+	if err != nil {
+		return err
+	}
+	if f.dryRun {
+		return reportSelection(cmd, s, "delete")
+	}
+	if err := confirmSelection(ctx, cmd, s, "delete"); err != nil {
+		return err
+	}
+	deleted, err := s.Delete(ctx)
+	if err != nil {
+		if ctx.Err() != nil {
+			err = errInterrupted
+		}
+		return fmt.Errorf("%w\nAt least %d of %d dead letters were deleted: --dry-run counts the rest",
+			err, deleted, s.Len())
+	}
+	return report(cmd, map[string]int{"selected": s.Len(), "deleted": deleted}, func(w io.Writer) {
+		fmt.Fprintf(w, "deleted %d of %s\n", deleted, terminal.Count(s.Len(), "dead letter"))
+	})
+}
+
+func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
+	s, err := f.selectLetters(ctx, c, args)
+	if err != nil {
+		return err
+	}
+	if copies := s.Copies(); copies > 0 {
+		warnf(cmd, "some records have several dead letters, so the replay pushes %s: select one group with --group",
+			terminal.Count(copies, "duplicate"))
+	}
+	if f.dryRun {
+		return reportSelection(cmd, s, "replay")
+	}
+	if err := confirmSelection(ctx, cmd, s, "replay"); err != nil {
+		return err
+	}
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", int64(s.Len()), "dead letters")
+	result := s.Replay(ctx, func() { bar.Add(1) })
+	bar.Close()
+	err = report(cmd, result, func(w io.Writer) { printReplayResult(w, result) })
+	if err != nil || len(result.Failed)+result.NotTried == 0 {
+		return err
+	}
+	err = errors.New("some dead letters were not replayed")
+	if ctx.Err() != nil {
+		err = errInterrupted
+	}
+	if len(args) > 0 {
+		return err
+	}
+	return fmt.Errorf("%w\nTo continue, run the command again with %s", err, selectedTimes(s))
+}
+
+// selectedTimes returns the flags for the range of time that a selection covers. With these flags,
+// a second run leaves out the messages that the first run replayed and that failed again.
+func selectedTimes(s *dlq.Selection) string {
+	groups := s.Groups()
+	oldest, newest := groups[0].Oldest, groups[0].Newest
+	for _, g := range groups {
+		oldest = min(oldest, g.Oldest)
+		newest = max(newest, g.Newest)
+	}
+	last, _ := record.ParseISO(newest) // the broker wrote it
+	return "--from " + oldest + " --to " + (last + 1).ISO()
+}
+
+func printReplayResult(w io.Writer, r dlq.ReplayResult) {
+	fmt.Fprintf(w, "replayed %d of %s\n", r.Replayed, terminal.Count(r.Selected, "dead letter"))
+	if r.Duplicates > 0 {
+		fmt.Fprintf(w, "%d removed without a push: the partition already had the transaction ID\n", r.Duplicates)
+	}
+	if r.Gone > 0 {
+		fmt.Fprintf(w, "%d replayed or deleted by someone else in the meantime\n", r.Gone)
+	}
+	for _, f := range r.Failed {
+		outcome := "failed"
+		if f.OutcomeUnknown {
+			outcome = "may or may not have been replayed"
+		}
+		fmt.Fprintf(w, "%s (queue %q, partition %q) %s: %s\n",
+			f.ID, f.Queue, f.Partition, outcome, terminal.Escape(f.Error))
+	}
+	if r.NotTried > 0 {
+		fmt.Fprintf(w, "%d not tried\n", r.NotTried)
+	}
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"queen/broker/api"
+)
+
+// failMessages pops up to n messages as a group, and turns them into dead letters. source is a
+// queue, or QUEUE/partition/PARTITION.
+func failMessages(t *testing.T, broker *process, source, group string, n int) {
+	t.Helper()
+	target := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=%s&subscriptionMode=all&batch=%d&partitions=8",
+		source, group, n)
+	_, body, _ := strings.Cut(request(t, broker, "GET", target, ""), " ")
+	var popped struct {
+		Messages []struct{ PartitionID, TransactionID, LeaseID string }
+	}
+	if err := json.Unmarshal([]byte(body), &popped); err != nil {
+		t.Errorf("pop %s: %v", source, err)
+	}
+	var acks []string
+	for _, m := range popped.Messages {
+		const ack = `{"partitionId":%q,"transactionId":%q,"leaseId":%q,"status":"dlq","error":"boom"}`
+		acks = append(acks, fmt.Sprintf(ack, m.PartitionID, m.TransactionID, m.LeaseID))
+	}
+	result := request(t, broker, "POST", "/api/v1/ack/batch",
+		fmt.Sprintf(`{"consumerGroup":%q,"acknowledgments":[%s]}`, group, strings.Join(acks, ",")))
+	if strings.Count(result, `"dlq":true`) != len(acks) {
+		t.Errorf("ack %s: %.500s", source, result)
+	}
+}
+
+// deadLetters returns the dead letters that some flags select, oldest first.
+func (s shell) deadLetters(flags string) (letters []api.DeadLetterInfo) {
+	s.t.Helper()
+	stdout, _ := s.run(exitOK, "", "dlq list -n 0 --json "+flags)
+	if err := json.Unmarshal([]byte(stdout), &letters); err != nil {
+		s.t.Fatal(err)
+	}
+	slices.Reverse(letters)
+	return letters
+}
+
+func isReplay(r *http.Request) bool { return strings.HasSuffix(r.URL.Path, "/replay") }
+
+func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	const payload = `{ "n": 9007199254740993, "t":1.50 }`
+	sh.run(exitOK, payload, "push odd")
+	sh.run(exitOK, numbers(0, 1010), "push q -p a")
+	failMessages(t, broker, "odd", "g", 1)
+	failMessages(t, broker, "q", "g", 1005) // more than a page, all with the same time
+	failMessages(t, broker, "q", "h", 2)
+	letters := sh.deadLetters("")
+	if len(letters) != 1008 {
+		t.Fatalf("listed %d dead letters", len(letters))
+	}
+	odd, newest := letters[0], letters[1007]
+
+	sh.expect(exitOK, "dlq list -n 1", newest.ID+" "+newest.FailedAt+" q h a 1 boom", "the newest 1 of 1008")
+	sh.expect(exitFailed, "dlq list --queue typo", "does not exist")
+	sh.expect(exitOK, "dlq show "+odd.ID, "Group: g", "Error: boom "+payload)
+	sh.expect(exitOK, "dlq show --json "+odd.ID, `"queue":"odd"`, `"payload":`+payload+"}")
+	sh.expect(exitOK, "dlq replay --queue q --dry-run", "q g 1005", "q h 2", "replay 1007 dead", "pushes 2 duplicates")
+	sh.expect(exitOK, "dlq delete --dry-run --from "+newest.FailedAt, "would delete 2 dead letters")
+	sh.expect(exitUsage, "dlq delete --group g", "add --yes to delete 1006 dead letters of several queues")
+	sh.expect(exitOK, "dlq delete --yes "+newest.ID, "deleted 1 of 1 dead letter")
+	sh.expect(exitFailed, "dlq delete --yes "+odd.ID+" "+newest.ID, newest.ID+" does not exist")
+
+	// The list shrinks between its two pages, and grows after the confirmation.
+	busy := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		switch query := r.URL.Query(); {
+		case r.Method == http.MethodGet && query.Has("upTo"):
+			request(t, broker, "DELETE", "/api/v1/dlq?queue=q&id="+letters[1000].ID, "")
+		case r.Method == http.MethodDelete && query.Get("queue") == "q":
+			failMessages(t, broker, "q", "g", 1)
+		}
+		forward(w, r)
+	})
+	busy.expect(exitOK, "dlq delete --group g --yes", "deleted 1005 of 1006 dead letters")
+	if left := sh.deadLetters(""); len(left) != 2 || left[0].ConsumerGroup != "h" || left[1].Offset != 1005 {
+		t.Errorf("left: %+v", left)
+	}
+}
+
+func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	sh.run(exitOK, numbers(0, 3), "push q -p a")
+	failMessages(t, broker, "q", "g", 3)
+	failMessages(t, broker, "q", "slow", 1) // offset 0 fails after offset 2
+	sh.expect(exitUsage, "dlq replay --queue q", `add --yes to replay 4 dead letters of queue "q"`)
+
+	var replays atomic.Int64
+	failing := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		if !isReplay(r) {
+			forward(w, r)
+			return
+		}
+		resp := httptest.NewRecorder()
+		forward(resp, r)
+		if resp.Code == http.StatusOK {
+			failMessages(t, broker, "q", "g", 1)
+		}
+		if replays.Add(1) == 2 { // the response is lost
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(resp.Code)
+		_, _ = resp.Body.WriteTo(w)
+	})
+	failing.expect(exitOK, "dlq replay --queue q --yes", "retrying", "replayed 4 of 4 dead letters")
+	sh.expectPayloads("q", "0\n1\n2\n"+"0\n0\n1\n2\n")
+	if left := sh.deadLetters(""); len(left) != 4 || left[0].Offset != 3 {
+		t.Errorf("left: %+v", left)
+	}
+}
+
+func TestReplayReportsWhatItDid(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	sh.run(exitOK, numbers(0, 3), "push q -p a")
+	sh.run(exitOK, numbers(10, 13), "push q -p b")
+	failMessages(t, broker, "q/partition/a", "g", 3)
+	failMessages(t, broker, "q/partition/b", "g", 3)
+	letters := sh.deadLetters("")
+
+	// The broker rejects the second of partition a, and someone deletes the second of partition b.
+	rejecting := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		if strings.Contains(r.URL.Path, letters[1].ID) {
+			request(t, broker, "DELETE", "/api/v1/dlq?queue=q&id="+letters[4].ID, "")
+			http.Error(w, "wrong key", http.StatusConflict)
+			return
+		}
+		forward(w, r)
+	})
+	rejecting.expect(exitFailed, "dlq replay --queue q --yes", "replayed 3 of 6", "1 replayed or deleted by",
+		letters[1].ID+` (queue "q", partition "a") failed: the broker returned 409 Conflict: wrong key`, "1 not tried")
+	sh.expectPayloads("q -p b", "10\n11\n12\n"+"10\n12\n")
+
+	// SIGINT arrives while the first request is under way. The command may send the second request
+	// before it sees the signal, so that request is always rejected.
+	replay := selfCommand(t, "queen")
+	started := make(chan struct{})
+	interrupting := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		if strings.Contains(r.URL.Path, letters[2].ID) {
+			http.Error(w, "slow down", http.StatusTooManyRequests)
+			return
+		}
+		if isReplay(r) {
+			<-started
+			_ = replay.Process.Signal(os.Interrupt)
+		}
+		forward(w, r)
+	})
+	var out strings.Builder
+	replay.Env = append(replay.Env, interrupting.env...)
+	replay.Args = append(replay.Args, "dlq", "replay", "--queue", "q", "--yes")
+	replay.Stdout = &out
+	replay.Stderr = &out
+	err := replay.Start()
+	close(started)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = replay.Wait()
+	hint := regexp.MustCompile(`(?s)replayed 1 of 2 .*interrupted\n.*again with (.*)`).FindStringSubmatch(out.String())
+	if hint == nil || replay.ProcessState.ExitCode() != exitFailed {
+		t.Fatalf("%v\n%s", replay.ProcessState, &out)
+	}
+
+	// The second run leaves out the replayed messages that have failed again.
+	failMessages(t, broker, "q/partition/a", "g", 10)
+	sh.expect(exitOK, "dlq replay --queue q --yes "+hint[1], "replayed 1 of 1 dead letter")
+	sh.expectPayloads("q -p a", "0\n1\n2\n"+"0\n1\n2\n")
+}

@@ -1,0 +1,110 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strconv"
+
+	"queen/broker/api"
+	"queen/stages/record"
+)
+
+const deadLettersPath = "/api/v1/dlq"
+
+// MaxLetterPage is the most dead letters that the broker returns at once.
+const MaxLetterPage = 1000
+
+// LetterFilter selects dead letters. A field that is empty or nil matches all.
+type LetterFilter struct {
+	Queue, Group, Partition string
+	From, To                *record.Micros // of the failure
+	ID                      string         // only this dead letter
+	UpTo                    string         // the dead letter with this ID, and older ones
+}
+
+func (f LetterFilter) query() url.Values {
+	query := url.Values{}
+	for name, value := range map[string]string{
+		"queue": f.Queue, "consumerGroup": f.Group, "partition": f.Partition, "id": f.ID, "upTo": f.UpTo,
+	} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	for name, at := range map[string]*record.Micros{"from": f.From, "to": f.To} {
+		if at != nil {
+			query.Set(name, max(*at, 0).ISO())
+		}
+	}
+	return query
+}
+
+// LetterPage is an api.MessageListResponse that has dead letters.
+type LetterPage struct {
+	api.MessageListResponse
+	Letters []api.DeadLetterInfo `json:"messages"`
+}
+
+// DeadLetters returns up to limit dead letters, newest first and without their payloads.
+func (c *Client) DeadLetters(ctx context.Context, f LetterFilter, limit int) (page LetterPage, err error) {
+	query := f.query()
+	query.Set("limit", strconv.Itoa(min(limit, MaxLetterPage)))
+	query.Set("payloads", "false")
+	err = c.CallWithRetry(ctx, http.MethodGet, deadLettersPath+"?"+query.Encode(), nil, &page)
+	return page, err
+}
+
+// DeadLetter returns one dead letter, without its payload.
+func (c *Client) DeadLetter(ctx context.Context, id string) (api.DeadLetterInfo, error) {
+	page, err := c.DeadLetters(ctx, LetterFilter{ID: id}, 1)
+	if err != nil {
+		return api.DeadLetterInfo{}, err
+	}
+	// A broker that ignores the filter must not be sent a delete that relies on it.
+	if page.Total != 1 || len(page.Letters) != 1 || page.Letters[0].ID != id {
+		return api.DeadLetterInfo{}, letterNotFound(id)
+	}
+	return page.Letters[0], nil
+}
+
+func letterNotFound(id string) error {
+	return fmt.Errorf("dead letter %s does not exist: it may have been replayed or deleted", id)
+}
+
+// DeadLetterPayload returns the payload of a dead letter, byte for byte.
+func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, error) {
+	var body []byte
+	target := deadLettersPath + "?" + LetterFilter{ID: id}.query().Encode()
+	if err := c.CallWithRetry(ctx, http.MethodGet, target, nil, &body); err != nil {
+		return nil, err
+	}
+	var payload json.RawMessage
+	d := json.NewDecoder(bytes.NewReader(body)) // member by member, as in parseFetchResponse
+	readLetter := func() error { return decodeObject(d, map[string]any{"payload": &payload}) }
+	if err := decodeObject(d, map[string]any{"messages": readLetter}); err != nil {
+		return nil, fmt.Errorf("read dead letter %s: %w", id, err)
+	}
+	if payload == nil {
+		return nil, letterNotFound(id)
+	}
+	return payload, nil
+}
+
+// ReplayDeadLetter pushes a dead letter again and removes it. It does not retry. The error has the
+// status 404 if the dead letter does not exist.
+func (c *Client) ReplayDeadLetter(ctx context.Context, id string) (resp api.ReplayResponse, err error) {
+	err = c.Call(ctx, http.MethodPost, deadLettersPath+"/"+url.PathEscape(id)+"/replay", nil, &resp)
+	return resp, err
+}
+
+// DeleteDeadLetters deletes dead letters of f.Queue, and returns their number. It does not retry,
+// because a second request would not count what the first one deleted.
+func (c *Client) DeleteDeadLetters(ctx context.Context, f LetterFilter) (int, error) {
+	var resp api.DeleteLettersResponse
+	err := c.Call(ctx, http.MethodDelete, deadLettersPath+"?"+f.query().Encode(), nil, &resp)
+	return resp.Deleted, err
+}
