@@ -96,6 +96,7 @@ func newRootCommand(environ []string) *cobra.Command {
 		newQueueCommand(environ),
 		newGroupCommand(environ),
 		newDLQCommand(environ),
+		newTenantCommand(environ),
 		newClusterCommand(environ),
 		newReferenceCommand(),
 		newVersionCommand(),

@@ -22,19 +22,28 @@ const maxSecretFileBytes = 64 << 10
 // secret must not disable what the secret protects. The error leaves out the path, in case the
 // secret itself was given instead of a path.
 func ReadSecretFile(path string) (secret.String, error) {
-	var content []byte
 	f, err := os.Open(path)
-	if err == nil {
-		defer f.Close()
-		content, err = io.ReadAll(io.LimitReader(f, maxSecretFileBytes+1))
+	if err != nil {
+		return "", unreadableSecret(err)
 	}
+	defer f.Close()
+	return ReadSecret(f)
+}
+
+func unreadableSecret(err error) error {
 	if pathErr, ok := errors.AsType[*fs.PathError](err); ok {
 		err = pathErr.Err
 	}
+	return fmt.Errorf("cannot read the file: %w", err)
+}
+
+// ReadSecret is like ReadSecretFile, for a file that is open, such as standard input.
+func ReadSecret(file io.Reader) (secret.String, error) {
+	content, err := io.ReadAll(io.LimitReader(file, maxSecretFileBytes+1))
 	text := strings.TrimSpace(string(content))
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("cannot read the file: %w", err)
+		return "", unreadableSecret(err)
 	case len(content) > maxSecretFileBytes:
 		return "", fmt.Errorf("the file is larger than %d bytes", maxSecretFileBytes)
 	case text == "":
@@ -78,6 +87,7 @@ func (env environment) readFile(name string) error {
 // Variables of the commands that send requests to a broker. The broker ignores them.
 const (
 	brokerVar = "QUEEN_BROKER"
+	proxyVar  = "QUEEN_PROXY"
 	tokenVar  = "QUEEN_TOKEN"
 	caFileVar = "QUEEN_CA_FILE"
 )
@@ -86,12 +96,22 @@ const (
 func ClientBroker(environ []string) string { return parseEnviron(environ)[brokerVar] }
 
 // ClientToken returns QUEEN_TOKEN or the content of QUEEN_TOKEN_FILE, or "" if neither is set.
-func ClientToken(environ []string) (secret.String, error) {
+func ClientToken(environ []string) (secret.String, error) { return clientSecret(environ, tokenVar) }
+
+// ClientProxy returns QUEEN_PROXY, or "" if it is not set.
+func ClientProxy(environ []string) string { return parseEnviron(environ)[proxyVar] }
+
+// ClientControlPlaneToken is like ClientToken, for QUEEN_PROXY_CP_TOKEN.
+func ClientControlPlaneToken(environ []string) (secret.String, error) {
+	return clientSecret(environ, "QUEEN_PROXY_CP_TOKEN")
+}
+
+func clientSecret(environ []string, name string) (secret.String, error) {
 	env := parseEnviron(environ)
-	if err := env.readFile(tokenVar); err != nil {
+	if err := env.readFile(name); err != nil {
 		return "", err
 	}
-	return secret.String(env[tokenVar]), nil
+	return secret.String(env[name]), nil
 }
 
 // ClientCAFile returns QUEEN_CA_FILE, or "" if it is not set.

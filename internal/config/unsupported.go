@@ -55,7 +55,8 @@ func isKubernetesVar(name, value string) bool {
 // warnings returns one message for each variable that has no effect.
 func warnings(env environment, sinkEnabled bool) []string {
 	known := map[string]bool{
-		"QUEEN_S3_PARTITIONS": true, brokerVar: true, tokenVar: true, tokenVar + fileSuffix: true, caFileVar: true,
+		"QUEEN_S3_PARTITIONS": true,
+		brokerVar:             true, proxyVar: true, tokenVar: true, tokenVar + fileSuffix: true, caFileVar: true,
 	}
 	for _, s := range Settings() {
 		known[s.Env] = true

@@ -30,7 +30,8 @@ const (
 	ScopeAdmin   Scope = "admin"
 )
 
-func allScopes() []Scope { return []Scope{ScopeProduce, ScopeConsume, ScopeRead, ScopeAdmin} }
+// AllScopes returns every scope.
+func AllScopes() []Scope { return []Scope{ScopeProduce, ScopeConsume, ScopeRead, ScopeAdmin} }
 
 // accessLevels translates scopes to the access levels of routes. The scope consume alone does not
 // give the level read-write, because that level allows pushing.
@@ -146,9 +147,9 @@ func hashKey(apiKey string) string {
 }
 
 func checkScopes(scopes []Scope) error {
-	isUnknown := func(scope Scope) bool { return !slices.Contains(allScopes(), scope) }
-	if len(scopes) == 0 || len(scopes) > len(allScopes()) || slices.ContainsFunc(scopes, isUnknown) {
-		return CodeInvalid.Errorf("scopes must list one or more of %v", allScopes())
+	isUnknown := func(scope Scope) bool { return !slices.Contains(AllScopes(), scope) }
+	if len(scopes) == 0 || len(scopes) > len(AllScopes()) || slices.ContainsFunc(scopes, isUnknown) {
+		return CodeInvalid.Errorf("scopes must list one or more of %v", AllScopes())
 	}
 	return nil
 }

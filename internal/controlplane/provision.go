@@ -71,7 +71,7 @@ func (h *handler) provision(
 	}
 	req.ClusterSlug = cmp.Or(req.ClusterSlug, req.TenantSlug)
 	if req.Scopes == nil {
-		req.Scopes = allScopes()
+		req.Scopes = AllScopes()
 	}
 	var resp ProvisionResponse
 	err := h.store.create(r.Context(), func(tx *transaction) (err error) {

@@ -22,14 +22,21 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/internal/controlplane"
 	"queen/internal/secret"
 	"queen/stages/record"
 )
 
-const defaultPort = "6632"
+const (
+	defaultPort      = "6632"
+	defaultProxyPort = "6711"
+)
 
-// DefaultAddress is where a broker without settings listens.
-const DefaultAddress = "127.0.0.1:" + defaultPort
+// Where a broker and its proxy listen by default.
+const (
+	DefaultAddress      = "127.0.0.1:" + defaultPort
+	DefaultProxyAddress = "127.0.0.1:" + defaultProxyPort
+)
 
 // callTimeout limits a Call. It is longer than the broker's own timeouts, so that the user gets the
 // broker's more specific error.
@@ -42,7 +49,14 @@ const maxUnconfirmedBody = 256 << 10
 
 // ParseAddress parses HOST, HOST:PORT, or an http or https URL. An address without a scheme uses
 // http, and its port defaults to 6632.
-func ParseAddress(address string) (*url.URL, error) {
+func ParseAddress(address string) (*url.URL, error) { return parseAddress(address, defaultPort) }
+
+// ParseProxyAddress is like ParseAddress, but the port defaults to 6711.
+func ParseProxyAddress(address string) (*url.URL, error) {
+	return parseAddress(address, defaultProxyPort)
+}
+
+func parseAddress(address, port string) (*url.URL, error) {
 	address = strings.TrimSpace(address)
 	bare := !strings.Contains(address, "://")
 	if bare {
@@ -50,10 +64,10 @@ func ParseAddress(address string) (*url.URL, error) {
 	}
 	u, err := url.Parse(strings.TrimRight(address, "/"))
 	if err != nil || u.Hostname() == "" || u.RawQuery != "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return nil, errors.New("use HOST:PORT or a URL, such as " + DefaultAddress + " or https://queen.example.com")
+		return nil, errors.New("use HOST:PORT or a URL, such as 127.0.0.1:" + port + " or https://queen.example.com")
 	}
 	if bare && u.Port() == "" {
-		u.Host = net.JoinHostPort(u.Hostname(), defaultPort)
+		u.Host = net.JoinHostPort(u.Hostname(), port)
 	}
 	return u, nil
 }
@@ -64,6 +78,8 @@ type Options struct {
 	Token  secret.String // a JWT or an API key
 	Tenant string        // a UUID, sent as record.TenantHeader
 	CAFile string        // PEM certificates that replace those of the system
+	// ControlPlaneToken is set instead of Token for a client of the control plane.
+	ControlPlaneToken secret.String
 	// Retrying is called with the error after which Retry begins to repeat a request.
 	Retrying func(error)
 	// Transport, if not nil, sends the requests instead of the network. CAFile then has no effect.
@@ -99,16 +115,27 @@ func New(opts Options) (*Client, error) {
 // URL returns the address of the broker. The caller must not modify it.
 func (c *Client) URL() *url.URL { return c.opts.URL }
 
+// addressSource names the flag and the variable that the URL came from, for error messages.
+func (c *Client) addressSource() string {
+	if c.opts.ControlPlaneToken.Set() {
+		return "--proxy or QUEEN_PROXY"
+	}
+	return "--broker or QUEEN_BROKER"
+}
+
 // RoundTrip sends a request with the token and the tenant header. It refuses to follow a redirect
 // to another server, which must not receive the token.
 func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 	if req.Response != nil && (req.URL.Scheme != c.opts.URL.Scheme || req.URL.Host != c.opts.URL.Host) {
-		return nil, errors.New("redirected to another server: pass its URL as --broker")
+		return nil, errors.New("redirected to another server: pass its URL as " + c.addressSource())
 	}
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { c.reached.Store(true) }}
 	req = req.Clone(httptrace.WithClientTrace(req.Context(), trace))
 	if c.opts.Token.Set() {
 		req.Header.Set("Authorization", "Bearer "+c.opts.Token.Reveal())
+	}
+	if c.opts.ControlPlaneToken.Set() {
+		req.Header.Set(controlplane.TokenHeader, c.opts.ControlPlaneToken.Reveal())
 	}
 	if c.opts.Tenant != "" {
 		req.Header.Set(record.TenantHeader, c.opts.Tenant)
@@ -150,8 +177,8 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	}
 	resp, err := (&http.Client{Transport: c}).Do(req)
 	if isDialError(err) && ctx.Err() == nil {
-		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and --broker or QUEEN_BROKER",
-			errors.Unwrap(err))
+		return nil, fmt.Errorf("cannot reach the broker: %w: check that it runs, and %s",
+			errors.Unwrap(err), c.addressSource())
 	}
 	if err != nil || resp.StatusCode/100 == 2 {
 		return resp, err
@@ -164,7 +191,7 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
 	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
-	if resp.StatusCode == http.StatusUnauthorized && !c.opts.Token.Set() {
+	if resp.StatusCode == http.StatusUnauthorized && !c.opts.Token.Set() && !c.opts.ControlPlaneToken.Set() {
 		message += ": set QUEEN_TOKEN or --token-file"
 	}
 	return nil, &Error{Status: resp.StatusCode, Code: failure.Code, Message: message}
