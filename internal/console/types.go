@@ -38,10 +38,11 @@ type Problem struct {
 	Advice   string   `json:"advice"` // what to do
 	Docs     string   `json:"docs"`   // a page of the documentation
 
-	Tenant     string   `json:"tenant,omitempty"` // of the sink; empty for a problem of the cluster
+	Tenant     string   `json:"tenant,omitempty"` // of the sink or queue; empty for a problem of the cluster
 	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
 	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`
+	Group      string   `json:"group,omitempty"` // the affected consumer group of the first queue
 }
 
 // Severity says how urgent a Problem is.
@@ -71,6 +72,15 @@ type Node struct {
 	DiskFull      bool    `json:"diskFull"`
 	Failure       string  `json:"failure,omitempty"` // its fatal error
 	OwnedQueues   int     `json:"ownedQueues"`       // queues that the node mirrors, of all tenants
+
+	// DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if
+	// they are unknown.
+	DiskFreeBytes int64 `json:"diskFreeBytes"`
+	DiskUsedBytes int64 `json:"diskUsedBytes"`
+	// DiskReserveBytes is the free space below which pushes are rejected.
+	DiskReserveBytes int64 `json:"diskReserveBytes"`
+	// DiskGrowthBytesPerSecond is how fast the disk fills. It is 0 unless the growth is steady.
+	DiskGrowthBytesPerSecond int64 `json:"diskGrowthBytesPerSecond"`
 }
 
 // Sink is the sink of one tenant, over all nodes.
@@ -157,6 +167,12 @@ type Queue struct {
 	GroupCount  int     `json:"groupCount"`
 	Slowest     *Group  `json:"slowest"` // the group that is furthest behind; null without groups
 	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors the queue
+
+	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers on
+	// the node that responded.
+	DiskBytes int64 `json:"diskBytes"`
+	// Problems has the problems of the queue's consumers. A problem of its sink is in Mirror.
+	Problems []Problem `json:"problems"`
 }
 
 // Group is a consumer group of a queue.
@@ -165,6 +181,9 @@ type Group struct {
 	Lag        int64   `json:"lag"`        // messages that the group has not completed
 	LagSeconds float64 `json:"lagSeconds"` // age of the oldest such message
 	Leased     int64   `json:"leased"`
+	// StalledSeconds is how long the group has had messages waiting without completing any.
+	StalledSeconds float64 `json:"stalledSeconds"`
+	Stuck          bool    `json:"stuck"` // the group has been stalled for 5 minutes or more
 }
 
 // QueueDetail is the body of GET queue.
