@@ -133,6 +133,7 @@ linters:
             - queen/internal/fdlimit
             - queen/internal/jsontext
             - queen/internal/retry
+            - queen/internal/rolling
             - queen/internal/secret
           deny:
             - {pkg: queen/, desc: "the broker knows the sink only through stages/sinkapi"}

@@ -352,6 +352,7 @@ func (b *Broker) Status() raftnode.Status {
 	s := b.node.Status()
 	s.Stalled = b.watchdog.stalled.Load()
 	s.DiskFull = s.DiskFull || b.space.full.Load()
+	s.Disk = b.space.status()
 	if f := b.failure.Load(); f != nil {
 		s.Ready = false
 		s.Failure = (*f).Error()

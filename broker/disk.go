@@ -55,6 +55,7 @@ type diskSpace struct {
 	low     atomic.Bool // less than the reserve plus lowSpaceMargin is free
 
 	mu       sync.Mutex
+	disk     raftnode.DiskStatus  // as of the last check
 	dataRoom int64                // free bytes above the reserve
 	logRoom  int64                // free bytes that growsLog commands may use; may be negative
 	claimed  int64                // bytes claimed by the commands in flight
@@ -87,6 +88,11 @@ func (b *Broker) checkDiskSpace() {
 
 	s.mu.Lock()
 	wasFull := s.full.Swap(full)
+	if err == nil {
+		s.disk.Free = free
+		s.disk.Used = int64(usage.UsedBytes)
+		s.disk.Reserve = wanted
+	}
 	s.dataRoom = free - wanted
 	s.logRoom = free - min(reserve, defaultDiskReserve)/2
 	s.wakeWaiters()
@@ -100,6 +106,21 @@ func (b *Broker) checkDiskSpace() {
 	case wasFull && !full:
 		b.opts.Log.Info().Msg("disk space recovered, accepting pushes again")
 	}
+}
+
+// status returns the result of the last check.
+func (s *diskSpace) status() raftnode.DiskStatus {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.disk
+}
+
+// updateGrowth adds the result of the last check to an estimate of the growth.
+func (s *diskSpace) updateGrowth(growth *diskGrowth, now time.Time) {
+	perSecond := growth.observe(now, s.status().Used)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.disk.GrowthPerSecond = perSecond
 }
 
 // claimSpace waits until the disks have room for a command, or fails with a raftnode.DiskFullError.

@@ -58,6 +58,7 @@ func (m stateMachine) Apply(index uint64, entry []byte) ([]any, error) {
 func (b *Broker) flushLoop(ctx context.Context) {
 	tick := time.NewTicker(flushInterval)
 	defer tick.Stop()
+	growth := newDiskGrowth()
 	for ticks := 0; ; {
 		due := false
 		ticked := false
@@ -92,6 +93,7 @@ func (b *Broker) flushLoop(ctx context.Context) {
 		b.trySnapshot(ticked)
 		b.checkDiskSpace()
 		if ticked {
+			b.space.updateGrowth(growth, b.opts.Now())
 			b.restoreBallast()
 		}
 	}

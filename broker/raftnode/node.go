@@ -441,6 +441,16 @@ type Status struct {
 	DiskFull bool   // the disk is full, or nearly: pushes are rejected
 	Stalled  bool   // an entry is taking too long to apply; set by the owner of the state
 	Failure  string // the fatal error, if there was one
+
+	Disk DiskStatus // set by the owner of the state
+}
+
+// DiskStatus describes the file system of the data directory, in bytes. All fields are 0 if the
+// file system does not report its size.
+type DiskStatus struct {
+	Free, Used      int64
+	Reserve         int64 // the free space below which pushes are rejected
+	GrowthPerSecond int64 // of Used; 0 unless the growth is steady
 }
 
 // Status returns the state of the node now.
