@@ -247,6 +247,6 @@ func (out *Settlement) Commit(tx Tx) error {
 			return err
 		}
 	}
-	out.cursor.group.queue.consumed += out.next.next - out.cursor.next
+	out.cursor.group.noteCompleted(tx, out.next.next-out.cursor.next)
 	return out.cursor.update(tx, out.next)
 }

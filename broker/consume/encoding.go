@@ -88,8 +88,8 @@ func decodeCursor(value []byte) (s cursorState, err error) {
 }
 
 // Load reads the groups, cursors and dead letter counts of all queues. find returns a queue by ID,
-// or nil. The partitions of the queues must be up to date.
-func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
+// or nil. The partitions of the queues must be up to date. now is the log clock of the store.
+func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) error {
 	groups := make(map[record.Micros]*Group) // by Created
 	loadGroup := func(q *Queue, name, value []byte) error {
 		r := newReader(value)
@@ -98,7 +98,7 @@ func Load(store kv.Reader, find func(record.QueueID) *Queue) error {
 			Conflation: r.Bool(),
 			Created:    record.Micros(r.Uvarint()),
 			Start:      record.Micros(r.Uvarint()),
-		})
+		}, now)
 		g.position = int(r.Uvarint())
 		g.roundEnd = int(r.Uvarint())
 		if r.Len() > 0 {

@@ -31,6 +31,9 @@ type Group struct {
 	// The partitions with an index below wakeBelow may still have a delay from before the Rules
 	// changed (see delays.go).
 	wakeBelow int
+	// lastProgress is for monitoring only. It is not stored and differs between nodes, so no result
+	// may depend on it.
+	lastProgress record.Micros
 
 	cursors   map[int32]*cursor // by partition index
 	unclaimed bitset            // partitions that have records for the group, but no cursor
@@ -78,8 +81,8 @@ type nack struct {
 	next  int64 // cursorState.next after the call
 }
 
-func (q *Queue) addGroup(s Subscription) *Group {
-	g := &Group{Subscription: s, queue: q, cursors: make(map[int32]*cursor)}
+func (q *Queue) addGroup(s Subscription, now record.Micros) *Group {
+	g := &Group{Subscription: s, queue: q, lastProgress: now, cursors: make(map[int32]*cursor)}
 	g.backlog.key = func(c *cursor) record.Micros { return c.head }
 	g.backlog.slot = func(c *cursor) *int32 { return &c.backlogSlot }
 	g.expiries = newDeadlines(&q.coordinator.expiries, func(c *cursor) record.Micros { return c.lease.deadline })
@@ -199,6 +202,7 @@ func (g *Group) Seek(tx Tx, to record.Micros) error {
 		return err
 	}
 	g.Start = resolveStart(tx, to)
+	g.lastProgress = tx.Now()
 	g.findUnclaimed()
 	return g.save(tx)
 }
@@ -211,6 +215,7 @@ func (g *Group) SeekPartition(tx Tx, id record.PartitionID, to record.Micros) er
 	if err := g.queue.locate(tx, &next, g.queue.source.PartitionAt(index), resolveStart(tx, to), 0); err != nil {
 		return err
 	}
+	g.lastProgress = tx.Now()
 	return g.cursorAt(index).update(tx, next)
 }
 
@@ -253,6 +258,22 @@ func (g *Group) deleteCursors(tx Tx) error {
 
 func (g *Group) save(tx Tx) error { return tx.Set(g.key(), g.append(nil)) }
 
+// noteCompleted counts messages that the group has completed or given up.
+func (g *Group) noteCompleted(tx Tx, messages int64) {
+	g.queue.consumed += messages
+	if messages > 0 {
+		g.lastProgress = tx.Now()
+	}
+}
+
+// LastProgress returns when the group last completed a message, or else was created, moved by a
+// seek, or loaded by this process.
+func (g *Group) LastProgress() record.Micros { return g.lastProgress }
+
+// HasBacklog reports whether the group has records that it has not completed. Retention may have
+// removed those records.
+func (g *Group) HasBacklog() bool { return g.backlog.Len() > 0 || g.unclaimed.count > 0 }
+
 // NumCursors returns the number of partitions for which the group has a cursor.
 func (g *Group) NumCursors() int { return len(g.cursors) }
 
@@ -270,6 +291,11 @@ type Progress struct {
 	// Next may then be too low. The true offset is the offset of the first append at or after Head.
 	Inexact bool
 	Ready   bool // neither leased nor delayed, and Head is not 0
+	// StalledSince is the time since which the group has left messages of the partition waiting,
+	// and has completed no message in any partition. A delayed message begins to wait when it
+	// becomes due, so the time may be in the future. A message does not wait while it is leased for
+	// the first time. StalledSince is 0 if no message waits.
+	StalledSince record.Micros
 
 	// These fields describe the last delivery. Its lease may have ended.
 	Lease               LeaseID
@@ -285,11 +311,20 @@ func (p Progress) Leased() int64 {
 	return max(p.LeaseEnd-p.Next, 0)
 }
 
+// EarlierStall returns the earlier of p.StalledSince and since. Either may be 0, which means none.
+func (p Progress) EarlierStall(since record.Micros) record.Micros {
+	if since == 0 || p.StalledSince == 0 {
+		return max(since, p.StalledSince)
+	}
+	return min(since, p.StalledSince)
+}
+
 // Progress returns the position of the group in a partition.
 func (g *Group) Progress(partition int) Progress {
 	p := g.queue.source.PartitionAt(partition)
 	out := Progress{Next: p.Next}
-	if c := g.cursors[int32(partition)]; c != nil {
+	c := g.cursors[int32(partition)]
+	if c != nil {
 		out = Progress{
 			Next:      max(c.next, p.Start),
 			Head:      c.head,
@@ -306,5 +341,13 @@ func (g *Group) Progress(partition int) Progress {
 		out.Inexact = false
 	}
 	out.Ready = out.Head != 0 && g.ready.has(partition)
+	inFirstDelivery := c != nil && c.lease.deadline != 0 && c.attempts <= 1 && c.lease.end == p.Next
+	if out.Head != 0 && !inFirstDelivery {
+		rules := g.queue.source.Rules()
+		out.StalledSince = max(g.lastProgress, out.Head+rules.Delay)
+		if rules.Quiet > 0 {
+			out.StalledSince = max(out.StalledSince, p.Last+rules.Quiet)
+		}
+	}
 	return out
 }

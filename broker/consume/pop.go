@@ -57,7 +57,7 @@ func (q *Queue) Subscribe(tx Tx, pop *Pop) (*Group, error) {
 		Created:    tx.Now(),
 		Start:      resolveStart(tx, pop.Start),
 		Conflation: pop.Conflation,
-	})
+	}, tx.Now())
 	g.findUnclaimed()
 	return g, g.save(tx)
 }
@@ -171,7 +171,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 		return claim, c.update(tx, s)
 	}
 	s.attempts = 0
-	q.consumed += claim.End - claim.From
+	g.noteCompleted(tx, claim.End-claim.From)
 	if err := q.advance(tx, &s, p, claim.End); err != nil {
 		return Claim{}, err
 	}

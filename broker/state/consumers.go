@@ -305,7 +305,7 @@ func (c groupEffect) apply(tx *transaction) (any, error) {
 // loadConsumers loads the consumer groups, and finds each queue's next timer. The offsets of all
 // partitions must be up to date (recoverHeads).
 func (s *State) loadConsumers() error {
-	err := consume.Load(dbReader{s: s}, func(id record.QueueID) *consume.Queue {
+	err := consume.Load(dbReader{s: s}, s.meta.now, func(id record.QueueID) *consume.Queue {
 		if q := s.queues[id]; q != nil {
 			return q.consumers
 		}

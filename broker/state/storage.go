@@ -11,6 +11,7 @@ import (
 	"queen/broker/consume"
 	"queen/broker/kv"
 	"queen/broker/timer"
+	"queen/stages/record"
 )
 
 // This file measures what a tenant stores, for its quota. The sizes of segments and transaction IDs
@@ -119,6 +120,45 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 		status = *t
 	})
 	return storage, status, err
+}
+
+// QueueDiskBytes returns about how many bytes a queue takes on this node's disk: its log with the
+// indexes, and its transaction IDs, dead letters and timers. A queue that does not exist has 0.
+//
+// Dead letters and timers are estimated from the indexes of pebble's tables, in the tenant's turn
+// (InTurn), and count once pebble has flushed them. The counters of Storage would be exact, but
+// need a scan, and then add a lookup to each of the tenant's writes.
+func (s *State) QueueDiskBytes(ctx context.Context, tenant [16]byte, id record.QueueID) (bytes int64, err error) {
+	var tables []byte // in which the queue has entries
+	err = s.Read(func(*Reader) error {
+		q := s.queues[id]
+		if q == nil {
+			return nil
+		}
+		view := s.segments.View(id)
+		bytes = view.Size() + view.IndexSize() + q.ids.Size(s.meta.now, q.config.dedupHorizon()).Bytes
+		if q.consumers.NumDeadLetters() > 0 {
+			tables = append(tables, consume.LetterTable, consume.LetterRecordTable)
+		}
+		if q.firstTimer.Due != 0 {
+			tables = append(tables, timer.Table)
+		}
+		return nil
+	})
+	if err != nil || len(tables) == 0 {
+		return bytes, err
+	}
+	err = s.ReadEntries(ctx, tenant, func(kv.Reader) error {
+		for _, table := range tables {
+			size, err := s.db.EstimateDiskUsage(queueKey(table, id), queueKey(table, id+1))
+			if err != nil {
+				return fmt.Errorf("estimate the size of queue %d: %w", id, err)
+			}
+			bytes += int64(size)
+		}
+		return nil
+	})
+	return bytes, err
 }
 
 // forEachQueue calls fn for the queues of a tenant, including deleted ones that are still kept.
