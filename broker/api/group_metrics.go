@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	// maxMetricGroups limits the consumer groups of a scrape. Each has three series.
+	// maxMetricGroups limits the consumer groups of a scrape. Each has four series.
 	maxMetricGroups = 10_000
 	// groupMetricsTimeout limits the time for measuring them. Prometheus gives up after 10 s.
 	groupMetricsTimeout = 5 * time.Second
 )
 
-// meteredQueue is a queue that has consumer groups or dead letters.
+// meteredQueue is what a scrape knows about a queue before it measures the queue.
 type meteredQueue struct {
 	config             *state.QueueConfig
 	partitions, groups int
 	deadLetters        int64
 }
 
-// groupMetrics reports consumer groups and dead letters, from this node's applied state. complete
-// is false if it has left groups out. A state that has failed has no series.
+// groupMetrics reports consumer groups, dead letters and the sizes of queues, from this node's
+// applied state. complete is false if it has left series out. A failed state has no series.
 func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	messages := newGauge("queen_consumer_lag_messages",
 		"Consumer lag: messages of a queue that a consumer group has not completed yet.")
@@ -38,7 +38,12 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 		"Consumer lag: the age in seconds of the oldest message that a consumer group has not completed yet.")
 	leased := newGauge("queen_consumer_leased_messages",
 		"Messages that the consumers of a group have popped and still hold under a consumer lease.")
+	stalled := newGauge("queen_consumer_stalled_seconds",
+		"Seconds for which a consumer group has had messages waiting without completing any. "+
+			"Messages that are not due yet do not count.")
 	deadLetters := newGauge("queen_dlq_depth_by_queue", "Messages in the dead-letter queue of a queue.")
+	diskBytes := newGauge("queen_queue_disk_bytes",
+		"Approximate bytes of a queue on this node's disk: its log, indexes, transaction IDs, dead letters and timers.")
 
 	ctx, cancel := context.WithTimeout(context.Background(), groupMetricsTimeout) // scrapes share the result
 	defer cancel()
@@ -46,7 +51,18 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	queues := s.meteredQueues()
 	allowed := shareGroups(queues, maxMetricGroups)
 	complete = true
+	for _, q := range queues { // before the groups, which may use up the time
+		size, err := s.opts.Broker.State().QueueDiskBytes(ctx, owner, q.config.ID)
+		if err != nil {
+			complete = false
+			continue
+		}
+		addSeries(diskBytes, queueLabels(q.config), float64(size))
+	}
 	for _, q := range queues {
+		if q.groups == 0 && q.deadLetters == 0 {
+			continue
+		}
 		labels := queueLabels(q.config)
 		addSeries(deadLetters, labels, float64(q.deadLetters))
 		n := min(q.groups, allowed[q.config.Tenant])
@@ -71,20 +87,21 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 			addSeries(messages, labels, float64(l.open))
 			addSeries(seconds, labels, s.age(l.oldest))
 			addSeries(leased, labels, float64(l.leased))
+			addSeries(stalled, labels, s.age(l.stalledSince))
 		}
 	}
-	return []*dto.MetricFamily{messages, seconds, leased, deadLetters}, complete
+	return []*dto.MetricFamily{messages, seconds, leased, stalled, deadLetters, diskBytes}, complete
 }
 
-// meteredQueues returns the queues of all tenants that have series. The cheapest to measure come
-// first, so that a huge queue can only use up the time of larger ones.
+// meteredQueues returns the queues of all tenants. The cheapest to measure come first, so that a
+// huge queue can only use up the time of larger ones.
 func (s *server) meteredQueues() (queues []meteredQueue) {
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for _, id := range rd.QueueIDs() {
-			consumers := rd.Consumers(id)
-			if len(consumers.Groups()) == 0 && consumers.NumDeadLetters() == 0 {
+			if rd.IsHidden(id) { // a new queue may have the same name
 				continue
 			}
+			consumers := rd.Consumers(id)
 			config, _ := rd.QueueByID(id)
 			queues = append(queues, meteredQueue{
 				config:      config,

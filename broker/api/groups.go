@@ -82,6 +82,7 @@ type lag struct {
 	total, open, leased, ready      int64 // messages; open means not completed, and includes leased and ready
 	openPartitions, readyPartitions int
 	oldest                          record.Micros // timestamp of the oldest open message, or 0
+	stalledSince                    record.Micros // the earliest consume.Progress.StalledSince, or 0
 }
 
 func (l *lag) add(p state.Partition, progress consume.Progress) {
@@ -92,6 +93,7 @@ func (l *lag) add(p state.Partition, progress consume.Progress) {
 	l.open += p.Next - progress.Next
 	l.openPartitions++
 	l.oldest = min(cmp.Or(l.oldest, progress.Head), progress.Head)
+	l.stalledSince = progress.EarlierStall(l.stalledSince)
 	if progress.Ready {
 		l.ready += p.Next - progress.Next
 		l.readyPartitions++

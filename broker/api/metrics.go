@@ -39,6 +39,14 @@ func (s *server) brokerMetrics() collector {
 			value: func(st raftnode.Status) float64 { return float64(value(st)) },
 		}
 	}
+	disk := func(name, help string, value func(raftnode.DiskStatus) int64) metric {
+		return newMetric(gauge, name, help, func(st raftnode.Status) float64 {
+			if st.Disk == (raftnode.DiskStatus{}) {
+				return math.NaN()
+			}
+			return float64(value(st.Disk))
+		})
+	}
 	return collector{status: s.opts.Broker.Status, metrics: []metric{
 		index("log", func(st raftnode.Status) uint64 { return st.LastLog }),
 		index("committed", func(st raftnode.Status) uint64 { return st.Commit }),
@@ -49,6 +57,17 @@ func (s *server) brokerMetrics() collector {
 		newMetric(gauge, "queen_raft_storage_full",
 			"1 while pushes are rejected because the disk is nearly full, otherwise 0.",
 			func(st raftnode.Status) float64 { return boolToFloat(st.DiskFull) }),
+		disk("queen_disk_free_bytes", "Free bytes of the file system that holds the data directory.",
+			func(d raftnode.DiskStatus) int64 { return d.Free }),
+		disk("queen_disk_used_bytes",
+			"Used bytes of the file system that holds the data directory, including the files of other programs.",
+			func(d raftnode.DiskStatus) int64 { return d.Used }),
+		disk("queen_disk_reserve_bytes", "Pushes are rejected while fewer bytes than this are free.",
+			func(d raftnode.DiskStatus) int64 { return d.Reserve }),
+		disk("queen_disk_growth_bytes_per_second",
+			"How fast the used bytes grow, without the rise and fall that snapshots and retention cause. "+
+				"0 unless the growth is steady.",
+			func(d raftnode.DiskStatus) int64 { return d.GrowthPerSecond }),
 		newMetric(gauge, "queen_raft_leader", "1 while this node is the leader of the cluster, otherwise 0.",
 			func(st raftnode.Status) float64 { return boolToFloat(st.Role == "leader") }),
 		newMetric(gauge, "queen_raft_safe_lag_seconds",

@@ -62,9 +62,10 @@ type queueSnapshot struct {
 	slowest     string // the group that is furthest behind
 	oldest      *Backlog
 	deadLetters int64
+	diskBytes   int64
 }
 
-func (s *server) snapshotQueue(id record.QueueID) (q queueSnapshot, err error) {
+func (s *server) snapshotQueue(ctx context.Context, id record.QueueID) (q queueSnapshot, err error) {
 	err = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, ok := rd.QueueByID(id); ok {
 			q.view = rd.Segments(id)
@@ -73,6 +74,10 @@ func (s *server) snapshotQueue(id record.QueueID) (q queueSnapshot, err error) {
 		}
 		return nil
 	})
+	if err != nil {
+		return q, err
+	}
+	q.diskBytes, err = s.opts.Broker.State().QueueDiskBytes(ctx, callerOf(ctx).tenantID, id)
 	return q, err
 }
 
@@ -91,7 +96,7 @@ func (s *server) queueSummary(meta *state.QueueConfig, partitions int) QueueSumm
 }
 
 func (s *server) queueInfo(ctx context.Context, meta *state.QueueConfig, partitions int) (QueueInfo, error) {
-	q, err := s.snapshotQueue(meta.ID)
+	q, err := s.snapshotQueue(ctx, meta.ID)
 	if err != nil {
 		return QueueInfo{}, err
 	}
@@ -116,6 +121,7 @@ func (s *server) queueInfo(ctx context.Context, meta *state.QueueConfig, partiti
 			Completed:  stats.Completed,
 			DeadLetter: q.deadLetters,
 		},
+		DiskBytes: q.diskBytes,
 		Options:   encodeOptions(meta),
 		CreatedAt: meta.Created.ISO(),
 	}, nil
@@ -136,7 +142,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	if err != nil {
 		return err
 	}
-	q, err := s.snapshotQueue(meta.ID)
+	q, err := s.snapshotQueue(r.Context(), meta.ID)
 	if err != nil {
 		return err
 	}
@@ -147,6 +153,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		Task:              Text(meta.Task),
 		CreatedAt:         meta.Created.ISO(),
 		Options:           encodeOptions(meta),
+		DiskBytes:         q.diskBytes,
 		OldestUncompleted: q.oldest,
 		Warnings:          s.optionWarnings(meta),
 	}

@@ -140,6 +140,7 @@ type QueueInfo struct {
 	Segments      SegmentCounts `json:"segments"`
 	Messages      MessageCounts `json:"messages"`
 	RetainedBytes *int64        `json:"retainedBytes"` // not tracked
+	DiskBytes     int64         `json:"diskBytes"`     // approximate, on the node that responded
 	Options       QueueOptions  `json:"options"`
 	CreatedAt     string        `json:"createdAt"`
 }
@@ -188,6 +189,7 @@ type QueueDetailResponse struct {
 	Segments      SegmentCounts   `json:"segments"`
 	Totals        MessageStats    `json:"totals"`
 	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
+	DiskBytes     int64           `json:"diskBytes"`     // approximate, on the node that responded
 
 	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if there is none
 	// Warnings describe the options that do not do what they say.
