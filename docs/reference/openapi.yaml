@@ -3725,9 +3725,14 @@ components:
         - segments
         - totals
         - retainedBytes
+        - diskBytes
         - oldestUncompleted
       properties:
         createdAt: {type: string}
+        diskBytes:
+          description: approximate, on the node that responded
+          type: integer
+          format: int64
         id: {type: string}
         name: {type: string}
         namespace: {type: string}
@@ -3758,10 +3763,15 @@ components:
         - segments
         - messages
         - retainedBytes
+        - diskBytes
         - options
         - createdAt
       properties:
         createdAt: {type: string}
+        diskBytes:
+          description: approximate, on the node that responded
+          type: integer
+          format: int64
         id: {type: string}
         messages: {$ref: '#/components/schemas/api.MessageCounts'}
         name: {type: string}
@@ -3976,6 +3986,10 @@ components:
         - node_down
         - node_failed
         - disk_full
+        - disk_filling
+        - disk_low
+        - stuck_group
+        - dead_letters
         - wrong_credentials
         - access_denied
         - missing_bucket
@@ -4006,7 +4020,7 @@ components:
     console.Group:
       description: Group is a consumer group of a queue.
       type: object
-      required: [name, lag, lagSeconds, leased]
+      required: [name, lag, lagSeconds, leased, stalledSeconds, stuck]
       properties:
         lag:
           description: messages that the group has not completed
@@ -4015,6 +4029,10 @@ components:
         lagSeconds: {description: age of the oldest such message, type: number}
         leased: {type: integer, format: int64}
         name: {type: string}
+        stalledSeconds:
+          description: StalledSeconds is how long the group has had messages waiting without completing any.
+          type: number
+        stuck: {description: the group has been stalled for 5 minutes or more, type: boolean}
     console.History:
       description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object
@@ -4074,11 +4092,37 @@ components:
     console.Node:
       description: Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
       type: object
-      required: [id, self, voter, role, version, uptimeSeconds, applied, diskFull, ownedQueues]
+      required:
+        - id
+        - self
+        - voter
+        - role
+        - version
+        - uptimeSeconds
+        - applied
+        - diskFull
+        - ownedQueues
+        - diskFreeBytes
+        - diskUsedBytes
+        - diskReserveBytes
+        - diskGrowthBytesPerSecond
       properties:
         address: {description: of its raft port; only for administrators, type: string}
         applied: {description: index in the raft log, type: integer, minimum: 0}
+        diskFreeBytes:
+          description: DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if they are unknown.
+          type: integer
+          format: int64
         diskFull: {type: boolean}
+        diskGrowthBytesPerSecond:
+          description: DiskGrowthBytesPerSecond is how fast the disk fills. It is 0 unless the growth is steady.
+          type: integer
+          format: int64
+        diskReserveBytes:
+          description: DiskReserveBytes is the free space below which pushes are rejected.
+          type: integer
+          format: int64
+        diskUsedBytes: {type: integer, format: int64}
         error: {type: string}
         failure: {description: its fatal error, type: string}
         id: {type: integer}
@@ -4120,12 +4164,15 @@ components:
         cause: {$ref: '#/components/schemas/console.Cause'}
         detail: {description: 'what was observed, such as an error message', type: string}
         docs: {description: a page of the documentation, type: string}
+        group: {description: the affected consumer group of the first queue, type: string}
         label: {description: 'two words, for a table', type: string}
         nodes: {description: the affected nodes, type: array, items: {type: integer}}
         queueCount: {type: integer}
         queues: {description: the first 5 affected queues, type: array, items: {type: string}}
         severity: {$ref: '#/components/schemas/console.Severity'}
-        tenant: {description: of the sink; empty for a problem of the cluster, type: string}
+        tenant:
+          description: of the sink or queue; empty for a problem of the cluster
+          type: string
         title: {type: string}
     console.Queue:
       description: Queue is one queue.
@@ -4141,10 +4188,16 @@ components:
         - groupCount
         - slowest
         - mirror
+        - diskBytes
+        - problems
       properties:
         bytes: {description: of its log, type: integer, format: int64}
         consumeRate: {description: of all groups together, type: number}
         deadLetters: {type: integer, format: int64}
+        diskBytes:
+          description: DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers on the node that responded.
+          type: integer
+          format: int64
         groupCount: {type: integer}
         messages:
           description: 'the queue''s depth: records that the broker has'
@@ -4155,6 +4208,10 @@ components:
           anyOf: [{$ref: '#/components/schemas/console.Mirror'}, {type: "null"}]
         name: {type: string}
         partitions: {type: integer}
+        problems:
+          description: Problems has the problems of the queue's consumers. A problem of its sink is in Mirror.
+          type: array
+          items: {$ref: '#/components/schemas/console.Problem'}
         pushRate: {type: number}
         slowest:
           description: the group that is furthest behind; null without groups

@@ -60,6 +60,8 @@ type Console struct {
 	sampler *sampler
 	reads   *bucketLimiter
 
+	consumers *consumerChecker
+
 	refreshing sync.Mutex // held while latest is read or replaced
 	latest     *snapshot
 	queries    *semaphore.Weighted // limits the history queries to other nodes
@@ -80,12 +82,15 @@ func New(opts Options) *Console {
 		sampler: &sampler{state: opts.Broker.State(), sinks: opts.Sinks},
 		reads:   newBucketLimiter(),
 		queries: semaphore.NewWeighted(maxHistoryQueries),
+
+		consumers: &consumerChecker{state: opts.Broker.State()},
 	}
 	opts.Broker.Node().HandleQueries(c.handleQuery)
 	return c
 }
 
-// Run samples rates and lags until stop is closed. It begins when the node has replayed its log.
+// Run samples rates and lags, and checks the consumers, until stop is closed. It begins when the
+// node has replayed its log.
 func (c *Console) Run(stop <-chan struct{}) {
 	select {
 	case <-c.opts.Broker.Ready():
@@ -93,8 +98,10 @@ func (c *Console) Run(stop <-chan struct{}) {
 		return
 	}
 	for {
+		delay := c.sampler.sample(c.opts.Now())
+		delay += time.Duration(c.consumers.check(c.opts.Now())) * sampleIntervalPerVisit
 		select {
-		case <-time.After(c.sampler.sample(c.opts.Now())):
+		case <-time.After(delay):
 		case <-stop:
 			return
 		}

@@ -22,6 +22,10 @@ const (
 	CauseNodeDown          Cause = "node_down"
 	CauseNodeFailed        Cause = "node_failed"
 	CauseDiskFull          Cause = "disk_full"
+	CauseDiskFilling       Cause = "disk_filling"
+	CauseDiskLow           Cause = "disk_low"
+	CauseStuckGroup        Cause = "stuck_group"
+	CauseDeadLetters       Cause = "dead_letters"
 	CauseWrongCredentials  Cause = "wrong_credentials"
 	CauseAccessDenied      Cause = "access_denied"
 	CauseMissingBucket     Cause = "missing_bucket"
@@ -44,6 +48,9 @@ const (
 	troubleshoot = "docs/troubleshoot.md"
 	// maxProblemQueues limits Problem.Queues.
 	maxProblemQueues = 5
+
+	freeDiskAdvice = "Enlarge the volume, or find the largest queues with `queen queue list`, and limit them with " +
+		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400 retentionSinkHold=default`."
 )
 
 // causeSpec is the text for one cause.
@@ -54,7 +61,8 @@ type causeSpec struct {
 }
 
 // causes lists every cause, in the order in which problems of one severity are shown. A root cause
-// comes before its usual consequences.
+// comes before its usual consequences. In the advice for a queue's consumers, %[1]s stands for the
+// queue and %[2]s for the group.
 var causes = append([]causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
 		"It serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
@@ -101,6 +109,16 @@ var causes = append([]causeSpec{
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
 		"The others take over its queues, and it catches up when it returns. Start it again, or replace it " +
 			"(docs/recovery.md), before another one fails.", "#node-down"},
+	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
+	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
+	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
+		"Check that its consumers run, and read their logs. `queen group describe %[2]s` shows where they " +
+			"stopped. If the group is no longer used, run `queen group delete %[2]s --queue %[1]s`.",
+		"#stuck-consumer-group"},
+	{CauseDeadLetters, SeverityWarning, "Dead letters", "Dead letters are piling up",
+		"Read their errors with `queen dlq list --queue %[1]s`, and fix the consumer. Then run " +
+			"`queen dlq replay --queue %[1]s`, or `queen dlq delete --queue %[1]s` to discard them.",
+		"#dead-letters-keep-growing"},
 	{CauseLag, SeverityWarning, "Falling behind", "The lake is falling behind",
 		"The backlog is not shrinking. Check with `queen check` that the bucket responds. If it does, raise " +
 			"the fetch concurrency with `queen sink concurrency` (docs/tuning.md).", "#lag-keeps-growing"},

@@ -72,6 +72,11 @@ func (c *Console) report(all bool) nodeReport {
 		Applied:       raft.Applied,
 		DiskFull:      raft.DiskFull,
 		Failure:       raft.Failure,
+
+		DiskFreeBytes:            raft.Disk.Free,
+		DiskUsedBytes:            raft.Disk.Used,
+		DiskReserveBytes:         raft.Disk.Reserve,
+		DiskGrowthBytesPerSecond: raft.Disk.GrowthPerSecond,
 	}}
 	r.Key = new(c.opts.Key)
 	for _, s := range c.opts.Sinks.Status("").Sinks {

@@ -19,6 +19,9 @@ import (
 const (
 	sampleInterval         = 3 * time.Second
 	sampleIntervalPerQueue = 3 * time.Millisecond
+	// sampleIntervalPerVisit is added for each group and partition that the consumerChecker has
+	// visited. A stuck group with 500,000 partitions adds 5 s.
+	sampleIntervalPerVisit = 10 * time.Microsecond
 	maxSamples             = 200 // per queue
 	maxSamplesTotal        = 100_000
 	rateSamples            = 3 // samples that are averaged for a current rate

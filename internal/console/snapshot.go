@@ -40,6 +40,8 @@ type snapshot struct {
 	sinks    []*Sink                       // by tenant
 	mirrors  map[string]map[string]*Mirror // by tenant and queue
 	problems []Problem                     // by urgency
+
+	queueProblems map[queueKey][]Problem // other than those of the sinks
 }
 
 // snapshot returns a recent snapshot. It may wait for peerTimeout.
@@ -51,6 +53,7 @@ func (c *Console) snapshot() *snapshot {
 		reports := c.collect(members)
 		c.latest = merge(reports, members.Leader != nil)
 		c.latest.addProblems(c.settingsProblems(reports))
+		c.latest.addQueueProblems(c.consumers.problems())
 		c.latest.taken = c.opts.Now()
 	}
 	return c.latest
@@ -205,9 +208,9 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 		if n.Voter && n.Role == roleUnreachable {
 			down = append(down, n.ID)
 		}
-		if n.DiskFull {
-			problems.add(newProblem(CauseDiskFull,
-				"The data directory has less free space than its reserve, QUEEN_DISK_RESERVE_MB."), "", n.ID, "")
+		disk := diskProblem(n)
+		if disk != nil {
+			problems.add(disk, "", n.ID, "")
 		}
 		if n.Failure != "" {
 			problems.add(newProblem(CauseNodeFailed, "%s", n.Failure), "", n.ID, "")

@@ -168,8 +168,8 @@ type Queue struct {
 	Slowest     *Group  `json:"slowest"` // the group that is furthest behind; null without groups
 	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors the queue
 
-	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers on
-	// the node that responded.
+	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers
+	// on the node that responded.
 	DiskBytes int64 `json:"diskBytes"`
 	// Problems has the problems of the queue's consumers. A problem of its sink is in Mirror.
 	Problems []Problem `json:"problems"`

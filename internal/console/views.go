@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"queen/broker/api"
 	"queen/broker/consume"
@@ -90,15 +91,26 @@ func forTenant(p *Problem) *Problem {
 // listedQueue holds the fields of a queue that searching and sorting need.
 type listedQueue struct {
 	config   *state.QueueConfig
-	mirror   *Mirror
+	mirror   *Mirror   // may be nil
+	problems []Problem // of its consumers
 	pushRate float64
+}
+
+// listQueue returns what the snapshot knows about a queue.
+func (s *snapshot) listQueue(config *state.QueueConfig) listedQueue {
+	key := queueKey{Tenant: config.Tenant, Queue: config.Name}
+	return listedQueue{
+		config:   config,
+		mirror:   s.mirrors[key.Tenant.String()][key.Queue],
+		problems: s.queueProblems[key],
+	}
 }
 
 // urgency is 2 for a queue with an error, 1 with a warning, and otherwise 0.
 func (q listedQueue) urgency() int {
 	switch {
 	case q.mirror == nil || q.mirror.Problem == nil:
-		return 0
+		return min(len(q.problems), 1) // the problems of consumers are warnings
 	case q.mirror.Problem.Severity == SeverityWarning:
 		return 1
 	}
@@ -115,10 +127,10 @@ func (q listedQueue) lag() float64 {
 // Queues implements api.Console with a QueuePage. By default, queues with problems come first. Only
 // the partitions of the page's queues are scanned.
 func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	mirrors := c.snapshot().mirrors[req.Tenant.String()]
+	s := c.snapshot()
 	var found []listedQueue
 	err := c.opts.Broker.State().InTurn(ctx, req.Tenant, func() (err error) {
-		found, err = c.findQueues(req, mirrors)
+		found, err = c.findQueues(req, s)
 		return err
 	})
 	if err != nil {
@@ -127,7 +139,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
 	found = slices.Clone(found[min(req.Offset, len(found)):min(req.Offset+req.Limit, len(found))]) // frees the rest
 	for _, listed := range found {
-		q, _, err := c.describeQueue(ctx, req, listed.config, listed.mirror)
+		q, _, err := c.describeQueue(ctx, req, listed)
 		if err != nil {
 			return nil, err
 		}
@@ -137,7 +149,7 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 }
 
 // findQueues returns the queues that match the request's search, in the requested sort order.
-func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror) ([]listedQueue, error) {
+func (c *Console) findQueues(req api.ConsoleRequest, s *snapshot) ([]listedQueue, error) {
 	var configs []*state.QueueConfig
 	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		configs = rd.Queues(req.Tenant)
@@ -150,7 +162,7 @@ func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror)
 	search := strings.ToLower(req.Search)
 	for _, config := range configs {
 		if strings.Contains(strings.ToLower(config.Name), search) {
-			q := listedQueue{config: config, mirror: mirrors[config.Name]}
+			q := s.listQueue(config)
 			if req.Sort == "rate" {
 				q.pushRate, _ = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
 			}
@@ -171,15 +183,17 @@ func (c *Console) findQueues(req api.ConsoleRequest, mirrors map[string]*Mirror)
 	return found, nil
 }
 
-// describeQueue returns the details of a queue and the names of its first 50 groups. m may be nil.
+// describeQueue returns the details of a queue and the names of its first 50 groups.
 func (c *Console) describeQueue(
-	ctx context.Context, req api.ConsoleRequest, config *state.QueueConfig, m *Mirror,
+	ctx context.Context, req api.ConsoleRequest, listed listedQueue,
 ) (q Queue, groups []string, err error) {
+	config := listed.config
+	m := listed.mirror
 	if m != nil && !req.Operator {
 		m = new(*m)
 		m.Problem = forTenant(m.Problem)
 	}
-	q = Queue{Name: config.Name, Mirror: m}
+	q = Queue{Name: config.Name, Mirror: m, Problems: append([]Problem{}, listed.problems...)}
 	q.PushRate, q.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
 	slowest := ""
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
@@ -203,6 +217,10 @@ func (c *Console) describeQueue(
 	if err != nil {
 		return q, nil, err
 	}
+	q.DiskBytes, err = c.opts.Broker.State().QueueDiskBytes(ctx, req.Tenant, config.ID)
+	if err != nil {
+		return q, nil, err
+	}
 	group, messages, err := c.measureGroup(ctx, config, slowest)
 	q.Messages = messages
 	if q.GroupCount > 0 {
@@ -216,6 +234,7 @@ func (c *Console) measureGroup(ctx context.Context, q *state.QueueConfig, name s
 	st := c.opts.Broker.State()
 	g := Group{Name: name}
 	var messages int64
+	var stalledSince record.Micros
 	now := st.Now()
 	err := st.ScanProgress(ctx, q.Tenant, q.ID, name, func(p state.Partition, progress consume.Progress) error {
 		messages += p.Next - p.Start
@@ -223,9 +242,13 @@ func (c *Console) measureGroup(ctx context.Context, q *state.QueueConfig, name s
 			g.Lag += p.Next - progress.Next
 			g.Leased += progress.Leased()
 			g.LagSeconds = max(g.LagSeconds, float64(now.Sub(progress.Head).Milliseconds())/1000)
+			stalledSince = progress.EarlierStall(stalledSince)
 		}
 		return nil
 	})
+	stalled := stalledFor(stalledSince, now)
+	g.StalledSeconds = stalled.Round(time.Millisecond).Seconds()
+	g.Stuck = stalled >= stuckAfter
 	return g, messages, err
 }
 
@@ -244,7 +267,7 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	tenant := req.Tenant.String()
-	q, groups, err := c.describeQueue(ctx, req, config, c.snapshot().mirrors[tenant][req.Queue])
+	q, groups, err := c.describeQueue(ctx, req, c.snapshot().listQueue(config))
 	if err != nil {
 		return nil, err
 	}
