@@ -255,6 +255,8 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9", "warning: retentionSeconds=60 has no effect")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
+	sh.expect(exitOK, "queue describe a/b", "Disk: ")
+	sh.expect(exitOK, "status", "DISK USED DISK FREE", "DEPTH DISK", "iB ")
 
 	request(t, broker, "GET", "/api/v1/pop/queue/a%2Fb?consumerGroup=g&subscriptionMode=all&batch=1&autoAck=true", "")
 	sh.expect(exitOK, "group list", "g a/b Stable 0 2")

@@ -19,6 +19,7 @@ import (
 	"queen/broker/state"
 	"queen/internal/cli/client"
 	"queen/internal/cli/terminal"
+	"queen/internal/console"
 )
 
 const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.
@@ -40,7 +41,8 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
 		Long: "List the queues. DEPTH is the records that the broker has, consumed or not.\n" +
-			"PENDING and LEASED count for the consumer group that is furthest behind.",
+			"PENDING and LEASED count for the consumer group that is furthest behind.\n" +
+			"DISK is about how much space the queue takes on the node that responds.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
 	}, listQueues)
@@ -90,10 +92,11 @@ func listQueues(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 			fmt.Fprintln(w, `no queues: "queen push" and "queen queue create" make one`)
 			return
 		}
-		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS")
+		t := terminal.NewTable(w, "QUEUE", "PARTITIONS", "DEPTH", "PENDING", "LEASED", "DEAD LETTERS", "DISK")
 		for _, q := range resp.Queues {
 			m := q.Messages
-			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter)
+			t.Row(q.Name, q.Partitions, m.Total, m.Pending, m.Processing, m.DeadLetter,
+				console.FormatBytes(q.DiskBytes))
 		}
 		t.Flush()
 	})
@@ -120,6 +123,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 		t.Row("Pending:", q.Totals.Pending)
 		t.Row("Leased:", q.Totals.Processing)
 		t.Row("Dead letters:", q.Totals.DeadLetter)
+		t.Row("Disk:", console.FormatBytes(q.DiskBytes))
 		if b := q.OldestUncompleted; b != nil {
 			t.Row("Oldest pending:", fmt.Sprintf("%s, for group %s in partition %s", b.Since, b.Group, b.Partition))
 		}

@@ -160,7 +160,7 @@ func (s clusterStatus) writeProblem(w io.Writer, p console.Problem) {
 
 func writeNodes(w io.Writer, nodes []console.Node) {
 	fmt.Fprintln(w)
-	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "UPTIME", "VERSION", "NOTE")
+	table := terminal.NewTable(w, "NODE", "ROLE", "QUEUES", "DISK USED", "DISK FREE", "UPTIME", "VERSION", "NOTE")
 	for _, n := range nodes {
 		role := n.Role
 		if !n.Voter && role == "follower" {
@@ -170,10 +170,15 @@ func writeNodes(w io.Writer, nodes []console.Node) {
 		if n.DiskFull {
 			note = cmp.Or(note, "disk full")
 		}
+		var used, free string
+		if n.DiskUsedBytes+n.DiskFreeBytes > 0 {
+			used = console.FormatBytes(n.DiskUsedBytes)
+			free = console.FormatBytes(n.DiskFreeBytes)
+		}
 		if n.Error != "" {
-			table.Row(n.ID, role, "", "", "", note)
+			table.Row(n.ID, role, "", "", "", "", "", note)
 		} else {
-			table.Row(n.ID, role, n.OwnedQueues, formatSeconds(&n.UptimeSeconds), n.Version, note)
+			table.Row(n.ID, role, n.OwnedQueues, used, free, formatSeconds(&n.UptimeSeconds), n.Version, note)
 		}
 	}
 	table.Flush()
@@ -205,7 +210,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 		fmt.Fprintln(w, "No queues found.")
 		return
 	}
-	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "CONSUMER LAG", "DEAD LETTERS",
+	table := terminal.NewTable(w, "QUEUE", "PUSHED/S", "DEPTH", "DISK", "CONSUMER LAG", "DEAD LETTERS",
 		"WINDOW", "PAYLOAD MB/S", "LAKE LAG", "OWNER", "STATE")
 	for _, q := range page.Queues {
 		var consumerLag, window, throughput, lag, owner string
@@ -226,8 +231,11 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 				state = strings.ToLower(m.Problem.Label)
 			}
 		}
-		table.Row(q.Name, formatRate(q.PushRate), q.Messages, consumerLag, q.DeadLetters,
-			window, throughput, lag, owner, state)
+		for _, p := range q.Problems {
+			state += ", " + strings.ToLower(p.Label)
+		}
+		table.Row(q.Name, formatRate(q.PushRate), q.Messages, console.FormatBytes(q.DiskBytes), consumerLag,
+			q.DeadLetters, window, throughput, lag, owner, state)
 	}
 	table.Flush()
 	if more := page.Total - len(page.Queues); more > 0 {

@@ -130,7 +130,7 @@ func TestOrders(t *testing.T) {
 	p.activate("orders")
 	p.expect("#groups tbody", "^billing 2 ")
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
-	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
+	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
 
 	// The machine may lack DuckDB's extension for S3, so the query reads the server's directory.
 	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
