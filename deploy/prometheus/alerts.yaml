@@ -67,6 +67,30 @@ groups:
           summary: "{{ $labels.instance }} rejects pushes because its disk is nearly full."
           description: Grow the volume or shorten the retention.
 
+      # The node measures the growth without the rise and fall that snapshots and retention cause.
+      # A growth of 0 gives +Inf.
+      - alert: QueenDiskFilling
+        expr: |
+          (queen_disk_free_bytes - queen_disk_reserve_bytes > 0) / queen_disk_growth_bytes_per_second < 6 * 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}."
+          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+
+      # Above the reserve, less than a tenth of the disk is free, and less than 10 GiB.
+      - alert: QueenDiskLow
+        expr: |
+          queen_disk_free_bytes - queen_disk_reserve_bytes
+            < clamp_max((queen_disk_free_bytes + queen_disk_used_bytes) / 10, 10 * 2^30)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} can store only {{ $value | humanize1024 }}B more."
+          description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+
       - alert: QueenMetricsIncomplete
         expr: max by (job) (queen_metrics_incomplete) == 1
         for: 15m
@@ -83,6 +107,29 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has dropped log lines."
           description: Check the program that reads its stderr.
+
+  # Every node reports all groups and dead letters. With max, an alert continues while a node restarts.
+  - name: queen-consumers
+    rules:
+      - alert: QueenConsumerGroupStuck
+        expr: max by (job, tenant, queue, group) (queen_consumer_stalled_seconds) >= 300
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Group {{ $labels.group }} of queue {{ $labels.queue }} has messages waiting, and has
+            completed none for {{ $value | humanizeDuration }}.
+          description: Check its consumers, and run queen group describe. If the group is unused, run queen group delete.
+
+      - alert: QueenDeadLettersGrowing
+        expr: |
+          max by (job, tenant, queue) (queen_dlq_depth_by_queue - min_over_time(queen_dlq_depth_by_queue[1h])) >= 10
+        labels:
+          severity: warning
+        annotations:
+          summary: Queue {{ $labels.queue }} has gained {{ $value }} dead letters within an hour.
+          description: Read the errors with queen dlq list, and fix the consumer. Then run queen dlq replay or queen dlq delete.
 
   # These rules aggregate over nodes, so an alert continues when a queue moves. The health gauges
   # include a lag of more than three windows, so no threshold here depends on a sink's settings.

@@ -132,6 +132,120 @@ tests:
               description: Grow the volume or shorten the retention.
       - {alertname: QueenStorageFull, eval_time: 4m, exp_alerts: []}
 
+  - name: only a disk that reaches its reserve within six hours is filling
+    interval: 1m
+    input_series:
+      - series: queen_disk_free_bytes{job="queen", instance="fast"}
+        values: 8e9x10
+      - series: queen_disk_reserve_bytes{job="queen", instance="fast"}
+        values: 8e8x10
+      - series: queen_disk_growth_bytes_per_second{job="queen", instance="fast"}
+        values: 1e6x10
+      - series: queen_disk_free_bytes{job="queen", instance="slow"}
+        values: 8e10x10
+      - series: queen_disk_reserve_bytes{job="queen", instance="slow"}
+        values: 8e8x10
+      - series: queen_disk_growth_bytes_per_second{job="queen", instance="slow"}
+        values: 1e6x10
+      - series: queen_disk_free_bytes{job="queen", instance="sawtooth"}
+        values: 8e9-1e9x4 8e9-1e9x5
+      - series: queen_disk_reserve_bytes{job="queen", instance="sawtooth"}
+        values: 8e8x10
+      - series: queen_disk_growth_bytes_per_second{job="queen", instance="sawtooth"}
+        values: 0x10
+      - series: queen_disk_free_bytes{job="queen", instance="full"}
+        values: 7e8x10
+      - series: queen_disk_reserve_bytes{job="queen", instance="full"}
+        values: 8e8x10
+      - series: queen_disk_growth_bytes_per_second{job="queen", instance="full"}
+        values: 0x10
+    alert_rule_test:
+      - {alertname: QueenDiskFilling, eval_time: 4m, exp_alerts: []}
+      - alertname: QueenDiskFilling
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: fast}
+            exp_annotations:
+              summary: The disk of fast will be full in 2h 0m 0s.
+              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+
+  - name: a disk is low if it stays low, both for its size and in bytes
+    interval: 1m
+    input_series:
+      - series: queen_disk_free_bytes{job="queen", instance="low"}
+        values: 3221225472x12
+      - series: queen_disk_used_bytes{job="queen", instance="low"}
+        values: 5e10x12
+      - series: queen_disk_reserve_bytes{job="queen", instance="low"}
+        values: 1073741824x12
+      - series: queen_disk_free_bytes{job="queen", instance="huge"}
+        values: 3e11x12
+      - series: queen_disk_used_bytes{job="queen", instance="huge"}
+        values: 4e12x12
+      - series: queen_disk_reserve_bytes{job="queen", instance="huge"}
+        values: 1e9x12
+      - series: queen_disk_free_bytes{job="queen", instance="small"}
+        values: 5e9x12
+      - series: queen_disk_used_bytes{job="queen", instance="small"}
+        values: 1e9x12
+      - series: queen_disk_reserve_bytes{job="queen", instance="small"}
+        values: 1e9x12
+      - series: queen_disk_free_bytes{job="queen", instance="sawtooth"}
+        values: 8e9-1e9x5 8e9-1e9x5
+      - series: queen_disk_used_bytes{job="queen", instance="sawtooth"}
+        values: 42e9+1e9x5 42e9+1e9x5
+      - series: queen_disk_reserve_bytes{job="queen", instance="sawtooth"}
+        values: 1e9x12
+    alert_rule_test:
+      - {alertname: QueenDiskLow, eval_time: 9m, exp_alerts: []}
+      - alertname: QueenDiskLow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, instance: low}
+            exp_annotations:
+              summary: low can store only 2GiB more.
+              description: Grow the volume or shorten the retention. queen queue list shows the largest queues. See docs/troubleshoot.md.
+
+  - name: a stuck group alerts once although a node restarts, and a slow group does not alert
+    interval: 1m
+    input_series:
+      - series: queen_consumer_stalled_seconds{job="queen", instance="n1", tenant="t1", queue="orders", group="billing"}
+        values: 0+60x8 0
+      - series: queen_consumer_stalled_seconds{job="queen", instance="n2", tenant="t1", queue="orders", group="billing"}
+        values: 0+60x5 0+60x2 0
+      - series: queen_consumer_stalled_seconds{job="queen", instance="n1", queue="orders", group="slow"}
+        values: 0+60x4 0+60x4
+    alert_rule_test:
+      - {alertname: QueenConsumerGroupStuck, eval_time: 5m, exp_alerts: []}
+      - alertname: QueenConsumerGroupStuck
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, tenant: t1, queue: orders, group: billing}
+            exp_annotations:
+              summary: Group billing of queue orders has messages waiting, and has completed none for 7m 0s.
+              description: Check its consumers, and run queen group describe. If the group is unused, run queen group delete.
+      - {alertname: QueenConsumerGroupStuck, eval_time: 9m, exp_alerts: []}
+
+  - name: new dead letters alert for an hour, and old or replayed dead letters do not
+    interval: 1m
+    input_series:
+      - series: queen_dlq_depth_by_queue{job="queen", instance="n1", queue="orders"}
+        values: 100 109 114x70
+      - series: queen_dlq_depth_by_queue{job="queen", instance="n1", queue="old"}
+        values: 5000x72
+      - series: queen_dlq_depth_by_queue{job="queen", instance="n1", queue="replayed"}
+        values: 0 0 0 50 0x68
+    alert_rule_test:
+      - {alertname: QueenDeadLettersGrowing, eval_time: 1m, exp_alerts: []}
+      - alertname: QueenDeadLettersGrowing
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: queen, queue: orders}
+            exp_annotations:
+              summary: Queue orders has gained 14 dead letters within an hour.
+              description: Read the errors with queen dlq list, and fix the consumer. Then run queen dlq replay or queen dlq delete.
+      - {alertname: QueenDeadLettersGrowing, eval_time: 62m, exp_alerts: []}
+
   - name: the token of the job expires
     interval: 1m
     input_series:

@@ -26,6 +26,12 @@ var (
 func testMonitoring(t *testing.T, brokerURL, token string) {
 	rules := readFile(t, "deploy/prometheus/alerts.yaml")
 	dashboard := readFile(t, "deploy/grafana/queen.json")
+	// The panels about consumers need a group.
+	const pop = "/api/v1/pop/queue/orders?consumerGroup=monitoring&subscriptionMode=all&batch=100&autoAck=true"
+	status, popped := request(t, "GET", brokerURL+pop, token, "")
+	if status != http.StatusOK {
+		t.Fatalf("pop: %d %s", status, popped)
+	}
 	status, metrics := request(t, "GET", brokerURL+"/metrics/prometheus", token, "")
 	if status != http.StatusOK {
 		t.Fatalf("metrics: %d %s", status, metrics)
