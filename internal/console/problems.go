@@ -50,7 +50,8 @@ const (
 	maxProblemQueues = 5
 
 	freeDiskAdvice = "Enlarge the volume, or find the largest queues with `queen queue list`, and limit them with " +
-		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400 retentionSinkHold=default`."
+		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400`. " +
+		"If a sink mirrors the queue, also set retentionSinkHold to the name of the sink."
 )
 
 // causeSpec is the text for one cause.
