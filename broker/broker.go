@@ -311,12 +311,18 @@ func (b *Broker) CatchUp(ctx context.Context) error {
 	return b.awaitState(ctx, func() bool { return b.state.Applied() >= index })
 }
 
+// Outage returns a channel that is closed once this node has known no leader for 5 s
+// (raftnode.Node.Outage).
+func (b *Broker) Outage() <-chan struct{} { return b.node.Outage() }
+
 // awaitState waits until done reports true. It checks after each raft entry.
 func (b *Broker) awaitState(ctx context.Context, done func() bool) error {
 	for !done() {
 		if changed := b.state.Changed(); !done() {
 			select {
 			case <-changed:
+			case <-b.Outage():
+				return raftnode.ErrNoLeader
 			case <-ctx.Done():
 				return ctx.Err()
 			}

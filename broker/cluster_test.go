@@ -8,11 +8,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/google/uuid"
+
 	"queen/broker/peer"
 	"queen/broker/raftnode"
 	"queen/internal/testutil/certtest"
 	"queen/internal/testutil/crashdisk"
 	"queen/internal/testutil/crashwal"
+	"queen/stages/record"
+	"queen/stages/sinkapi"
 )
 
 // Three empty nodes form one cluster with one ID. A push to any node reaches all three nodes, also
@@ -84,8 +88,36 @@ func testReplication(t *testing.T, configure func(id int, opts *Options)) {
 	})
 }
 
-// A node needs log entries that the other nodes have truncated. It receives a snapshot, restarts
-// from the snapshot and catches up.
+func TestDeleteStopsWaitingForTheSinkWithoutALeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		c.configure = func(_ int, opts *Options) { opts.UpgradeInterval = time.Second }
+		for id := 1; id <= 3; id++ {
+			c.start(id, false)
+		}
+		defer c.stopAll()
+		c.waitReady(1, 2, 3)
+		time.Sleep(2 * time.Second) // for the cluster version that registrations need
+		b := c.nodes[1]
+		spec := sinkapi.SinkSpec{Name: "s", Lake: "s3://lake/queen", All: true, Start: "earliest"}
+		must(t, b.RegisterSink(t.Context(), record.DefaultTenant, spec))
+		c.push(1, "p", 0, 1, 10)
+		done := make(chan error, 1)
+		go func() {
+			_, err := b.PrepareDelete(t.Context(), uuid.MustParse(record.DefaultTenant), "orders", time.Minute)
+			done <- err
+		}()
+		time.Sleep(time.Second) // the delete now waits for the sink, which does not run
+		c.stop(2)
+		c.stop(3)
+		if err := <-done; !errors.Is(err, raftnode.ErrNoLeader) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+// A node that needs log entries that the others have truncated receives a snapshot, restarts from
+// it and catches up.
 func TestLaggingFollowerCatchesUpFromSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)

@@ -7,6 +7,7 @@ import (
 
 	"queen/broker/command"
 	"queen/broker/kv"
+	"queen/broker/raftnode"
 	"queen/broker/retention"
 	"queen/broker/state"
 	"queen/stages/record"
@@ -132,6 +133,8 @@ func (b *Broker) PrepareDelete(
 		case <-time.After(flushPollInterval):
 		case <-timeout.C:
 			return false, nil
+		case <-b.Outage():
+			return false, raftnode.ErrNoLeader
 		case <-ctx.Done():
 			return false, context.Cause(ctx)
 		}

@@ -30,6 +30,8 @@ type Broker interface {
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// CatchUp waits until this node has applied every command whose result any node has returned.
 	CatchUp(ctx context.Context) error
+	// Outage returns a channel that is closed once this node has known no leader for 5 s.
+	Outage() <-chan struct{}
 	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
 	// another request has deleted the queue meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)

@@ -759,6 +759,39 @@ func TestWaitingPopRidesOutAnElection(t *testing.T) {
 	})
 }
 
+func TestOutageEndsEveryLongPoll(t *testing.T) {
+	const fetch = `{"maxWaitMs":30000,"entries":[{"queue":"q","partition":"a","offset":%d}]}`
+	for _, c := range []struct {
+		request, body, want string
+		proposeErr          error
+	}{
+		{request: "GET pop/queue/q?wait=true&consumerGroup=g0", want: "no_leader"},
+		{request: "GET pop/queue/q/partition/a?wait=true&consumerGroup=g0", want: "no_leader"},
+		{request: "GET pop?namespace=q&wait=true&consumerGroup=g0", want: "no_leader"},
+		{request: "POST fetch", body: fmt.Sprintf(fetch, 1), want: "no_leader"},
+		// These pops have a message to claim.
+		{request: "GET pop/queue/q?wait=true", proposeErr: raftnode.ErrNoLeader, want: "no_leader"},
+		{request: "GET pop/queue/q?wait=true&autoAck=true", proposeErr: raftnode.ErrOutcomeUnknown, want: "outcome_unknown"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t, nil)
+			f.pushIDs(t, "a", "1")
+			f.addGroups(t, record.DefaultTenant, "q", 1)
+			f.proposeErr = c.proposeErr
+			f.outage = make(chan struct{})
+			time.AfterFunc(5*time.Second, func() { close(f.outage) })
+			start := time.Now()
+			for range 2 { // the second request begins during the outage
+				f.contains(t, 503, c.request, c.body, `"code":"`+c.want+`"`)
+			}
+			if waited := time.Since(start); waited < 5*time.Second || waited > 5*time.Second+2*popRetryDelay {
+				t.Errorf("%s ended after %s", c.request, waited)
+			}
+			f.contains(t, 200, "POST fetch", fmt.Sprintf(fetch, 0), `"offset":0`)
+		})
+	}
+}
+
 func TestFetchLimitsThePayloadsOfTheWholeCall(t *testing.T) {
 	f := newFixture(t, nil)
 	f.pushIDs(t, "a", "a1", "a2") // of four bytes each

@@ -198,6 +198,9 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.Code == codePushBlocked || e.Code == codeStorageQuota || e.Code == codeRateLimited {
 		f = formatStandard // clients know these in the format of the proxy
 	}
+	if f == formatPlain && e.Code == codeNoLeader { // tells a client to try another node
+		f = formatStandard
+	}
 	if IsIceberg(r) { // denials too
 		f = formatIceberg
 	}

@@ -39,6 +39,7 @@ type fakeBroker struct {
 	key        *encryption.Key
 	proposed   int
 	status     raftnode.Status
+	outage     chan struct{}
 }
 
 var _ Broker = (*fakeBroker)(nil)
@@ -83,6 +84,7 @@ func (d *fakeBroker) PrepareDelete(context.Context, [16]byte, string, time.Durat
 	return false, nil
 }
 
+func (d *fakeBroker) Outage() <-chan struct{} { return d.outage }
 func (d *fakeBroker) State() *state.State     { return d.st }
 func (d *fakeBroker) Status() raftnode.Status { return d.status }
 func (d *fakeBroker) Log(string) sinkapi.Log  { return fakeLog{broker: d} }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"queen/broker/raftnode"
 	"queen/broker/watch"
 )
 
@@ -67,8 +68,8 @@ func (l *longPoll) reserve(size int) error {
 }
 
 // wait blocks until the waiter is woken, and holds size bytes meanwhile. woken is false if the time
-// is up, the client has left or the node stops. wait fails if too many requests are waiting, or if
-// the caller's credentials have lapsed.
+// is up, the client has left or the node stops. wait fails if too many requests are waiting, if the
+// caller's credentials have lapsed, or if the node has known no leader for 5 s.
 func (l *longPoll) wait(size int) (woken bool, err error) {
 	if err := cmp.Or(l.count(), l.reserve(size)); err != nil {
 		return false, err
@@ -85,14 +86,29 @@ func (l *longPoll) wait(size int) (woken bool, err error) {
 		case <-l.waiter.C:
 		case <-l.server.opts.Stop:
 		case <-l.ctx.Done():
+		case <-l.server.opts.Broker.Outage():
 		case <-due:
 			waiting = true
 		}
-		if err := l.server.recheck(l.request); err != nil {
+		if err := l.check(); err != nil {
 			return false, err
 		}
 	}
 	return !l.isOver(), nil
+}
+
+// check fails if the request may not continue to wait. A node without a leader gets no new
+// records, and an empty response would keep the client on that node.
+func (l *longPoll) check() error {
+	if err := l.server.recheck(l.request); err != nil {
+		return err
+	}
+	select {
+	case <-l.server.opts.Broker.Outage():
+		return raftnode.ErrNoLeader
+	default:
+		return nil
+	}
 }
 
 func (l *longPoll) isOver() bool {

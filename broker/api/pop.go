@@ -83,6 +83,9 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 	case p.unknown:
 		s.release(r, p)
 	}
+	if p.unknown && p.autoAck && errors.Is(err, raftnode.ErrNoLeader) { // messages may have been completed
+		return sinkapi.ErrOutcomeUnknown
+	}
 	if err != nil {
 		return err
 	}
@@ -222,7 +225,7 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			if err != nil { // a waiting pop rides out an election
 				time.Sleep(popRetryDelay)
 			}
-			if err := s.recheck(r); err != nil {
+			if err := poll.check(); err != nil {
 				return nil, err
 			}
 			if poll.isOver() {

@@ -288,6 +288,7 @@ func (s *server) handleDeleteQueue(w http.ResponseWriter, r *http.Request, param
 		select {
 		case removed = <-out.Rest:
 		case <-respondBy:
+		case <-s.opts.Broker.Outage():
 		case <-ctx.Done():
 		case <-s.opts.Stop:
 		}

@@ -44,6 +44,8 @@ func (n *Node) forward(ctx context.Context, kind command.Kind, body []byte) (any
 	case <-waitCtx.Done():
 		return nil, fmt.Errorf("%w (applied on node %s but not yet locally: %w)",
 			ErrOutcomeUnknown, leader, context.Cause(waitCtx))
+	case <-n.Outage():
+		return nil, fmt.Errorf("%w (applied on node %s, but this node has lost its leader)", ErrOutcomeUnknown, leader)
 	case <-n.failed:
 		return nil, fmt.Errorf("%w (applied on node %s, but this node has failed)", ErrOutcomeUnknown, leader)
 	case <-n.closed:
@@ -74,8 +76,8 @@ func (n *Node) newRequestID() (id [16]byte, err error) {
 }
 
 // pendingForwards tracks forwarded commands that await the leader's response, so that the commands
-// fail, with an unknown outcome, soon after a new leader is elected. Otherwise they would wait the
-// whole proposeTimeout for a leader that hangs.
+// fail soon after a new leader is elected, or when an outage begins. Otherwise they would wait
+// proposeTimeout for a leader that hangs. The outcome of such a command is unknown.
 type pendingForwards struct {
 	mu    sync.Mutex
 	calls map[*pendingForward]struct{}
@@ -112,5 +114,14 @@ func (p *pendingForwards) onLeaderChange(leader string) {
 		if c.leader != leader {
 			time.AfterFunc(responseGrace, func() { c.cancel(fmt.Errorf("leader changed to node %s", leader)) })
 		}
+	}
+}
+
+// cancelAll cancels every call at once.
+func (p *pendingForwards) cancelAll(cause error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for c := range p.calls {
+		c.cancel(cause)
 	}
 }

@@ -2,6 +2,7 @@ package raftnode
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -75,7 +76,8 @@ func (n *Node) beginTerm() error {
 	return nil
 }
 
-// watchLeader logs leader changes and cancels commands forwarded to a previous leader.
+// watchLeader logs leader changes, cancels commands forwarded to a previous leader, and signals
+// outages.
 func (n *Node) watchLeader(ctx context.Context) {
 	events := make(chan raft.Observation, 8)
 	o := raft.NewObserver(events, false, func(o *raft.Observation) bool {
@@ -84,10 +86,20 @@ func (n *Node) watchLeader(ctx context.Context) {
 	})
 	n.raft.RegisterObserver(o)
 	defer n.raft.DeregisterObserver(o)
+	var outageDue <-chan time.Time // nil while a leader is known
 	for {
+		if n.knowsLeader() { // ask raft, because it drops events if the channel is full
+			outageDue = nil
+			n.outage.set(false)
+		} else if outageDue == nil {
+			outageDue = time.After(outageAfter)
+		}
 		select {
 		case <-ctx.Done():
 			return
+		case <-outageDue:
+			n.outage.set(true)
+			n.forwards.cancelAll(fmt.Errorf("no leader for %s", outageAfter))
 		case event := <-events:
 			l := event.Data.(raft.LeaderObservation)
 			if l.LeaderID != "" {

@@ -149,6 +149,7 @@ type Node struct {
 	// leaderLostAt is the value of Options.Elapsed when this node lost its leader. It is nil at
 	// startup, and while a leader is known.
 	leaderLostAt atomic.Pointer[time.Duration]
+	outage       outageSignal
 
 	running      atomic.Bool                // raft has started
 	restartTimer atomic.Pointer[time.Timer] // set when a snapshot was received
