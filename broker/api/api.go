@@ -142,8 +142,7 @@ type server struct {
 	creations *creationLimiter
 	leased    *leaseCache
 
-	longPolls   atomic.Int64  // fetches and pops that wait for records
-	discoveries atomic.Uint64 // makes pops by namespace or task take the queues in turn
+	longPolls atomic.Int64 // fetches and pops that wait for records
 
 	started    time.Time
 	requests   atomic.Int64 // received requests

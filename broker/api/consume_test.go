@@ -436,6 +436,31 @@ func TestPopByNamespaceFindsLaterQueues(t *testing.T) {
 	pop("")
 }
 
+// Every queue has a backlog, and the pops of several groups alternate.
+func TestEachGroupGetsAllQueuesInTurn(t *testing.T) {
+	for _, filter := range []string{"namespace=shop", "task=mail"} {
+		for _, n := range []int{2, 3} { // queues, and groups
+			f := newFixture(t, nil)
+			for range 10 {
+				f.expect(t, 201, "POST", "/api/v1/push",
+					`{"items":[`+repeatJSON(n, `{"queue":"shop.mail.#","payload":1}`)+`]}`)
+			}
+			got := make(map[string]int) // pops, by group and queue
+			for i := range 4 * n * n {
+				group := fmt.Sprint("g", i%n)
+				text := f.expect(t, 200, "GET",
+					"/api/v1/pop?batch=1&autoAck=true&subscriptionMode=all&consumerGroup="+group+"&"+filter, "")
+				got[group+" "+decodeAs[struct{ Queue string }](t, text).Queue]++
+			}
+			for _, pops := range got {
+				if pops != 4 {
+					t.Fatalf("%s: want 4 pops of each group from each queue, got %v", filter, got)
+				}
+			}
+		}
+	}
+}
+
 func TestPopByNamespaceSkipsAQueueThatRejectsIt(t *testing.T) {
 	f := newFixture(t, withKey(t, strings.Repeat("1", 64)))
 	f.setEncryption(t, "q", true)

@@ -273,7 +273,7 @@ func (s *server) preparePop(ctx context.Context, p *popRequest) (found bool, err
 	err = s.inTurnIf(ctx, p.template.Queue == "" && s.queueCount(ctx) >= manyQueues, func() error {
 		return s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
 			if p.template.Queue == "" {
-				found, ready, err = p.discover(rd, s.discoveries.Add(1))
+				found, ready, err = p.discover(rd)
 			} else {
 				found, ready, err = p.inspect(rd)
 			}
@@ -322,14 +322,17 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 }
 
 // discover picks a queue of the namespace and task. A queue that the group has not joined yet comes
-// first. Otherwise the queues with ready partitions take turns.
+// first. Otherwise the queues with ready partitions take turns: discover picks the queue that it
+// has not picked for this group for the longest time.
 //
 // A group that wants only new messages starts in every queue at the time when the group first
 // appeared. So the group also gets the first messages of a queue that is created later.
-func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready int, err error) {
+func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err error) {
 	p.began = cmp.Or(p.began, rd.SafeTime()+1)
 	since := p.began
-	var unjoined, candidates []*state.QueueConfig
+	var unjoined []*state.QueueConfig
+	var next *consume.Group // in the ready queue with the lowest turn
+	var lastTurn uint64
 	var rejection error
 	joined := false
 	for _, queue := range rd.Queues(p.cmd.Tenant) {
@@ -348,8 +351,11 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 		joined = true
 		since = min(since, g.Created)
 		p.conflates = g.Conflation
-		if g.NumReady() > 0 {
-			candidates = append(candidates, queue)
+		turn := g.Turn.Load()
+		lastTurn = max(lastTurn, turn)
+		if g.NumReady() > 0 && (next == nil || turn < next.Turn.Load()) {
+			next = g
+			p.cmd.Queue = queue.Name
 		}
 	}
 	if p.joined && !joined {
@@ -364,10 +370,9 @@ func (p *popRequest) discover(rd *state.Reader, turn uint64) (found bool, ready 
 			p.cmd.Start = since
 		}
 		return true, 0, nil
-	case len(candidates) > 0:
-		queue := candidates[turn%uint64(len(candidates))]
-		p.cmd.Queue = queue.Name
-		return true, rd.Consumers(queue.ID).Group(p.cmd.Group).NumReady(), nil
+	case next != nil:
+		next.Turn.Store(lastTurn + 1)
+		return true, next.NumReady(), nil
 	case !joined:
 		return false, 0, rejection
 	}

@@ -3,6 +3,7 @@ package consume
 import (
 	"container/heap"
 	"slices"
+	"sync/atomic"
 
 	"queen/stages/record"
 )
@@ -24,6 +25,11 @@ type Subscription struct {
 // there are.
 type Group struct {
 	Subscription
+	// Turn orders the queues for pops by namespace or task: the group with the lowest Turn has
+	// waited longest. Readers of the state set Turn. It is local to a node and is not stored, so no
+	// command may depend on it.
+	Turn atomic.Uint64
+
 	queue *Queue
 	// Pops visit the partitions in rounds. A round covers only the partitions that existed when the
 	// round began, so that new partitions cannot starve old partitions.
