@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"queen/broker/command"
+	"queen/broker/consume"
 	"queen/broker/raftnode"
 	"queen/stages/record"
 )
@@ -518,6 +519,33 @@ func TestTimersFireInOrderOfTheirDueTime(t *testing.T) {
 		t.Errorf("stored as %s", stored)
 	}
 	f.contains(t, 200, "DELETE timers/q/b?txn=x", "", `"ok":false,"status":"absent"`)
+}
+
+func TestTimersWithTheSameDelayFireInOrderOfTheCall(t *testing.T) {
+	var counting, descending []string
+	for i := range 12 {
+		counting = append(counting, fmt.Sprint(i))
+	}
+	for i := range maxTimerOps - 1 { // their extra microseconds add up to more than 1 ms
+		descending = append(descending, fmt.Sprint(9999-i))
+	}
+	for _, keys := range [][]string{counting, descending} {
+		f := newFixture(t, nil)
+		ops := []string{scheduleOp("later", 1001, "1")}
+		for _, key := range keys {
+			ops = append(ops, scheduleOp(key, 1000, "1"))
+		}
+		f.contains(t, 200, "POST timers", operations(ops...))
+		f.run(t, 2, command.KindTick, nil)
+		fire, _, err := f.st.PrepareFire(f.clock)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.run(t, 1, command.KindFire, fire.Append(nil))
+		f.pop(t, "?batch=10000", strings.Join(keys, " ")+" later")
+	}
+	longest := int(consume.MaxDuration / 1000)
+	newFixture(t, nil).contains(t, 200, "POST timers", operations(scheduleOp("b", longest, "1"), scheduleOp("a", longest, "1")))
 }
 
 func TestDeletingAQueueRemovesGroupsTimersAndDeadLetters(t *testing.T) {

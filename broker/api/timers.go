@@ -198,6 +198,33 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 	return err
 }
 
+// keepCallOrder makes the timers of one partition that have the same delay fire in the order of the
+// call. Timers fire by due time and then by key, which would put "10" before "9". So a timer whose
+// key would overtake the previous timer is delayed by one more microsecond. That adds about 1 ms at
+// most, for 1,024 timers.
+func keepCallOrder(ops []command.TimerOp) {
+	var scheduled []*command.TimerOp
+	for i := range ops {
+		if !ops[i].Cancel {
+			scheduled = append(scheduled, &ops[i])
+		}
+	}
+	slices.SortStableFunc(scheduled, func(a, b *command.TimerOp) int { // each partition has one append
+		return cmp.Or(cmp.Compare(a.Append, b.Append), cmp.Compare(a.Delay, b.Delay))
+	})
+	for i := 1; i < len(scheduled); i++ {
+		previous, op := scheduled[i-1], scheduled[i]
+		if op.Append != previous.Append {
+			continue
+		}
+		earliest := previous.Delay
+		if op.Key < previous.Key {
+			earliest++
+		}
+		op.Delay = min(max(op.Delay, earliest), consume.MaxDuration)
+	}
+}
+
 // rejectServerOwned rejects the next object if it has a member that a client may not set. It leaves
 // the cursor where it is.
 func rejectServerOwned(c *jsontext.Cursor) error {

@@ -267,6 +267,7 @@ func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []by
 	for _, op := range t.timers {
 		cmd.Timers = append(cmd.Timers, op.TimerOp)
 	}
+	keepCallOrder(cmd.Timers)
 	return cmd.Append(nil), nil
 }
 
