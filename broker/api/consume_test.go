@@ -545,7 +545,8 @@ func TestTimersWithTheSameDelayFireInOrderOfTheCall(t *testing.T) {
 		f.pop(t, "?batch=10000", strings.Join(keys, " ")+" later")
 	}
 	longest := int(consume.MaxDuration / 1000)
-	newFixture(t, nil).contains(t, 200, "POST timers", operations(scheduleOp("b", longest, "1"), scheduleOp("a", longest, "1")))
+	f := newFixture(t, nil)
+	f.contains(t, 200, "POST timers", operations(scheduleOp("b", longest, "1"), scheduleOp("a", longest, "1")))
 }
 
 func TestDeletingAQueueRemovesGroupsTimersAndDeadLetters(t *testing.T) {
@@ -824,7 +825,8 @@ func TestOutageEndsEveryLongPoll(t *testing.T) {
 		{request: "POST fetch", body: fmt.Sprintf(fetch, 1), want: "no_leader"},
 		// These pops have a message to claim.
 		{request: "GET pop/queue/q?wait=true", proposeErr: raftnode.ErrNoLeader, want: "no_leader"},
-		{request: "GET pop/queue/q?wait=true&autoAck=true", proposeErr: raftnode.ErrOutcomeUnknown, want: "outcome_unknown"},
+		{request: "GET pop/queue/q?wait=true&autoAck=true", proposeErr: raftnode.ErrOutcomeUnknown,
+			want: "outcome_unknown"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t, nil)

@@ -56,6 +56,8 @@ type MessageListResponse struct {
 	Next string `json:"next,omitempty"`
 	// Truncated means that the search for messages gave up: narrow it, or begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
+
+	Mode *ConsumerMode `json:"mode,omitempty"` // not for dead letters
 }
 
 // DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
@@ -339,6 +341,7 @@ type DeleteLettersResponse struct {
 	Queue         Text  `json:"queue"`
 	ConsumerGroup *Text `json:"consumerGroup"`
 	Deleted       int   `json:"deleted"`
+	TransactionID Text  `json:"transactionId,omitempty"` // if the request named a message
 }
 
 // handleDeleteLetters serves DELETE /api/v1/dlq. The delete takes several commands, so some dead

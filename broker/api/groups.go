@@ -247,13 +247,14 @@ func (s *server) handleGetGroup(w http.ResponseWriter, r *http.Request, params [
 
 // LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
 type LaggingPartition struct {
-	ConsumerGroup      Text   `json:"consumer_group"`
-	QueueName          Text   `json:"queue_name"`
-	PartitionName      Text   `json:"partition_name"`
-	PartitionID        string `json:"partition_id"`
-	OffsetLag          int64  `json:"offset_lag"`
-	TimeLagSeconds     int64  `json:"time_lag_seconds"`
-	OldestUnconsumedAt string `json:"oldest_unconsumed_at"`
+	ConsumerGroup      Text    `json:"consumer_group"`
+	QueueName          Text    `json:"queue_name"`
+	PartitionName      Text    `json:"partition_name"`
+	PartitionID        string  `json:"partition_id"`
+	OffsetLag          int64   `json:"offset_lag"`
+	TimeLagSeconds     int64   `json:"time_lag_seconds"`
+	LagHours           Decimal `json:"lag_hours"`
+	OldestUnconsumedAt string  `json:"oldest_unconsumed_at"`
 }
 
 // handleLagging serves GET /api/v1/consumer-groups/lagging.
@@ -277,6 +278,7 @@ func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []strin
 					PartitionID:        formatPartitionID(p.ID),
 					OffsetLag:          p.Next - progress.Next,
 					TimeLagSeconds:     int64(s.age(progress.Head)),
+					LagHours:           Decimal(s.age(progress.Head) / 3600),
 					OldestUnconsumedAt: progress.Head.ISO(),
 				})
 			})

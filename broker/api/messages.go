@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"encoding/hex"
 	"errors"
 	"math"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"queen/broker/consume"
+	"queen/broker/dedup"
 	"queen/broker/encryption"
 	"queen/broker/segment"
 	"queen/broker/state"
@@ -36,6 +38,55 @@ type MessageInfo struct {
 	ConsumerGroups []MessageStatus `json:"consumerGroups"`
 	ErrorMessage   *Text           `json:"errorMessage"` // of its newest dead letter; only in a lookup
 	RetryCount     int             `json:"retryCount"`   // likewise
+
+	QueuePath   Text         `json:"queuePath"`             // queue/partition
+	QueueConfig QueueOptions `json:"queueConfig,omitempty"` // only in a lookup
+	TxnHash     string       `json:"txnHash"`               // the first 16 bytes of the SHA-256 of transactionId, in hex
+	Segment     *AppendPlace `json:"segment"`               // null for a dead letter
+}
+
+// AppendPlace is the place of a message among the records that one push sent to its partition.
+type AppendPlace struct {
+	FirstOffset int64 `json:"seq"` // of those records
+	Index       int64 `json:"frameIdx"`
+}
+
+// ConsumerMode says how the queues of a list of messages are consumed.
+type ConsumerMode struct {
+	HasQueueMode   bool `json:"hasQueueMode"`   // some consumer has named no group
+	BusGroupsCount int  `json:"busGroupsCount"` // named groups; a group counts once for each queue
+	// Type is queue with only hasQueueMode, bus with only named groups, hybrid with both, or none.
+	Type string `json:"type"`
+}
+
+func (s *server) consumerMode(queues []*state.QueueConfig) (*ConsumerMode, error) {
+	mode := &ConsumerMode{Type: "none"}
+	for _, queue := range queues {
+		err := s.opts.Broker.State().Read(func(rd *state.Reader) error {
+			if _, ok := rd.QueueByID(queue.ID); !ok {
+				return nil
+			}
+			consumers := rd.Consumers(queue.ID)
+			mode.BusGroupsCount += len(consumers.Groups())
+			if consumers.Group(consume.DefaultGroup) != nil {
+				mode.HasQueueMode = true
+				mode.BusGroupsCount--
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case mode.HasQueueMode && mode.BusGroupsCount > 0:
+		mode.Type = "hybrid"
+	case mode.HasQueueMode:
+		mode.Type = "queue"
+	case mode.BusGroupsCount > 0:
+		mode.Type = "bus"
+	}
+	return mode, nil
 }
 
 // MessageStatus is where one group stands relative to a message.
@@ -115,9 +166,11 @@ func (g *groupPosition) leases(offset int64) bool {
 }
 
 func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int64, m segment.Message) MessageInfo {
+	txID := segment.TxText(m, nil)
+	hash := dedup.HashOf(txID)
 	info := MessageInfo{
 		ID:             string(appendUUID(nil, m.ID)),
-		TransactionID:  Text(segment.TxText(m, nil)),
+		TransactionID:  Text(txID),
 		ProducerSub:    optionalText(m.Producer),
 		CreatedAt:      ts.ISO(),
 		Offset:         offset,
@@ -129,6 +182,8 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		IsEncrypted:    flags&record.FlagEncrypted != 0,
 		Status:         p.status(offset),
 		ConsumerGroups: []MessageStatus{},
+		QueuePath:      Text(p.Queue.Name + "/" + p.Partition.Name),
+		TxnHash:        hex.EncodeToString(hash[:]),
 	}
 	if m.Trace != nil {
 		info.TraceID = new(string(appendUUID(nil, [16]byte(m.Trace))))
@@ -140,6 +195,13 @@ func (p *partitionSnapshot) describe(ts record.Micros, flags uint32, offset int6
 		}
 		info.ConsumerGroups = append(info.ConsumerGroups, status)
 	}
+	return info
+}
+
+// describeLogged is like describe, for a message that was read from the log.
+func (p *partitionSnapshot) describeLogged(h *record.Header, offset int64, m segment.Message) MessageInfo {
+	info := p.describe(h.TS, h.Flags, offset, m)
+	info.Segment = &AppendPlace{FirstOffset: h.Base, Index: offset - h.Base}
 	return info
 }
 
@@ -243,6 +305,7 @@ func (s *server) writeDeadMessage(r *http.Request, out *stream, p *partitionSnap
 	info.Status = "dead_letter"
 	info.ErrorMessage = new(Text(d.Error))
 	info.RetryCount = d.Retries
+	info.QueueConfig = encodeOptions(p.Queue)
 	return s.writeMessage(out, p, info, d.record.Flags, d.message.Payload)
 }
 
@@ -264,7 +327,9 @@ func (s *server) writeIndexedMessage(r *http.Request, out *stream, p *partitionS
 		return err
 	}
 	return s.readRange(r, p.view, rng, ts, func(h *record.Header, offset int64, m segment.Message) error {
-		return s.writeMessage(out, p, p.describe(h.TS, h.Flags, offset, m), h.Flags, m.Payload)
+		info := p.describeLogged(h, offset, m)
+		info.QueueConfig = encodeOptions(p.Queue)
+		return s.writeMessage(out, p, info, h.Flags, m.Payload)
 	})
 }
 
@@ -278,7 +343,7 @@ func (s *server) handleDeleteMessage(w http.ResponseWriter, r *http.Request, par
 	if len(letters) == 0 {
 		return newError(codeNotFound, "the message has no dead letter, and only those can be deleted")
 	}
-	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name)}
+	resp := DeleteLettersResponse{Success: true, Queue: Text(p.Queue.Name), TransactionID: Text(params[1])}
 	if err := s.deleteLetters(r, letters, &resp); err != nil {
 		return err
 	}
@@ -331,11 +396,15 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []
 	if err != nil {
 		return err
 	}
+	queues = slices.DeleteFunc(queues, func(queue *state.QueueConfig) bool {
+		return !inNamespace(queue, namespace, task)
+	})
+	if resp.Mode, err = s.consumerMode(queues); err != nil {
+		return err
+	}
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), resp, "messages")
-	for _, queue := range queues {
-		if err == nil && inNamespace(queue, namespace, task) {
-			err = s.listMessages(r, list, queue.ID, mq)
-		}
+	for i := 0; i < len(queues) && err == nil; i++ {
+		err = s.listMessages(r, list, queues[i].ID, mq)
 	}
 	if errors.Is(err, errStopReading) {
 		err = nil
@@ -398,7 +467,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 			if _, ok := slices.BinarySearch(offsets, offset); !ok {
 				return nil
 			}
-			return s.writeMessage(list.next(), p, p.describe(h.TS, h.Flags, offset, m), h.Flags, m.Payload)
+			return s.writeMessage(list.next(), p, p.describeLogged(&h, offset, m), h.Flags, m.Payload)
 		})
 		if err != nil || mq.limit == 0 {
 			return cmp.Or(err, errStopReading)

@@ -80,6 +80,12 @@ func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 			"GET /api/v1/resources/queues":                       "",
 			"GET /api/v1/resources/queues/q":                     "",
 			"GET /api/v1/resources/queues/q/depth":               "",
+			"GET /api/v1/resources/overview":                     "",
+			"GET /api/v1/resources/namespaces":                   "",
+			"GET /api/v1/resources/tasks":                        "",
+			"GET /api/v1/resources/partitions":                   "",
+			"GET /api/v1/status":                                 "",
+			"GET /api/v1/status/queues/q":                        "",
 			"GET /api/v1/sinks":                                  "",
 		} {
 			method, target, _ := strings.Cut(request, " ")

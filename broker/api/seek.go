@@ -28,6 +28,7 @@ type SeekRequest struct {
 type SeekResponse struct {
 	Success           bool    `json:"success"`
 	ConsumerGroup     Text    `json:"consumerGroup"`
+	QueueName         *Text   `json:"queueName"` // null: all queues
 	Queues            []Text  `json:"queues"`
 	NewTimestamp      *string `json:"newTimestamp"` // null: the end
 	RowsUpdated       int     `json:"rowsUpdated"`  // queues
@@ -63,6 +64,11 @@ func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []str
 	resp := SeekResponse{Success: true, ConsumerGroup: Text(params[0]), Updated: !req.DryRun}
 	if to != consume.FromNow {
 		resp.NewTimestamp = new(to.ISO())
+	}
+	if len(params) > 1 {
+		resp.QueueName = new(Text(params[1]))
+	} else if text := req.textOf(to); text != "" {
+		resp.NewTimestamp = &text // the Rust client compares it with the text that it sent
 	}
 	var found []command.Group
 	for _, seek := range seeks {
@@ -145,6 +151,18 @@ func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
 			"not pushed yet. It is now %s: check the time zone, or seek to the end", req.Timestamp, now.ISO())
 	}
 	return min(max(to, 0), now+1), nil
+}
+
+// textOf returns the request's timestamp as the client wrote it, if that is a string for the time
+// to. Otherwise textOf returns "".
+func (req SeekRequest) textOf(to record.Micros) string {
+	timestamp := jsontext.Value{Text: req.Timestamp}
+	text, err := parseString(timestamp, "timestamp")
+	sent, ok := parseTimestamp(timestamp)
+	if err != nil || !ok || sent != to {
+		return ""
+	}
+	return string(text)
 }
 
 // seekNotFound names the path parameter that a seek has not found. hasGroup says whether the

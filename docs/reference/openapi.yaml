@@ -274,6 +274,118 @@ paths:
         '404': {$ref: '#/components/responses/NotFound'}
         default: {$ref: '#/components/responses/Error'}
 
+  /api/v1/resources/overview:
+    get:
+      operationId: getResourceOverview
+      tags: [Queues]
+      summary: Sum up all queues
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The totals.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.OverviewResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/namespaces:
+    get:
+      operationId: listQueueNamespaces
+      tags: [Queues]
+      summary: Sum up the queues of each namespace
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The namespaces.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.NamespaceListResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/tasks:
+    get:
+      operationId: listQueueTasks
+      tags: [Queues]
+      summary: Sum up the queues of each task
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The tasks.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.TaskListResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/resources/partitions:
+    get:
+      operationId: listBusiestPartitions
+      tags: [Queues]
+      summary: List the partitions with the most pending messages
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/queueFilter'}
+        - name: limit
+          in: query
+          description: The most partitions to return.
+          schema: {type: integer, minimum: 1, maximum: 1000, default: 100}
+      responses:
+        '200':
+          description: The partitions.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.PartitionListResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/status:
+    get:
+      operationId: getTenantStatus
+      tags: [Queues]
+      summary: Count the tenant's messages
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The current totals.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.TenantStatusResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/status/queues:
+    get:
+      operationId: listQueueStatuses
+      tags: [Queues]
+      summary: List queues, as /api/v1/resources/queues does
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/stats'}
+      responses:
+        '200': {$ref: '#/components/responses/Queues'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/status/queues/{queue}:
+    parameters:
+      - {$ref: '#/components/parameters/queue'}
+    get:
+      operationId: getQueueStatus
+      tags: [Queues]
+      summary: Get a queue with its options and totals
+      security: [{token: [read-only]}]
+      responses:
+        '200':
+          description: The queue.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/api.QueueStatusResponse'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
   /api/v1/sinks:
     get:
       operationId: listSinks
@@ -3152,6 +3264,13 @@ components:
         targetMb:
           description: As QUEEN_S3_TARGET_MB. The default is "128".
           type: [integer, string, "null"]
+    api.AppendPlace:
+      description: AppendPlace is the place of a message among the records that one push sent to its partition.
+      type: object
+      required: [seq, frameIdx]
+      properties:
+        frameIdx: {type: integer, format: int64}
+        seq: {description: of those records, type: integer, format: int64}
     api.ApplyStatus:
       description: ApplyStatus reports whether the state machine has failed.
       type: object
@@ -3292,6 +3411,7 @@ components:
         deleted: {type: integer}
         queue: {type: string}
         success: {type: boolean}
+        transactionId: {description: if the request named a message, type: string}
     api.DeleteQueueResponse:
       description: DeleteQueueResponse is the body of DELETE /api/v1/resources/queues/:queue.
       type: object
@@ -3494,6 +3614,11 @@ components:
         detail: {type: string}
         error: {type: string}
         reason: {description: a more specific code, type: string}
+    api.LagStats:
+      description: LagStats is the average and the maximum over some queues.
+      type: object
+      required: [avg, max]
+      properties: {avg: {type: number}, max: {type: number}}
     api.LaggingPartition:
       description: LaggingPartition is one element of GET /api/v1/consumer-groups/lagging.
       type: object
@@ -3504,9 +3629,11 @@ components:
         - partition_id
         - offset_lag
         - time_lag_seconds
+        - lag_hours
         - oldest_unconsumed_at
       properties:
         consumer_group: {type: string}
+        lag_hours: {type: number}
         offset_lag: {type: integer, format: int64}
         oldest_unconsumed_at: {type: string}
         partition_id: {type: string}
@@ -3605,6 +3732,9 @@ components:
         - consumerGroups
         - errorMessage
         - retryCount
+        - queuePath
+        - txnHash
+        - segment
         - data
         - payload
       properties:
@@ -3621,13 +3751,21 @@ components:
         payload: {$ref: '#/components/schemas/Payload'}
         producerSub: {type: [string, "null"]}
         queue: {type: string}
+        queueConfig: {$ref: '#/components/schemas/QueueOptions', description: only in a lookup}
+        queuePath: {description: queue/partition, type: string}
         retryCount: {description: likewise, type: integer}
+        segment:
+          description: null for a dead letter
+          anyOf: [{$ref: '#/components/schemas/api.AppendPlace'}, {type: "null"}]
         status:
           description: Status is processing if a group has leased the message, completed if all groups have passed the message, and otherwise pending. A lookup also shows dead_letter.
           type: string
         task: {type: string}
         traceId: {type: [string, "null"]}
         transactionId: {type: string}
+        txnHash:
+          description: the first 16 bytes of the SHA-256 of transactionId, in hex
+          type: string
     api.MessageStats:
       description: MessageStats is MessageCounts with the additional field that the queue detail has on the wire.
       type: object
@@ -3651,6 +3789,11 @@ components:
         consumed: {type: boolean}
         leaseExpiresAt: {description: null unless the message is leased, type: [string, "null"]}
         name: {type: string}
+    api.MessageSubtotal:
+      description: MessageSubtotal is the number of messages in one state.
+      type: object
+      required: [totalMessages]
+      properties: {totalMessages: {type: integer, format: int64}}
     api.MetricsResponse:
       description: MetricsResponse is the body of GET /metrics.
       type: object
@@ -3663,11 +3806,56 @@ components:
         raft: {$ref: '#/components/schemas/api.RaftStatus'}
         requests: {$ref: '#/components/schemas/api.Counter'}
         uptime: {description: seconds, type: number}
+    api.NamespaceListResponse:
+      description: NamespaceListResponse is the body of GET /api/v1/resources/namespaces.
+      type: object
+      required: [namespaces]
+      properties:
+        namespaces:
+          description: sorted by name
+          type: array
+          items: {$ref: '#/components/schemas/api.QueueSetInfo'}
+    api.OverviewLag:
+      description: OverviewLag is the consumer lag of the queues that have a group.
+      type: object
+      required: [time, offset]
+      properties:
+        offset:
+          $ref: '#/components/schemas/api.LagStats'
+          description: messages of a queue that are not completed
+        time:
+          $ref: '#/components/schemas/api.LagStats'
+          description: age in seconds of a queue's oldest message that is not completed
+    api.OverviewResponse:
+      description: OverviewResponse is the body of GET /api/v1/resources/overview.
+      type: object
+      required: [queues, partitions, namespaces, tasks, messages, lag]
+      properties:
+        lag: {$ref: '#/components/schemas/api.OverviewLag'}
+        messages: {$ref: '#/components/schemas/api.MessageCounts'}
+        namespaces: {type: integer}
+        partitions: {type: integer}
+        queues: {type: integer}
+        tasks: {type: integer}
     api.Pagination:
       description: Pagination repeats the position of a page.
       type: object
       required: [limit, offset]
       properties: {limit: {type: integer}, offset: {type: integer}}
+    api.PartitionBacklog:
+      description: PartitionBacklog is one partition of a PartitionListResponse.
+      type: object
+      required: [id, queue, partition, pending, processing, lagSeconds]
+      properties:
+        id: {type: string}
+        lagSeconds:
+          description: age of the oldest message that is not completed
+          type: integer
+          format: int64
+        partition: {type: string}
+        pending: {description: neither completed nor leased, type: integer, format: int64}
+        processing: {type: integer, format: int64}
+        queue: {type: string}
     api.PartitionDepth:
       description: PartitionDepth is one partition of a DepthResponse.
       type: object
@@ -3702,6 +3890,15 @@ components:
         oldestMessage: {description: null if empty, type: [string, "null"]}
         retainedBytes: {description: not tracked, type: [integer, "null"], format: int64}
         stats: {$ref: '#/components/schemas/api.MessageStats'}
+    api.PartitionListResponse:
+      description: PartitionListResponse is the body of GET /api/v1/resources/partitions.
+      type: object
+      required: [partitions]
+      properties:
+        partitions:
+          description: most pending messages first, then in creation order
+          type: array
+          items: {$ref: '#/components/schemas/api.PartitionBacklog'}
     api.PopErrorResponse:
       description: PopErrorResponse is the body of a pop with invalid parameters.
       type: object
@@ -3711,6 +3908,15 @@ components:
         error: {type: string}
         messages: {description: always empty, type: array, items: {}}
         success: {description: always false, type: boolean}
+    api.QueueDefinition:
+      description: QueueDefinition is a queue with its options.
+      type: object
+      required: [id, name, config, createdAt]
+      properties:
+        config: {$ref: '#/components/schemas/QueueOptions'}
+        createdAt: {type: string}
+        id: {type: string}
+        name: {type: string}
     api.QueueDetailResponse:
       description: QueueDetailResponse is the body of GET /api/v1/resources/queues/:queue.
       type: object
@@ -3793,6 +3999,23 @@ components:
         queues: {type: array, items: {$ref: '#/components/schemas/api.QueueInfo'}}
         timerBytes: {description: not tracked, type: [integer, "null"], format: int64}
         timerRows: {description: not tracked, type: [integer, "null"], format: int64}
+    api.QueueSetInfo:
+      description: QueueSetInfo sums up the queues of either a namespace or a task.
+      type: object
+      required: [queues, partitions, messages]
+      properties:
+        messages: {$ref: '#/components/schemas/api.MessageCounts'}
+        namespace: {type: string}
+        partitions: {type: integer}
+        queues: {type: integer}
+        task: {type: string}
+    api.QueueStatusResponse:
+      description: QueueStatusResponse is the body of GET /api/v1/status/queues/:queue.
+      type: object
+      required: [queue, totals]
+      properties:
+        queue: {$ref: '#/components/schemas/api.QueueDefinition'}
+        totals: {$ref: '#/components/schemas/api.MessageCounts'}
     api.QueueSummary:
       description: QueueSummary is one queue of a QueueSummaryResponse.
       type: object
@@ -3877,6 +4100,7 @@ components:
       required:
         - success
         - consumerGroup
+        - queueName
         - queues
         - newTimestamp
         - rowsUpdated
@@ -3888,6 +4112,7 @@ components:
         consumerGroup: {type: string}
         newTimestamp: {description: 'null: the end', type: [string, "null"]}
         partitionsUpdated: {type: integer}
+        queueName: {description: 'null: all queues', type: [string, "null"]}
         queues: {type: array, items: {type: string}}
         repeated:
           description: messages that the group moves back over, and gets again
@@ -3922,6 +4147,47 @@ components:
           $ref: '#/components/schemas/status.Report'
           description: the sink's status, if the node has one
         status: {type: string}
+    api.TaskListResponse:
+      description: TaskListResponse is the body of GET /api/v1/resources/tasks.
+      type: object
+      required: [tasks]
+      properties:
+        tasks:
+          description: sorted by name
+          type: array
+          items: {$ref: '#/components/schemas/api.QueueSetInfo'}
+    api.TenantStatusResponse:
+      description: 'TenantStatusResponse is the body of GET /api/v1/status. It has only current values: the time range is the present moment, and the series are empty.'
+      type: object
+      required:
+        - timeRange
+        - bucketMinutes
+        - pointCount
+        - statsAge
+        - throughput
+        - workers
+        - queues
+        - messages
+        - leases
+        - deadLetterQueue
+        - errors
+      properties:
+        bucketMinutes: {description: always 0, type: integer}
+        deadLetterQueue: {$ref: '#/components/schemas/api.MessageSubtotal'}
+        errors: {description: not tracked, type: [integer, "null"], format: int64}
+        leases: {$ref: '#/components/schemas/api.MessageSubtotal'}
+        messages: {$ref: '#/components/schemas/api.MessageCounts'}
+        pointCount: {description: always 0, type: integer}
+        queues: {type: integer}
+        statsAge: {description: 'always 0: each request counts again', type: integer}
+        throughput: {description: always empty, type: array, items: {}}
+        timeRange: {$ref: '#/components/schemas/api.TimeRange'}
+        workers: {description: always empty, type: array, items: {}}
+    api.TimeRange:
+      description: TimeRange is the period that a response describes.
+      type: object
+      required: [from, to]
+      properties: {from: {type: string}, to: {type: string}}
     api.TimerInfo:
       description: TimerInfo describes a timer that has not fired.
       type: object
