@@ -16,6 +16,7 @@ GOLANGCI_VERSION    := v2.15.0
 GOVULNCHECK_VERSION := v1.10.0
 ICEBERG_VERSION     := 1.12.0
 MINIO_VERSION       := 2025.01.20.14.49.07
+RUST_CLIENT_VERSION := 2.7.0
 GOLANGCI    := bin/golangci-lint-$(GOLANGCI_VERSION)/golangci-lint
 GOVULNCHECK := bin/govulncheck-$(GOVULNCHECK_VERSION)/govulncheck
 MINIO       ?= bin/minio-$(MINIO_VERSION)/bin/minio
@@ -161,7 +162,7 @@ compat: .venv/compat bin/iceberg/jars/ready bin/iceberg/duckdb/ready ## read obj
 openapi: .venv/openapi ## fuzz a broker with Schemathesis and compare it with openapi.yaml (EXAMPLES=50 per operation, SEED=n)
 	cd test && $(GO) test -count=1 -timeout 40m -v ./openapi
 
-clients: bin/clients/ready ## run the tests of the public Python client, and the examples in docs/consumers.md
+clients: bin/clients/ready bin/rust-client/ready ## run the tests of the public Python and Rust clients (needs cargo), and the examples in docs/consumers.md
 	cp test/clients/conftest.py bin/clients/source/tests/
 	cd test && $(GO) test -count=1 -timeout 40m -parallel 5 -v ./clients
 
@@ -201,6 +202,18 @@ bin/clients/ready: test/clients/requirements.txt test/clients/source.txt
 	$(@D)/venv/bin/pip download --quiet --retries 10 --no-deps --no-build-isolation -d $(@D) -r test/clients/source.txt
 	mkdir $(@D)/source
 	tar -xzf $(@D)/queen_mq-*.tar.gz -C $(@D)/source --strip-components 1
+	touch $@
+
+# `cargo info` downloads the crate. Only the test programs that talk to a broker are built.
+bin/rust-client/ready: test/clients/crate.sha256
+	rm -rf $(@D) && mkdir -p $(@D)
+	cargo info --quiet queen-mq@$(RUST_CLIENT_VERSION) >/dev/null
+	cp "$$(ls "$${CARGO_HOME:-$$HOME/.cargo}"/registry/cache/*/queen-mq-$(RUST_CLIENT_VERSION).crate | head -1)" $(@D)
+	cd $(@D) && $$(command -v sha256sum || echo shasum -a 256) -c "$(CURDIR)/$<"
+	tar -xzf $(@D)/*.crate -C $(@D) --strip-components 1
+	cd $(@D) && CARGO_PROFILE_DEV_DEBUG=0 CARGO_PROFILE_TEST_DEBUG=0 CARGO_INCREMENTAL=0 \
+		cargo test --quiet --locked --no-run --target-dir target \
+		$(addprefix --test ,admin core coverage docs kv_timers locks reads semantics streams)
 	touch $@
 
 bin/iceberg/jars/ready: test/compat/jars.sha256

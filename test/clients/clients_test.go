@@ -1,5 +1,5 @@
-// Package clients runs the tests of the public Python client, unmodified, against real processes.
-// `make clients` downloads them into bin/clients.
+// Package clients runs the tests of the public Python and Rust clients, unmodified, against real
+// processes. `make clients` downloads them into bin/clients and bin/rust-client.
 package clients
 
 import (
@@ -119,7 +119,7 @@ func adminToken(t *testing.T) string {
 }
 
 // outOfScope matches the routes that Queen does not have.
-var outOfScope = regexp.MustCompile(`^/(api/v1/traces|api/v1/ephemeral|streams)(/|$)`)
+var outOfScope = regexp.MustCompile(`^/(api/v1/(traces|ephemeral|status/analytics|stats/refresh)|streams)(/|$)`)
 
 // startProxy returns the URL of a proxy for a broker. The client hides many errors, so the proxy
 // fails the test for each response that no test expects.
