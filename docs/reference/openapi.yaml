@@ -4658,7 +4658,7 @@ components:
           type: array
           items: {anyOf: [{$ref: '#/components/schemas/controlplane.ClusterInfo'}, {type: "null"}]}
         next:
-          description: 'if there are more: the parameter after of the next request'
+          description: Next is set if there are more clusters. Pass it as the query parameter "after" to get the next page.
           type: string
     controlplane.ClusterRequest:
       description: ClusterRequest is the body of POST clusters.
@@ -4669,7 +4669,7 @@ components:
           description: 'BrokerTenant gives the cluster the queues of an existing broker tenant. Default: a new UUID.'
           type: string
         slug: {$ref: '#/components/schemas/Slug'}
-        tenant_id: {description: or the tenant's slug, type: string}
+        tenant_id: {description: the tenant's ID or slug, type: string}
     controlplane.CreatedKey:
       description: CreatedKey is the response to POST keys.
       type: object
@@ -4716,7 +4716,7 @@ components:
       type: object
       required: [cluster_id, scopes]
       properties:
-        cluster_id: {description: or the cluster's slug, type: string}
+        cluster_id: {description: the cluster's ID or slug, type: string}
         key_hash:
           description: 'KeyHash is the SHA-256, in hex, of a key that the caller made. Default: a key is generated.'
           type: string
@@ -4762,14 +4762,14 @@ components:
       type: string
       enum: [started, done]
     controlplane.QuotaFigure:
-      description: QuotaFigure is a quota and its use.
+      description: QuotaFigure is the limit of a quota and the amount that is used.
       type: object
       required: [used, limit]
       properties:
         limit: {description: '0: no limit', type: integer, format: int64}
         used: {type: integer, format: int64}
     controlplane.QuotaUsage:
-      description: QuotaUsage has each quota with its use. The rates are measured on the node that responds, over the last complete period of ten seconds.
+      description: QuotaUsage shows each quota, and how much of it is used. The rates are measured on the node that responds, over the last complete period of ten seconds.
       type: object
       required: [stored_bytes, requests_per_second, bytes_per_second]
       properties:
@@ -4780,8 +4780,11 @@ components:
       description: Quotas are the quotas that were set for a cluster, and the body of PUT clusters/{slug}/quotas. For a quota that is absent, the node's default applies. 0 means no limit.
       type: object
       properties:
-        bytes_per_second: {description: 'of request bodies, on each node', type: integer, format: int64}
-        requests_per_second: {description: on each node, type: integer, format: int64}
+        bytes_per_second:
+          description: bytes of request bodies; the limit for each node
+          type: integer
+          format: int64
+        requests_per_second: {description: the limit for each node, type: integer, format: int64}
         stored_bytes: {type: integer, format: int64}
     controlplane.Scope:
       description: Scope is a permission of an API key.
@@ -4813,9 +4816,15 @@ components:
       required: [records, dedup, dead_letters, timers, kv, lost_ranges]
       properties:
         dead_letters: {type: integer, format: int64}
-        dedup: {description: transaction IDs, type: integer, format: int64}
+        dedup:
+          description: transaction IDs, kept to detect duplicates
+          type: integer
+          format: int64
         kv: {type: integer, format: int64}
-        lost_ranges: {description: that a sink has yet to report, type: integer, format: int64}
+        lost_ranges:
+          description: lists of lost records that a sink has yet to report
+          type: integer
+          format: int64
         records: {description: segment files and their indexes, type: integer, format: int64}
         timers: {type: integer, format: int64}
     controlplane.Tenant:
@@ -4835,7 +4844,7 @@ components:
       required: [tenants]
       properties:
         next:
-          description: 'if there are more: the parameter after of the next request'
+          description: Next is set if there are more tenants. Pass it as the query parameter "after" to get the next page.
           type: string
         tenants: {type: array, items: {$ref: '#/components/schemas/controlplane.Tenant'}}
     controlplane.TenantRequest:
@@ -4860,11 +4869,17 @@ components:
         - stored
         - quotas
       properties:
-        bytes: {description: of the segment files on this node, type: integer, format: int64}
+        bytes:
+          description: size of the segment files on this node
+          type: integer
+          format: int64
         cluster: {type: string}
-        kv_bytes: {description: 'of their namespaces, keys and values', type: integer, format: int64}
+        kv_bytes:
+          description: size of the namespaces, keys and values of the KV entries
+          type: integer
+          format: int64
         kv_rows: {type: integer, format: int64}
-        messages: {description: retained, type: integer, format: int64}
+        messages: {description: records that are still stored, type: integer, format: int64}
         messages_pushed:
           description: including records that retention has removed
           type: integer
@@ -4942,13 +4957,15 @@ components:
         viewAgeMs: {type: integer, format: int64}
         voters: {type: array, items: {type: integer}}
     sinkapi.DeletedQueue:
-      description: DeletedQueue counts the records of a deleted queue that no committed window contains or lists as lost. If Kept is set, the records are kept for an open window. Otherwise they are lost, and the count includes any losses of a new queue with the same name.
+      description: DeletedQueue counts the records of a deleted queue that are not in the lake, and that no manifest lists as lost yet. If Kept is set, the broker keeps the records for a window that is being uploaded. Otherwise the records are lost, and the count includes any losses of a new queue with the same name.
       type: object
       required: [sink, queue, records, oldest]
       properties:
-        kept: {description: 'they are in an open window, and will be mirrored', type: boolean}
+        kept:
+          description: the records are in an open window, and will be mirrored
+          type: boolean
         oldest:
-          description: timestamp of the first of them, in microseconds
+          description: timestamp of the oldest record, in microseconds
           type: integer
           format: int64
         queue: {type: string}
@@ -4973,7 +4990,7 @@ components:
         dryRun: {type: boolean}
         tables: {type: array, items: {$ref: '#/components/schemas/sinkapi.DroppedTable'}}
     sinkapi.DroppedTable:
-      description: DroppedTable is the result for one table. Unless Error is set or it was a dry run, readers no longer see the days.
+      description: DroppedTable is the result for one table. Readers no longer see the dropped days, unless Error is set or the request was a dry run.
       type: object
       required: [queue, table, records]
       properties:
@@ -4982,7 +4999,7 @@ components:
         records: {description: dropped by this request, type: integer, format: int64}
         table: {type: string}
     sinkapi.Presence:
-      description: Presence says whether the lake has some records.
+      description: Presence says whether the lake has the records of a range.
       type: string
       enum: ["yes", "no", unknown]
     sinkapi.Registration:
@@ -4992,7 +5009,7 @@ components:
       properties:
         endpoint: {type: string}
         formerly:
-          description: Formerly has up to eight names under which the sink wrote to this lake before, oldest first.
+          description: Formerly has up to eight earlier names of the sink that writes to this lake, oldest first.
           type: array
           items: {type: string}
         lake: {description: 's3://bucket/prefix', type: string}
@@ -5002,7 +5019,7 @@ components:
           type: array
           items: {$ref: '#/components/schemas/sinkapi.Selection'}
         wait:
-          description: Wait is how long retention waits for the sink past a record's deadline, in microseconds.
+          description: Wait is how long retention keeps an expired record that the sink has not mirrored yet, in microseconds.
           type: integer
           format: int64
     sinkapi.ResumeRequest:
@@ -5016,7 +5033,7 @@ components:
         queue: {description: empty means every mirrored queue, type: string}
         tenant: {description: a UUID; empty means the default tenant, type: string}
     sinkapi.ResumeResponse:
-      description: ResumeResponse lists the queues whose lake is ahead of the broker or could not be checked, sorted by name.
+      description: ResumeResponse lists the queues that need a resume, because the lake has windows that the broker does not know. It also lists the queues that could not be checked. Queues are sorted by name.
       type: object
       required: [dryRun, checked, queues]
       properties:
@@ -5037,7 +5054,7 @@ components:
         - unknownRecords
       properties:
         absentRecords:
-          description: the part of SkippedRecords that is Absent
+          description: skipped records that are not in the lake
           type: integer
           format: int64
         brokerK:
@@ -5048,15 +5065,18 @@ components:
         lakeK: {description: the last window in the lake, type: integer, minimum: 0}
         queue: {type: string}
         skipped:
-          description: Skipped has the first MaxSkippedRanges ranges of the records that this broker has not committed and that are older than TEnd. Ranges that are in the lake come last. The counts cover all ranges.
+          description: Skipped lists the records that a resume skips. They are older than TEnd, and this broker has not committed them. The list ends after MaxSkippedRanges ranges, and ranges that are in the lake come last. The counts below include the ranges that did not fit.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.SkippedRange'}
         skippedRanges: {type: integer}
         skippedRecords: {type: integer, format: int64}
         tEnd: {description: mirroring continues at this time; ISO 8601, type: string}
-        unknownRecords: {description: and the part that is Unknown, type: integer, format: int64}
+        unknownRecords:
+          description: skipped records that may or may not be in the lake
+          type: integer
+          format: int64
     sinkapi.Selection:
-      description: Selection is a set of queues that a sink has covered since the same time.
+      description: Selection is a set of queues that were added to a sink at the same time.
       type: object
       required: [start, since]
       properties:
@@ -5073,7 +5093,7 @@ components:
       required: [sinks]
       properties:
         deleted:
-          description: Deleted has the deleted queues that the lake does not account for yet, by sink and queue.
+          description: Deleted has the deleted queues with records that the lake neither contains nor lists as lost. It is sorted by sink and queue.
           type: array
           items: {$ref: '#/components/schemas/sinkapi.DeletedQueue'}
         sinks: {type: array, items: {$ref: '#/components/schemas/sinkapi.Registration'}}
@@ -5091,7 +5111,9 @@ components:
       type: object
       required: [sink]
       properties:
-        queue: {description: 'end only the selection of this queue, or of *', type: string}
+        queue:
+          description: if set, unregister only this queue, or only the selection *
+          type: string
         sink: {type: string}
     status.Bucket:
       description: Bucket describes the bucket and the result of its last probe.
