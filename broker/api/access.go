@@ -9,7 +9,7 @@ import (
 	"queen/broker/quota"
 )
 
-// Access is the access level of a route. The zero value is no level: nobody may use such a route.
+// Access is the access level of a route. Nobody may use a route whose Access is the zero value.
 type Access string
 
 // Access levels.
@@ -41,15 +41,15 @@ type Principal struct {
 	// Subject identifies the caller in logs, and is stored with pushed records as producerSub. It
 	// may be empty.
 	Subject string
-	// Expires, unless it is zero, is when the caller's token stops being valid.
+	// Expires is when the caller's token stops being valid. Zero means never.
 	Expires time.Time
 	// Recheck, if not nil, authorizes a request again after the request has waited. Recheck returns
 	// nil if the request may continue, and otherwise a handler that sends the rejection.
 	Recheck func() http.Handler
 	// Levels are the access levels that the caller was granted.
 	Levels []Access
-	// PushBlocked denies whatever stores data: messages, timers, KV values, dead letters, and new
-	// queues and groups.
+	// PushBlocked denies every request that would store data: messages, timers, KV values, dead
+	// letters, and new queues and groups.
 	PushBlocked bool
 	// Quotas are the tenant's quotas, if the principal comes from WithPrincipal.
 	Quotas quota.Limits

@@ -19,12 +19,12 @@ import (
 // Limits of acks and leases.
 const (
 	maxAcks                 = 50_000
-	maxAckCursors           = 1024 // groups times partitions of a call
+	maxAckCursors           = 1024 // distinct pairs of group and partition in one request
 	defaultExtensionSeconds = 60
 	maxLeaseSeconds         = 366 * 24 * 3600
 )
 
-// ackItem is one ack of a request.
+// ackItem is one ack of a request. An ack is resolved once the offset of its message is known.
 type ackItem struct {
 	txID  []byte
 	group string
@@ -32,8 +32,9 @@ type ackItem struct {
 	partition record.PartitionID
 	ack       consume.Ack // resolveAcks sets the offset
 
-	failure       string // why the ack could not be resolved; empty after success
-	cursor, index int    // the position of a resolved ack in the command
+	failure string // why the ack could not be resolved; empty after success
+	// A resolved ack is at Cursors[cursor].Acks[index] in the command.
+	cursor, index int
 }
 
 // ackFields are the known members of an ack.
@@ -63,7 +64,8 @@ func parseLeaseID(text []byte) consume.LeaseID {
 	return cmp.Or(id, unknownLease)
 }
 
-// item validates the fields. group applies unless the ack names its own group.
+// item validates the fields and returns the ack. If the ack names no consumer group, it gets the
+// given group.
 func (f *ackFields) item(index int, group string) (ackItem, error) {
 	txID, txErr := parseString(f.txID, "transactionId")
 	lease, leaseErr := parseString(f.lease, "leaseId")
@@ -91,7 +93,8 @@ func (f *ackFields) item(index int, group string) (ackItem, error) {
 		return it, badRequestf("ack %d has the status %.32q: use completed, failed, retry or dlq", index, status)
 	}
 	text, err := parseString(f.text, "error")
-	if err != nil { // the text is only shown to people, so any JSON will do
+	if err != nil {
+		// The error member is not a string. It is only shown to people, so its raw JSON will do.
 		text = f.text.Text
 	}
 	it.ack.Error = strings.ToValidUTF8(string(text[:min(len(text), consume.MaxErrorText)]), "")
@@ -256,11 +259,11 @@ func optionalTime(t record.Micros) *string {
 }
 
 // ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and
-// null without success.
+// are null if the lease was not extended.
 type ExtendResponse struct {
 	LeaseID        Text    `json:"leaseId"`
 	Success        bool    `json:"success"`
-	Renewed        int     `json:"renewed"` // partitions
+	Renewed        int     `json:"renewed"` // number of partitions whose lease was extended
 	NewExpiresAt   *string `json:"newExpiresAt"`
 	ExpiresAt      *string `json:"expiresAt"`
 	LeaseExpiresAt *string `json:"lease_expires_at"`

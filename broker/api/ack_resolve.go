@@ -20,8 +20,8 @@ import (
 // because the record at an offset never changes. Whether the ack is still valid is decided when the
 // command is applied.
 
-// resolveAcks finds the offsets of acks and groups them for a command. An ack whose offset is not
-// found gets a failure instead.
+// resolveAcks finds the offsets of acks and groups them for a command. If the offset of an ack is
+// not found, the ack is left out and its failure field says why.
 func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.CursorAcks, error) {
 	type cursorKey struct {
 		group     string
@@ -47,7 +47,8 @@ func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.Cursor
 	caughtUp := false
 	for _, items := range byCursor {
 		inLease, err := s.resolveCursor(r, items)
-		if err == nil && !inLease && !caughtUp { // the pop may have gone to a node that is ahead
+		// The pop may have gone to a node that is ahead of this node. Catch up once, and retry.
+		if err == nil && !inLease && !caughtUp {
 			caughtUp = true
 			if err = s.catchUp(r.Context()); err == nil {
 				_, err = s.resolveCursor(r, items)
@@ -75,7 +76,7 @@ func (s *server) resolveAcks(r *http.Request, items []ackItem) ([]command.Cursor
 const unresolvable = "unresolvable transaction: no such message is leased or was pushed to this partition recently"
 
 // resolveCursor resolves acks for one group and partition. inLease reports whether all the acks are
-// for the last delivery that this node knows.
+// for the group's last delivery from that partition, as far as this node knows.
 func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool, err error) {
 	tenant := callerOf(r.Context()).tenantID
 	var at state.Location
@@ -123,12 +124,12 @@ func (s *server) resolveCursor(r *http.Request, items []*ackItem) (inLease bool,
 	})
 }
 
-// matchIDs resolves acks by comparing their transaction IDs with hashes, the hashed IDs of the
-// records that begin at offset from. If an ID repeats, the nth ack with that ID means the nth
-// record with that ID. So a repeated call completes no more records than the first call did.
+// matchIDs resolves acks by their transaction IDs. hashes[n] is the hashed ID of the record at
+// offset from+n. If an ID repeats, the nth ack with that ID means the nth record with that ID. So a
+// repeated call completes no more records than the first call did.
 func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
-	first := make(map[uint64]int, len(items)) // the first item with this ID that has no record yet
-	following := make([]int, len(items))      // the next item with the same ID, or -1
+	first := make(map[uint64]int, len(items)) // by hash: the first item that has no record yet
+	following := make([]int, len(items))      // by item: the next item with the same ID, or -1
 	for i := len(items) - 1; i >= 0; i-- {
 		hash := s.leased.hash(items[i].txID)
 		following[i] = -1
@@ -144,7 +145,8 @@ func (s *server) matchIDs(items []*ackItem, hashes []uint64, from int64) {
 			first[hash] = following[i]
 		}
 	}
-	for i, next := range following { // surplus mentions mean the last record
+	// If an ID has more acks than records, the extra acks refer to the last record with that ID.
+	for i, next := range following {
 		if next >= 0 && items[next].failure != "" {
 			items[next].ack.Offset = items[i].ack.Offset
 			items[next].failure = items[i].failure
@@ -169,8 +171,9 @@ func (s *server) resolveOutsideLease(tenant [16]byte, it *ackItem) error {
 	})
 }
 
-// leasedIDs returns the hashes of the transaction IDs of a group's last delivery, starting at
-// offset from. Records that retention has removed are only known to the node that delivered them.
+// leasedIDs returns the hashes of the transaction IDs in a group's last delivery. The first hash
+// belongs to the record at offset from. If retention has removed some of the records, only the node
+// that delivered them still has their hashes.
 func (s *server) leasedIDs(
 	r *http.Request, view segment.View, p state.Partition, progress consume.Progress,
 ) (hashes []uint64, from int64, err error) {
@@ -206,14 +209,15 @@ func (s *server) leasedIDs(
 // leaseCacheBytes limits each of the two generations of a leaseCache.
 const leaseCacheBytes = 4 << 20
 
-// leaseCache has the hashed transaction IDs of recent deliveries, so that an ack need not read its
-// lease again. When the current generation is full, it replaces the previous one.
+// leaseCache has the hashed transaction IDs of recent deliveries, so that an ack need not read the
+// leased records again. The cache has two generations. When the current generation is full, it
+// replaces the previous one.
 type leaseCache struct {
 	seed maphash.Seed // random, so a producer cannot make two IDs collide
 
 	mu                sync.Mutex
 	current, previous map[recordRange][]uint64
-	size              int // of current, in bytes
+	size              int // bytes in the current generation
 }
 
 func newLeaseCache() *leaseCache {

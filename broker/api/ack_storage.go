@@ -13,18 +13,21 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// refusalDelay holds back the response to acks that achieved nothing because a dead letter was
-// refused. The message is delivered again at once, so its consumer would otherwise pop and fail the
-// message thousands of times per second. Keeping the lease instead is not safe: the consumer could
-// complete the next message, and the cursor would pass the failed message without a dead letter.
+// refusalDelay delays the response if a dead letter was refused and no ack of the request
+// succeeded. The failed message is delivered again at once. Without the delay, its consumer would
+// pop and fail the message thousands of times per second.
+//
+// Keeping the message leased would not be a safe alternative. The consumer could complete the next
+// message, and the group's cursor would then pass the failed message without a dead letter.
 const refusalDelay = time.Second
 
 // proposeAcks calls propose, which proposes a command with these acks.
 //
-// A dead letter is a copy of its message, so none may be stored for a blocked tenant or on a full
-// disk. But only apply knows whether a failed message has reached its retry limit, and the other
-// acks must still work. So in these cases the acks are proposed with a flag that forbids dead
-// letters, and refusal says why.
+// A dead letter is a copy of its message, and takes space. No dead letter may be stored if the
+// tenant is blocked or the disk is full, but acks that store nothing must still work. Only the
+// state machine can tell the two apart, because it knows which messages have reached their retry
+// limit. So the acks are then proposed with a flag that forbids dead letters, and refusal is the
+// reason for the flag.
 func (s *server) proposeAcks(
 	ctx context.Context, cursors []command.CursorAcks, propose func(context.Context) error,
 ) (refusal, err error) {
@@ -38,9 +41,9 @@ func (s *server) proposeAcks(
 	defer endTurn()
 	refusal = s.checkStorage(ctx)
 	if refusal == nil {
-		// The broker checks for disk space, here and on the leader, and holds space for the dead
-		// letters until the proposal ends. A client that disconnects must therefore not end the
-		// proposal early.
+		// The broker checks for disk space on this node and on the leader. It reserves space for
+		// the dead letters until the proposal ends. A client that disconnects must therefore not
+		// end the proposal early.
 		refusal = propose(context.WithoutCancel(ctx))
 		if !errors.Is(refusal, raftlog.ErrDiskFull) || errors.Is(refusal, sinkapi.ErrOutcomeUnknown) {
 			return nil, refusal
@@ -62,7 +65,7 @@ func (s *server) proposeAcks(
 
 // awaitDeadLetterTurn limits how many requests of a tenant may store dead letters at once. An ack
 // of 100 bytes can copy 64 MiB. A thousand such acks would overrun the tenant's storage quota, and
-// claim all free disk space while the pushes of other tenants have to wait.
+// reserve all free disk space. The pushes of other tenants would have to wait meanwhile.
 func (s *server) awaitDeadLetterTurn(ctx context.Context) (endTurn func(), err error) {
 	if s.opts.Quotas == nil {
 		return func() {}, nil

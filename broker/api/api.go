@@ -30,14 +30,14 @@ type Broker interface {
 	Propose(ctx context.Context, kind command.Kind, body []byte) (any, error)
 	// CatchUp waits until this node has applied every command whose result any node has returned.
 	CatchUp(ctx context.Context) error
-	// Outage returns a channel that is closed once this node has known no leader for 5 s.
+	// Outage returns a channel that is closed once this node has been without a leader for 5 s.
 	Outage() <-chan struct{}
 	// PrepareDelete waits until the sinks have mirrored a queue, for at most wait. gone is true if
 	// another request has deleted the queue meanwhile.
 	PrepareDelete(ctx context.Context, tenant [16]byte, queue string, wait time.Duration) (gone bool, err error)
 	// State returns this node's applied state.
 	State() *state.State
-	// Log reads bodies for one tenant.
+	// Log returns a reader for the stored records of one tenant.
 	Log(tenant string) sinkapi.Log
 	// Status describes this node's replication.
 	Status() raftnode.Status
@@ -54,16 +54,17 @@ type Options struct {
 	Backup func() (stream io.ReadCloser, size int64, err error)
 	// MaxBody is the size limit of a request body in bytes, both before and after decompression.
 	MaxBody int64
-	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory. Three
-	// more budgets derive from it: response data and waiting requests each get the same amount, and
-	// write buffers get half.
+	// BodyMemory is the budget for all request bodies in bytes; 0 means a fraction of Memory.
+	// Response data and waiting requests each have another budget of this size, and write buffers
+	// have a budget of half this size.
 	BodyMemory int64
-	// MaxQueues and MaxPartitions are the totals beyond which no more are created; 0 means no
+	// MaxQueues and MaxPartitions limit the total number of queues and partitions; 0 means no
 	// limit.
 	MaxQueues, MaxPartitions int
 	// Quotas keeps track of what tenants use. Nil disables all quotas.
 	Quotas *quota.Limiter
-	// QuotasOf returns the quotas of a tenant that a request names in a header. Nil means none.
+	// QuotasOf returns the quotas of a tenant that a request names in a header. If QuotasOf is nil,
+	// such tenants have no quotas.
 	QuotasOf func(tenant [16]byte) (quota.Limits, error)
 	// MaxLongPolls is how many fetches and pops may wait for records at once; 0 means no limit.
 	MaxLongPolls int
@@ -73,8 +74,8 @@ type Options struct {
 	Now func() time.Time
 	// Rand provides the random bytes of message ids and encryption IVs.
 	Rand io.Reader
-	// Key encrypts the payloads of queues with encryptionEnabled. If nil, they are stored as
-	// plaintext.
+	// Key encrypts the payloads of queues with encryptionEnabled. If Key is nil, the payloads are
+	// stored as plaintext.
 	Key *encryption.Key
 	Log zerolog.Logger
 	// Version is the program version that /health reports.
@@ -83,12 +84,12 @@ type Options struct {
 	// Status is nil or returns nil, the field is omitted.
 	Status func(tenant string) any
 	// Resume makes a tenant's sink continue after its lake's last window. An error means that the
-	// request is invalid. It is nil if the node runs no sink.
+	// request is invalid. Resume is nil if the node runs no sink.
 	Resume func(ctx context.Context, tenant string, req sinkapi.ResumeRequest) (sinkapi.ResumeResponse, error)
 	// Unregister ends the registration of a sink. It may return a RequestError.
 	Unregister func(ctx context.Context, req sinkapi.UnregisterRequest) error
-	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes, or with nil clears
-	// the override. It may return a RequestError.
+	// OverrideFetchConcurrency replaces QUEEN_S3_FETCH_CONCURRENCY on all nodes. A nil value clears
+	// the override. The function may return a RequestError.
 	OverrideFetchConcurrency func(ctx context.Context, value *int) error
 	// Tables has the Iceberg tables of the sinks. It is nil if the node runs no sink.
 	Tables sinkapi.Tables
@@ -128,14 +129,14 @@ type server struct {
 	routes   []compiledRoute
 	ids      *idGenerator
 	buffers  bufferPool
-	pushes   sync.Pool // of *pushRequest, cleared
+	pushes   sync.Pool // holds *pushRequest values that have been reset
 	scraper  *scraper
 	latency  *prometheus.HistogramVec
-	statuses reportBuilder // by tenant
+	statuses reportBuilder // builds /status, for each tenant separately
 
 	bodies       *memoryBudget // request bodies
 	responses    *memoryBudget // data that is held while a response is written
-	writeBuffers *memoryBudget // large buffers of streams
+	writeBuffers *memoryBudget // large buffers of streamed responses
 	waiting      *memoryBudget // what large fetches and pops hold while they wait for records
 
 	decoders  chan *decoder
@@ -208,7 +209,7 @@ func propose[T any](ctx context.Context, s *server, kind command.Kind, body []by
 	return result, err
 }
 
-// releaseMemory releases the shares of a request in all budgets.
+// releaseMemory releases the memory that a request holds in all budgets.
 func (s *server) releaseMemory(r *http.Request) {
 	s.bodies.release(r)
 	s.responses.release(r)
@@ -225,7 +226,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	policy := &Route{Access: AccessReadWrite, Scope: ScopeTenant} // for requests without a route
 	if route != nil {
 		policy = &route.Route
-	} else if IsIceberg(r) { // so that readers learn why they cannot write
+	} else if IsIceberg(r) {
+		// A read-only client that tries to write must learn that the catalog is read-only, instead
+		// of being denied.
 		policy.Access = AccessReadOnly
 	}
 	caller, denied := s.authorize(r, policy)
@@ -275,7 +278,9 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	e := asError(err)
-	if e.Code == codeInternal { // other errors are states of the node, which are reported elsewhere
+	// Only internal errors are logged as errors. Any other error comes from the client, or from a
+	// condition of the node that is reported elsewhere, such as a full disk.
+	if e.Code == codeInternal {
 		s.logFor(r).Error().Err(err).Str("route", route.Method+" "+route.Pattern).Msg("request failed")
 	} else {
 		s.logFor(r).Debug().Str("route", route.Method+" "+route.Pattern).

@@ -22,13 +22,14 @@ type Security struct {
 	Verify func(token string) (Principal, error)
 	// Failures is told of each missing or invalid token. It may be nil.
 	Failures *authfail.Guard
-	// SkipPaths need no token. They are compared with the whole path, as it was sent.
+	// SkipPaths are the paths that need no token. Each must equal the whole path, as it was sent.
 	SkipPaths []string
 	// TrustTenantHeader lets any caller choose its tenant with record.TenantHeader.
 	TrustTenantHeader bool
 	// Loopback says that the listener only accepts connections from this machine.
 	Loopback bool
-	// AllowedHosts are the names, without a port, that the Host check accepts besides local ones.
+	// AllowedHosts are the names that acceptsHost allows in the Host header, besides local names.
+	// They have no port.
 	AllowedHosts []string
 	// OnlyAllowedHosts says that AllowedHosts is the complete list of the node's names.
 	OnlyAllowedHosts bool
@@ -100,7 +101,8 @@ func (s *server) authorize(r *http.Request, route *Route) (*caller, *denial) {
 	if d := c.resolveTenant(); d != nil {
 		return nil, d
 	}
-	// An untrusted header grants nothing, but still shows that the request was made for a tenant.
+	// A tenant header that is not trusted selects no tenant, but it still shows that the request
+	// was made for a tenant.
 	if route.Scope == ScopeNode && (!c.operator || r.Header.Get(record.TenantHeader) != "") {
 		return nil, deny(formatSystem, codeForbidden,
 			"tenants cannot access system routes: use the broker's own port, without the x-queen-tenant header")
@@ -158,10 +160,13 @@ func (c *caller) resolveTenant() *denial {
 	return nil
 }
 
-// acceptsHost prevents DNS rebinding, in which a web page points its own name at an unauthenticated
-// node and so becomes same-origin. Every request should be checked, because a browser's GET may
-// look like the GET of any other client. But a node that other machines can reach may not know all
-// its names. Such a node checks only requests with an Origin header.
+// acceptsHost checks the Host header to prevent DNS rebinding. In that attack, a web page points
+// its own name at a node without authentication, so that the browser treats the node as the page's
+// origin.
+//
+// Ideally every request is checked, because a browser's GET may look like the GET of any other
+// client. But a node that other machines can reach may not know all its names. Unless
+// OnlyAllowedHosts is set, such a node checks only requests with an Origin header.
 func (sec *Security) acceptsHost(r *http.Request) bool {
 	if sec.Verify != nil {
 		return true
@@ -171,7 +176,7 @@ func (sec *Security) acceptsHost(r *http.Request) bool {
 	if !sec.Loopback && r.Header.Get("Origin") == "" && (!sec.OnlyAllowedHosts || net.ParseIP(host) != nil) {
 		return true
 	}
-	return host == "" || // HTTP/1.0, which health checks use and browsers do not
+	return host == "" || // only HTTP/1.0 omits Host; health checks use HTTP/1.0, but browsers do not
 		host == "localhost" || strings.HasSuffix(host, ".localhost") || net.ParseIP(host).IsLoopback() ||
 		slices.ContainsFunc(sec.AllowedHosts, func(allowed string) bool { return strings.EqualFold(allowed, host) })
 }
@@ -184,7 +189,7 @@ func isCrossOrigin(r *http.Request) bool {
 	return new(http.CrossOriginProtection).Check(&post) != nil
 }
 
-// deniedDrainTimeout limits how long the body of a denied request is discarded.
+// deniedDrainTimeout limits the time spent reading and discarding the body of a denied request.
 const deniedDrainTimeout = 10 * time.Second
 
 // writeDenial counts, logs and sends a denial.

@@ -19,7 +19,8 @@ import (
 
 const tenantA = "aaaaaaaa-0000-0000-0000-00000000000a"
 
-// send sends a request with header lines, as a principal if p is not nil.
+// send sends a request with the given header lines. If p is not nil, the request is already
+// authenticated as p.
 func (f *fixture) send(p *Principal, method, target, body string, headers ...string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	for _, line := range headers {
@@ -47,7 +48,7 @@ func TestCrossOriginRequestsCannotChangeState(t *testing.T) {
 	pop := Route{Method: "GET", Pattern: "/pop", Access: AccessReadWrite, handle: (*server).handleLiveness}
 	routes := append(Routes(), pop)
 	for i, route := range routes {
-		if route.isConsole() { // the fixture has none
+		if route.isConsole() { // the fixture has no console
 			routes[i].handle = (*server).handleLiveness
 		}
 	}

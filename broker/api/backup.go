@@ -22,7 +22,9 @@ const backupChunkBytes = 256 << 10
 func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string) error {
 	switch stale := r.URL.Query().Get("stale"); stale {
 	case "true":
-	case "", "false": // once the tick is applied here, so is everything before it
+	case "", "false":
+		// Propose an empty command. Once this node has applied it, the node has applied all earlier
+		// writes too.
 		if _, err := s.opts.Broker.Propose(r.Context(), command.KindTick, nil); err != nil {
 			return err
 		}
@@ -42,7 +44,8 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 	if r.Method == http.MethodHead {
 		return nil
 	}
-	if err := s.sendBackup(w, stream); err != nil { // the client sees a body that is too short
+	if err := s.sendBackup(w, stream); err != nil {
+		// The client notices the failure, because the body is shorter than its Content-Length.
 		s.logFor(r).Warn().Err(err).Msg("backup failed")
 		return nil
 	}
@@ -54,8 +57,9 @@ func (s *server) handleBackup(w http.ResponseWriter, r *http.Request, _ []string
 func (s *server) sendBackup(w http.ResponseWriter, stream io.Reader) error {
 	var chunk bytes.Buffer
 	for !s.stopping() {
-		// Read a whole chunk before sending it. The stream then ends, and releases the snapshot,
-		// before the client has the last byte and can ask for another backup.
+		// Read a whole chunk before sending it. This way the stream reaches its end and releases
+		// the snapshot before the client gets the last byte. The client can then ask for another
+		// backup at once.
 		n, err := chunk.ReadFrom(io.LimitReader(stream, backupChunkBytes))
 		if err != nil {
 			return err

@@ -17,9 +17,9 @@ const (
 	// small requests work under any load. The connection limit bounds the total size of small
 	// bodies.
 	smallBody = 16 << 10
-	// maxWaitingBody is the Content-Length up to which a request waits for memory, and takes its
-	// whole share of the budget in one step. A larger body is rejected as soon as the budget has no
-	// room for the next part.
+	// maxWaitingBody is the largest Content-Length for which a request waits for memory. Such a
+	// request reserves the memory for its whole body at once. A larger body is reserved in parts,
+	// and is rejected as soon as the next part does not fit the budget.
 	maxWaitingBody = 256 << 10
 )
 
@@ -27,8 +27,9 @@ const (
 // A buffer that is not returned is garbage-collected as usual.
 type bufferPool struct{ classes [bufferClasses]sync.Pool }
 
-// Sizes of buffers, in bytes. A class has room for a power of two and a little more, such as the
-// spare byte of readAll. Buffers larger than maxPooledBuffer are not kept.
+// Sizes of buffers, in bytes. The capacity of a class is a power of two plus bufferSlack. The slack
+// leaves room for small extras, such as the spare byte of readAll. Buffers larger than
+// maxPooledBuffer are not kept.
 const (
 	bufferClasses   = 5
 	minBufferSize   = 64 << 10
@@ -36,7 +37,8 @@ const (
 	maxPooledBuffer = minBufferSize<<(bufferClasses-1) + bufferSlack
 )
 
-// sizeClass returns the smallest class for n bytes and its capacity. n is at most maxPooledBuffer.
+// sizeClass returns the smallest class that holds n bytes, and the capacity of that class. n must
+// be at most maxPooledBuffer.
 func sizeClass(n int) (class, capacity int) {
 	for minBufferSize<<class+bufferSlack < n {
 		class++
@@ -65,7 +67,7 @@ func (p *bufferPool) getBounded(n int) []byte {
 	return p.get(n)
 }
 
-// put returns a buffer that is no longer used.
+// put gives a buffer back to the pool.
 func (p *bufferPool) put(b []byte) {
 	if class, capacity := sizeClass(min(cap(b), maxPooledBuffer)); cap(b) == capacity {
 		p.classes[class].Put(&b)
@@ -111,12 +113,13 @@ func (s *server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 	return body, nil
 }
 
-// readAll reads in to its end, into a buffer that counts against the budget of r. length is the
-// declared number of bytes, or -1. If a limit is exceeded, the error is an *Error. Any other error
-// comes from in.
+// readAll reads all bytes from the reader in. The buffer counts against the budget for bodies, on
+// behalf of r. length is the declared number of bytes, or -1. If a limit is exceeded, the error is
+// an *Error. Any other error comes from the reader.
 //
-// A client must not be able to fill the budget by declaring bytes that it never sends. So a large
-// buffer doubles as it fills, and starts small once a quarter of the budget is in use.
+// A client must not be able to fill the budget by declaring bytes that it never sends. So the
+// buffer for a large body starts with at most maxPrealloc bytes, and doubles as it fills. If more
+// than a quarter of the budget is in use, the buffer starts with only smallBody bytes.
 func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte, err error) {
 	size := min(length, maxPrealloc)
 	reserve := (*memoryBudget).grow
@@ -132,7 +135,8 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte,
 	var b []byte
 	defer func() {
 		quotaOf(r.Context()).noteBody(len(b))
-		if err != nil { // under overload, most buffers end here
+		if err != nil {
+			// Under overload most requests fail here, so their buffers are worth reusing.
 			s.buffers.put(b)
 		}
 	}()
@@ -140,7 +144,8 @@ func (s *server) readAll(r *http.Request, in io.Reader, length int64) (_ []byte,
 		if size > smallBody && !reserve(s.bodies, r, held+size) {
 			return nil, s.bodies.exhausted("request bodies")
 		}
-		// One spare byte, so that the end is detected without growing.
+		// The buffer has one spare byte, so that the end of the body is detected without growing
+		// the buffer.
 		grown := append(s.buffers.getBounded(int(size)+1), b...)
 		s.buffers.put(b)
 		b = grown

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// By default, request bodies may take a 32nd of the process's memory, within these bounds in bytes.
-// The fraction is small because a push of a million records takes ten times the size of its body
-// until the push is stored, and Go's heap may be twice the size of the live data.
+// By default, request bodies may take 1/32 of the process's memory, but at least 64 MiB and at most
+// 128 MiB. The fraction is small for two reasons. A push of many small records needs ten times the
+// size of its body until it is stored. And Go's heap may be twice the size of the live data.
 const (
 	bodyMemoryDivisor    = 32
 	minDefaultBodyMemory = 64 << 20
@@ -22,13 +22,14 @@ const (
 )
 
 const (
-	// maxLag is the Conn.Lag beyond which a request is evicted when another request needs the
-	// memory.
+	// maxLag is how far a client may fall behind in sending or reading (Conn.Lag). Beyond that, its
+	// request is evicted when another request needs the memory.
 	maxLag = time.Second
 	// maxBudgetWait is how long a request waits for memory. The wait exceeds maxLag, so that a
 	// client that has only just stalled can be evicted before the wait ends.
 	maxBudgetWait = 3 * time.Second
-	// evictionInterval is how often the lags are checked while requests wait.
+	// evictionInterval is how often a budget looks for lagging clients while requests wait for
+	// memory.
 	evictionInterval = 100 * time.Millisecond
 	// smallResponse is the memory in bytes up to which a response does not count against the
 	// budget. The connection limit bounds the total size of small responses.
@@ -38,7 +39,7 @@ const (
 // Approximate memory in bytes of the elements that handlers hold while they write a response.
 const (
 	entryMemory     = 256 // an entry of a request, with its cursor
-	appendMemory    = 128 // a listed append
+	appendMemory    = 128 // the header of an append that is about to be read
 	partitionMemory = 64
 	queueMemory     = 32
 	documentMemory  = 128 // a KV entry or result, without its key and value
@@ -49,8 +50,8 @@ func (o Options) bodyMemory() int64 {
 	return cmp.Or(o.BodyMemory, int64(min(max(o.Memory/bodyMemoryDivisor, minDefaultBodyMemory), maxDefaultBodyMemory)))
 }
 
-// memoryBudget limits the memory that all requests together hold for one purpose. A request's share
-// is held until its response is sent.
+// memoryBudget limits the memory that all requests together hold for one purpose. The memory that
+// one request holds is its share. A request keeps its share until its response is sent.
 //
 //   - A request may use half of what the other requests leave: 50 of 100 MiB, or 30 MiB if the
 //     others hold 40. So large requests cannot lock out smaller requests. The same limit applies to
@@ -62,8 +63,8 @@ func (o Options) bodyMemory() int64 {
 //     which ends the handler's read or write at once.
 //   - Only a request without a share waits, so requests cannot deadlock. The newest request is
 //     admitted first, so a burst of slow clients does not delay later requests.
-//   - A request's age counts from its first wait in any budget. Otherwise slow clients that leave
-//     the queue for bodies would enter the queue for responses as the newest.
+//   - A request's age counts from its first wait in any budget. Otherwise a slow client that has
+//     waited for body memory would count as the newest when it next waits for response memory.
 type memoryBudget struct {
 	capacity int64
 	waits    *atomic.Uint64 // the last caller.firstWait; shared by all budgets of a server
@@ -108,8 +109,8 @@ func (b *memoryBudget) tryGrow(r *http.Request, size int64) bool {
 	return b.admit(b.shareOf(r), size, nil)
 }
 
-// grow is like tryGrow, but evicts lagging requests if necessary. Newer requests that wait get the
-// evicted memory first.
+// grow is like tryGrow, but evicts lagging requests if necessary. If newer requests are waiting,
+// they get the freed memory first.
 func (b *memoryBudget) grow(r *http.Request, size int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -209,7 +210,8 @@ func (b *memoryBudget) placeOf(c *caller) int {
 	})
 }
 
-// admitWaiters admits the waiters that fit, and schedules a poll for the rest. The caller holds mu.
+// admitWaiters admits the waiters that fit, and schedules a poll if any remain. The caller holds
+// mu.
 func (b *memoryBudget) admitWaiters(evictable []*share) { b.admitWaitersFrom(0, evictable) }
 
 // admitWaitersFrom is like admitWaiters, but skips the waiters before index first.

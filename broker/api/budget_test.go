@@ -18,8 +18,8 @@ import (
 	"queen/broker/encryption"
 )
 
-// stalledClient is a connection whose client sends nothing more and reads nothing. It is also the
-// end of the request body, and the response writer.
+// stalledClient is a connection whose client sends nothing more and reads nothing. It also serves
+// as the response writer, and as the part of the request body that never arrives.
 type stalledClient struct {
 	*httptest.ResponseRecorder
 	closed    chan struct{}
@@ -57,8 +57,9 @@ func (c *stalledClient) Lag() time.Duration {
 	return time.Since(c.waitingSince)
 }
 
-// stall starts a request of which the last missing bytes never arrive, and whose response is never
-// read. It returns when the handler is blocked. Call it inside synctest.Test.
+// stall starts a request whose response is never read. missing is the number of bytes at the end of
+// the body that never arrive. stall returns when the handler is blocked. Call it inside
+// synctest.Test.
 func (f *fixture) stall(t *testing.T, method, target, body string, missing int) *stalledClient {
 	c := &stalledClient{ResponseRecorder: httptest.NewRecorder(), closed: make(chan struct{})}
 	var in io.Reader = strings.NewReader(body[:len(body)-missing])
@@ -87,7 +88,7 @@ func (f *fixture) stall(t *testing.T, method, target, body string, missing int) 
 	return c
 }
 
-// expectEmptyBudgets checks the budgets once the clients of the test are gone.
+// expectEmptyBudgets checks that no memory is still reserved once the clients of the test are gone.
 func (f *fixture) expectEmptyBudgets(t *testing.T) {
 	t.Cleanup(func() {
 		s := f.handler.(*server)
@@ -150,7 +151,7 @@ func TestUnreadResponsesAreBoundedAndEvicted(t *testing.T) {
 				time.Sleep(maxLag / 2)
 				start := time.Now()
 				got := f.expect(t, 200, c.method, c.target, c.body)
-				if len(got) != len(want) || time.Since(start) > 2*maxLag { // it may wait for both budgets
+				if len(got) != len(want) || time.Since(start) > 2*maxLag { // the request may wait for both budgets
 					t.Errorf("%d of %d bytes after %s", len(got), len(want), time.Since(start))
 				}
 			})
@@ -192,7 +193,7 @@ func TestRequestThatGetsNoResponseMemoryStoresNothing(t *testing.T) {
 func TestSlowSendersDoNotDenyPromptRequests(t *testing.T) {
 	for name, c := range map[string]struct {
 		sent       func(size int) int
-		age        time.Duration // of the slow requests
+		age        time.Duration // how long the slow requests have stalled
 		promptSize int
 	}{
 		"small push waits":       {sent: func(size int) int { return size - 1 }, promptSize: 40_000},
@@ -233,8 +234,9 @@ func TestTenantDoesNotEvictOneThatHoldsLess(t *testing.T) {
 	})
 }
 
-// A request with a large body and a large response waits for two budgets in turn. The older request
-// reaches the second budget last here, and must not pass for the newer one.
+// A request with a large body and a large response waits for two budgets in turn. Here the older
+// request reaches the second budget after the newer request. It must still count as older, so the
+// newer request gets the memory.
 func TestOlderRequestDoesNotOvertakeInTheNextBudget(t *testing.T) {
 	for name, olderArrives := range map[string]time.Duration{
 		"before the holder lags":            maxLag / 2,

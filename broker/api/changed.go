@@ -25,7 +25,7 @@ const (
 // changedEntry asks for one page of a queue's partitions.
 type changedEntry struct {
 	queue  string
-	since  record.Micros // record.Beginning: all
+	since  record.Micros // record.Beginning selects all partitions
 	after  jsontext.Value
 	limit  int64
 	cursor record.PartitionID // decoded from after
@@ -40,8 +40,8 @@ type changedPage struct {
 
 // handleChanged serves POST /api/v1/partitions/changed. It lists the partitions of a queue in
 // creation order, from this node's applied state. With `since`, only partitions written since that
-// time are listed. safeTime is read before the first page, so the pages miss nothing with a
-// timestamp at or below it.
+// time are listed. safeTime is read before the first page, so the pages reflect every write with a
+// timestamp up to safeTime.
 func (s *server) handleChanged(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
@@ -103,8 +103,8 @@ func checkChangedScan(rd *state.Reader, tenant [16]byte, entries []changedEntry)
 	return nil
 }
 
-// readChangedPage reads the page for one entry. An unknown queue takes precedence over a bad
-// cursor.
+// readChangedPage reads the page for one entry. If the queue is unknown and the cursor is bad too,
+// the page reports the unknown queue.
 func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *changedEntry) (changedPage, error) {
 	var queue *state.QueueConfig
 	err := st.Read(func(rd *state.Reader) error {
@@ -129,7 +129,8 @@ func readChangedPage(ctx context.Context, st *state.State, tenant [16]byte, e *c
 	return page, err
 }
 
-// readCursor parses `p|` and a decimal id. Absent, null and "" mean the beginning.
+// readCursor parses e.after into e.cursor, and reports whether e.after is valid. The format is `p|`
+// followed by a decimal partition ID. An absent, null or empty value means the first page.
 func (e *changedEntry) readCursor() bool {
 	if e.after.Absent() {
 		return true
@@ -218,8 +219,8 @@ func parseChangedEntry(c *jsontext.Cursor, i int) (changedEntry, error) {
 	return e, err
 }
 
-// timeLayouts are the accepted formats of a time. Without a zone it is UTC. The seconds may have a
-// fraction.
+// timeLayouts are the accepted formats of a time. A time without a zone is in UTC. The seconds may
+// have a fraction.
 func timeLayouts() []string {
 	return []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02 15:04:05", "2006-01-02"}
 }

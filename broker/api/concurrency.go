@@ -14,12 +14,12 @@ const FetchConcurrencyPath = "/api/v1/system/s3/fetch-concurrency"
 
 // FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
 type FetchConcurrencyRequest struct {
-	Override int `json:"override"` // within the limits of the setting
+	Override int `json:"override"` // must be within the limits of the setting
 }
 
 // FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
 type FetchConcurrencyResponse struct {
-	Override *int `json:"override"` // null if it was cleared
+	Override *int `json:"override"` // null if the override was cleared
 }
 
 // handleSetFetchConcurrency serves PUT /api/v1/system/s3/fetch-concurrency.

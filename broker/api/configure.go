@@ -30,11 +30,11 @@ type ConfigureRequest struct {
 type parsedConfigure struct {
 	command.Configure
 	strict  bool
-	unknown []string // a few of the names that are not options
+	unknown []string // up to 8 names in the request that are not options
 }
 
 // handleConfigure serves POST /api/v1/configure. It creates a queue or changes its options, and
-// returns all of them.
+// returns all options of the queue.
 func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []string) error {
 	body, err := s.readBody(w, r)
 	if err != nil {
@@ -75,9 +75,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	})
 }
 
-// checkStrictly returns an error if an option of the request would not do what it says. Options
-// that the request leaves out are not checked, so that retentionEnabled=false can stop retention at
-// once, although the queue's retentionSeconds then has no effect.
+// checkStrictly returns an error if an option in the request is unknown, or would not do what it
+// says. Options that the request leaves out are not checked. Otherwise retentionEnabled=false would
+// be rejected, because it leaves the queue's retentionSeconds without effect.
 func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
 	if len(req.unknown) > 0 {
 		return badRequestf("%q is not an option", req.unknown[0])
@@ -208,8 +208,8 @@ func parseConfigure(body []byte) (*parsedConfigure, error) {
 	return cmd, parseLabels(&cmd.Configure, top, options)
 }
 
-// unknownOptions returns a few of the names that are not options. They are reported, because
-// a misspelled retention option would silently remove nothing.
+// unknownOptions returns up to 8 member names that are not options. They are reported, because a
+// misspelled retention option would silently remove nothing.
 func unknownOptions(members map[string]jsontext.Value) []string {
 	known := map[string]bool{"namespace": true, "task": true}
 	for _, spec := range state.OptionSpecs() {
@@ -311,8 +311,8 @@ func parseOption(o *command.Option, spec state.OptionSpec, v jsontext.Value) err
 }
 
 // parseLabels reads namespace and task from the top level, or else from the options. At the top
-// level, null means "not set", because clients send null for an unset value. As an option, null
-// means the default, which comes from the queue's name.
+// level, null means "not set", because clients send null for an unset value. Inside the options,
+// null means the default, which comes from the queue's name.
 func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value) error {
 	namespace, rest, _ := strings.Cut(cmd.Queue, ".")
 	task, _, _ := strings.Cut(rest, ".")

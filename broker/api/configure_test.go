@@ -11,8 +11,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// An option that does not do what it says is rejected by a strict request. Any other request
-// stores the option, and has a warning in its response, in the log and in the queue's details.
+// A strict request rejects an option that does not do what it says. Any other request stores the
+// option. A warning then appears in the response, in the log and in the queue's details.
 func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 	var lines bytes.Buffer
 	f := newFixture(t, func(o *Options) { o.Log = zerolog.New(&lines).Level(zerolog.WarnLevel) })

@@ -27,9 +27,11 @@ type Console interface {
 
 // ConsoleRequest is an authorized request for a view, with its query parameters.
 type ConsoleRequest struct {
-	// Operator callers see the nodes and the state of all tenants, as in /status and /metrics.
+	// Operator says that the caller is an operator. An operator sees the nodes and the state of all
+	// tenants, as in /status and /metrics.
 	Operator bool
-	// Admin callers also see the addresses of the nodes, if they are operators.
+	// Admin says that the caller has the admin level. An operator with that level also sees the
+	// addresses of the nodes.
 	Admin bool
 	// Tenant is the tenant to show. Only an operator may choose a tenant other than its own.
 	Tenant uuid.UUID
@@ -40,7 +42,7 @@ type ConsoleRequest struct {
 	Queue         string
 	Search, Sort  string
 	Offset, Limit int
-	K             uint64 // a window; 0: the last one
+	K             uint64 // the number of a window; 0 means the last window
 }
 
 // Sizes of a page of queues.
@@ -55,7 +57,7 @@ func NotFoundError(text string) error { return newError(codeNotFound, text) }
 // ForbiddenError returns the error for a 403.
 func ForbiddenError(text string) error { return newError(codeForbidden, text) }
 
-// BucketError returns the error for a failed read of a bucket, a 502.
+// BucketError returns the error for a 502, which means that a bucket could not be read.
 func BucketError(err error) error { return newError(codeBucket, err.Error()) }
 
 // OverloadedError returns the error for a 429.

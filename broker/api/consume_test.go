@@ -90,8 +90,8 @@ func (f *fixture) pop(t testing.TB, query, want string) []popped {
 	return messages
 }
 
-// ack acknowledges messages in one call, and checks a word for each: ok, noop, dlq, or one from the
-// error.
+// ack acknowledges messages in one call, and checks the results. want has one word for each
+// message: "ok", "noop", "dlq", or a word from the expected error.
 func (f *fixture) ack(t testing.TB, want string, messages ...popped) {
 	t.Helper()
 	text := f.expect(t, 200, "POST", "/api/v1/ack/batch", toJSON(map[string]any{"acknowledgments": messages}))
@@ -117,7 +117,8 @@ func (f *fixture) ack(t testing.TB, want string, messages ...popped) {
 	}
 }
 
-// run applies a command of the broker itself. Each takes a second.
+// run applies a command several times, without an HTTP request. Each command advances the clock by
+// one second.
 func (f *fixture) run(t testing.TB, times int, kind command.Kind, body []byte) {
 	t.Helper()
 	for range times {
@@ -131,7 +132,7 @@ func (f *fixture) retain(t testing.TB) {
 	f.run(t, 3, command.KindRetain, command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil))
 }
 
-// contains checks that the response to a request has all parts.
+// contains sends a request, and checks that the response has the status and contains all the parts.
 func (f *fixture) contains(t testing.TB, status int, request, body string, parts ...string) string {
 	t.Helper()
 	method, target, _ := strings.Cut(request, " ")
@@ -208,7 +209,7 @@ func TestFailedMessageIsRetriedThenDeadLettered(t *testing.T) {
 	f.pushIDs(t, "a", "1", "2", "3")
 	m := f.pop(t, "", "1 2 3")
 	f.ack(t, "ok ok again", m[0], m[1].as("failed"), m[2])
-	f.ack(t, "noop noop", m[0], m[1].as("failed")) // a repeated call does not count
+	f.ack(t, "noop noop", m[0], m[1].as("failed")) // repeating the call uses up no retry
 	m = f.pop(t, "", "2 3")
 	f.ack(t, "ok", m[0].as("retry"))
 	m = f.pop(t, "", "2 3")
@@ -217,7 +218,7 @@ func TestFailedMessageIsRetriedThenDeadLettered(t *testing.T) {
 	f.ack(t, "dlq noop", m[0].as("failed"), m[1])
 	f.pop(t, "", "")
 
-	// The copy outlives the record.
+	// The dead letter is a copy, so it remains after retention has removed the record.
 	f.setOptions(t, `"maxWaitTimeSeconds":1`)
 	f.retain(t)
 	f.contains(t, 404, "GET messages/1/1", "")
@@ -297,7 +298,8 @@ func TestDeadLettersArePagedNewestFirst(t *testing.T) {
 	f.contains(t, 200, "POST messages/1/7/retry", `{"queue":"other"}`, `"queue":"other"`)
 	f.contains(t, 200, "DELETE messages/1/8", "", `"deleted":1`)
 
-	// A page begins at the next of the page before, even if that dead letter is gone by then.
+	// The field Next of a page says where the following page begins, even if that dead letter is
+	// gone by then.
 	next := decodeAs[MessageListResponse](t, f.contains(t, 200, "GET dlq?limit=2", "")).Next
 	f.contains(t, 200, "GET dlq?id="+next, "", `"transactionId":"519"`, `"payload":"519"`, `"total":1`)
 	f.contains(t, 200, "DELETE dlq?queue=q&id="+next, "", `"deleted":1`)
@@ -323,7 +325,7 @@ func TestAckWorksOnAnotherNodeForAnOldBacklog(t *testing.T) {
 	m := f.pop(t, "/partition/a", "x y x")
 	other := f.nodeWithKey(t, nil, &bytes.Buffer{})
 	other.ack(t, "ok", m[0])
-	other.ack(t, "noop", m[0]) // a repeat does not mean the second x
+	other.ack(t, "noop", m[0]) // repeating the ack must not complete the second x
 	other.ack(t, "noop ok ok", m...)
 	f.pop(t, "/partition/a", "")
 }
@@ -397,7 +399,7 @@ func TestCompletedRetentionWaitsForTheSlowestGroup(t *testing.T) {
 		f.retain(t)
 		f.contains(t, 200, "GET resources/queues/q", "", append(parts, `"totals":{"total":`+want+",")...)
 	}
-	remaining("3") // no group
+	remaining("3") // without a group, nothing is removed
 	f.pop(t, "?autoAck=true&partitions=2", "1 3 2")
 	slow := f.pop(t, "/partition/a?consumerGroup=slow&subscriptionMode=all", "1 3")
 	remaining("3", `"oldestUncompleted":{"group":"slow","partition":"a"`, `"pending":1,"processing":2,"completed":0`)
@@ -413,7 +415,7 @@ func TestGroupContinuesAfterRetentionHasPassedIt(t *testing.T) {
 	f.pushIDs(t, "a", "1", "2")
 	leased := f.pop(t, "?batch=1", "1")
 	f.retain(t)
-	f.ack(t, "ok", leased[0].as("dlq")) // there is nothing left to copy
+	f.ack(t, "ok", leased[0].as("dlq")) // the record is gone, so no dead letter is stored
 	f.pushIDs(t, "a", "3")
 	f.pop(t, "", "3")
 }
@@ -440,7 +442,7 @@ func TestPopByNamespaceFindsLaterQueues(t *testing.T) {
 // Every queue has a backlog, and the pops of several groups alternate.
 func TestEachGroupGetsAllQueuesInTurn(t *testing.T) {
 	for _, filter := range []string{"namespace=shop", "task=mail"} {
-		for _, n := range []int{2, 3} { // queues, and groups
+		for _, n := range []int{2, 3} { // n is the number of queues, and also of groups
 			f := newFixture(t, nil)
 			for range 10 {
 				f.expect(t, 201, "POST", "/api/v1/push",
@@ -526,7 +528,8 @@ func TestTimersWithTheSameDelayFireInOrderOfTheCall(t *testing.T) {
 	for i := range 12 {
 		counting = append(counting, fmt.Sprint(i))
 	}
-	for i := range maxTimerOps - 1 { // their extra microseconds add up to more than 1 ms
+	// Each descending key delays its timer by one more microsecond, more than 1 ms in total.
+	for i := range maxTimerOps - 1 {
 		descending = append(descending, fmt.Sprint(9999-i))
 	}
 	for _, keys := range [][]string{counting, descending} {
@@ -693,7 +696,7 @@ func TestInvalidConsumerRequestsChangeNothing(t *testing.T) {
 	}
 }
 
-// startPop starts a waiting pop and returns its response once it has ended.
+// startPop starts a waiting pop and returns a channel that gets the response.
 func (f *fixture) startPop(ctx context.Context, target string) <-chan *httptest.ResponseRecorder {
 	done := make(chan *httptest.ResponseRecorder, 1)
 	go func() {
@@ -751,7 +754,8 @@ func TestWaitingPopEndsWhenItsQueueIsDeleted(t *testing.T) {
 	})
 }
 
-// unreliableBroker calls afterPop when it has applied a pop, and returns its error instead.
+// unreliableBroker calls afterPop once, after the next pop is applied. If afterPop fails, Propose
+// returns that error instead of the pop's result.
 type unreliableBroker struct {
 	Broker
 	afterPop func() error
@@ -849,7 +853,7 @@ func TestOutageEndsEveryLongPoll(t *testing.T) {
 
 func TestFetchLimitsThePayloadsOfTheWholeCall(t *testing.T) {
 	f := newFixture(t, nil)
-	f.pushIDs(t, "a", "a1", "a2") // of four bytes each
+	f.pushIDs(t, "a", "a1", "a2") // each payload has four bytes, with its quotes
 	f.pushIDs(t, "b", "b1", "b2")
 	for maxBytes, want := range map[int]int{1: 1, 8: 2, 15: 3, 16: 4} {
 		text := f.contains(t, 200, "POST fetch", fmt.Sprintf(

@@ -10,8 +10,9 @@ import (
 	"queen/broker/state"
 )
 
-// maxPushQueues limits the queues of one push, and the queues that concurrent requests create. Each
-// new queue costs a directory, a file and possibly an fsync, while all other writes wait.
+// maxPushQueues limits how many queues one push may go to, and how many queues all requests in
+// flight may create together. Each new queue costs a directory, a file and possibly an fsync, while
+// all other writes wait.
 const maxPushQueues = 1024
 
 // creationLimiter enforces the limits on the total number of queues and partitions.
@@ -31,22 +32,26 @@ type creationLimiter struct {
 	released chan struct{}         // closed and replaced when pending decreases
 }
 
-// creation is what some requests create.
+// creation counts what one request creates, or what several requests create together.
+//
+// A partition counts against the limit once for each consumer group of its queue, and at least
+// once. So what a request adds depends on the order in which the requests in flight are applied.
 type creation struct {
 	state.Counts     // what the requests add to the totals if no other request is in flight
-	groups       int // consumer groups
-	partitions   int // an upper bound for the new partitions, without the counts that new groups add
-	// surplus is what the requests may add to Partitions beyond Counts. The first group of a queue
-	// with 100 partitions adds nothing, but the same group adds 100 if another group is created
-	// first.
+	groups       int // new consumer groups
+	partitions   int // upper bound for what new partitions add, given only the groups that exist
+	// surplus is how much more than Counts.Partitions the requests may add. The first group of a
+	// queue with 100 partitions adds nothing, but the same group adds 100 if another group is
+	// created first.
 	surplus int
 	// A push that was admitted for a queue with 2 groups may be applied after a third group was
-	// created. So groups whose requests have finished still count while new partitions are in
-	// flight, and finished partitions count while new groups are in flight.
+	// created. So finishedGroups counts the groups of finished requests for as long as new
+	// partitions are in flight. Likewise, finishedPartitions counts the partitions of finished
+	// requests for as long as new groups are in flight.
 	finishedGroups, finishedPartitions int
 }
 
-// plus returns c with n times other added.
+// plus returns c + n*other.
 func (c creation) plus(n int, other creation) creation {
 	c.Queues += n * other.Queues
 	c.Partitions += n * other.Partitions
@@ -89,10 +94,12 @@ func newCreationLimiter(opts Options) *creationLimiter {
 	}
 }
 
-// admit calls propose if there is room for the queues and partitions that the request would create,
-// as counted by missing. Otherwise it fails with limit_exceeded. Commands in flight may create the
-// same names, so if the answer depends on such commands, admit waits for them. A request that
-// creates nothing neither waits nor fails.
+// admit calls propose if there is room for the queues and partitions that the request would create.
+// Otherwise it fails with limit_exceeded. The function missing counts what the request would
+// create.
+//
+// Commands in flight may use up the room, or may create the same names. If the decision depends on
+// these commands, admit waits for them. A request that creates nothing neither waits nor fails.
 func (l *creationLimiter) admit(
 	ctx context.Context, missing func(*state.Reader) state.Counts, propose func(context.Context) error,
 ) error {
@@ -131,7 +138,9 @@ func (l *creationLimiter) admitCreation(
 type usage struct {
 	total state.Counts
 	own   *state.Counts
-	kept  int // deleted queues in own, or else in total
+	// kept is the number of deleted queues that still count, because a sink has not finished them.
+	// It refers to own, or to total if own is nil.
+	kept int
 }
 
 // queuesNoun describes what counts as a queue.
@@ -153,7 +162,8 @@ func (l *creationLimiter) count(
 			return nil
 		}
 		var allKept, ownKept int
-		if need.Queues > 0 { // no other request can exceed the limit on queues
+		// Counting the deleted queues is slow, and matters only if the request creates a queue.
+		if need.Queues > 0 {
 			allKept, ownKept = rd.KeptNames(c.tenantID)
 		}
 		have.total = rd.Counts()
@@ -202,7 +212,8 @@ func (l *creationLimiter) tryReserve(
 	}
 	own := l.pending[c.tenantID].plus(1, need)
 	worst := own.worstCase()
-	worst.Partitions -= need.surplus // some group of a queue is created first, and has no surplus
+	// One group of each queue is created first, and that group adds no surplus.
+	worst.Partitions -= need.surplus
 	for tenant, other := range l.pending {
 		if tenant != c.tenantID {
 			worst.Queues += other.Queues

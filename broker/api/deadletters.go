@@ -29,7 +29,7 @@ const (
 	letterIDMemory = 16 // bytes
 )
 
-// Pagination repeats the position of a page.
+// Pagination has the limit and the offset that were used for a page.
 type Pagination struct {
 	Limit  int `json:"limit"`
 	Offset int `json:"offset"`
@@ -48,19 +48,24 @@ func parsePagination(q *query, defaultLimit int) Pagination {
 
 // MessageListResponse is the body of GET /api/v1/dlq and GET /api/v1/messages.
 type MessageListResponse struct {
-	Messages   []any      `json:"messages"` // DeadLetterInfo or MessageInfo
-	Total      int64      `json:"total"`    // all matching dead letters; for messages, or with upTo, this page
+	Messages []any `json:"messages"` // DeadLetterInfo or MessageInfo
+	// Total is the number of all matching dead letters. In a list of messages, or if the request
+	// has upTo, Total counts only this page.
+	Total      int64      `json:"total"`
 	Pagination Pagination `json:"pagination"`
-	// Next is the ID of the first dead letter after this page, if there is one. A client sends Next
-	// as upTo. Unlike an offset, an ID keeps its place while dead letters are added and removed.
+	// Next is the ID of the first dead letter after this page, if there is one. To get the next
+	// page, a client sends this ID as upTo. Unlike an offset, an ID keeps its place while dead
+	// letters are added and removed.
 	Next string `json:"next,omitempty"`
-	// Truncated means that the search for messages gave up: narrow it, or begin at a later time.
+	// Truncated means that the search for messages reached its limit on work. Narrow the search, or
+	// begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
 
-	Mode *ConsumerMode `json:"mode,omitempty"` // not for dead letters
+	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
 }
 
-// DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
+// DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the
+// members "data" and "payload".
 type DeadLetterInfo struct {
 	ID            string `json:"id"`
 	Queue         Text   `json:"queue"`
@@ -76,7 +81,7 @@ type DeadLetterInfo struct {
 	FailedAt      string `json:"failedAt"`
 }
 
-// formatLetterID returns the ID that clients see. It has the form of a UUID.
+// formatLetterID returns the ID that clients see. That ID has the form of a UUID.
 func formatLetterID(id consume.LetterID) string {
 	var b [16]byte
 	binary.BigEndian.PutUint64(b[:], uint64(id.Queue))
@@ -92,8 +97,8 @@ func parseLetterID(text string) consume.LetterID {
 	}
 }
 
-// letterID returns a parameter that is the ID of a dead letter, or nil if the parameter is absent.
-// An empty value is an error, because a delete would otherwise remove all dead letters.
+// letterID parses the named parameter as the ID of a dead letter. It returns nil if the parameter
+// is absent. An empty value is an error, because a delete would otherwise remove all dead letters.
 func (q *query) letterID(name string) *consume.LetterID {
 	if !q.values.Has(name) {
 		return nil
@@ -104,7 +109,7 @@ func (q *query) letterID(name string) *consume.LetterID {
 	return new(parseLetterID(q.values.Get(name)))
 }
 
-// letterFilter selects dead letters. Empty names and nil IDs match all.
+// letterFilter selects dead letters. An empty name or a nil ID matches every dead letter.
 type letterFilter struct {
 	group, partition string
 	from, before     record.Micros
@@ -192,7 +197,8 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 			}
 			return err
 		})
-		if ok { // the record may have 32 MiB
+		// The record may have 32 MiB, so it is read outside the state's lock.
+		if ok {
 			err = st.ReadEntries(r.Context(), tenant, func(entries kv.Reader) (err error) {
 				d.record, ok, err = consume.FindRecord(entries, id)
 				return err
@@ -206,7 +212,8 @@ func (s *server) loadLetter(r *http.Request, id consume.LetterID) (*deadLetter, 
 	})
 }
 
-// selectQueues returns the caller's queue with this name, if it exists, or all queues for "".
+// selectQueues returns the caller's queue with this name, if it exists, or all the caller's queues
+// if name is empty.
 func (s *server) selectQueues(r *http.Request, name string) (queues []*state.QueueConfig, err error) {
 	tenant := callerOf(r.Context()).tenantID
 	if name == "" {
@@ -255,7 +262,8 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 		}
 		resp.Total += total
 		ids = append(ids, newest...)
-		if len(ids) > 2*wanted { // not after each of 10,000 queues
+		// There may be 10,000 queues, so sort only when enough IDs have piled up.
+		if len(ids) > 2*wanted {
 			keepNewest()
 		}
 	}
@@ -274,9 +282,9 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	return s.finishList(r, list, err)
 }
 
-// newestLetters returns the IDs of up to limit matching dead letters, and how many there are. With
-// f.upTo, the count ends at the limit. Otherwise a client that pages through a million dead letters
-// would cause a scan of all remaining ones for each of 1,000 pages.
+// newestLetters returns the IDs of up to limit matching dead letters, and the total number of
+// matches. If f.upTo is set, counting stops once limit is reached. Otherwise a client that reads a
+// million dead letters in 1,000 pages would cause 1,000 scans of all remaining dead letters.
 func (s *server) newestLetters(
 	ctx context.Context, queue record.QueueID, f letterFilter, limit int,
 ) (ids []consume.LetterID, total int64, err error) {
@@ -394,7 +402,7 @@ type ReplayResponse struct {
 	ConsumerGroup         Text    `json:"consumerGroup,omitempty"`
 	DLQID                 string  `json:"dlqId,omitempty"`
 	OriginalTransactionID Text    `json:"originalTransactionId,omitempty"`
-	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // as an element of a push response
+	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // has the format of one element of a push response
 	DLQRowRemoved         bool    `json:"dlqRowRemoved"`
 }
 

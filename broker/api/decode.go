@@ -13,8 +13,9 @@ import (
 	"queen/stages/record"
 )
 
-// member names a member of a JSON object and where its value goes: a *string, *int64, *bool,
-// *jsontext.Value or envelope. A JSON null leaves a *string, *int64 or *bool unchanged.
+// member says where to store the value of one member of a JSON object. The destination is a
+// *string, *int64, *bool, *jsontext.Value or envelope. A JSON null leaves a *string, *int64 or
+// *bool unchanged.
 type member struct {
 	name string
 	to   any
@@ -40,8 +41,8 @@ func skipValue(c *jsontext.Cursor, levels int) error {
 	return err
 }
 
-// decodeObject reads the next value, which must be an object. It skips other members without
-// decoding them, so a large body takes no extra memory.
+// decodeObject reads the next value, which must be an object. It skips members that are not in the
+// given list without decoding them, so a large body takes no extra memory.
 func decodeObject(c *jsontext.Cursor, members ...member) error {
 	return c.Object(func(name jsontext.Name) error {
 		text, _ := name.Text()
@@ -84,8 +85,9 @@ func (m member) decode(c *jsontext.Cursor) error {
 	return nil
 }
 
-// decodeList calls element for each element of a list that c has read before, with the cursor in
-// front of that element. An absent list is empty.
+// decodeList calls element once for each element of a JSON list. The list must be a value that c
+// has already read. Before each call, c is positioned at the start of the element. An absent list
+// is empty.
 func decodeList(c *jsontext.Cursor, list jsontext.Value, name string, limit int, element func() error) error {
 	if list.Absent() {
 		return nil
@@ -121,8 +123,8 @@ func (s *server) decodeBody(w http.ResponseWriter, r *http.Request, members ...m
 	return c, asBadBody(err)
 }
 
-// asBadBody converts an error from parsing a body to an *Error. It returns nil and an *Error
-// unchanged.
+// asBadBody converts an error from parsing a body to an *Error. If err is nil or already an *Error,
+// it is returned unchanged.
 func asBadBody(err error) error {
 	if err == nil || errors.As(err, new(*Error)) {
 		return err
@@ -134,8 +136,8 @@ func badRequestf(format string, args ...any) error {
 	return newError(codeBadRequest, fmt.Sprintf(format, args...))
 }
 
-// query reads the parameters of a request. An empty parameter counts as absent. The first error is
-// kept.
+// query reads the query parameters of a request. An empty parameter counts as absent. The first
+// error is kept in err.
 type query struct {
 	values url.Values
 	err    error

@@ -16,8 +16,8 @@ const (
 	// maxDecoders is how many bodies are decompressed at once. The limit bounds the CPU time and
 	// the memory of the decoders.
 	maxDecoders = 4
-	// maxZstdWindow is the limit that RFC 9659 sets for HTTP, in bytes. A decoder allocates the
-	// window that a frame asks for.
+	// maxZstdWindow is the limit that RFC 9659 sets for HTTP, in bytes. A decoder allocates a
+	// window of the size that the compressed data asks for.
 	maxZstdWindow = 8 << 20
 )
 

@@ -1,39 +1,40 @@
 // Package api is the broker's HTTP interface. It turns requests into commands or reads of the
-// applied state, and responds in the format that clients of the existing product expect (contract
-// R1, R6).
+// applied state. Its responses have the format of the product that Queen is compatible with (R1 and
+// R6 in docs/reference/contract.md).
 //
 // There is one route table (routes.go) and one error table (errors.go). Related routes share a
 // file, such as push.go, pop.go, kv.go or queues.go. A handler either returns an error and writes
 // nothing, or writes its whole response. The route determines the error format. Responses are typed
 // structs except on the data path: push, pop, ack, fetch, partitions/changed and KV.
 //
-// Every request is authorized before its handler runs (authorize.go), by the access level and the
-// scope of its route. Handlers take the tenant from callerOf, and from nowhere else.
+// Every request is authorized before its handler runs (authorize.go). The access level and the
+// scope of the route decide who may use it. Handlers take the tenant from callerOf, and from
+// nowhere else.
 //
 // Request bodies and the data of responses count against memory budgets (budget.go), because a slow
-// client keeps them alive.
+// client keeps them in memory.
 //
-// Two rules hold everywhere. A payload is never decoded: internal/jsontext slices the payload from
-// the request, and the bytes are copied into responses unchanged. A path is matched as it was sent,
-// still escaped, and its segments are percent-decoded exactly once. Nothing is cleaned or
-// redirected, so `a%2Fb`, `..` and an empty name stay what the client wrote.
+// Two rules hold everywhere. First, a payload is never decoded: internal/jsontext slices the
+// payload from the request, and the bytes are copied into responses unchanged. Second, a path is
+// matched as it was sent, still escaped, and its segments are percent-decoded exactly once. Nothing
+// is cleaned or redirected, so `a%2Fb`, `..` and an empty name stay what the client wrote.
 //
-// Choices where the wire contract is open:
+// Where the contract leaves a choice, this package does the following:
 //
-//   - A known path with another method is 405 with Allow, in the standard format. HEAD is served
-//     wherever GET is, except for pops.
-//   - A body over the limit is 413 in plain text and ends the connection.
+//   - A known path with an unsupported method gets a 405 with an Allow header, in the standard
+//     error format. HEAD is served wherever GET is, except for pops.
+//   - A body over the limit gets a 413 in plain text, and the connection is closed.
 //   - A push is rejected if a JSON member is given twice, or if a name or transaction id has an
 //     unpaired surrogate: either would make the request ambiguous.
 //   - A fetch treats a numeric partition as the name with the same digits.
-//   - A fetch counts payload bytes for maxBytes, and about the weight of the records for minBytes
-//     (at most 8 MiB).
+//   - The maxBytes of a fetch counts payload bytes. Its minBytes (at most 8 MiB) is approximate,
+//     and also counts transaction ids and partition names.
 //   - In a partition that was never written, an offset above 0 is out of range, and the reported
 //     range is 0 to 0.
-//   - Writes to the namespace queen-s3 are rejected with 403 read_only_namespace /
-//     kv_sink_namespace, even if the sink is off.
+//   - Writes to the namespace queen-s3 are rejected even if the sink is off. The response is a 403
+//     with the code read_only_namespace and the reason kv_sink_namespace.
 //
-// The package makes no decisions about queues, documents or offsets. broker/state makes these
+// The package makes no decisions about queues, KV entries or offsets. broker/state makes these
 // decisions, at the time when a command is applied. This package uses raft only through Broker and
 // Members, and the sink only through Options.Status.
 package api

@@ -12,7 +12,7 @@ import (
 )
 
 // TestDocAPI checks docs/reference/api.md against a broker: each request on the page must get the
-// response shown, in that order, and the page must list every route and every code.
+// response shown, in that order, and the page must list every route and every error code.
 func TestDocAPI(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference/api.md")
 	if err != nil {

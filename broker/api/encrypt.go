@@ -16,10 +16,10 @@ import (
 // node has the key. The zero value encrypts nothing, so other pushes cost nothing extra.
 type pushEncryptor struct {
 	enabled   bool
-	encrypted []bool // by index of pushRequest.queues
+	encrypted []bool // encrypted[i] says whether pushRequest.queues[i] is encrypted
 	queues    []*state.QueueConfig
 	key       *encryption.Key
-	ivs       []byte // for all items
+	ivs       []byte // one initialization vector for each item
 	envelope  []byte
 	work      encryption.Scratch
 }
@@ -34,9 +34,8 @@ func (e *pushEncryptor) addQueue(i, queues int, meta *state.QueueConfig) {
 }
 
 // prepareEncryption decides whether payloads are encrypted. A queue that already has encrypted
-// payloads accepts neither plaintext nor payloads encrypted with another key, which could never be
-// decrypted. For any other queue, a node without a key stores plaintext and logs a warning (wire
-// contract 7.4).
+// payloads is bound to their key. If this node has no key or another key, the push is rejected. For
+// a queue without encrypted payloads, a node without a key stores plaintext and logs a warning.
 func (s *server) prepareEncryption(e *pushEncryptor, p *pushRequest) error {
 	for _, meta := range e.queues {
 		if meta.Key == 0 || meta.Key == s.opts.Key.Fingerprint() {
@@ -80,11 +79,13 @@ func (s *server) warnPlaintext(tenant, queue string) {
 	log.Warn().Str("queue", queue).Msg(plaintextWarning)
 }
 
-// plaintextWarning is the warning of a node without a key about a queue with encryptionEnabled.
+// plaintextWarning is logged when a node without a key stores payloads in a queue with
+// encryptionEnabled.
 const plaintextWarning = "encryptionEnabled is on and this node has no QUEEN_ENCRYPTION_KEY: " +
 	"payloads are stored unencrypted"
 
-// flag returns the frame flag for appends to a queue of the push.
+// flag returns record.FlagEncrypted if the push's queue with this index is encrypted, and otherwise
+// 0.
 func (e *pushEncryptor) flag(queue int) uint32 {
 	if e.encrypted == nil || !e.encrypted[queue] {
 		return 0
@@ -92,7 +93,7 @@ func (e *pushEncryptor) flag(queue int) uint32 {
 	return record.FlagEncrypted
 }
 
-// blockSizes returns the size of each group's record block.
+// blockSizes returns, for each of p.groups, the size in bytes of its records as they are stored.
 func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	sizes := make([]int, len(p.groups))
 	for i, group := range p.groups {
@@ -111,8 +112,8 @@ func (e *pushEncryptor) blockSizes(p *pushRequest) []int {
 	return sizes
 }
 
-// encrypt replaces the payload of item i with its envelope, if its queue is encrypted. The result
-// is valid until the next call.
+// encrypt replaces the payload of item i with an envelope, if the item's queue is encrypted. An
+// envelope is a JSON object that holds the ciphertext. It is valid until the next call.
 func (e *pushEncryptor) encrypt(m *segment.Message, queue, i int) {
 	if e.flag(queue) == 0 {
 		return

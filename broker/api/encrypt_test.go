@@ -92,8 +92,8 @@ func (f *fixture) queueMeta(t testing.TB, queue string) (meta state.QueueConfig)
 	return meta
 }
 
-// In a queue with encryption, every payload is stored encrypted, with the same weight and flags as
-// in plain text, and returned byte for byte.
+// In a queue with encryption, every payload is stored encrypted and is returned byte for byte.
+// Encryption changes neither the record's weight (record.Weight) nor its flag for line breaks.
 func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 	for _, c := range payloadCases() {
 		if !c.accepted {
@@ -129,7 +129,7 @@ func TestEncryptedPayloadsRoundTrip(t *testing.T) {
 	}
 }
 
-// One push can go to a queue with encryption and to one without. Equal payloads get different
+// One push can go to a queue with encryption and to a queue without. Equal payloads get different
 // ciphertexts, and a repeated push is still a duplicate.
 func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
@@ -154,7 +154,7 @@ func TestPushToEncryptedAndPlaintextQueues(t *testing.T) {
 }
 
 // Each payload is stored as the queue was configured at the time of its push, even if encryption is
-// turned on, off and on again. All of them can be read.
+// turned on, off and on again. All payloads can be read.
 func TestEncryptionFollowsQueueOption(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	push := func(n int) {
@@ -179,7 +179,7 @@ func TestEncryptionFollowsQueueOption(t *testing.T) {
 }
 
 // A node without the right key returns encrypted payloads as they are stored, rejects pushes to the
-// queue, and says what to do. When encryption is turned off, it accepts them again.
+// queue, and says what to do. When encryption is turned off, the node accepts pushes again.
 func TestWrongAndMissingKey(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", true)
@@ -246,7 +246,8 @@ func TestKeyAddedLaterEncryptsNewPayloads(t *testing.T) {
 	}
 }
 
-// racingBroker applies a configure between the preparation of a push and its command.
+// racingBroker calls beforePropose once: after a push is prepared, and before its command is
+// applied.
 type racingBroker struct {
 	*fakeBroker
 	beforePropose func()
@@ -260,8 +261,8 @@ func (c *racingBroker) Propose(ctx context.Context, kind command.Kind, body []by
 	return c.fakeBroker.Propose(ctx, kind, body)
 }
 
-// H10: a push is prepared in plain text, and encryption is turned on and acknowledged before its
-// command arrives. Nothing of it may be stored in plain text.
+// A push is prepared in plain text. Before its command is applied, another request turns encryption
+// on and gets its response. The push must then store no plain text.
 func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", false)
@@ -282,7 +283,7 @@ func TestEnablingEncryptionDuringPushStoresNoPlaintext(t *testing.T) {
 	}
 }
 
-// A push that is too large once encrypted gets a 413, like any other that is too large.
+// A push that is too large once encrypted gets a 413, like any other oversized push.
 func TestPushTooLargeAfterEncryption(t *testing.T) {
 	f := newFixture(t, withKey(t, encryptiontest.KeyHex))
 	f.setEncryption(t, "q", true)

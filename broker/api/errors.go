@@ -139,8 +139,8 @@ func badBodyAt(offset int, reason string) *Error {
 	return newError(codeBadBody, "bad body: "+reason+" at byte "+strconv.Itoa(offset))
 }
 
-// asError returns the Error in err, or converts an error of the broker. Only a truly unknown
-// outcome is reported as unknown.
+// asError returns the Error in err, or converts an error of the broker. The code is outcome_unknown
+// only if the command may really have been applied.
 func asError(err error) *Error {
 	var e *Error
 	switch {
@@ -196,12 +196,14 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 		return
 	}
 	if e.Code == codePushBlocked || e.Code == codeStorageQuota || e.Code == codeRateLimited {
-		f = formatStandard // clients know these in the format of the proxy
+		f = formatStandard // clients expect these errors in the format that the proxy uses
 	}
-	if f == formatPlain && e.Code == codeNoLeader { // tells a client to try another node
+	// The plain format has no code, but a client needs the code no_leader to try another node.
+	if f == formatPlain && e.Code == codeNoLeader {
 		f = formatStandard
 	}
-	if IsIceberg(r) { // denials too
+	// All errors of the Iceberg catalog have its format, even those of authorization.
+	if IsIceberg(r) {
 		f = formatIceberg
 	}
 	var resp any = ErrorResponse{Error: Text(e.Text), Code: e.Code}

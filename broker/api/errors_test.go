@@ -228,7 +228,8 @@ func TestBrokerErrors(t *testing.T) {
 	}
 }
 
-// TestErrorTable checks that the table has every code once, with a status and a text.
+// TestErrorTable checks that the table has every code once, and that each code has a status and a
+// text.
 func TestErrorTable(t *testing.T) {
 	seen := map[Code]bool{}
 	for _, r := range errorTable() {

@@ -23,7 +23,9 @@ const (
 )
 
 // fetchCursor is the read position for one entry of a fetch: the partition's bounds and the next
-// appends, all from one view of the state. Bodies are read later, while the response is written.
+// appends, all from one view of the state. An append is the records that one push wrote to one
+// partition. To list an append means to read only its header. The records are read later, while the
+// response is written.
 type fetchCursor struct {
 	queue     record.QueueID
 	part      record.PartitionID
@@ -31,7 +33,7 @@ type fetchCursor struct {
 	low, high int64           // lowest readable offset; offset of the next write
 	appends   []record.Header // listed but not read yet
 	next      int64           // offset after the listed appends
-	ts        record.Micros   // of the last append that was listed; 0 if there was none
+	ts        record.Micros   // timestamp of the last append that was listed; 0 if there was none
 	errCode   string          // error code of the entry
 }
 
@@ -99,7 +101,8 @@ func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor
 		}
 		s.bodies.release(r) // only the parsed entries are still needed, not the body
 		poll.waiter = s.opts.Broker.State().Watches().Watch(keys...)
-		defer poll.waiter.Stop() // and look again, so that no change is missed
+		// The loop now reads the state again, so that it misses no push from before Watch.
+		defer poll.waiter.Stop()
 	}
 }
 
@@ -107,7 +110,7 @@ func (s *server) waitForRecords(r *http.Request, f *fetchRequest) ([]fetchCursor
 const watchKeyMemory = 320
 
 // watchKeys returns what a fetch waits for: appends to its partitions, and deletes of their queues.
-// Each key occurs once, because a push has to visit every occurrence.
+// Duplicate keys are removed, because each duplicate would add work to a push.
 func (f *fetchRequest) watchKeys(tenant [16]byte) []watch.Key {
 	keys := make(map[watch.Key]bool)
 	for _, e := range f.entries {
@@ -125,13 +128,15 @@ func (f *fetchRequest) memory() (size int) {
 	return size
 }
 
-// maxCachedAppends is how many listed appends a fetch keeps until it writes their entries. Each
-// entry keeps at least one append. Appends beyond the limit are listed again later.
+// maxCachedAppends is how many listed appends a fetch keeps in memory before it writes its
+// response. The entries share this number, but each entry keeps at least one append. Appends beyond
+// the limit are listed again later.
 const maxCachedAppends = 100
 
-// openCursors returns a cursor for each entry. ready means that the fetch need not wait: an entry
-// has an error, or there are about minBytes, or there are maxFetchRecords appends. The limit on
-// appends exists because a waiting fetch lists its appends again after each push.
+// openCursors returns a cursor for each entry. ready means that the fetch need not wait. That is
+// the case if an entry has an error, if about minBytes are available, or if maxFetchRecords appends
+// are available. The limit on appends exists because a waiting fetch lists its appends again after
+// each push.
 func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fetchCursor, ready bool, err error) {
 	tenant := callerOf(ctx).tenantID
 	err = s.inTurnIf(ctx, len(f.entries) > freeLookups, func() error {
@@ -183,8 +188,8 @@ func (s *server) openCursors(ctx context.Context, f *fetchRequest) (cursors []fe
 	return cursors, ready || size >= f.minBytes || listed >= maxFetchRecords, err
 }
 
-// seek fills in the bounds of the partition, and the view to read from if there is something
-// at the offset.
+// seek fills in the bounds of the partition. If there is a record at the entry's offset, seek also
+// sets the view to read from.
 func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
 	cur.loadBounds(rd, tenant, e.queue, e.partition)
 	if cur.errCode != "" {
@@ -200,8 +205,8 @@ func (cur *fetchCursor) seek(rd *state.Reader, tenant [16]byte, e *fetchEntry) {
 	}
 }
 
-// loadBounds fills in the bounds of a partition. A partition that was never written is empty, from
-// 0 to 0, and ok is false.
+// loadBounds fills in the bounds of a partition. If the partition was never written, both bounds
+// are 0 and ok is false.
 func (cur *fetchCursor) loadBounds(
 	rd *state.Reader, tenant [16]byte, queue, partition string,
 ) (p state.Partition, ok bool) {
@@ -231,7 +236,8 @@ func (cur *fetchCursor) appendBounds(b []byte) []byte {
 }
 
 // listAppends finds the next appends, enough for this many bytes and records. It returns the
-// approximate size of the appends, in which each record counts its weight without the fixed part.
+// approximate size of their records in bytes. A record counts with its payload, transaction ID and
+// partition name (record.Weight minus recordOverhead).
 func (cur *fetchCursor) listAppends(bytes, records int64) (size int64, err error) {
 	cur.appends = cur.appends[:0]
 	isDone := func() bool { return cur.next >= cur.high || size >= bytes || records <= 0 }
@@ -274,7 +280,8 @@ const recordOverhead = 64
 var errEntryFull = errors.New("entry is full")
 
 // readMemory returns the memory in bytes that reading the listed appends takes. The estimate
-// includes the appends that are listed next, so that the fetch rarely waits a second time.
+// includes the appends that will be listed next, so that the fetch rarely waits for memory a second
+// time.
 func (cur *fetchCursor) readMemory(maxBytes int) int {
 	total := 0
 	for _, h := range cur.appends {
@@ -380,7 +387,9 @@ func (s *stream) writeRecord(rec record.Record, ts []byte) {
 	switch {
 	case len(rec.Payload) == 0:
 		s.buf = append(s.buf, "null"...)
-	case rec.Encrypted && !wellFormed(rec.Payload): // an envelope is well-formed JSON, and is shown as it is stored
+	// A payload that this node cannot decrypt is shown as it is stored, which is normally valid
+	// JSON. If it is not, it is sent as a string.
+	case rec.Encrypted && !wellFormed(rec.Payload):
 		s.buf = jsontext.AppendLossy(s.buf, rec.Payload)
 	default:
 		s.writeChunked(rec.Payload)

@@ -46,8 +46,9 @@ func parseFetch(body []byte) (*fetchRequest, error) {
 	return f, nil
 }
 
-// parseEntries parses the body of a read by offset or time: an object with a list of at most
-// maxFetchEntries entries and some integer fields. Every error is an *Error.
+// parseEntries parses the body of a request to fetch, fetch/offsets or partitions/changed. The body
+// is an object with a list of at most maxFetchEntries entries and some integer fields. Every error
+// is an *Error.
 func parseEntries(body []byte, fields map[string]*int64, entry func(c *jsontext.Cursor, i int) error) error {
 	c := jsontext.NewCursor(body)
 	seen := false
@@ -106,8 +107,8 @@ func (f *fetchRequest) parseEntry(c *jsontext.Cursor, i int) error {
 	return nil
 }
 
-// parseQueueOrPartition stores the queue or the partition of an entry. err is the error from
-// reading v. Other members are ignored.
+// parseQueueOrPartition stores v in queue or partition, if the member has one of these two names.
+// err is the error from reading v. Other members are ignored.
 func parseQueueOrPartition(name jsontext.Name, v jsontext.Value, err error, queue, partition *string) error {
 	switch {
 	case err != nil:
@@ -115,14 +116,14 @@ func parseQueueOrPartition(name jsontext.Name, v jsontext.Value, err error, queu
 	case name.Is("queue"):
 		return setText(queue, v, "queue")
 	case name.Is("partition") && v.Kind() == jsontext.Number:
-		*partition = string(v.Text) // a name that looks like a number and was sent as one
+		*partition = string(v.Text) // the JSON number 7 means the partition "7"
 	case name.Is("partition"):
 		return setText(partition, v, "partition")
 	}
 	return nil
 }
 
-// setText sets a name. Absent, null and empty values leave it unchanged.
+// setText stores the JSON string v in *to. An absent, null or empty value leaves *to unchanged.
 func setText(to *string, v jsontext.Value, field string) error {
 	b, err := parseString(v, field)
 	if err == nil && len(b) > 0 {

@@ -41,8 +41,8 @@ func fetch(t *testing.T, f *fixture, body string) fetchResponse {
 	return out
 }
 
-// Paging by "last offset + 1" returns every record once, from any offset, for appends of one and of
-// many records.
+// Paging by "last offset + 1" returns every record once, from any offset, whether a push stored one
+// record or many.
 func TestFetchPages(t *testing.T) {
 	f := newFixture(t, nil)
 	want := int64(0)
@@ -128,7 +128,7 @@ func TestFetchWaits(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.Stop = stop })
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":"first"}]}`)
 
-	// The second push wakes it: the first is to another partition and too small.
+	// The first push goes to another partition, so only the second push ends the wait.
 	c := startLongPoll(t.Context(), f, `{"entries":[{"queue":"q","offset":1}],"maxWaitMs":30000,"minBytes":40}`)
 	f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","partition":"x","payload":1}]}`)
 	select {
@@ -164,8 +164,8 @@ func TestFetchWaits(t *testing.T) {
 	}
 }
 
-// If stored bytes cannot be read, the response is a 500, or the connection is aborted if part of it
-// was already sent. A partial response never looks complete.
+// If stored bytes cannot be read, the response is a 500, or the connection is aborted if part of
+// the response was already sent. A partial response never looks complete.
 func TestFetchFailsOnCorruptSegment(t *testing.T) {
 	for _, c := range []struct {
 		size    int
@@ -192,7 +192,7 @@ func TestFetchFailsOnCorruptSegment(t *testing.T) {
 }
 
 // TestFetchMemoryIsBounded checks that a fetch lists and reads records while it writes the
-// response, so its memory does not grow with their number.
+// response, so that its memory does not grow with the number of records.
 func TestFetchMemoryIsBounded(t *testing.T) {
 	const pushes = 2*maxCachedAppends + 50
 	f := newFixture(t, nil)

@@ -35,7 +35,7 @@ type fakeBroker struct {
 	proposeErr error // if set, returned by Propose
 	stale      int   // number of pushes to report as stale
 	skipApply  bool  // apply no entry for a stale push
-	readErr    error // if set, fails a read of bodies after the first frame
+	readErr    error // if set, reading records fails with this error after the first append
 	key        *encryption.Key
 	proposed   int
 	status     raftnode.Status

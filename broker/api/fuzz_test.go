@@ -33,16 +33,18 @@ func checkRejection(t *testing.T, body []byte, err error) {
 	}
 }
 
-// isJSON reports whether the standard library accepts a body. Its limit of 10,000 levels is for the
-// whole body, ours for each value in it.
+// isJSON reports whether the standard library accepts a body. The standard library allows 10,000
+// levels of nesting in the whole body, but Queen allows that many in each value. So a body with
+// more than 10,000 opening brackets only has to be UTF-8.
 func isJSON(body []byte) bool {
 	const levels = 10_000
 	return utf8.Valid(body) &&
 		(json.Valid(body) || bytes.Count(body, []byte("["))+bytes.Count(body, []byte("{")) > levels)
 }
 
-// stdlibEntries returns the entries of a read as encoding/json decodes them, or nil if they are not
-// comparable: encoding/json treats names that differ only in case or escapes as equal.
+// stdlibEntries returns the entries of a request as encoding/json decodes them. It returns nil if
+// the two parsers may disagree, because encoding/json treats names that differ only in case or
+// escapes as equal.
 func stdlibEntries(body []byte) []struct{ Queue string } {
 	var ref struct {
 		Entries []struct{ Queue string }
@@ -58,8 +60,8 @@ func stdlibEntries(body []byte) []struct{ Queue string } {
 
 // FuzzReads checks the bodies of fetch, fetch/offsets and partitions/changed. An accepted body is
 // JSON and UTF-8, is within the limits, and has the same queues as encoding/json finds. A rejected
-// one gets a 4xx and a position in the body. Parsing allocates at most a fixed multiple of the
-// body.
+// body gets a 4xx, and any position in the error lies within the body. Parsing allocates at most a
+// fixed multiple of the body's size.
 func FuzzReads(f *testing.F) {
 	for kind, bodies := range [][]string{
 		{`{"entries":[{"queue":"q","partition":7,"offset":3,"maxBytes":0}],` +
@@ -128,9 +130,9 @@ func parseRead(kind byte, body []byte) (queues []string, err error) {
 	return queues, nil
 }
 
-// FuzzConfigure checks that an accepted body is JSON and UTF-8, names a queue, and passes through
-// the log unchanged, with options that the state accepts. A rejected one gets a 4xx and a position
-// in the body.
+// FuzzConfigure checks that an accepted body is JSON and UTF-8, and names a queue. Its command must
+// survive encoding and decoding, and the state must accept its options. A rejected body gets a 4xx,
+// and any position in the error lies within the body.
 func FuzzConfigure(f *testing.F) {
 	for _, body := range []string{
 		`{"queue":"q"}`,
@@ -167,9 +169,9 @@ func FuzzConfigure(f *testing.F) {
 	})
 }
 
-// FuzzPaths checks that any name, escaped as a client or the lake does it, reaches the handler
-// unchanged and as one segment. A raw path leads to at most one route, and its segments are decoded
-// as by the standard library.
+// FuzzPaths checks that any name reaches the handler unchanged and as one segment, whether it is
+// escaped for a URL or for an object key of the lake. A raw path leads to at most one route, and
+// its segments are decoded as the standard library decodes them.
 func FuzzPaths(f *testing.F) {
 	for _, s := range [][2]string{
 		{"a/b", "/api/v1/kv/ns/a%2Fb//c/"}, {"..", "/api/v1/kv/../.."}, {"50%", "/api/v1/kv/n/%zz"},

@@ -13,7 +13,7 @@ import (
 	"queen/broker/state"
 )
 
-// heldBroker keeps the commands of a kind in flight while its channel is open.
+// heldBroker blocks each command until the channel for its kind in hold is closed.
 type heldBroker struct {
 	Broker
 	hold map[command.Kind]chan struct{}
@@ -26,7 +26,8 @@ func (b *heldBroker) Propose(ctx context.Context, kind command.Kind, body []byte
 	return b.Broker.Propose(ctx, kind, body)
 }
 
-// Each case sends 200 first pops, none of which is applied before all have been admitted or wait.
+// Each case sends 200 pops, and each pop would create a new group. No pop is applied until every
+// pop has been admitted or is waiting for the limiter.
 func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 	partitions := func(n int) string {
 		var targets []string
@@ -37,7 +38,7 @@ func TestConcurrentPopsCannotExceedTheLimit(t *testing.T) {
 	}
 	for _, tc := range []struct {
 		name           string
-		before, during string // pushes
+		before, during string // bodies of the pushes that are sent before and during the pops
 		route          string
 	}{
 		{name: "20 groups of 5 partitions", before: partitions(5), route: "/queue/q?"},

@@ -18,7 +18,7 @@ import (
 const (
 	// maxMetricGroups limits the consumer groups of a scrape. Each has four series.
 	maxMetricGroups = 10_000
-	// groupMetricsTimeout limits the time for measuring them. Prometheus gives up after 10 s.
+	// groupMetricsTimeout limits the time for measuring the groups. Prometheus gives up after 10 s.
 	groupMetricsTimeout = 5 * time.Second
 )
 
@@ -30,7 +30,8 @@ type meteredQueue struct {
 }
 
 // groupMetrics reports consumer groups, dead letters and the sizes of queues, from this node's
-// applied state. complete is false if it has left series out. A failed state has no series.
+// applied state. complete is false if some series were left out. If the state has failed, there are
+// no series.
 func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	messages := newGauge("queen_consumer_lag_messages",
 		"Consumer lag: messages of a queue that a consumer group has not completed yet.")
@@ -45,13 +46,17 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	diskBytes := newGauge("queen_queue_disk_bytes",
 		"Approximate bytes of a queue on this node's disk: its log, indexes, transaction IDs, dead letters and timers.")
 
-	ctx, cancel := context.WithTimeout(context.Background(), groupMetricsTimeout) // scrapes share the result
+	// Concurrent scrapes share the result, so the context does not belong to any one request.
+	ctx, cancel := context.WithTimeout(context.Background(), groupMetricsTimeout)
 	defer cancel()
-	owner := uuid.MustParse(record.InternalTenant) // of the turns, so that no tenant's reads delay a scrape
+	// Long reads wait for their tenant's turn. A scrape uses the turns of the internal tenant, so
+	// that it does not queue behind the reads of a real tenant.
+	owner := uuid.MustParse(record.InternalTenant)
 	queues := s.meteredQueues()
 	allowed := shareGroups(queues, maxMetricGroups)
 	complete = true
-	for _, q := range queues { // before the groups, which may use up the time
+	// Measure the sizes first, because measuring the groups may use up the time.
+	for _, q := range queues {
 		size, err := s.opts.Broker.State().QueueDiskBytes(ctx, owner, q.config.ID)
 		if err != nil {
 			complete = false
@@ -93,12 +98,13 @@ func (s *server) groupMetrics() (families []*dto.MetricFamily, complete bool) {
 	return []*dto.MetricFamily{messages, seconds, leased, stalled, deadLetters, diskBytes}, complete
 }
 
-// meteredQueues returns the queues of all tenants. The cheapest to measure come first, so that a
-// huge queue can only use up the time of larger ones.
+// meteredQueues returns the queues of all tenants. The cheapest to measure come first, so if a huge
+// queue uses up the time, only larger queues are left out.
 func (s *server) meteredQueues() (queues []meteredQueue) {
 	_ = s.opts.Broker.State().Read(func(rd *state.Reader) error {
 		for _, id := range rd.QueueIDs() {
-			if rd.IsHidden(id) { // a new queue may have the same name
+			// Skip a queue that is deleted but still kept, because a new queue may have its name.
+			if rd.IsHidden(id) {
 				continue
 			}
 			consumers := rd.Consumers(id)
@@ -118,8 +124,9 @@ func (s *server) meteredQueues() (queues []meteredQueue) {
 	return queues
 }
 
-// shareGroups divides a limit on groups among the tenants. Each gets an equal part, and what it
-// does not need goes to the others: with 5, 50 and 500 groups, a limit of 65 gives 5, 30 and 30.
+// shareGroups divides a limit on groups among the tenants. Each tenant gets an equal part, and what
+// it does not need goes to the others. If three tenants have 5, 50 and 500 groups, a limit of 65
+// gives them 5, 30 and 30.
 func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
 	groups := make(map[[16]byte]int)
 	for _, q := range queues {
@@ -135,7 +142,7 @@ func shareGroups(queues []meteredQueue, limit int) map[[16]byte]int {
 	return groups
 }
 
-// queueLabels returns the labels of a queue. The default tenant has no label tenant.
+// queueLabels returns the labels of a queue. The label "tenant" is left out for the default tenant.
 func queueLabels(queue *state.QueueConfig) []*dto.LabelPair {
 	labels := []*dto.LabelPair{{Name: new("queue"), Value: &queue.Name}}
 	if tenant := uuid.UUID(queue.Tenant).String(); tenant != record.DefaultTenant {

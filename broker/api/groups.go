@@ -15,8 +15,8 @@ import (
 	"queen/stages/record"
 )
 
-// laggingAfter is the consumer lag in seconds from which a group's state is Lagging. The lag is the
-// age of the oldest message that the group has not completed.
+// laggingAfter is the consumer lag in seconds at which a group's state becomes Lagging. The lag is
+// the age of the oldest message that the group has not completed.
 const laggingAfter = 300
 
 // subscription is a consumer group of one queue.
@@ -79,7 +79,9 @@ func (s *server) forEachSubscription(r *http.Request, fn func(subscription) erro
 
 // lag is the consumer lag of a group, summed over partitions.
 type lag struct {
-	total, open, leased, ready      int64 // messages; open means not completed, and includes leased and ready
+	// These fields count messages. A message is open until it is completed, so open includes leased
+	// and ready.
+	total, open, leased, ready      int64
 	openPartitions, readyPartitions int
 	oldest                          record.Micros // timestamp of the oldest open message, or 0
 	stalledSince                    record.Micros // the earliest consume.Progress.StalledSince, or 0
@@ -116,7 +118,7 @@ func (s *server) measureLag(ctx context.Context, queue record.QueueID, group str
 	return l, err
 }
 
-// age returns the seconds since a timestamp on the log clock, or 0 for 0.
+// age returns the seconds since a timestamp on the log clock, or 0 if ts is 0.
 func (s *server) age(ts record.Micros) float64 {
 	if ts == 0 {
 		return 0
@@ -127,9 +129,9 @@ func (s *server) age(ts record.Micros) float64 {
 // GroupInfo is one element of GET /api/v1/consumer-groups: one group of one queue.
 type GroupInfo struct {
 	Name                  Text    `json:"name"`
-	Topics                []Text  `json:"topics"` // only QueueName
+	Topics                []Text  `json:"topics"` // has one element, which equals QueueName
 	QueueName             Text    `json:"queueName"`
-	Members               int     `json:"members"` // live leases, at most 2,000
+	Members               int     `json:"members"` // number of active leases, counted up to 2,000
 	PartitionCursors      int     `json:"partitionCursors"`
 	PartitionsWithLag     int     `json:"partitionsWithLag"`
 	TotalLag              int64   `json:"totalLag"`   // messages that are not completed
@@ -141,7 +143,7 @@ type GroupInfo struct {
 	Conflation            bool    `json:"conflation"`
 }
 
-// maxMembers limits the leases that are counted for a group, which may have a million.
+// maxMembers limits how many leases are counted for a group, because a group may have a million.
 const maxMembers = 2000
 
 // handleListGroups serves GET /api/v1/consumer-groups.
@@ -286,11 +288,12 @@ func (s *server) handleLagging(w http.ResponseWriter, r *http.Request, _ []strin
 	return s.finishList(r, list, err)
 }
 
-// DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not
-// completed; they include the messages that are processing (leased) or ready (can be claimed now).
+// DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending counts all
+// messages that are not completed. Of these messages, Processing counts those that are leased, and
+// Ready counts those that can be popped now.
 type DepthResponse struct {
 	Queue             Text             `json:"queue"`
-	Group             *Text            `json:"group"` // null if the queue has none
+	Group             *Text            `json:"group"` // null if the queue has no group
 	Partitions        []PartitionDepth `json:"partitions"`
 	Pending           int64            `json:"pending"`
 	Processing        int64            `json:"processing"`
@@ -298,9 +301,11 @@ type DepthResponse struct {
 	PartitionsPending int              `json:"partitionsPending"`
 	PartitionsReady   int              `json:"partitionsReady"`
 	Conflation        bool             `json:"conflation"`
-	EffectivePending  int64            `json:"effectivePending"` // with conflation, one per partition
-	EffectiveReady    int64            `json:"effectiveReady"`
-	OldestUncompleted *Backlog         `json:"oldestUncompleted"`
+	// EffectivePending equals Pending, except that with conflation each partition counts at most
+	// one message.
+	EffectivePending  int64    `json:"effectivePending"`
+	EffectiveReady    int64    `json:"effectiveReady"`
+	OldestUncompleted *Backlog `json:"oldestUncompleted"`
 }
 
 // PartitionDepth is one partition of a DepthResponse.
@@ -385,8 +390,9 @@ func (s *server) handleDepth(w http.ResponseWriter, r *http.Request, params []st
 	return s.finishList(r, list, err)
 }
 
-// groupCommands returns a command for each subscription that the path parameters select: group, and
-// optionally queue and partition. Each command moves its group back to the group's start.
+// groupCommands returns a command for each subscription that the path parameters select. The
+// parameters are a group, and optionally a queue and a partition. Each command moves its group back
+// to the group's start.
 func (s *server) groupCommands(r *http.Request, params []string) ([]command.Group, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), commandTimeout)
 	defer cancel()
@@ -410,7 +416,7 @@ func (s *server) groupCommands(r *http.Request, params []string) ([]command.Grou
 }
 
 // changeGroups proposes the commands one after the other, and logs each with message. It returns
-// the queues concerned and the sum of their partitions.
+// the queues in which the group was changed, and the total number of affected partitions.
 func (s *server) changeGroups(
 	r *http.Request, commands []command.Group, message string,
 ) (queues []Text, partitions int, err error) {

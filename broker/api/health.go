@@ -68,8 +68,8 @@ func (s *server) raftStatus(st raftnode.Status) RaftStatus {
 	}
 }
 
-// handleStatus serves GET /status. The sink provides its own block, which contains no payloads.
-// That block names tenants and queues, so anonymous callers get a response without it.
+// handleStatus serves GET /status. The sink provides the member "s3", which contains no payloads.
+// That member names tenants and queues, so anonymous callers get a response without it.
 func (s *server) handleStatus(w http.ResponseWriter, r *http.Request, _ []string) error {
 	if s.opts.Security.isAnonymous(w, r) || s.opts.Status == nil {
 		return writeJSON(w, http.StatusOK, StatusResponse{Status: "ok", Engine: "raft"})

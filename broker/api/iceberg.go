@@ -27,7 +27,8 @@ const (
 	listedTableBytes = 256
 )
 
-// IsIceberg reports whether a request is for the catalog, whose errors are IcebergErrorResponse.
+// IsIceberg reports whether a request is for the catalog, whose errors have the format
+// IcebergErrorResponse.
 func IsIceberg(r *http.Request) bool { return strings.HasPrefix(rawPath(r.URL), IcebergPath+"/") }
 
 // IcebergConfigResponse is the response of GET /iceberg/v1/config. It has no properties: readers
@@ -99,7 +100,7 @@ func NewIcebergError(status int, message string) IcebergErrorResponse {
 	return IcebergErrorResponse{Error: IcebergError{Message: Text(message), Type: exception, Code: status}}
 }
 
-// rejectIceberg responds to a request for the catalog that has no route.
+// rejectIceberg responds to a request under IcebergPath that matches no route.
 func rejectIceberg(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead {
 		formatIceberg.write(w, r, newError(codeNoRoute,
@@ -181,7 +182,7 @@ func (s *server) handleListTables(w http.ResponseWriter, r *http.Request, params
 	if s.opts.Tables == nil {
 		return catalogError(sinkapi.ErrNoIceberg)
 	}
-	// Reserving first limits how many lists are being read at once.
+	// Reserve memory before reading the list. That limits how many lists are being read at once.
 	if err := s.reserveResponse(r, s.queueCount(r.Context())*listedTableBytes); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ type idGenerator struct {
 	rand io.Reader
 
 	mu   sync.Mutex
-	tick uint64 // of the last id: milliseconds << 12 | counter
+	tick uint64 // milliseconds << 12 | counter, as in the last id
 }
 
 // idBatch holds consecutive ids.

@@ -16,7 +16,7 @@ import (
 	"queen/internal/jsontext"
 )
 
-// kvTimeout is how long a batch may wait for its command to be applied.
+// kvTimeout is how long a batch of KV operations may wait for its command to be applied.
 const kvTimeout = 30 * time.Second
 
 // handleKVBatch serves POST /api/v1/kv. A failed precondition is a 200, because the status
@@ -26,7 +26,8 @@ func (s *server) handleKVBatch(w http.ResponseWriter, r *http.Request, _ []strin
 	if err != nil {
 		return err
 	}
-	if _, err := jsontext.Scan(body); err != nil { // to report the byte offset of an error
+	// Scan the body first, because Scan reports the byte offset of a syntax error.
+	if _, err := jsontext.Scan(body); err != nil {
 		return kvBadBody(err.Error())
 	}
 	ops, err := kv.ParseBatch(body)
@@ -112,9 +113,9 @@ func (s *server) runKV(r *http.Request, ops []kv.Op) (*kv.Outcome, error) {
 
 // admitKV checks that the caller may run a batch, and reserves the memory for the batch's outcome.
 //
-// Clients can read sink leases, intents and commit pointers but never write them, even while the
-// sink is off: the next sink trusts these entries, and a moved pointer would leave a hole in the
-// lake.
+// The sink keeps its leases, intents and commit pointers in KV entries. Clients can read these
+// entries but never write them, even while the sink is off. The next sink trusts these entries, and
+// a moved pointer would leave a hole in the lake.
 func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 	if slices.ContainsFunc(ops, func(op kv.Op) bool { return op.Kind.Stores() }) {
 		if err := s.checkStorage(r.Context()); err != nil {
@@ -128,7 +129,8 @@ func (s *server) admitKV(r *http.Request, ops []kv.Op) error {
 			return e
 		}
 	}
-	return s.reserveResponse(r, maxOutcomeMemory(ops)) // now: an applied batch cannot be rejected
+	// Reserve the memory now, because a batch cannot be rejected once it is applied.
+	return s.reserveResponse(r, maxOutcomeMemory(ops))
 }
 
 func (s *server) handleKVGet(w http.ResponseWriter, r *http.Request, params []string) error {
@@ -154,8 +156,9 @@ func (s *server) handleKVDelete(w http.ResponseWriter, r *http.Request, params [
 	return s.serveSingleKV(w, r, "delete", params, body)
 }
 
-// serveSingleKV handles the routes with the key in the path: one operation, whose other members are
-// in the body. The response is its single result. A read returns the version as ETag.
+// serveSingleKV handles the routes that have the key in the path. Such a request is one operation,
+// whose other members are in the body. The response is the result of that operation. A read returns
+// the version as ETag.
 func (s *server) serveSingleKV(w http.ResponseWriter, r *http.Request, op string, params []string, body []byte) error {
 	if r.URL.RawQuery != "" || r.URL.ForceQuery {
 		return fromKVError(&kv.Error{

@@ -70,10 +70,10 @@ func testBodyBudget(t *testing.T) {
 			}
 		}
 	}
-	send(pushOfSize(400 << 10)) // holds 512 KiB
+	send(pushOfSize(400 << 10)) // the stalled request now holds 512 KiB
 	expect(256<<10, 201)
 	expect(257<<10, 429)
-	send(bytes.Repeat([]byte(" "), 1<<20)) // alone, it may exceed the budget
+	send(bytes.Repeat([]byte(" "), 1<<20)) // a request may exceed the budget if no other holds memory
 	expect(smallBody, 201)
 	expect(2*smallBody, 429)
 	client.Close()
@@ -104,8 +104,10 @@ func TestContentEncoding(t *testing.T) {
 			expect(strings.ToUpper(encoding), valid, 201, "queued")
 		}
 	}
-	expect("zstd", []byte("\x28\xb5\x2f\xfd\x00\x90\x01\x00\x00"), 400, "window")             // of 256 MiB
-	expect("zstd", []byte("\x28\xb5\x2f\xfd\xa0\x00\x00\x00\x10\x01\x00\x00"), 400, "window") // one such segment
+	// This zstd frame asks for a window of 256 MiB.
+	expect("zstd", []byte("\x28\xb5\x2f\xfd\x00\x90\x01\x00\x00"), 400, "window")
+	// This frame is a single segment of 256 MiB, which needs a window of that size.
+	expect("zstd", []byte("\x28\xb5\x2f\xfd\xa0\x00\x00\x00\x10\x01\x00\x00"), 400, "window")
 	expect("identity", pushOfSize(100), 201, "queued")
 	expect("br", pushOfSize(100), 415, "unsupported_encoding")
 	expect("gzip, gzip", pushOfSize(100), 415, "unsupported_encoding")
@@ -173,7 +175,8 @@ func TestPushToManyPartitionsWithManyGroupsIsLimited(t *testing.T) {
 	f.expect(t, 201, "POST", "/api/v1/push", pushTo(targets[1:]...))
 }
 
-// In any order, all pushes to the first three names succeed and no others.
+// Fifty pushes go to ten queues, five to each. Whichever three queues are created first, their 15
+// pushes succeed and all other pushes fail.
 func TestQueueLimitIsExactForConcurrentPushes(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxQueues = 3 })
 	var stored atomic.Int64

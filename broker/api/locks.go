@@ -20,7 +20,7 @@ import (
 const (
 	lockNamespace = "queen-locks"
 	maxLockOps    = 64
-	maxLockName   = 256 // bytes; also of an owner
+	maxLockName   = 256 // bytes; also limits the name of an owner
 	maxLockSlots  = 1024
 	// maxLockAttempts is how often an operation starts over because another client was faster.
 	maxLockAttempts = 8
@@ -176,8 +176,8 @@ func (op lockOp) permit(h LockHolder) *Permit {
 	return &Permit{Slot: h.Slot, Token: h.Token, Owner: h.Owner, Guard: guard}
 }
 
-// putPermit writes a permit if the slot's KV entry has this version, and returns the holder of the
-// slot after the attempt.
+// putPermit writes a permit if the slot's KV entry has the given version. It returns the holder of
+// the slot after the attempt.
 func (s *server) putPermit(
 	r *http.Request, op lockOp, slot int64, version uint64, value permitValue,
 ) (applied bool, holders []LockHolder, err error) {
@@ -202,7 +202,8 @@ func appendHolder(holders []LockHolder, entry kv.Entry) []LockHolder {
 		return holders
 	}
 	var value permitValue
-	if len(entry.Value) > 8*maxLockName || json.Unmarshal(entry.Value, &value) != nil { // written through the KV routes
+	if len(entry.Value) > 8*maxLockName || json.Unmarshal(entry.Value, &value) != nil {
+		// Someone wrote this value through the KV routes, so it names no owner.
 		value = permitValue{}
 	}
 	h := LockHolder{Slot: slot, Owner: value.Owner, Token: entry.Version, RenewedAt: entry.Updated.ISO()}
@@ -237,7 +238,8 @@ func (s *server) lockHolders(r *http.Request, name string) ([]LockHolder, error)
 func (s *server) acquireLock(r *http.Request, op lockOp, result *LockResult) (err error) {
 	var holders []LockHolder
 	for range maxLockAttempts {
-		if op.limit > 1 { // a plain lock learns its holder from the failed write
+		// A lock with one slot needs no read first, because a failed putPermit returns the holder.
+		if op.limit > 1 {
 			if holders, err = s.lockHolders(r, op.name); err != nil {
 				return err
 			}

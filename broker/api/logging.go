@@ -31,7 +31,7 @@ func withTenant(fields zerolog.Context, tenant string) zerolog.Context {
 	return fields.Str("tenant", tenant)
 }
 
-// logIfAdministrative logs who calls a route of the admin level that changes something or takes a
+// logIfAdministrative logs who calls an admin route, if the route changes something or takes a
 // backup. It runs before the handler, because a request that fails may still have had an effect.
 func (s *server) logIfAdministrative(r *http.Request, route *Route) {
 	if route.Access == AccessAdmin && (route.Method != http.MethodGet || route.Pattern == BackupPath) {
@@ -41,7 +41,8 @@ func (s *server) logIfAdministrative(r *http.Request, route *Route) {
 }
 
 // logChange starts the log line of an administrative change. Only the node that received the
-// request logs the change: that node knows the client, and a replay of the log repeats nothing.
+// request logs the change, because only that node knows the client. This also means that a replay
+// of the raft log does not repeat the line.
 func (s *server) logChange(r *http.Request) *zerolog.Event {
 	return s.logFor(r).Info()
 }

@@ -26,8 +26,8 @@ type longPoll struct {
 	request *http.Request
 	ctx     context.Context // ends with the request or the timeout
 	cancel  context.CancelFunc
-	waiter  *watch.Waiter // set by the caller, before it reads the state
-	counted bool          // in server.longPolls
+	waiter  *watch.Waiter // the handler sets it before reading the state
+	counted bool          // the request is included in server.longPolls
 }
 
 func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
@@ -35,8 +35,9 @@ func (s *server) newLongPoll(r *http.Request, timeout time.Duration) *longPoll {
 	return &longPoll{server: s, request: r, ctx: ctx, cancel: cancel}
 }
 
-// count counts the request as waiting, once, and fails if too many requests are waiting. A waiting
-// request occupies a connection, and some connections must remain for other requests. The embedded
+// count adds the request to the number of waiting requests, unless it is already counted. It fails
+// if too many requests are waiting. A waiting request occupies a connection, and some connections
+// must remain for other requests. Requests from the embedded proxy are not counted, because the
 // proxy has its own connections and its own limit.
 func (l *longPoll) count() error {
 	if l.counted || l.ctx.Value(principalKey{}) != nil {
@@ -55,7 +56,7 @@ func (l *longPoll) count() error {
 // keep their memory for a long time.
 func (l *longPoll) reserve(size int) error {
 	r := l.request
-	size += 2 * len(r.RequestURI) // as it was sent, and decoded
+	size += 2 * len(r.RequestURI) // the URL is kept twice: as it was sent, and decoded
 	for name, values := range r.Header {
 		for _, value := range values {
 			size += headerMemory + len(name) + len(value)
@@ -69,7 +70,7 @@ func (l *longPoll) reserve(size int) error {
 
 // wait blocks until the waiter is woken, and holds size bytes meanwhile. woken is false if the time
 // is up, the client has left or the node stops. wait fails if too many requests are waiting, if the
-// caller's credentials have lapsed, or if the node has known no leader for 5 s.
+// caller's credentials have lapsed, or if the node has been without a leader for 5 s.
 func (l *longPoll) wait(size int) (woken bool, err error) {
 	if err := cmp.Or(l.count(), l.reserve(size)); err != nil {
 		return false, err

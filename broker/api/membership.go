@@ -168,7 +168,7 @@ func writeChangeError(w http.ResponseWriter, code, text string) {
 }
 
 func writeMembership(w http.ResponseWriter, m raftnode.Membership) error {
-	body, err := json.Marshal(MembershipResponse{OK: true, Membership: m}) // with HTML escaping, unlike writeJSON
+	body, err := json.Marshal(MembershipResponse{OK: true, Membership: m}) // unlike writeJSON, this escapes HTML
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,8 @@ import (
 	"queen/stages/record"
 )
 
-// MessageInfo describes a message. Its payload follows as both data and payload.
+// MessageInfo describes a message. The JSON object also has the payload, in both of the members
+// "data" and "payload".
 type MessageInfo struct {
 	ID            string  `json:"id"`
 	TransactionID Text    `json:"transactionId"`
@@ -32,30 +33,35 @@ type MessageInfo struct {
 	Namespace     Text    `json:"namespace"`
 	Task          Text    `json:"task"`
 	IsEncrypted   bool    `json:"isEncrypted"`
-	// Status is processing if a group has leased the message, completed if all groups have passed
-	// the message, and otherwise pending. A lookup also shows dead_letter.
+	// Status is "processing" if a group has leased the message, "completed" if all groups have
+	// passed the message, and otherwise "pending". The lookup of a single message can also show
+	// "dead_letter".
 	Status         string          `json:"status"`
 	ConsumerGroups []MessageStatus `json:"consumerGroups"`
-	ErrorMessage   *Text           `json:"errorMessage"` // of its newest dead letter; only in a lookup
-	RetryCount     int             `json:"retryCount"`   // likewise
+	// ErrorMessage comes from the message's newest dead letter. It is set only in the lookup of a
+	// single message.
+	ErrorMessage *Text `json:"errorMessage"`
+	// RetryCount is set in the same way as ErrorMessage.
+	RetryCount int `json:"retryCount"`
 
 	QueuePath   Text         `json:"queuePath"`             // queue/partition
-	QueueConfig QueueOptions `json:"queueConfig,omitempty"` // only in a lookup
+	QueueConfig QueueOptions `json:"queueConfig,omitempty"` // only in the lookup of a single message
 	TxnHash     string       `json:"txnHash"`               // the first 16 bytes of the SHA-256 of transactionId, in hex
 	Segment     *AppendPlace `json:"segment"`               // null for a dead letter
 }
 
 // AppendPlace is the place of a message among the records that one push sent to its partition.
 type AppendPlace struct {
-	FirstOffset int64 `json:"seq"` // of those records
+	FirstOffset int64 `json:"seq"` // offset of the first record that the push sent to the partition
 	Index       int64 `json:"frameIdx"`
 }
 
 // ConsumerMode says how the queues of a list of messages are consumed.
 type ConsumerMode struct {
-	HasQueueMode   bool `json:"hasQueueMode"`   // some consumer has named no group
+	HasQueueMode   bool `json:"hasQueueMode"`   // some consumer pops without naming a group
 	BusGroupsCount int  `json:"busGroupsCount"` // named groups; a group counts once for each queue
-	// Type is queue with only hasQueueMode, bus with only named groups, hybrid with both, or none.
+	// Type is "queue" if consumers pop only without a group, "bus" if they pop only in named
+	// groups, "hybrid" if they do both, and otherwise "none".
 	Type string `json:"type"`
 }
 
@@ -105,7 +111,7 @@ const groupMemory = 1 << 10
 // groupPosition is the position of a group in one partition.
 type groupPosition struct {
 	name    string
-	expires record.Micros // of its lease, on the log clock
+	expires record.Micros // when the group's lease expires, on the log clock
 	consume.Progress
 }
 
@@ -365,11 +371,12 @@ type messageQuery struct {
 	partition, status string
 	from, before      record.Micros
 	skip, limit       int
-	steps             int // that the search may still take
+	steps             int // steps that the search may still take
 }
 
-// maxMessageSteps limits a search for messages, which could otherwise visit the whole log. An
-// append takes a step for each group of its queue, and at least one step.
+// maxMessageSteps limits a search for messages, which could otherwise visit the whole log.
+// Examining an append (the records of one push to one partition) costs one step for each group of
+// its queue, and at least one step.
 const maxMessageSteps = 1_000_000
 
 // handleListMessages serves GET /api/v1/messages: oldest first, one queue after the other.
@@ -476,8 +483,8 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 	return nil
 }
 
-// selectOffsets returns the messages of an append that belong on the page. An append may have
-// 100,000 messages, so they are examined in runs of the same status.
+// selectOffsets returns the offsets of the messages in an append that belong on the page. An append
+// may have 100,000 messages, so they are examined in runs of the same status.
 func (mq *messageQuery) selectOffsets(p *partitionSnapshot, h record.Header) (offsets []int64) {
 	end := h.Base + int64(h.Count)
 	for from := h.Base; from < end && len(offsets) < mq.limit; {

@@ -20,7 +20,7 @@ import (
 type metric struct {
 	desc  *prometheus.Desc
 	kind  prometheus.ValueType
-	value func(raftnode.Status) float64 // NaN: not known yet, there is no sample
+	value func(raftnode.Status) float64 // returns NaN if the value is not known yet; the scrape then omits it
 }
 
 func newMetric(kind prometheus.ValueType, name, help string, value func(raftnode.Status) float64) metric {
@@ -115,8 +115,8 @@ func (s *server) observeLatency(route *compiledRoute, c *caller, start time.Time
 	route.latency.Observe((s.opts.Now().Sub(start) - c.idle).Seconds())
 }
 
-// safeLag returns how old the safe time of this node is, in seconds. Before the first entry is
-// applied there is none.
+// safeLag returns the age in seconds of this node's safeTime, the time up to which the node has
+// applied the log. It returns NaN until the first entry is applied.
 func (s *server) safeLag() float64 {
 	safe := s.opts.Broker.State().Now()
 	if safe == 0 {

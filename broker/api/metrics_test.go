@@ -76,8 +76,8 @@ func TestGroupIsStalledOnlyWhileMessagesWaitAndNoneIsCompleted(t *testing.T) {
 	const query = "?batch=1&consumerGroup=g&subscriptionMode=all"
 	for _, c := range []struct {
 		name, options string
-		// In each case, the group exists and two messages are pushed. Then come the steps in
-		// before, 10 minutes without any activity, and the steps in after.
+		// In each case, the group exists and two messages are pushed. The test then runs the steps
+		// in the field before, lets 10 minutes pass, and runs the steps in the field after.
 		before, after string
 		minutes       int
 	}{

@@ -19,8 +19,8 @@ type offsetsEntry struct {
 	from             record.Micros
 	hasTimestamp     bool // the request has a timestamp
 
-	offset int64         // of the record that was found
-	ts     record.Micros // of that record; 0 if there is none
+	offset int64         // offset of the record that was found
+	ts     record.Micros // timestamp of that record; 0 if none was found
 }
 
 // handleOffsets serves POST /api/v1/fetch/offsets. It converts times to offsets, from this node's
@@ -128,8 +128,8 @@ func parseOffsets(body []byte) ([]offsetsEntry, error) {
 	return entries, err
 }
 
-// parseTimestamp parses whole milliseconds since the epoch, or a time in the format of `since`. It
-// rounds up to the next microsecond, because the wanted records are at or after the time.
+// parseTimestamp parses whole milliseconds since the epoch, or a string in one of the timeLayouts.
+// It rounds up to the next microsecond, because the wanted records are at or after the time.
 func parseTimestamp(v jsontext.Value) (record.Micros, bool) {
 	if v.Kind() != jsontext.Number {
 		t, ok := parseTime(v)

@@ -12,8 +12,8 @@ import (
 	"queen/stages/record"
 )
 
-// fetch/offsets gives the same offsets as a walk through all records, for every timestamp and the
-// adjacent microseconds.
+// fetch/offsets finds the same offsets as a search through all records. The test asks for the
+// timestamp of each record, and for one microsecond before and after it.
 func TestOffsetsAgreeWithFetch(t *testing.T) {
 	f := newFixture(t, nil)
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -59,8 +59,8 @@ func TestOffsetsAgreeWithFetch(t *testing.T) {
 	}
 }
 
-// The detail of a queue names every partition once, over several pages, and its sums equal those of
-// the listing.
+// The details of a queue list every partition once, even if the partitions are read in several
+// pages. The totals count every record.
 func TestDetailPages(t *testing.T) {
 	f := newFixture(t, nil)
 	n := 512*2 + 7

@@ -76,7 +76,7 @@ func randomBase64(n int) string {
 }
 
 // TestPayloadsRoundTrip checks that an accepted payload is returned byte for byte, and that a
-// rejected one stores nothing.
+// rejected payload stores nothing.
 func TestPayloadsRoundTrip(t *testing.T) {
 	for _, c := range payloadCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -174,7 +174,7 @@ func TestBodyLimit(t *testing.T) {
 	f.checkNoProposals(t, "too large")
 }
 
-// An integer that float64 cannot represent is returned as it was sent: in a payload, in a document,
+// An integer that float64 cannot represent is returned as it was sent: in a payload, in a KV value,
 // and as the value of a counter.
 func TestLargeIntegersAreNotRounded(t *testing.T) {
 	const beyond = 1<<53 + 1

@@ -26,8 +26,9 @@ const (
 	defaultPopMillis = 30_000
 	maxPopMillis     = 60_000
 	maxPopBytes      = 16 << 20 // see consume.Pop.MaxBytes
-	// autopilotShare limits a pop on autopilot to about a 16th of the ready partitions, so that
-	// some partitions are left for other consumers.
+	// autopilotShare applies to a pop with autopilot=true, for which the broker chooses the number
+	// of partitions. Such a pop takes about 1/16 of the ready partitions, and leaves the rest for
+	// other consumers.
 	autopilotShare = 16
 	// popGrace is how long after its timeout a pop may wait for a command. A pop waits like this at
 	// most twice: for its own command, and for the release of its lease. Clients give up 5 s after
@@ -37,15 +38,18 @@ const (
 	popRetryDelay = 100 * time.Millisecond
 	// rejectionMemory is the memory in bytes of an element of popRequest.rejected.
 	rejectionMemory = 512
-	// manyQueues is the number of queues from which a pop by namespace or task counts as a long
-	// read, and has to wait for its tenant's turn (state.State.InTurn). One push wakes all such
-	// pops of a group, and each pop visits all queues of the tenant.
+	// manyQueues limits the work of a pop by namespace or task. Each such pop visits all queues of
+	// its tenant, and one push wakes all such pops of a group. So if the tenant has at least this
+	// many queues, the pop counts as a long read and waits for the tenant's turn
+	// (state.State.InTurn).
 	manyQueues = 256
 )
 
 // popRequest is one pop: its parameters and its progress.
 type popRequest struct {
-	template        command.Pop // Queue is empty for a pop by namespace or task; Partitions 0 on autopilot
+	// template is the basis of each command that the pop proposes. Its Queue is empty for a pop by
+	// namespace or task. Its Partitions is 0 if the broker chooses the number (autopilot).
+	template        command.Pop
 	namespace, task string
 	wait            bool
 	timeout         time.Duration
@@ -55,13 +59,13 @@ type popRequest struct {
 
 	began     record.Micros // safe time when the pop first looked for messages
 	joined    bool          // the group was seen to exist
-	conflates bool          // what the group does, as far as is known
+	conflates bool          // the group uses conflation, as far as the pop knows
 	cmd       command.Pop   // the last command proposed
 	unknown   bool          // the outcome of cmd is unknown
 	creates   bool          // cmd creates the group
 
-	// A pop by namespace or task skips the queues that have rejected the pop. It fails only if all
-	// queues have.
+	// rejected has the errors of the queues that have rejected the pop, by queue name. A pop by
+	// namespace or task skips these queues, and fails only if every queue has rejected it.
 	rejected map[string]error
 }
 
@@ -83,7 +87,8 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 	case p.unknown:
 		s.release(r, p)
 	}
-	if p.unknown && p.autoAck && errors.Is(err, raftnode.ErrNoLeader) { // messages may have been completed
+	// An earlier attempt may have completed messages, so the client must not get no_leader.
+	if p.unknown && p.autoAck && errors.Is(err, raftnode.ErrNoLeader) {
 		return sinkapi.ErrOutcomeUnknown
 	}
 	if err != nil {
@@ -181,8 +186,8 @@ func checkGroupName(queue, group string) error {
 }
 
 // awaitMessages returns a result with claims, or nil if nothing can be claimed before the timeout.
-// It proposes a command only if this node's state shows something to claim, or the group has to be
-// created.
+// A claim is a range of messages from one partition. It proposes a command only if this node's
+// state shows something to claim, or the group has to be created.
 func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult, error) {
 	// Commands continue after the client has left, because the lease of such a client must be
 	// released.
@@ -198,7 +203,9 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 			Group:     p.template.Group,
 			Partition: p.template.Partition,
 		}
-		defer watches.NotifyOne(ready) // this pop may have been woken for more than it takes
+		// A push wakes only one waiting pop. This pop may leave messages behind, so it wakes the
+		// next pop when it ends.
+		defer watches.NotifyOne(ready)
 		poll.waiter = watches.Watch(ready, watch.Key{Tenant: ready.Tenant, Queue: ready.Queue})
 		defer poll.waiter.Stop()
 	}
@@ -215,14 +222,15 @@ func (s *server) awaitMessages(r *http.Request, p *popRequest) (*state.PopResult
 				p.rejected[p.cmd.Queue] = err
 				continue
 			}
-			if result != nil && !p.autoAck && s.recheckIfDue(r) != nil { // the command may have waited for a leader
+			// The credentials may have lapsed while the command waited for a leader.
+			if result != nil && !p.autoAck && s.recheckIfDue(r) != nil {
 				s.release(r, p)
 				return nil, errLapsed
 			}
 			if result != nil || (err != nil && (!p.wait || !isTransient(err))) {
 				return result, err
 			}
-			if err != nil { // a waiting pop rides out an election
+			if err != nil { // a waiting pop keeps trying during an election
 				time.Sleep(popRetryDelay)
 			}
 			if err := poll.check(); err != nil {
@@ -322,16 +330,17 @@ func (p *popRequest) inspect(rd *state.Reader) (found bool, ready int, err error
 }
 
 // discover picks a queue of the namespace and task. A queue that the group has not joined yet comes
-// first. Otherwise the queues with ready partitions take turns: discover picks the queue that it
-// has not picked for this group for the longest time.
+// first. Otherwise the queues with ready partitions take turns: discover picks the queue that this
+// group was given least recently.
 //
-// A group that wants only new messages starts in every queue at the time when the group first
-// appeared. So the group also gets the first messages of a queue that is created later.
+// A group that wants only new messages must not miss the first messages of a queue that is created
+// later. So the group starts at the same time in every queue: the time when the group first
+// appeared.
 func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err error) {
 	p.began = cmp.Or(p.began, rd.SafeTime()+1)
 	since := p.began
 	var unjoined []*state.QueueConfig
-	var next *consume.Group // in the ready queue with the lowest turn
+	var next *consume.Group // the group in the ready queue that was picked least recently
 	var lastTurn uint64
 	var rejection error
 	joined := false
@@ -386,7 +395,9 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 			return nil, err
 		}
 	}
-	if p.autoAck { // once the messages are claimed, it is too late to reject the request
+	// With autoAck, the command completes the messages, and the request can no longer be rejected
+	// afterwards. So the memory for the response is reserved first.
+	if p.autoAck {
 		if err := s.reserveResponse(r, maxReadBytes); err != nil {
 			return nil, err
 		}

@@ -20,7 +20,7 @@ const pushTimeout = 30 * time.Second
 
 // handlePush serves POST /api/v1/push. A push is one command: all or nothing, with one timestamp
 // for all its partitions (contract R6). The body is parsed in one pass. Payloads are not copied
-// until they are written to the record blocks of the command.
+// until they are written into the command.
 func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) error {
 	if err := s.checkStorage(r.Context()); err != nil {
 		return err
@@ -29,7 +29,7 @@ func (s *server) handlePush(w http.ResponseWriter, r *http.Request, _ []string) 
 	if err != nil {
 		return err
 	}
-	defer func() { s.buffers.put(body) }() // the push no longer refers to body by then
+	defer func() { s.buffers.put(body) }() // runs last, when the push no longer refers to body
 	p, ok := s.pushes.Get().(*pushRequest)
 	if !ok {
 		p = newPushRequest()
@@ -72,7 +72,9 @@ func (s *server) countPushed(p *pushRequest, result *state.PushResult) {
 	for _, a := range result.Appends {
 		stored -= len(a.Duplicates)
 	}
-	s.messages.Add(int64(stored)) // a single update: Prometheus treats any decrease as a reset
+	// Update the counter only once. Subtracting the duplicates afterwards would look like a reset
+	// to Prometheus.
+	s.messages.Add(int64(stored))
 }
 
 // countMissing returns how many queues and partitions the push would create.
@@ -114,8 +116,8 @@ func (s *server) proposePush(
 			return result, err
 		}
 		// IDs that have just left the deduplication window cost as much to look up as duplicates,
-		// but cannot be omitted. If they use up most of the limit, another attempt would make too
-		// little progress.
+		// but cannot be omitted. If such IDs use up most of a command's lookups (dedup.MaxEntries),
+		// another attempt would make too little progress.
 		if p.omitDuplicates(ids, result) < dedup.MaxEntries/2 {
 			return nil, errTooManyRepeats()
 		}
@@ -161,7 +163,8 @@ func (p *pushRequest) isOmitted(item int) bool {
 // is called again. The retry first waits until this node has applied another entry, because the
 // node may not know the new settings yet.
 //
-// ctx may outlast the request, but nothing is proposed again once the request has ended.
+// request is the context of the HTTP request. ctx may outlast it, but there is no retry once the
+// request has ended.
 func (s *server) retryStale(ctx, request context.Context, attempt func(context.Context) (stale bool, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
 	defer cancel()
@@ -181,8 +184,8 @@ func (s *server) retryStale(ctx, request context.Context, attempt func(context.C
 }
 
 // submitPush proposes a command from a pooled buffer and then releases the buffer. If the buffer is
-// too large for the pool, submitPush keeps no reference. Storing and applying such a push is slow,
-// and the buffer can then be garbage-collected as soon as the raft log has its own copy.
+// too large for the pool, submitPush keeps no reference. The buffer can then be garbage-collected
+// as soon as the raft log has its own copy, long before such a large push is stored and applied.
 func (s *server) submitPush(ctx context.Context, cmd []byte) (*state.PushResult, error) {
 	if cap(cmd) <= maxPooledBuffer {
 		defer s.buffers.put(cmd)
@@ -223,7 +226,7 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 	}
 	cmd.Key = uint64(enc.key.Fingerprint())
 	groupSizes := enc.blockSizes(p)
-	sizes := groupSizes[:0] // of the appends
+	sizes := groupSizes[:0] // sizes of the appends, which omit the empty groups
 	for i := range p.groups {
 		g := &p.groups[i]
 		if g.count == 0 {
@@ -265,8 +268,8 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 		blocks[g.position] = segment.AppendMessage(blocks[g.position], m)
 	}
 	for i, a := range cmd.Appends {
-		// A block that outgrew its space was reallocated, and out may hold bytes of another push in
-		// its place.
+		// Each block is a slice of out. A block that outgrew its space was reallocated, so its
+		// place in out may still hold the bytes of an earlier push.
 		if len(blocks[i]) != sizes[i] {
 			return nil, fmt.Errorf("push: partition %q has %d bytes of records, %d were expected",
 				a.Partition, len(blocks[i]), sizes[i])
@@ -277,8 +280,10 @@ func (s *server) pushCommand(p *pushRequest, ids idBatch) ([]byte, error) {
 
 // Limits on the work of one push, during which all other writes wait.
 const (
-	maxPushCursors = 100_000   // cursors to update; each costs as much as three records
-	maxPushLookups = 2_500_000 // transaction IDs times buckets: the largest push, with a window of a day
+	maxPushCursors = 100_000 // consumer cursors to update; each costs as much as three records
+	// maxPushLookups limits the transaction IDs of a push times queueCost.buckets. It allows the
+	// largest push to a queue whose deduplication window is one day.
+	maxPushLookups = 2_500_000
 )
 
 // queueCost has the factors that multiply the work of a push to a queue.
@@ -411,12 +416,14 @@ func (p *pushRequest) appendItemResult(
 	return append(appendInt(b, offset), '}')
 }
 
-// appendTransactionID appends the transaction id of an item with this message id, as a string.
+// appendTransactionID appends the transaction id of an item as a JSON string. An item without a
+// transaction id gets its message id instead.
 func (p *pushRequest) appendTransactionID(b []byte, it *pushItem, id [16]byte) []byte {
 	switch {
 	case it.tx.size == 0:
 		return append(appendUUID(append(b, '"'), id), '"')
-	case int(it.tx.offset) < len(p.body): // still as in the request, without escapes, so nothing needs to be escaped
+	case int(it.tx.offset) < len(p.body):
+		// The id points into the request body, so it had no escapes there and needs none here.
 		return append(append(append(b, '"'), p.bytes(it.tx)...), '"')
 	}
 	return jsontext.AppendQuoted(b, p.bytes(it.tx))

@@ -15,7 +15,7 @@ import (
 // Limits of names and ids, in bytes.
 const (
 	MaxTransactionID = 65_535
-	maxNameBytes     = 447 // tenant + queue + the longer of partition and group
+	maxNameBytes     = 447 // for tenant, queue and partition together; likewise for tenant, queue and group
 )
 
 // maxPushRecords limits the records of a push, because all other writes wait while a push is
@@ -33,19 +33,20 @@ type pushItem struct {
 	group   uint32 // index into pushRequest.groups
 }
 
-// span is a range of bytes, see pushRequest.bytes. 32 bits are enough, because a body is far
-// smaller than 4 GiB.
+// span is a range of bytes in pushRequest.body or pushRequest.extra (see pushRequest.bytes). 32
+// bits are enough, because a body is far smaller than 4 GiB.
 type span struct{ offset, size uint32 }
 
 func spanOf(v jsontext.Value) span { return span{offset: uint32(v.Offset), size: uint32(len(v.Text))} }
 
-// pushGroup holds the totals of all records for one (queue, partition).
+// pushGroup holds the totals of the records that go to one partition of one queue. It is not a
+// consumer group.
 type pushGroup struct {
 	queue     int // index into pushRequest.queues
 	partition string
 	flags     uint32
 	count     int
-	size      int // length of its record block, in bytes
+	size      int // bytes of the encoded records
 	position  int // index of its append in the command; set by pushCommand unless count is 0
 }
 
@@ -55,10 +56,11 @@ type pushRequest struct {
 	producer []byte // the caller's subject; set before parse, because it is part of every record
 
 	queues []string    // in order of first appearance
-	groups []pushGroup // likewise
+	groups []pushGroup // in order of first appearance
 	items  []pushItem
 	// omitted has the items, by index, that an earlier command found to be duplicates. These items
-	// no longer count in their groups. The map is nil except after a state.PushResult.Unfinished.
+	// no longer count in their groups. The map is nil unless a command has returned
+	// state.PushResult.Unfinished.
 	omitted map[int]state.Duplicate
 
 	body []byte
@@ -104,8 +106,8 @@ func (p *pushRequest) storeExtra(b []byte) span {
 	return span{offset: uint32(len(p.body) + len(p.extra) - len(b)), size: uint32(len(b))}
 }
 
-// parse validates and splits the body of a push in one pass. The request must be new or cleared.
-// Every error is an *Error.
+// parse validates and splits the body of a push in one pass. p must be new or reset. Every error is
+// an *Error.
 func (p *pushRequest) parse(body []byte) error {
 	p.body = body
 	p.items = slices.Grow(p.items, min(len(body)/estimatedItemSize+1, maxPushRecords))
@@ -250,7 +252,7 @@ func (p *pushRequest) parseItem(c *jsontext.Cursor) error {
 }
 
 // parseNames decodes the queue and the partition of an item that starts at this byte of the body.
-// same means that both names are the same as in the previous item, and were not decoded.
+// If both names equal those of the previous item, they are not decoded and same is true.
 func (p *pushRequest) parseNames(f *itemFields, start int) (queue, partition []byte, same bool, err error) {
 	if len(p.items) > 0 && bytes.Equal(f.queue.Text, p.queueText) && bytes.Equal(f.partition.Text, p.partitionText) {
 		return nil, nil, true, nil
@@ -347,8 +349,8 @@ func parseTraceID(v jsontext.Value) (id [16]byte, ok bool) {
 	return parseUUID(v.Text[1 : len(v.Text)-1])
 }
 
-// CheckNames enforces the limit on the combined length of the names. The error names the longer
-// name.
+// CheckNames enforces the limit on the combined length of the names. The error blames the longer of
+// the two names.
 func CheckNames(queue, partition string) error {
 	tenant := len(record.DefaultTenant)
 	if tenant+len(queue)+len(partition) <= maxNameBytes {

@@ -70,9 +70,9 @@ func TestRecordSizeMatchesEncoding(t *testing.T) {
 	}
 }
 
-// FuzzPushParse checks that an accepted body is JSON and UTF-8 by the standard library, its
-// payloads are valid slices of the body, and the groups add up. A rejected one gets a 4xx and a
-// position in the body.
+// FuzzPushParse checks that the standard library agrees that an accepted body is JSON and UTF-8.
+// The payloads must be valid slices of the body, and the totals of each pushGroup must match its
+// items. A rejected body gets a 4xx, and any position in the error lies within the body.
 func FuzzPushParse(f *testing.F) {
 	for _, s := range []string{
 		`{"items":[]}`, `{"items":[{"queue":"q","payload":{"total":42.00}}]}`,
@@ -149,8 +149,8 @@ func checkAccepted(t *testing.T, body []byte, p *pushRequest) {
 }
 
 // TestParsePushMemoryIsBounded checks that parsing a push of the smallest records takes little more
-// memory than its body (twice that with the race detector, where slices.Grow makes two lists). It
-// once took 18 times as much.
+// memory than its body. The limit allows twice as much, because slices.Grow allocates twice with
+// the race detector. Parsing once took 18 times the size of the body.
 func TestParsePushMemoryIsBounded(t *testing.T) {
 	items := strings.Repeat(`{"queue":"q","payload":1},`, maxPushRecords)
 	body := []byte(`{"items":[` + strings.TrimSuffix(items, ",") + `]}`)

@@ -17,7 +17,7 @@ import (
 )
 
 // TestReusedPushRequestIsClean checks that a reused request retains nothing of the previous push,
-// whether that was accepted or rejected halfway.
+// whether that push was accepted or rejected halfway.
 func TestReusedPushRequestIsClean(t *testing.T) {
 	bodies := []string{
 		`{"items":[{"queue":"a","partition":"p","payload":1,"transactionId":"t1",` +
@@ -31,7 +31,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 		`{"items":[{"queue":"a","partition":"z","payload":1},{"queue":"a","partition":"y","payload":1}]}`,
 		`{"items":[` + strings.TrimSuffix(strings.Repeat(`{"queue":"c","partition":"p","payload":"x"},`, 300),
 			",") + `]}`,
-		`{"items":[{"payload":5}]}`, // no queue, though the item before had one
+		`{"items":[{"payload":5}]}`, // must not inherit the queue of the previous push
 		`{"items":[{"queue":"c","payload":5},{"queue":"c","partition":null,"payload":5},` +
 			`{"queue":"c","partition":"Default","payload":5}]}`,
 	}
@@ -39,7 +39,7 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 		for j, second := range bodies {
 			want, werr := parsePush([]byte(second))
 			got := &pushRequest{byQueue: make(map[string]int), byGroup: make(map[groupKey]int)}
-			_ = got.parse([]byte(first)) // some of them are rejected
+			_ = got.parse([]byte(first)) // some bodies are invalid on purpose
 			if !got.reset() {
 				t.Fatalf("body %d is not kept", i)
 			}
@@ -60,7 +60,8 @@ func TestReusedPushRequestIsClean(t *testing.T) {
 }
 
 // TestRepeatedNamesShareGroup checks the shortcut for items that name their queue and partition in
-// the same bytes as the item before: they get the same group, and no others do.
+// the same bytes as the previous item. Items must share a pushGroup if and only if they go to the
+// same partition.
 func TestRepeatedNamesShareGroup(t *testing.T) {
 	names := []string{
 		`"queue":"a"`, `"queue":"a","partition":null`, `"queue":"a","partition":"Default"`,
@@ -169,8 +170,8 @@ func TestConcurrentPushesDoNotShareBuffers(t *testing.T) {
 	}
 }
 
-// copyingBroker is a broker that drops a command once it has its copy, as a real one does, and
-// checks whether anybody else still holds it.
+// copyingBroker copies a command and drops the original, as a real broker does. It records in held
+// whether anybody else still refers to the original.
 type copyingBroker struct {
 	*fakeBroker
 	held bool

@@ -26,7 +26,7 @@ type pushResult struct {
 	Offset        int64
 }
 
-// A push that exceeds the limit of an entry is rejected as a whole.
+// A push that exceeds the size limit of a raft entry is rejected as a whole.
 func TestPushEncodedLimit(t *testing.T) {
 	f := newFixture(t, func(o *Options) { o.MaxBody = command.MaxEntry })
 	wrapper := len(pushBody([]byte(`""`)))
@@ -39,8 +39,8 @@ func TestPushEncodedLimit(t *testing.T) {
 		string(pushBody([]byte(`"`+strings.Repeat("x", command.MaxEntry-wrapper-200)+`"`))))
 }
 
-// A push may have the maximum number of partitions, and more items than fit one write of the
-// response.
+// A push may have the maximum number of partitions, even though its response then takes several
+// writes.
 func TestPushLarge(t *testing.T) {
 	f, n := newFixture(t, nil), rounds.Of(maxPushRecords, 10_000)
 	resp := f.expect(t, http.StatusCreated, "POST", "/api/v1/push", manyPartitions(n))
@@ -59,7 +59,8 @@ func TestPushLarge(t *testing.T) {
 	}
 }
 
-// A stale push has stored nothing, so it is prepared again, with the same ids.
+// A push is stale if the queue's settings changed after the push was prepared. It has then stored
+// nothing, and is prepared again with the same ids.
 func TestStalePushIsRetried(t *testing.T) {
 	f := newFixture(t, nil)
 	f.stale = 2
@@ -69,7 +70,7 @@ func TestStalePushIsRetried(t *testing.T) {
 	}
 }
 
-// After a stale response, the push waits until this node has applied something new. It does not
+// After a stale result, the push waits until this node has applied something new. It does not
 // repeat the command in a loop, and the wait ends with the request.
 func TestPushStaleWaits(t *testing.T) {
 	f := newFixture(t, nil)
@@ -123,7 +124,7 @@ func TestPushLimits(t *testing.T) {
 	}
 }
 
-// Concurrent pushes keep offsets without gaps and ids unique.
+// Concurrent pushes get unique ids, and offsets without gaps.
 func TestPushConcurrent(t *testing.T) {
 	f := newFixture(t, nil)
 	const clients, rounds = 8, 20

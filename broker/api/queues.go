@@ -15,7 +15,7 @@ import (
 )
 
 // handleListQueues serves GET /api/v1/resources/queues: all queues in creation order. With
-// ?stats=lanes only partitions are counted.
+// ?stats=lanes, the response counts only partitions, not messages.
 func (s *server) handleListQueues(w http.ResponseWriter, r *http.Request, _ []string) error {
 	summaryOnly := r.URL.Query().Get("stats") == "lanes"
 	type listedQueue struct {
@@ -164,7 +164,9 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 	clusterID, _ := s.opts.Broker.State().ClusterID()
 	var sum lag
 	var page []partitionProgress
-	writePage := func() error { // the oldest message of each partition takes a lookup
+	// Finding the oldest message of a partition takes a lookup, so the partitions are written in
+	// pages.
+	writePage := func() error {
 		infos := make([]PartitionInfo, len(page))
 		err := s.lookUpAll(r.Context(), len(page), func(i int) (err error) {
 			if infos[i], err = newPartitionInfo(clusterID, page[i].partition, page[i].progress, q.view); err != nil {
@@ -224,7 +226,9 @@ func newPartitionInfo(
 		if err != nil {
 			return PartitionInfo{}, err
 		}
-		info.OldestMessage = &newest // if the record was pushed after the view was taken
+		// The view misses a record that was pushed after the view was taken. Use the newest
+		// timestamp in that case.
+		info.OldestMessage = &newest
 		if ok {
 			info.OldestMessage = new(h.TS.ISO())
 		}
@@ -237,7 +241,8 @@ func newPartitionInfo(
 // and the public clients give up after 30 s.
 const deleteWait = 20 * time.Second
 
-// lossWait is how much longer a delete may take because it waits for the number of lost records.
+// lossWait is the extra time, beyond deleteWait, that a delete may wait for the count of the
+// records that were not mirrored.
 const lossWait = 5 * time.Second
 
 // handleDeleteQueue serves DELETE /api/v1/resources/queues/:queue. Deleting a missing queue is not

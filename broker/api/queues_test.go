@@ -10,11 +10,11 @@ import (
 )
 
 // TestRetentionAdvancesLogStart checks that removed records are below logStart in every response,
-// and that a reader that asks for one learns where to continue.
+// and that a reader who asks for a removed record learns where to continue.
 func TestRetentionAdvancesLogStart(t *testing.T) {
 	f := newFixture(t, nil)
 	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":4}}`)
-	for range 8 { // a second each
+	for range 8 { // each push advances the clock by one second
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push",
 			`{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}`)
 	}
@@ -39,7 +39,7 @@ func TestRetentionAdvancesLogStart(t *testing.T) {
 }
 
 // TestSegmentCountExcludesRemovedSegments checks that queues report the number of segments that
-// exist, not of those that ever existed.
+// exist, without the segments that were removed.
 func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 	f := newFixture(t, nil)
 	f.expect(t, http.StatusOK, "POST", "/api/v1/configure", `{"queue":"q","options":{"maxWaitTimeSeconds":1}}`)
@@ -56,13 +56,15 @@ func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 	for range 3 {
 		f.expect(t, http.StatusCreated, "POST", "/api/v1/push", `{"items":[{"queue":"q","payload":1}]}`)
 		check("1")
-		for range 2 { // a second each; the second one removes all
+		// Each command advances the clock by one second, so the last command removes all records.
+		for range 2 {
 			if _, err := f.Propose(t.Context(), command.KindRetain,
 				command.Retain{MaxAppends: 100, Queues: []record.QueueID{1}}.Append(nil)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		if err := f.st.Flush(); err != nil { // a segment that recovery would read is not reclaimed
+		// Flush first, because Reclaim keeps any segment that recovery would still read.
+		if err := f.st.Flush(); err != nil {
 			t.Fatal(err)
 		}
 		removed, err := f.st.Reclaim()
@@ -77,7 +79,7 @@ func TestSegmentCountExcludesRemovedSegments(t *testing.T) {
 }
 
 // TestDeletedQueueIsRecreatedEmpty checks that a deleted queue is gone at once. A push creates a
-// new one with another id, whose offsets start at 0.
+// new queue with another id, whose offsets start at 0.
 func TestDeletedQueueIsRecreatedEmpty(t *testing.T) {
 	f := newFixture(t, nil)
 	const push = `{"items":[{"queue":"a/b","payload":1,"transactionId":"t"}]}`

@@ -18,16 +18,16 @@ const abandonedHold = 5 * time.Second
 type quotaUse struct {
 	tenant *quota.Tenant
 	limits quota.Limits
-	// freeBytes is the size up to which the body does not count. Small acks and fetches are free,
-	// because otherwise consumer leases would expire while the tenant is throttled after a large
-	// push.
+	// freeBytes is the size up to which the body does not count against the bytes per second. Small
+	// acks and fetches are free. Otherwise consumer leases would expire while the tenant is
+	// throttled after a large push.
 	freeBytes int64
 
 	declaredBytes int64 // Content-Length, or -1
-	bodyBytes     int64 // read so far; the larger of the sizes before and after decompression
+	bodyBytes     int64 // bytes read so far, before or after decompression, whichever is more
 	bodyRead      bool  // the body was read completely
 
-	reserved int64 // bytes of the storage quota
+	reserved int64 // bytes reserved in the storage quota
 }
 
 // quotaOf returns what a request uses of its tenant's quotas, or nil.
@@ -68,8 +68,9 @@ func (u *quotaUse) noteBody(n int) {
 	}
 }
 
-// admitBody counts the complete body against the bytes per second, and enlarges a reservation that
-// was made before. Only now is the size of a compressed or chunked body known.
+// admitBody counts the complete body against the bytes per second, and enlarges the request's
+// storage reservation, if there is one. The size of a compressed or chunked body is not known
+// earlier.
 func (u *quotaUse) admitBody(ctx context.Context) error {
 	if u == nil {
 		return nil
@@ -105,8 +106,8 @@ func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	return nil
 }
 
-// finish ends the reservations, and charges the bytes of a body that broke off or was too large
-// after decompression.
+// finish releases the storage reservation. If the body broke off or was too large after
+// decompression, finish also counts its bytes against the bytes per second.
 func (u *quotaUse) finish(ctx context.Context) {
 	if u == nil {
 		return

@@ -13,8 +13,8 @@ const recheckInterval = time.Second
 var errLapsed = errors.New("the credentials are no longer valid")
 
 // recheck authorizes a request again. A long poll can wait for a minute, and a body can take longer
-// to arrive. Meanwhile a token may expire, a key be revoked or a tenant be suspended. recheck then
-// fails, and ServeHTTP sends the response that a new request would get.
+// to arrive. Meanwhile a token may expire, a key may be revoked, or a tenant may be suspended.
+// recheck then fails, and ServeHTTP sends the response that a new request would get.
 func (s *server) recheck(r *http.Request) error {
 	c := callerOf(r.Context())
 	if c.checked.IsZero() {

@@ -20,8 +20,8 @@ const (
 	waitingFetch  = `{"entries":[{"queue":"q","offset":0}],"maxWaitMs":30000,"minBytes":1}`
 )
 
-// newExpiringFixture has an empty queue q. The token "short" is valid for tokenLifetime, and any
-// other for ever.
+// newExpiringFixture returns a fixture with an empty queue q. The token "short" is valid for
+// tokenLifetime. Any other token never expires.
 func newExpiringFixture(t *testing.T) *fixture {
 	expires := time.Now().Add(tokenLifetime)
 	f := newFixture(t, func(o *Options) {

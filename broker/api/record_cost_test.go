@@ -98,7 +98,8 @@ func TestGetPrefixPagesOverDeletedKeys(t *testing.T) {
 		ops = append(ops, getPrefix("k"))
 	}
 	pages := batch(ops...)[1:]
-	// A deleted key takes one step, and another while pebble still has its value.
+	// A scan may take only a limited number of steps. A deleted key costs one step, or two while
+	// pebble still has its old value. So the first page ends between k25000 and k50000.
 	if p := pages[0]; !p.Truncated || len(p.Rows) > 0 || p.NextAfter < "k25000" || p.NextAfter > "k50000" {
 		t.Fatalf("first page: %+v", p)
 	}

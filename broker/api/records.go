@@ -19,7 +19,8 @@ type recordRange struct {
 	from, end int64 // end is exclusive
 }
 
-// maxReadBytes limits the frames that readRange lists before it reads them.
+// maxReadBytes is about how many bytes of appends readRange reads at once. An append is the records
+// that one push wrote to one partition.
 const maxReadBytes = 1 << 20
 
 // visitFunc gets one record as it is stored, with the header of its append. m is valid until the
@@ -84,8 +85,9 @@ func (s *server) readAppends(r *http.Request, view segment.View, appends []recor
 	return view.Read(r.Context(), appends, visit)
 }
 
-// appendsMemory returns the memory in bytes that reading some appends takes, if their frames have
-// at least total bytes. An encrypted payload is decrypted as a whole.
+// appendsMemory returns the memory in bytes that reading some appends takes. If the appends have
+// fewer than total bytes, the estimate is for total bytes. It includes room to decrypt the largest
+// encrypted append.
 func appendsMemory(appends []record.Header, total int) int {
 	var sum, largest, encrypted int
 	for _, h := range appends {
@@ -98,7 +100,7 @@ func appendsMemory(appends []record.Header, total int) int {
 	return segment.ReadBufferSize(max(sum, total), largest) + encrypted + len(appends)*appendMemory
 }
 
-// plainPayload returns a stored payload as its producer sent it, given the flags of its frame. The
+// plainPayload returns a stored payload as its producer sent it, given the flags of its append. The
 // result is valid until scratch is used again.
 func (s *server) plainPayload(
 	queue *state.QueueConfig, flags uint32, stored []byte, scratch *encryption.Scratch,
@@ -122,7 +124,8 @@ func wrongKey(queue *state.QueueConfig) error {
 		queue.Name, queue.Key))
 }
 
-// writeWithPayload writes a struct with a payload as additional members, unchanged.
+// writeWithPayload writes the struct v as a JSON object, and adds one member for each of the names.
+// The value of each added member is the unchanged payload.
 func (s *stream) writeWithPayload(v any, payload []byte, names ...string) (err error) {
 	if s.buf, err = appendJSON(s.buf, v); err != nil {
 		return err

@@ -34,8 +34,9 @@ func itemWithID(queue int, id string) string {
 	return fmt.Sprintf(`{"queue":"q%d","transactionId":%q,"payload":1}`, queue, id)
 }
 
-// spreadIDs returns a fixture in which more than dedup.MaxEntries index entries hold one ID each:
-// one per queue and hour. Real queues need millions of IDs for that many entries.
+// spreadIDs returns a fixture whose deduplication index has more than dedup.MaxEntries entries. It
+// pushes one transaction ID per queue and hour, and each ID gets its own entry. A real queue needs
+// millions of IDs for that many entries.
 func spreadIDs(t *testing.T, version int) (f *fixture, items []string, results []pushedItem) {
 	const queues = 512
 	f = newFixture(t, nil)
@@ -80,7 +81,8 @@ func TestRepeatedPushIsLookedUpInSeveralCommands(t *testing.T) {
 			}
 		}
 
-		// These end exactly at the limit, so nothing is left for a second command.
+		// These items use exactly the limit of one command, so nothing is left for a second
+		// command.
 		for i, got := range f.pushItems(t, items[:dedup.MaxEntries]) {
 			if got != again[i] {
 				t.Fatalf("version %d: item %d is %+v, want %+v", version, i, got, again[i])
@@ -107,7 +109,8 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 		f.expect(t, http.StatusOK, "POST", "/api/v1/configure",
 			fmt.Sprintf(`{"queue":"q%d","options":{"dedupWindowSeconds":7200}}`, q))
 	}
-	// pushRound pushes new IDs to some queues, and returns a few items of each queue to repeat.
+	// pushRound pushes new IDs to some queues, and returns the first few items of each queue, for
+	// the test to push again.
 	pushRound := func(name string, queues, ids, repeated int) (repeats []string) {
 		var items []string
 		for q := range queues {
@@ -119,7 +122,8 @@ func TestTooManyIDsThatHaveJustLeftTheWindowAreRejected(t *testing.T) {
 		f.pushItems(t, items)
 		return repeats
 	}
-	// Each round of the first hour goes to a new level of the index: more than 2,048 entries in all.
+	// Each round of the first hour goes to a new level of the deduplication index. Together, these
+	// rounds fill more than 2,048 index entries.
 	f.clock += oneHour - f.clock%oneHour
 	expired := slices.Concat(pushRound("a", maxPushQueues, 1, 1), pushRound("b", maxPushQueues, 64, 1),
 		pushRound("c", 1, 17_000, 100))

@@ -24,7 +24,7 @@ const (
 type reportBuilder struct {
 	now     func() time.Time
 	running singleflight.Group
-	pauses  sync.Map // key of a report to a channel that is closed when its pause ends
+	pauses  sync.Map // maps the key of a report to a channel that is closed when its pause ends
 }
 
 // get returns the report with this key. The caller must not modify the text.

@@ -60,7 +60,8 @@ func TestSlowStatusesDelayNoOtherTenant(t *testing.T) {
 		})
 		var clients sync.WaitGroup
 		defer clients.Wait()
-		for i := range 2 * runtime.GOMAXPROCS(0) { // more than the node has turns
+		// Start more slow requests than the number of long reads that the node runs at once.
+		for i := range 2 * runtime.GOMAXPROCS(0) {
 			slow := &Principal{Tenant: uuid.UUID{0: 1, 15: byte(i)}.String(), Levels: []Access{AccessReadOnly}}
 			clients.Go(func() { f.send(slow, "GET", "/status", "") })
 		}

@@ -12,13 +12,14 @@ import (
 // of the wire contract. Timestamps have the form "2026-10-02T10:00:00.123456Z".
 
 // Text is a string with arbitrary content, such as a queue name. It is encoded with the same bytes
-// as in push and fetch responses, whereas encoding/json would escape U+2028 and U+2029.
+// as in push and fetch responses. A plain string would differ, because encoding/json escapes U+2028
+// and U+2029.
 type Text string
 
 // MarshalJSON implements json.Marshaler.
 func (t Text) MarshalJSON() ([]byte, error) { return jsontext.AppendQuoted(nil, string(t)), nil }
 
-// RawJSON is valid JSON text. nil is null.
+// RawJSON is valid JSON text. A nil value is encoded as null.
 type RawJSON = json.RawMessage
 
 // Decimal is a number that is encoded with exactly three decimal places.
@@ -145,15 +146,15 @@ type QueueInfo struct {
 	CreatedAt     string        `json:"createdAt"`
 }
 
-// SegmentCounts is the number of segments of a queue and of the messages in them.
+// SegmentCounts has the number of a queue's segment files, and the number of messages in them.
 type SegmentCounts struct {
 	Segments int64 `json:"segments"`
 	Messages int64 `json:"messages"`
 }
 
-// MessageCounts counts messages by their state for the group that is furthest behind. Without a
-// group, all are pending. DeadLetter counts the dead letters of all groups. A dead letter's message
-// also counts as completed.
+// MessageCounts counts messages by their state, as seen by the consumer group that is furthest
+// behind. If the queue has no group, all messages are pending. DeadLetter counts the dead letters
+// of all groups. A dead letter's message also counts as completed.
 type MessageCounts struct {
 	Total      int64 `json:"total"`
 	Pending    int64 `json:"pending"`
@@ -191,7 +192,7 @@ type QueueDetailResponse struct {
 	RetainedBytes *int64          `json:"retainedBytes"` // not tracked
 	DiskBytes     int64           `json:"diskBytes"`     // approximate, on the node that responded
 
-	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if there is none
+	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if no group is behind
 	// Warnings describe the options that do not do what they say.
 	Warnings []Text `json:"warnings,omitempty"`
 }
@@ -210,7 +211,7 @@ type PartitionInfo struct {
 	RetainedBytes *int64       `json:"retainedBytes"` // not tracked
 }
 
-// MessageStats is MessageCounts with the additional field that the queue detail has on the wire.
+// MessageStats is MessageCounts plus the field "failed", which only the details of a queue have.
 type MessageStats struct {
 	Total      int64  `json:"total"`
 	Pending    int64  `json:"pending"`
@@ -239,7 +240,7 @@ type DeleteQueueResponse struct {
 	Pending []SinkRecords `json:"pending,omitempty"`
 }
 
-// SinkRecords is a number of records that concerns one sink.
+// SinkRecords is a count of records for one sink.
 type SinkRecords struct {
 	Sink    string `json:"sink"`
 	Records int64  `json:"records"`
@@ -258,7 +259,7 @@ type MembershipErrorResponse struct {
 	Error Text   `json:"error"`
 }
 
-// ErrorResponse is the error body of most routes. Some omit the code; see Routes.
+// ErrorResponse is the error body of most routes. Some routes omit the code.
 type ErrorResponse struct {
 	Error Text `json:"error"`
 	Code  Code `json:"code,omitempty"`

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// Typed and hand-written responses encode a name with the same bytes, even if it contains
-// characters that encoding/json escapes, or the key of a streamed list.
+// Typed and hand-written responses encode a name with the same bytes. The name here contains
+// characters that encoding/json escapes, and the text that listStream searches for.
 func TestNamesAreEncodedConsistently(t *testing.T) {
 	const name = "<a>&\u2028" + `"partitions":null`
 	quoted := `"` + strings.ReplaceAll(name, `"`, `\"`) + `"`

@@ -64,7 +64,8 @@ func (s *server) handleDropDays(w http.ResponseWriter, r *http.Request, _ []stri
 }
 
 // readSinkRequest decodes the body into req, and returns the UUID of the tenant that the request
-// names. tenant points to a field of req.
+// names. tenant points to the field of req that names the tenant. An empty name means the default
+// tenant.
 func (s *server) readSinkRequest(w http.ResponseWriter, r *http.Request, req any, tenant *string) (string, error) {
 	body, err := s.readBody(w, r)
 	if err != nil {

@@ -131,8 +131,9 @@ const (
 const membershipPath = "/api/v1/system/raft/membership"
 
 // needsState reports whether a route reads or changes the replicated state. Such routes return 503
-// until the node has replayed its log after startup. The membership routes work before that, or no
-// node could ever be added. So does the console, which has to explain why a node is not ready.
+// until the node has replayed its log after startup. The membership routes work earlier, because
+// otherwise no node could ever be added. The console works earlier too, because it has to explain
+// why a node is not ready.
 func (r *Route) needsState() bool {
 	return (strings.HasPrefix(r.Pattern, "/api/") && !strings.HasPrefix(r.Pattern, membershipPath) && !r.isConsole()) ||
 		strings.HasPrefix(r.Pattern, namespacesPath)
@@ -154,8 +155,9 @@ type compiledRoute struct {
 	Route
 	segments []string
 
-	// latency is the route's series of server.latency. The first request creates the series, so a
-	// scrape has no buckets of unused routes, and later requests need not hash the labels.
+	// latency is the route's series of server.latency. The first request creates the series, so
+	// that unused routes do not appear in a scrape. The series is kept here so that later requests
+	// need not hash the labels.
 	latency     prometheus.Observer
 	latencyOnce sync.Once
 }

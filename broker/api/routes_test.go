@@ -11,7 +11,7 @@ func TestFindRoute(t *testing.T) {
 	routes := compileRoutes(Routes())
 	for _, c := range []struct {
 		method, path string
-		pattern      string   // of the matching route; "" = none
+		pattern      string   // pattern of the matching route; empty if none matches
 		params       []string // decoded
 		allow        string
 	}{

@@ -8,15 +8,17 @@ import (
 )
 
 const (
-	// freeLookups is how many lookups a request may make without waiting for a turn, so that
-	// ordinary fetches and acks do not queue behind long reads (state.State.InTurn).
+	// freeLookups is how many lookups a request may make without waiting for a turn. Long reads run
+	// in pages, and each page waits for its tenant's turn (state.State.InTurn). Ordinary fetches
+	// and acks must not queue behind these pages.
 	freeLookups = 16
-	// lookupsPerTurn is the size of a page. A lookup in a sealed segment takes some 10 µs.
+	// lookupsPerTurn is the number of lookups in a page. A lookup in a sealed segment file takes
+	// about 10 µs.
 	lookupsPerTurn = 64
 )
 
-// lookUpAll calls lookUp for 0 to n-1. More than freeLookups run in pages, each of which waits for
-// the caller's turn. lookUp must not write to the client or reserve memory.
+// lookUpAll calls lookUp for 0 to n-1. If n exceeds freeLookups, the calls run in pages, and each
+// page waits for the caller's turn. lookUp must not write to the client or reserve memory.
 func (s *server) lookUpAll(ctx context.Context, n int, lookUp func(i int) error) error {
 	for from := 0; from < n; from += lookupsPerTurn {
 		err := s.inTurnIf(ctx, n > freeLookups, func() error {

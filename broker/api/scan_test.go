@@ -39,8 +39,9 @@ func (f *fixture) addGroups(t testing.TB, tenant, queue string, n int) {
 	}
 }
 
-// While other reads of a tenant use its turns, each of its long reads must wait, without blocking
-// pushes or small reads, and must end when its client leaves.
+// Long reads take turns (state.State.InTurn). Here other reads occupy all turns of the tenant, so
+// each long read must wait. A waiting read must not block pushes or small reads, and must end when
+// its client leaves.
 func TestLongReadsWaitForTurnsAndEndWithTheirClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, nil)

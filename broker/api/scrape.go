@@ -50,8 +50,8 @@ func (sc *scraper) scrape(anonymous bool) ([]byte, error) {
 	})
 }
 
-// gather returns the families of one scrape. If a collector fails, only its own series are missing,
-// because operators need the other metrics most when something is broken.
+// gather returns the metric families of one scrape. If a collector fails, only its own series are
+// missing, because operators need the other metrics most when something is broken.
 func (sc *scraper) gather(anonymous bool) []*dto.MetricFamily {
 	var groups []*dto.MetricFamily
 	complete := false
@@ -90,9 +90,9 @@ func hasName(series *dto.Metric) bool {
 	})
 }
 
-// isAnonymous reports whether a request for a read-only route was only admitted because its path
-// needs no token. The response shows whether a token is valid, so an invalid one is a failed
-// authentication as on any other path.
+// isAnonymous reports whether a request for a read-only route was admitted only because its path
+// needs no token. The response reveals whether a token is valid, so the route could be used to
+// guess tokens. An invalid token therefore counts as a failed authentication, as on any other path.
 func (sec *Security) isAnonymous(w http.ResponseWriter, r *http.Request) bool {
 	inProcess := r.Context().Value(principalKey{}) != nil
 	if sec.Verify == nil || inProcess || !slices.Contains(sec.SkipPaths, rawPath(r.URL)) {

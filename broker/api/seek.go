@@ -12,8 +12,8 @@ import (
 	"queen/stages/record"
 )
 
-// MaxClockSkew is how far a client's clock may be ahead of the log clock. A time that is further
-// ahead is in the future.
+// MaxClockSkew is how far a client's clock may be ahead of the log clock. A seek to a time that is
+// further ahead is rejected.
 const MaxClockSkew = time.Minute
 
 // SeekRequest is the body of the routes that move a group. It has either Timestamp or ToEnd.
@@ -23,23 +23,23 @@ type SeekRequest struct {
 	DryRun    bool    `json:"dryRun,omitempty"`
 }
 
-// SeekResponse is the body of the routes that move a group. A dry run has the numbers of a real
-// seek.
+// SeekResponse is the body of the routes that move a group. A dry run reports the numbers that a
+// real seek would report.
 type SeekResponse struct {
 	Success           bool    `json:"success"`
 	ConsumerGroup     Text    `json:"consumerGroup"`
-	QueueName         *Text   `json:"queueName"` // null: all queues
+	QueueName         *Text   `json:"queueName"` // null if the seek is for all queues
 	Queues            []Text  `json:"queues"`
-	NewTimestamp      *string `json:"newTimestamp"` // null: the end
-	RowsUpdated       int     `json:"rowsUpdated"`  // queues
+	NewTimestamp      *string `json:"newTimestamp"` // null for a seek to the end
+	RowsUpdated       int     `json:"rowsUpdated"`  // number of queues
 	PartitionsUpdated int     `json:"partitionsUpdated"`
 	Updated           bool    `json:"updated"`  // false for a dry run
 	Skipped           int64   `json:"skipped"`  // messages that the group moves forward over, and never gets
 	Repeated          int64   `json:"repeated"` // messages that the group moves back over, and gets again
 }
 
-// handleSeek serves the routes that move a group to a time or to the end: in all its queues
-// (subscription), in one queue, or in one partition.
+// handleSeek serves the routes that move a group to a time or to the end. The group moves in all
+// its queues (the route /subscription), in one queue, or in one partition.
 func (s *server) handleSeek(w http.ResponseWriter, r *http.Request, params []string) error {
 	if r.URL.RawQuery != "" { // ?dryRun=true must not become a real seek
 		return badRequestf("this route takes no query parameters: put everything in the body")
@@ -153,8 +153,8 @@ func (req SeekRequest) target(now record.Micros) (record.Micros, error) {
 	return min(max(to, 0), now+1), nil
 }
 
-// textOf returns the request's timestamp as the client wrote it, if that is a string for the time
-// to. Otherwise textOf returns "".
+// textOf returns the request's timestamp as the client wrote it, if the client sent a string and
+// that string denotes the given time. Otherwise textOf returns "".
 func (req SeekRequest) textOf(to record.Micros) string {
 	timestamp := jsontext.Value{Text: req.Timestamp}
 	text, err := parseString(timestamp, "timestamp")
@@ -165,8 +165,8 @@ func (req SeekRequest) textOf(to record.Micros) string {
 	return string(text)
 }
 
-// seekNotFound names the path parameter that a seek has not found. hasGroup says whether the
-// selected queues have the group.
+// seekNotFound returns a 404 error that says whether the group or the partition was not found.
+// hasGroup says whether the selected queues have the group.
 func seekNotFound(params []string, hasGroup bool) error {
 	switch {
 	case len(params) == 1:

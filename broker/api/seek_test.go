@@ -40,7 +40,8 @@ func TestSeekCountsWhatItSkipsAndRepeats(t *testing.T) {
 
 	f.contains(t, 200, path+"seek", `{"timestamp":"2026-10-02T10:00:03Z","position":null}`,
 		`"updated":true,"skipped":1,"repeated":1}`)
-	f.contains(t, 200, path+"seek", `{"toEnd":true,"dryRun":true}`, `"skipped":3,"repeated":0}`) // without cursors
+	// After the seek the group has no cursors, and the counts must still be right.
+	f.contains(t, 200, path+"seek", `{"toEnd":true,"dryRun":true}`, `"skipped":3,"repeated":0}`)
 	f.pop(t, query, "4 5 6")
 }
 

@@ -76,7 +76,7 @@ func TestRealServer(t *testing.T) {
 	}
 }
 
-// TestMetrics compares a whole scrape.
+// TestMetrics compares a whole scrape with testdata/metrics.txt.
 func TestMetrics(t *testing.T) {
 	other := prometheus.NewRegistry()
 	lag := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "queen_s3_lag_seconds", Help: "lag"}, []string{"queue"})
@@ -106,8 +106,8 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// A follower reports queen_raft_leader 0, and a node that has applied nothing yet reports no safe
-// time lag.
+// A follower reports queen_raft_leader 0, and a node that has applied nothing yet leaves out
+// queen_raft_safe_lag_seconds.
 func TestFollowerMetrics(t *testing.T) {
 	f := newFixture(t, nil)
 	f.status.Role, f.status.Leader = "follower", "2"
@@ -148,7 +148,7 @@ func TestHealth(t *testing.T) {
 		status       int
 	}{
 		{"leader", "1", true, "", 200},
-		{"leader", "1", false, "", 503}, // the barrier of its term is not applied yet
+		{"leader", "1", false, "", 503}, // a new leader that does not accept proposals yet
 		{"follower", "2", false, "", 200},
 		{"follower", "", false, "", 503},
 		{"candidate", "", false, "", 503},

@@ -55,8 +55,9 @@ func (s *server) writeSinks(w http.ResponseWriter, r *http.Request, tenant [16]b
 	return writeJSON(w, http.StatusOK, resp)
 }
 
-// keptRecords counts the records of deleted queues that are kept because a registered sink has them
-// in an open window. If name is not empty, only queues of that name count.
+// keptRecords counts the records of deleted queues that are still kept. A record is kept while a
+// registered sink is writing the window that contains it. If name is not empty, only queues of that
+// name count.
 func (s *server) keptRecords(
 	ctx context.Context, tenant [16]byte, name string,
 ) (kept []sinkapi.DeletedQueue, _ error) {
@@ -104,7 +105,8 @@ func (s *server) countKept(ctx context.Context, tenant [16]byte, kept *sinkapi.D
 	if err != nil {
 		return err
 	}
-	for _, span := range spans { // outside the lock, because a window may have a million appends
+	// Count outside the state's lock, because a window may have a million appends.
+	for _, span := range spans {
 		for h, err := range view.Headers(span.From, span.To) {
 			if err := cmp.Or(err, ctx.Err()); err != nil {
 				return err

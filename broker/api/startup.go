@@ -13,8 +13,8 @@ import (
 const startupWait = 5 * time.Second
 
 // Startup is the handler of a port from the moment the port is bound. Opening the data directory
-// may take long after a crash, and a liveness probe without a response would restart the node
-// before the directory is open.
+// may take a long time after a crash. If liveness probes got no response meanwhile, the node would
+// be restarted before the directory is open.
 //
 // Until Finish is called, /livez returns 200 and /health returns 503. Other requests wait for up to
 // 5 s, and then get 503 no_leader. If too many requests are waiting, the rest get the 503 at once,
@@ -27,8 +27,8 @@ type Startup struct {
 	handler  http.Handler // valid once finished is closed
 }
 
-// NewStartup returns the handler of a node that is starting, in which at most maxWaiting requests
-// wait. version and stop are as in Options.
+// NewStartup returns the handler of a node that is starting. At most maxWaiting requests may wait
+// at once. version and stop are as in Options.
 func NewStartup(version string, stop <-chan struct{}, maxWaiting int) *Startup {
 	return &Startup{
 		version:  version,

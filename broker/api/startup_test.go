@@ -24,7 +24,8 @@ func TestStartingNodeAnswersProbesAndHoldsOtherRequests(t *testing.T) {
 
 		go expect("/api/v1/dlq", http.StatusTeapot, "")
 		synctest.Wait()
-		// The next request must not occupy a connection, or the first one would time out meanwhile.
+		// Only one request may wait, so the next request must be rejected at once. If it waited
+		// too, the first request would time out meanwhile.
 		expect("/api/v1/dlq", http.StatusServiceUnavailable, "no_leader")
 		startup.Finish(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusTeapot)

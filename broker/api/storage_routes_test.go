@@ -12,7 +12,8 @@ import (
 	"queen/stages/record"
 )
 
-// fullDiskBroker rejects acks and transactions that may store a dead letter, as a full broker does.
+// fullDiskBroker rejects acks and transactions that may store a dead letter, as a broker with a
+// full disk does.
 type fullDiskBroker struct{ Broker }
 
 func (b fullDiskBroker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {

@@ -8,16 +8,16 @@ import (
 	"strconv"
 )
 
-// A stream buffers flushThreshold bytes of a response before it sends them, or minFlushThreshold if
-// the budget for write buffers is in use.
+// A stream buffers flushThreshold bytes of a response before it sends them. If the budget for write
+// buffers is used up, the stream buffers only minFlushThreshold bytes.
 const (
 	flushThreshold    = 256 << 10
 	minFlushThreshold = 32 << 10
 )
 
 // stream writes a JSON response of any length. A response below the threshold is sent in one write
-// with a Content-Length, a longer one in pieces. The handler appends to buf and calls flushIfFull
-// between elements.
+// with a Content-Length. A longer response is sent in pieces. The handler appends to buf and calls
+// flushIfFull between elements.
 type stream struct {
 	w          http.ResponseWriter
 	request    *http.Request
@@ -108,7 +108,7 @@ type listStream struct {
 }
 
 // newListStream writes the fields of resp that precede the list with the given JSON name. The
-// remaining fields are read by finish, so they can hold totals.
+// remaining fields are read by close, so they can hold totals.
 func newListStream(out *stream, resp any, name string) (*listStream, error) {
 	l := &listStream{out: out, resp: resp, key: `"` + name + `":`}
 	head, _, err := l.encodeEnvelope()
@@ -125,8 +125,9 @@ func newArrayStream(out *stream) *listStream {
 	return &listStream{out: out}
 }
 
-// encodeEnvelope returns the JSON text before and after the list. The key cannot match inside a
-// string, where its quotes would be escaped.
+// encodeEnvelope returns the JSON text before and after the list. It finds the list by searching
+// for l.key. That search cannot match inside a JSON string, because the quotes would be escaped
+// there.
 func (l *listStream) encodeEnvelope() (head, tail []byte, err error) {
 	if l.resp == nil {
 		return nil, nil, nil

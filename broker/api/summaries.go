@@ -13,7 +13,8 @@ import (
 )
 
 // The routes of this file sum up the queues of a tenant, for the admin calls of the public clients.
-// Like the list of queues, they count each queue for its group that is furthest behind.
+// Like the list of queues, they count the messages of each queue as seen by the consumer group that
+// is furthest behind.
 
 // queueTotals is the sum of some queues.
 type queueTotals struct {
@@ -157,7 +158,8 @@ func (s *server) handleQueueTasks(w http.ResponseWriter, r *http.Request, _ []st
 		func(name Text) QueueSetInfo { return QueueSetInfo{Task: name} })
 }
 
-// listQueueSets writes resp with one element per label in its member listName.
+// listQueueSets writes resp, and fills its list listName with one element for each namespace or
+// task.
 func (s *server) listQueueSets(
 	w http.ResponseWriter, r *http.Request, resp any, listName string,
 	labelOf func(*state.QueueConfig) string, newInfo func(label Text) QueueSetInfo,

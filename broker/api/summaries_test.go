@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// newSummaryFixture has three queues. The queue q has a dead letter, a leased message and a pending
-// message in the partition a. The other two have no group.
+// newSummaryFixture returns a fixture with three queues. The queue q has a dead letter, a leased
+// message and a pending message in the partition "a". The other two queues have no consumer group.
 func newSummaryFixture(t *testing.T) *fixture {
 	f := newFixture(t, func(o *Options) { o.Security.TrustTenantHeader = true })
 	f.pushIDs(t, "a", "1", "2", "3")

@@ -7,8 +7,8 @@ import (
 	"queen/broker/timer"
 )
 
-// maxReplacedTimerBytes limits the total size of the timers that one call replaces or cancels.
-// Apply has to read these timers, and 1,024 timers of the largest size would be a gigabyte.
+// maxReplacedTimerBytes limits the total size of the timers that one call replaces or cancels. The
+// state machine has to read these timers, and 1,024 timers of the largest size would be a gigabyte.
 const maxReplacedTimerBytes = 32 * maxTimerPayload
 
 // checkReplacedTimers rejects a transaction that exceeds maxReplacedTimerBytes. The state's lock is

@@ -41,7 +41,7 @@ type TimerResult struct {
 	Status    string  `json:"status"` // scheduled, rescheduled, cancelled or absent
 	Queue     Text    `json:"queue"`
 	TimerKey  Text    `json:"timerKey"`
-	Txn       *Text   `json:"txn"` // the transaction ID of its message
+	Txn       *Text   `json:"txn"` // the transaction ID of the timer's message
 	MessageID *string `json:"messageId"`
 	DeliverAt *string `json:"deliverAt"`
 	OpIndex   int     `json:"opIndex"`
@@ -57,8 +57,8 @@ type TimerInfo struct {
 	MessageID   string  `json:"messageId,omitempty"`
 	DeliverAt   string  `json:"deliverAt,omitempty"`
 	ProducerSub *Text   `json:"producerSub,omitempty"`
-	Encrypted   bool    `json:"encrypted"`         // at rest; Payload is decrypted
-	Payload     *[]byte `json:"payload,omitempty"` // base64; not in lists
+	Encrypted   bool    `json:"encrypted"`         // the payload is stored encrypted; Payload itself is decrypted
+	Payload     *[]byte `json:"payload,omitempty"` // base64; left out in lists of timers
 }
 
 // TimerListResponse is the body of GET /api/v1/timers/:queue.
@@ -199,9 +199,9 @@ func (s *server) parseTimerOp(r *http.Request, t *transaction, c *jsontext.Curso
 }
 
 // keepCallOrder makes the timers of one partition that have the same delay fire in the order of the
-// call. Timers fire by due time and then by key, which would put "10" before "9". So a timer whose
-// key would overtake the previous timer is delayed by one more microsecond. That adds about 1 ms at
-// most, for 1,024 timers.
+// call. Timers fire by due time and then by key, which would put "10" before "9". So if a timer's
+// key sorts before the key of the previous timer, the timer is delayed by one more microsecond.
+// That adds about 1 ms at most, for 1,024 timers.
 func keepCallOrder(ops []command.TimerOp) {
 	var scheduled []*command.TimerOp
 	for i := range ops {
@@ -209,7 +209,8 @@ func keepCallOrder(ops []command.TimerOp) {
 			scheduled = append(scheduled, &ops[i])
 		}
 	}
-	slices.SortStableFunc(scheduled, func(a, b *command.TimerOp) int { // each partition has one append
+	// Sort by partition and then by delay. All timers of a partition have the same Append.
+	slices.SortStableFunc(scheduled, func(a, b *command.TimerOp) int {
 		return cmp.Or(cmp.Compare(a.Append, b.Append), cmp.Compare(a.Delay, b.Delay))
 	})
 	for i := 1; i < len(scheduled); i++ {
@@ -276,7 +277,8 @@ func (s *server) decodeTimerPayload(
 	return payload, nil
 }
 
-// handleGetTimer serves GET /api/v1/timers/:queue/*key. A miss is a 200.
+// handleGetTimer serves GET /api/v1/timers/:queue/*key. The status is 200 even if there is no such
+// timer.
 func (s *server) handleGetTimer(w http.ResponseWriter, r *http.Request, params []string) error {
 	if err := s.reserveResponse(r, 4*maxTimerPayload); err != nil {
 		return err
@@ -326,7 +328,7 @@ func describeTimer(queue *state.QueueConfig, t *timer.Timer) (info TimerInfo, pa
 
 // handleListTimers serves GET /api/v1/timers/:queue. A page may be shorter than its limit.
 func (s *server) handleListTimers(w http.ResponseWriter, r *http.Request, params []string) error {
-	const maxScanBytes = 8 << 20 // other reads wait meanwhile
+	const maxScanBytes = 8 << 20 // limits a page, because other reads wait during the scan
 	q := parseQuery(r)
 	after := q.text("after")
 	limit := max(q.number("limit", 100, math.MinInt, maxTimerPage), 1)

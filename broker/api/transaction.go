@@ -25,14 +25,14 @@ const (
 type transaction struct {
 	push, scheduled *pushRequest
 	acks            []ackItem
-	isAck           []bool // for each ack and pushed item, in the order of the request
+	isAck           []bool // one element for each ack or pushed item, in the order of the request
 	leases          []consume.LeaseID
 	kv              []kv.Op
 	timers          []timerOp
 	deadLetters     []consume.LetterID
 
 	cursors []command.CursorAcks // the resolved acks
-	ids     idBatch              // of the pushed messages
+	ids     idBatch              // message ids of the pushed records
 }
 
 func newTransaction(r *http.Request) *transaction {
@@ -45,7 +45,7 @@ func newTransaction(r *http.Request) *transaction {
 	return t
 }
 
-// handleTransaction serves POST /api/v1/transaction. A rollback is a 200.
+// handleTransaction serves POST /api/v1/transaction. The status is 200 even after a rollback.
 func (s *server) handleTransaction(w http.ResponseWriter, r *http.Request, _ []string) error {
 	t, err := s.parseTransaction(w, r)
 	if err != nil {
@@ -137,7 +137,7 @@ func (t *transaction) parseOperation(c *jsontext.Cursor) error {
 		return err
 	case kind != "push":
 		return badRequestf("operation %d has the type %.32q: use push or ack", len(t.isAck), kind)
-	case items.Absent(): // the operation is the item
+	case items.Absent(): // without a list of items, the operation itself is the only item
 		c.Seek(start)
 		return pushItem()
 	}
@@ -272,7 +272,7 @@ func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []by
 }
 
 // writeResults writes the results of a committed transaction: acks and pushed items, then KV
-// operations, then timers, with one index for all.
+// operations, then timers. The index counts through all of these results.
 func (t *transaction) writeResults(out *stream, result *state.TransactionResult) error {
 	index := 0
 	begin := func(kind string) {
@@ -323,8 +323,8 @@ func (t *transaction) writeResults(out *stream, result *state.TransactionResult)
 	return out.err
 }
 
-// RollbackResponse is the body of a transaction that changed nothing. Without the ID and the
-// results, it is the error body of the route.
+// RollbackResponse is the body of a transaction that changed nothing. The route's errors have the
+// same body, but without the transaction ID and the results.
 type RollbackResponse struct {
 	TransactionID string `json:"transactionId,omitempty"`
 	Success       bool   `json:"success"` // always false

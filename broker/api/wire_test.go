@@ -8,8 +8,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestWire replays whole exchanges from testdata/wire, with one broker per file. `http` takes a
-// request line and a body. It prints the status, the relevant headers and the response.
+// TestWire replays whole exchanges from testdata/wire, with one broker per file. The command `http`
+// takes a request line and a body, and prints the status, the relevant headers and the response.
 func TestWire(t *testing.T) {
 	datadriven.Walk(t, "testdata/wire", func(t *testing.T, path string) {
 		f := newFixture(t, nil)
