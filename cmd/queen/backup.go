@@ -24,21 +24,24 @@ import (
 
 const backupHelp = `Save a consistent backup of a running node to FILE, or to standard output if FILE is -.
 
-The backup has every write that was acknowledged before the command started. Any node of a
-cluster can provide it. FILE is replaced only when the backup is complete and its checksums match.
-It contains all tenants, so it needs the client port and, with authentication, the admin role.`
+The backup has every write that was acknowledged before the command started. Any node of a cluster
+can provide it. FILE is replaced only when the backup is complete and its checksums match.
+
+The backup contains the data of all tenants, so connect to the client port (6632 by default), not to
+the proxy. If authentication is on, you need the admin role.`
 
 const restoreHelp = `Verify the backup in FILE, or on standard input if FILE is -, and make a data directory from it.
 
 The directory must be empty or missing, and is left as it was if the backup is truncated or corrupt.
-Start a single node on it, or the first node of a new cluster (docs/recovery.md).
+Afterwards, start a single node on the directory, or the first node of a new cluster
+(docs/recovery.md).
 
 ` + restoreWarning
 
-const restoreWarning = `API keys that were revoked after the backup are valid again, and tenants and clusters that were
-suspended or deleted since are back. Repeat those changes before you let clients in.`
+const restoreWarning = `API keys that were revoked after the backup are valid again, and tenants and accounts that were
+suspended or deleted after the backup are back. Repeat those changes before you let clients in.`
 
-// backupStallTimeout is how long a backup may make no progress.
+// backupStallTimeout is how long a backup may go without progress before it fails.
 const backupStallTimeout = 5 * time.Minute
 
 func newBackupCommand(environ []string) *cobra.Command {
@@ -120,7 +123,8 @@ func runTransfer(cmd *cobra.Command, size int64, transfer func(progress io.Write
 	})
 }
 
-// saveBackup replaces path with a backup, atomically and durably. Only its owner can read the file.
+// saveBackup replaces path with a backup, atomically and durably. Only the file's owner can read
+// it.
 func saveBackup(path string, download func(io.Writer) (*snapshot.Manifest, error)) (*snapshot.Manifest, error) {
 	if info, err := os.Lstat(path); err == nil && !info.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file: name a file, or - for standard output", path)

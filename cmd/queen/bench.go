@@ -23,14 +23,16 @@ import (
 const benchHelp = `Measure how fast this machine backfills a bucket, and recommend a QUEEN_S3_FETCH_CONCURRENCY.
 
 The command starts a broker of its own, in a temporary directory and on a free loopback port, and
-pushes a backlog. It mirrors the backlog several times with a concurrency of 1, 2, 4 and so on up to
-the number of cores, while a producer pushes to another queue. For each value it shows the MB/s of
-the backfill, the p99 latency of the pushes, and what limits the backfill. Run it on an idle machine.
+pushes a backlog. It then mirrors the backlog several times, while a producer pushes to another
+queue. It tries a concurrency of 1, 2, 4 and so on, up to the number of cores. For each value it
+shows the MB/s of the backfill, the p99 latency of the pushes, and what limits the backfill. Run it
+on an idle machine.
 
-The sink has the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
+The sink uses the QUEEN_S3_* settings of this environment, but publishes no Iceberg table. Without
 QUEEN_S3_BUCKET and QUEEN_S3_ENDPOINT, the bucket is simulated. Your data directory, cluster and
-lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-RANDOM/. They are
-deleted at the end, also after an interrupt. If the bucket denies that, a warning names the prefix.
+lake are not touched: all objects go under a new prefix, queen-bench-DATE-TIME-RANDOM/. The objects
+are deleted at the end, even after an interrupt. If the bucket denies the deletes, a warning names
+the prefix.
 
 The size of the backlog is chosen so that each value can run three times within --time.`
 
@@ -111,7 +113,8 @@ func runBench(ctx context.Context, cmd *cobra.Command, environ []string, o bench
 	return report(cmd, result, func(w io.Writer) { fmt.Fprint(w, result.Text()) })
 }
 
-// checkBenchBucket fails if the sink of c cannot write to its bucket, as "queen check" would.
+// checkBenchBucket runs the bucket check of "queen check". It fails if the sink that c configures
+// cannot write to its bucket.
 func checkBenchBucket(ctx context.Context, c config.Config) error {
 	for _, check := range node.Check(ctx, c, time.Now) {
 		if check.Name == "bucket" && check.Failed() {

@@ -39,7 +39,7 @@ func newBenchUser(t *testing.T) benchUser {
 	u.bucket.Put(benchLakeKey, []byte("data"))
 	u.environ = []string{
 		roleEnv + "=queen",
-		"PORT=" + endpoint[strings.LastIndexByte(endpoint, ':')+1:], // in use
+		"PORT=" + endpoint[strings.LastIndexByte(endpoint, ':')+1:], // a port that is in use
 		"QUEEN_RAFT_DIR=" + filepath.Join(u.dir, "data"),
 		"QUEEN_S3_EMBEDDED=true", "QUEEN_S3_QUEUES=*", "QUEEN_S3_ENDPOINT=" + endpoint, "QUEEN_S3_REGION=us-east-1",
 		"QUEEN_S3_BUCKET=lake", "QUEEN_S3_PATH_STYLE=true", "QUEEN_S3_ACCESS_KEY=user",
@@ -72,10 +72,12 @@ func (u benchUser) checkUntouched(t *testing.T, output string) {
 
 func TestBenchRecommendsAValueAndLeavesNothing(t *testing.T) {
 	u := newBenchUser(t)
-	u.bucket.Script(fakes3.Rule{Op: "delete", Status: http.StatusNoContent}) // but keeps the object
+	// The bucket confirms each delete, but keeps the object.
+	u.bucket.Script(fakes3.Rule{Op: "delete", Status: http.StatusNoContent})
 	var stdout, stderr bytes.Buffer
 	args := u.args("--json", "--payloads", "../../examples/orders.jsonl", "--rate=1000")
-	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...) // one value, on any machine
+	// With one core, the benchmark tries only concurrency 1, whatever the machine.
+	c := selfCommand(t, "queen", append(u.environ, "GOMAXPROCS=1")...)
 	c.Args = append(c.Args, args...)
 	c.Stdout = &stdout
 	c.Stderr = &stderr
@@ -150,7 +152,8 @@ func TestBenchRejectsASettingAsABrokerDoes(t *testing.T) {
 		environ := append([]string{wrong}, u.environ...)
 		var stdout, stderr, check bytes.Buffer
 		code := run(u.args(), environ, &stdout, &stderr)
-		run([]string{"check"}, environ, &check, &check) // reports the error of startup
+		// "queen check" prints the error with which a broker would fail to start.
+		run([]string{"check"}, environ, &check, &check)
 		message := strings.TrimPrefix(stderr.String(), "queen: ")
 		if code != exitConfig || message == "" || !strings.HasSuffix(check.String(), "  "+message) {
 			t.Errorf("%s: exit code %d and %q, want %d and %q", wrong, code, message, exitConfig, &check)

@@ -22,7 +22,7 @@ import (
 // clientFlags are the flags of every command that sends requests to a broker.
 type clientFlags struct {
 	address, token, tokenFile, caFile string
-	tenant                            string // set by commands that have such a flag
+	tenant                            string // set by commands that have --tenant
 	retrying                          func(error)
 }
 
@@ -35,8 +35,8 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.tokenFile, "token-file", "", "`file` that holds the token (default: QUEEN_TOKEN_FILE)")
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https broker (default: QUEEN_CA_FILE)")
 	cmd.MarkFlagsMutuallyExclusive("token", "token-file")
-	// An empty --broker is an error too. Otherwise a script with an unset variable would silently
-	// use the default broker.
+	// An empty --broker is an error. Otherwise a script with an unset variable would silently use
+	// the default broker.
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if _, err := client.ParseAddress(f.address); err != nil && flags.Changed("broker") {
 			return fmt.Errorf("--broker is invalid: %w", err)
@@ -48,7 +48,8 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 // brokerAction is the body of a command that sends requests to a broker.
 type brokerAction func(ctx context.Context, cmd *cobra.Command, broker *client.Client, args []string) error
 
-// withBroker adds the client flags to cmd, and makes it run do as an action.
+// withBroker adds the client flags to cmd, and sets cmd.RunE to call do with a client of the
+// broker. It also sets up shell completion for the first argument.
 func withBroker(environ []string, cmd *cobra.Command, do brokerAction) *cobra.Command {
 	var flags clientFlags
 	flags.register(cmd)
@@ -80,7 +81,8 @@ func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ 
 	defer cancel()
 	var queues api.QueueSummaryResponse
 	var groups []api.GroupInfo
-	switch { // after an error, there is nothing to offer
+	// Errors are ignored: the lists stay empty, so the shell offers nothing.
+	switch {
 	case strings.HasPrefix(cmd.Use, cmd.Name()+" QUEUE"):
 		_ = broker.Get(ctx, client.QueuesPath+"?stats=lanes", &queues)
 	case strings.HasPrefix(cmd.Use, cmd.Name()+" GROUP"):
@@ -101,7 +103,7 @@ func completeName(cmd *cobra.Command, broker *client.Client) (names []string, _ 
 	return slices.Compact(names), cobra.ShellCompDirectiveNoFileComp
 }
 
-// addTenantFlag adds --tenant to cmd. It stores a lower-case UUID in tenant.
+// addTenantFlag adds --tenant to cmd. The flag's value is stored in *tenant as a lower-case UUID.
 func addTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 	cmd.Flags().Func("tenant", usage, func(value string) error {
 		id, err := uuid.Parse(strings.TrimSpace(value))
@@ -113,7 +115,8 @@ func addTenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 	})
 }
 
-// newClient returns a client for the flags, which take precedence over the environment.
+// newClient returns a client that is configured by the flags and the environment. A flag overrides
+// its environment variable.
 func (f *clientFlags) newClient(environ []string) (_ *client.Client, err error) {
 	opts := client.Options{
 		Tenant:   f.tenant,

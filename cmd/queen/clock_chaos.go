@@ -12,7 +12,7 @@ import (
 	"unsafe"
 )
 
-// clockFile names the environment variable with the path of a file that holds an offset in whole
+// clockFile is an environment variable that names a file. The file holds a clock offset in whole
 // seconds. Writing to the file steps the wall clock of this process but not its monotonic clock,
 // like settimeofday.
 const (
@@ -39,7 +39,8 @@ func clock(environ []string) (func() time.Time, error) {
 	seconds.Store(first)
 	go func() { // runs until the process exits
 		for range time.Tick(clockPollInterval) {
-			if n, err := clockOffset(path); err == nil { // fails while the file is being written
+			// The read fails while the file is being written. The old offset then stays.
+			if n, err := clockOffset(path); err == nil {
 				seconds.Store(n)
 			}
 		}
@@ -59,13 +60,14 @@ func clockOffset(path string) (int64, error) {
 	return n, nil
 }
 
-// wallSecond is one second in the first word of a time.Time that has a monotonic reading: the low
-// 30 bits are nanoseconds.
+// wallSecond, added to the first word of a time.Time, moves the wall clock by one second. If the
+// time has a monotonic reading, that word holds the wall clock, with the nanoseconds in the low 30
+// bits.
 const wallSecond = 1 << 30
 
-// stepWallClock moves the wall clock of t but not its monotonic reading. Time.Add moves both, so a
-// step would look like elapsed time. It relies on the layout of time.Time since Go 1.9, which
-// TestStepWallClock checks.
+// stepWallClock moves the wall clock of t but not its monotonic reading. Time.Add would move both,
+// so the step would look like elapsed time. stepWallClock relies on the layout of time.Time since
+// Go 1.9, which TestStepWallClock checks.
 func stepWallClock(t time.Time, seconds int64) time.Time {
 	*(*uint64)(unsafe.Pointer(&t)) += uint64(seconds * wallSecond)
 	return t

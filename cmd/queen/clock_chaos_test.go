@@ -27,8 +27,8 @@ func TestStepWallClock(t *testing.T) {
 	}
 }
 
-// TestClock checks that the offset file is read at the start, that invalid content is rejected, and
-// that without a file the clock is the machine's.
+// TestClock checks that the offset file is read at the start, that a missing file is an error, and
+// that the system clock is used if no file is named.
 func TestClock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "offset")
 	if err := os.WriteFile(path, []byte("-3600\n"), 0o600); err != nil {
@@ -40,7 +40,8 @@ func TestClock(t *testing.T) {
 	}
 	checkOffset := func(seconds int64) {
 		t.Helper()
-		before := time.Now().Unix() + seconds // a second may end meanwhile
+		// The next second may begin during the check, so accept a range.
+		before := time.Now().Unix() + seconds
 		at := now().Unix()
 		if after := time.Now().Unix() + seconds; at < before || at > after {
 			t.Errorf("the clock reads %d, want %d to %d", at, before, after)

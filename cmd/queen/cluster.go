@@ -21,10 +21,11 @@ import (
 
 const membershipPath = "/api/v1/system/raft/membership"
 
-const clusterHelp = `Show and change the members of a cluster. With authentication, this needs the admin role.
+const clusterHelp = `Show and change the members of a cluster. If authentication is on, you need the admin role.
 
-To add a node, start it on an empty directory with QUEEN_RAFT_JOIN=true, add it, and promote it
-once it has caught up. The leader rejects a change that would cost the quorum.`
+To add a node, start it on an empty directory with QUEEN_RAFT_JOIN=true and run "queen cluster add".
+Once the node has caught up, run "queen cluster promote". The leader rejects a change that would
+leave the cluster without a quorum.`
 
 func newClusterCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
@@ -57,7 +58,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls", "describe", "members"},
 		Short:   "List the nodes with their roles and addresses",
-		Long:    "List the nodes. LAG is in log entries. Only the leader knows LIVE and LAG.",
+		Long:    "List the nodes. LAG counts raft log entries. Only the leader knows LIVE and LAG.",
 		Example: "  queen cluster list --broker 10.0.0.1:6632",
 		Args:    cobra.NoArgs,
 	}, nil, func([]int) (string, string, any) { return http.MethodGet, "", nil })
@@ -71,7 +72,8 @@ func newClusterCommand(environ []string) *cobra.Command {
 	}
 	join.Flags().StringVar(&learner.Raft, "raft", "", "the node's `address` for other nodes, as HOST:PORT (required)")
 	join.Flags().StringVar(&learner.HTTP, "http", "", "the node's `address` for clients, as HOST:PORT (required)")
-	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http")) // both are defined
+	// This cannot fail, because both flags are defined above.
+	_ = errors.Join(join.MarkFlagRequired("raft"), join.MarkFlagRequired("http"))
 	add(join, nil, func(ids []int) (string, string, any) {
 		learner.ID = json.Number(strconv.Itoa(ids[0]))
 		return http.MethodPost, "/learners", learner
@@ -93,7 +95,7 @@ func newClusterCommand(environ []string) *cobra.Command {
 	add(withConfirmation(withForce(&cobra.Command{
 		Use:     "set-voters ID...",
 		Short:   "Make exactly these members the voters",
-		Long:    "Make exactly these members the voters. If other members would lose their vote, it asks first.",
+		Long:    "Make exactly these members the voters. The command asks first if a member would lose its vote.",
 		Example: "  queen cluster set-voters 1 2 4 --yes",
 		Args:    exactArgs(anyNumber, "ID"),
 	})), describeDemotion, func(ids []int) (string, string, any) {
@@ -111,8 +113,8 @@ func newClusterCommand(environ []string) *cobra.Command {
 	return parent
 }
 
-// confirmation describes the part of a change that the user has to confirm, or returns "" if there
-// is no such part. ids are the nodes in the arguments.
+// confirmation returns the action that the user has to confirm, such as "remove node 3 from the
+// cluster". It returns "" if the change needs no confirmation. ids are the command's arguments.
 type confirmation func(current raftnode.Membership, ids []int) string
 
 func describeRemoval(_ raftnode.Membership, ids []int) string {
@@ -133,8 +135,9 @@ func describeDemotion(current raftnode.Membership, voters []int) string {
 		strings.Join(demoted, " and node "), terminal.Count(len(voters), "voter"), (len(voters)-1)/2)
 }
 
-// confirmChange checks that the nodes are members, and then asks for confirmation. The broker would
-// report success for the removal of an unknown node, which would hide a mistyped ID.
+// confirmChange checks that the nodes are members, and then asks for confirmation. Without the
+// check, a mistyped ID would go unnoticed, because the broker reports success for the removal of an
+// unknown node.
 func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, ids []int, ask confirmation) error {
 	var resp api.MembershipResponse
 	if err := c.Get(ctx, membershipPath, &resp); err != nil {

@@ -40,9 +40,9 @@ const exitCodesHelp = `Exit codes:
    64  invalid arguments
    65  invalid input: a bad line in queen push
    78  missing or invalid setting
-  130  a second SIGINT ended it at once (143 for SIGTERM)`
+  130  a second SIGINT ended the command at once (143 for SIGTERM)`
 
-// exitError ends a command with an exit code. run prints err, unless it is nil.
+// exitError ends a command with an exit code. The function run prints err, unless err is nil.
 type exitError struct {
 	code int
 	err  error
@@ -52,7 +52,8 @@ func (e exitError) Error() string { return fmt.Sprintf("exit code %d: %v", e.cod
 
 var errInterrupted = errors.New("interrupted")
 
-// exitWith is the result of a command that has already reported its outcome.
+// exitWith ends a command with an exit code and no error message. It is for commands that have
+// already printed their outcome.
 func exitWith(code int) error {
 	if code == exitOK {
 		return nil
@@ -106,7 +107,8 @@ func printError(cmd *cobra.Command, err error) int {
 		exit = exitError{code: exitUsage, err: err}
 	}
 	switch stderr := terminal.NewWriter(cmd.ErrOrStderr()); {
-	case exit.code == exitUsage: // only point to the help: a full page of it would bury the error
+	// A full page of help would bury the error, so only point to --help.
+	case exit.code == exitUsage:
 		fmt.Fprintf(stderr, "queen: %v (see %s --help)\n", exit.err, cmd.CommandPath())
 	case exit.err != nil:
 		fmt.Fprintf(stderr, "queen: %v\n", exit.err)
@@ -125,8 +127,9 @@ func wantsJSON(cmd *cobra.Command) bool {
 	return on
 }
 
-// report prints the result of a command. With --json it prints value as one JSON document;
-// otherwise it prints what text writes. Control characters are escaped in both cases.
+// report prints the result of a command. With --json it prints value as one JSON document.
+// Otherwise it calls the function text to write the output. Control characters are escaped in both
+// cases.
 func report(cmd *cobra.Command, value any, text func(w io.Writer)) error {
 	out := terminal.NewWriter(cmd.OutOrStdout())
 	if wantsJSON(cmd) {
@@ -155,7 +158,7 @@ func warnf(cmd *cobra.Command, format string, args ...any) {
 	fmt.Fprintln(cmd.ErrOrStderr(), "queen: warning:", terminal.Escape(fmt.Sprintf(format, args...)))
 }
 
-// cell returns the value of an optional field for a table.
+// cell returns *p for a table cell, or "" if p is nil.
 func cell[T any](p *T) any {
 	if p == nil {
 		return ""
@@ -193,7 +196,8 @@ func isConfirmed(cmd *cobra.Command) bool {
 	return yes
 }
 
-// confirm asks before a change that cannot be undone, and returns nil if it may go ahead.
+// confirm asks the user before a change that cannot be undone. It returns nil if the change may go
+// ahead.
 func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	if isConfirmed(cmd) {
 		return nil
@@ -203,7 +207,9 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "Really %s? [y/N] ", change)
 	answer := make(chan string, 1)
-	go func() { // a read of standard input cannot be cancelled; it ends with the process
+	// A read of standard input cannot be cancelled, so this goroutine may run until the process
+	// exits.
+	go func() {
 		line, _ := bufio.NewReader(cmd.InOrStdin()).ReadString('\n')
 		answer <- strings.ToLower(strings.TrimSpace(line))
 	}()
@@ -217,10 +223,10 @@ func confirm(ctx context.Context, cmd *cobra.Command, change string) error {
 	return errors.New("nothing was changed")
 }
 
-const timeHelp = `A time is a timestamp with a zone (2026-10-02T10:00:00Z, 2026-10-02T12:00:00+02:00), a date
-(2026-10-02, which begins at midnight UTC), how long ago it was (90s, 15m, 6h, 7d), or start.`
+const timeHelp = `A time can be a timestamp with a zone (2026-10-02T10:00:00Z, 2026-10-02T12:00:00+02:00), a date
+(2026-10-02, meaning midnight UTC), an age (90s, 15m, 6h, 7d), or the word "start".`
 
-// timeFlag is a flag that takes a time as timeHelp describes it.
+// timeFlag is a flag that takes a time in one of the forms that timeHelp lists.
 type timeFlag struct {
 	at *record.Micros // nil if the flag was not given
 }
@@ -238,7 +244,7 @@ func (f *timeFlag) Set(text string) error {
 			text = fmt.Sprint(days*24, "h")
 		}
 	}
-	// 0 could mean an offset, and +2h a time in the future.
+	// "0" and "+2h" are not accepted as ages. The user may mean offset 0, or a time in the future.
 	if ago, err := time.ParseDuration(text); err == nil && text != "0" && text[0] != '+' {
 		f.at = new(record.MicrosOf(time.Now().Add(-ago.Abs())))
 		return nil
@@ -249,7 +255,8 @@ func (f *timeFlag) Set(text string) error {
 			return nil
 		}
 	}
-	// Neither UTC nor this machine's zone is a safe guess: a wrong guess is off by hours.
+	// Reject a timestamp without a zone. The user may mean UTC or local time, and a wrong guess
+	// would be off by hours.
 	if t, err := time.Parse(time.DateTime, strings.Replace(text, "T", " ", 1)); err == nil {
 		return fmt.Errorf("add a time zone: %[1]sZ for UTC, or an offset as in %[1]s+02:00",
 			t.Format("2006-01-02T15:04:05.999999"))
@@ -259,10 +266,11 @@ func (f *timeFlag) Set(text string) error {
 
 func (f *timeFlag) or(otherwise record.Micros) record.Micros { return *cmp.Or(f.at, &otherwise) }
 
-// timeRange is the flags --from and --to. The range includes its start, but not its end.
+// timeRange holds the flags --from and --to. The range includes its start, but not its end.
 type timeRange struct{ from, to timeFlag }
 
-// register adds the flags to cmd. usage begins their help, such as "print the records".
+// register adds the flags to cmd. usage is the start of each flag's help text, such as "print the
+// records".
 func (r *timeRange) register(cmd *cobra.Command, usage string) {
 	cmd.Flags().Var(&r.from, "from", usage+" from this time on")
 	cmd.Flags().Var(&r.to, "to", usage+" before this time")
@@ -276,7 +284,7 @@ func (r *timeRange) check() error {
 	return nil
 }
 
-// anyNumber is for exactArgs: there is no limit on the optional arguments.
+// anyNumber tells exactArgs to allow any number of optional arguments.
 const anyNumber = 1 << 20
 
 // exactArgs requires one non-empty argument for each name. optional is how many more arguments may
@@ -301,7 +309,8 @@ func completeFlag(cmd *cobra.Command, name string, values []string) {
 }
 
 // rejectUnknownCommands makes cmd and all commands below it fail for an unknown or missing
-// subcommand. cobra suggests names only at the top level, and otherwise prints help and succeeds.
+// subcommand. By itself, cobra rejects an unknown command only at the top level. Below that level,
+// it prints the help and succeeds.
 func rejectUnknownCommands(cmd *cobra.Command) {
 	if !cmd.HasSubCommands() {
 		return

@@ -59,7 +59,8 @@ func (s shell) run(code int, stdin, line string) (stdout, stderr string) {
 	return out.String(), errs.String()
 }
 
-// expect runs a command line, and checks that its output has each text, however that is aligned.
+// expect runs a command line, and checks its exit code and that its output contains each of texts.
+// Any run of white space in the output counts as one space.
 func (s shell) expect(code int, line string, texts ...string) {
 	s.t.Helper()
 	stdout, stderr := s.run(code, "", line)
@@ -71,7 +72,8 @@ func (s shell) expect(code int, line string, texts ...string) {
 	}
 }
 
-// expectPayloads checks the payloads of a queue or, with a flag after its name, of a partition.
+// expectPayloads checks the payloads of a queue. To check one partition, pass "QUEUE -p PARTITION"
+// as queue.
 func (s shell) expectPayloads(queue, want string) {
 	s.t.Helper()
 	got, _ := s.run(exitOK, "", "tail --from start --raw "+queue)
@@ -80,8 +82,9 @@ func (s shell) expectPayloads(queue, want string) {
 	}
 }
 
-// loseResponses returns a shell whose requests to path take effect, but where the connection breaks
-// instead of the response if lose returns true for their number, which starts at 1.
+// loseResponses returns a shell that loses some responses. Its requests to path are numbered from
+// 1. If lose returns true for a number, the broker still handles that request, but the connection
+// breaks before the response arrives.
 func (s shell) loseResponses(broker *process, path string, lose func(n int64) bool) shell {
 	var count atomic.Int64
 	return s.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
@@ -122,7 +125,8 @@ func numbers(first, end int) string {
 	return b.String()
 }
 
-// oddPayloads are lines that re-encoding would change, or that encoding/json cannot embed.
+// oddPayloads are lines that re-encoding would change, or that are nested too deeply for
+// encoding/json to decode inside a response.
 var oddPayloads = "9007199254740993\n{ \"a\" :\t1.50e0, \"a\":\"<\\u00e9\u2028\u009b>\"}\n\"cut \\ud83d\"\nnull\n" +
 	strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + "\n"
 
@@ -141,7 +145,8 @@ func TestPush(t *testing.T) {
 	sh.expect(exitData, "push users --partition-field user "+writeFile(t, users), `line 1: the field "user" must be`)
 	sh.expect(exitData, "push users --partition-field n.x "+writeFile(t, users), `line 1: the field "n.x" is missing`)
 
-	// A file with a bad line stores nothing, and a pipe what comes before it.
+	// If a file has a bad line, nothing is stored. From a pipe, the lines before the bad line are
+	// stored.
 	sh.expect(exitData, "push bad "+writeFile(t, "1\n\n{3\n4\n"), "line 3: not one JSON value", "Nothing was stored")
 	sh.expect(exitFailed, "tail bad", "does not exist")
 	if _, stderr := sh.run(exitData, "1\n\n{3\n4\n", "push bad --id x"); !strings.Contains(stderr, "line 3: ") ||
@@ -151,7 +156,8 @@ func TestPush(t *testing.T) {
 	sh.run(exitOK, "1\n\n3\n4\n", "push bad --id x --skip 1")
 	sh.expectPayloads("bad", "1\n3\n4\n")
 
-	// Batches shrink to the broker's limit, and a line beyond it is named.
+	// Batches shrink to fit the broker's request limit. If a single line exceeds the limit, the
+	// error names that line.
 	large := numbers(0, 6000) + `"` + strings.Repeat("x", 100_000) + "\"\n1\n"
 	sh.expect(exitData, "push large "+writeFile(t, large), "line 6001: the broker returned 413", "Nothing was stored")
 	if _, stderr := sh.run(exitData, large, "push large"); !strings.Contains(stderr, "line 6001: ") ||
@@ -206,7 +212,7 @@ func TestTailFollowsASlowPipe(t *testing.T) {
 		}
 	}
 	_ = tail.Process.Signal(syscall.SIGINT)
-	_ = push.Process.Signal(syscall.SIGINT) // while it waits for input
+	_ = push.Process.Signal(syscall.SIGINT) // push is waiting for input
 	if err := tail.Wait(); err != nil || push.Wait() == nil || push.ProcessState.ExitCode() != exitFailed {
 		t.Errorf("tail: %v, push: %v", err, push.ProcessState)
 	}
@@ -233,7 +239,7 @@ func TestTailAndCatFilterByPartitionAndTime(t *testing.T) {
 	between := " --from " + timeOf(1) + " --to " + timeOf(4)
 	for line, want := range map[string]string{
 		"tail q --raw" + between:              "1\n2\n3\n",
-		"tail q --raw -n 1 --to " + timeOf(2): "1\n", // in the partition that was written least recently
+		"tail q --raw -n 1 --to " + timeOf(2): "1\n", // from b, the least recently written partition
 		"tail q --json -p a" + between:        lines[2],
 		"lake cat s3://lake -p a" + between:   lines[2],
 	} {
@@ -284,7 +290,8 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitFailed, "cluster add 2 --raft 127.0.0.1:1 --http 127.0.0.1:2", "single-node mode")
 }
 
-// What the CLI rejects, the API accepts for compatibility, and the status then reports.
+// The CLI rejects queue options that would have no effect. The API accepts them for compatibility,
+// and "queen status" then reports them.
 func TestIneffectiveSettingsAreRejectedOrReported(t *testing.T) {
 	t.Parallel()
 	_, env := startBucket(t)
@@ -357,8 +364,8 @@ func TestNamesAreEscaped(t *testing.T) {
 	}
 }
 
-// startBucket starts an S3 server, and returns the settings of a sink that mirrors everything to it
-// at once.
+// startBucket starts an S3 server, and returns the settings of a sink that mirrors all queues to
+// that server with almost no delay.
 func startBucket(t *testing.T) (*fakes3.Server, []string) {
 	store := fakes3.New(fakes3.Options{Bucket: "lake", Secret: "hunter2"})
 	t.Cleanup(store.Close)
@@ -391,7 +398,9 @@ func TestCheck(t *testing.T) {
 	shell{t: t}.expect(exitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
 	shell{t: t}.expect(exitConfig, "check", "FAILED settings this environment has none of the broker's settings")
-	shell{t: t, env: env[2:]}.expect(exitConfig, "check", "none of the broker's settings") // only for lake commands
+	// Without QUEEN_S3_EMBEDDED, the broker ignores the bucket's settings: only lake commands use
+	// them.
+	shell{t: t, env: env[2:]}.expect(exitConfig, "check", "none of the broker's settings")
 	shell{t: t, env: []string{"QUEEN_RAFT_DIR=" + dir}}.expect(exitOK, "check", "skipped bucket the sink is off")
 	sh.expect(exitOK, "lake stats s3://lake", "the lake is empty")
 	sh.expect(exitOK, "lake ls s3://lake --json", `"empty": true`)

@@ -20,11 +20,12 @@ import (
 	"queen/internal/logline"
 )
 
-// logFlushTimeout is how long an exiting process waits for the reader of stderr.
+// logFlushTimeout is how long an exiting process waits for its last log lines to be written to
+// stderr.
 const logFlushTimeout = 5 * time.Second
 
-// openLog returns the broker's logger and its output, which the caller must close. Logging is
-// asynchronous, so the process keeps running if the reader of stderr stalls or exits.
+// openLog returns the broker's logger and the logger's output. The caller must close the output.
+// Logging is asynchronous, so the process keeps running if the reader of stderr stalls or exits.
 func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerolog.Logger, out *logline.AsyncWriter) {
 	// Catch SIGPIPE, so that a closed stderr does not end the process. signal.Ignore would do that
 	// too, but a child process such as a credential_process would inherit the ignored signal.
@@ -35,7 +36,8 @@ func openLog(stderr io.Writer, c config.Config, now func() time.Time) (log zerol
 	})
 	log = logline.New(out, c.LogJSON, now).Level(c.LogLevel)
 	stdlog.SetFlags(0)
-	stdlog.SetOutput(logline.Named(log, "library")) // net/http, for one, would write to stderr directly
+	// Libraries such as net/http use the standard logger, which would write to stderr directly.
+	stdlog.SetOutput(logline.Named(log, "library"))
 	return log, out
 }
 
@@ -62,8 +64,8 @@ func ignoreHangups(log zerolog.Logger) (stop func()) {
 	}
 }
 
-// servePprof serves Go's profiles until stop is called. They have their own port, so that they are
-// not exposed to API clients, and are available while the node starts, stops or is overloaded.
+// servePprof serves Go's profiles until stop is called. The profiles have their own port, so API
+// clients cannot reach them. The port also works while the node starts, stops or is overloaded.
 func servePprof(address string, log zerolog.Logger) (stop func(), err error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {

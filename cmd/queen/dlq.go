@@ -20,7 +20,8 @@ import (
 )
 
 const selectLettersHelp = `Select dead letters by their IDs, or with flags; "--from start" selects all. The command
-first lists them, and then changes only those. --from and --to refer to the time of failure.
+first lists the matching dead letters, and then changes only the listed ones. --from and --to refer
+to the time of failure.
 
 ` + timeHelp
 
@@ -29,19 +30,19 @@ const replayLettersHelp = `Push dead letters again, each to the end of its parti
 Every consumer group gets the new records, not only the group that failed. A message that fails
 again becomes a new dead letter, which this run leaves alone.
 
-The messages of a partition keep their order. If a replay fails, the later dead letters of its
-partition stay, and the exit code is 1. It is safe to interrupt the command and to run it again:
-no dead letter is pushed twice.
+The messages of a partition keep their order. If one dead letter cannot be replayed, the later dead
+letters of its partition are not tried, and the exit code is 1. It is safe to interrupt the command
+and to run it again: no dead letter is pushed twice.
 
 ` + selectLettersHelp
 
 const deleteLettersHelp = `Delete dead letters. Their original records stay in the queue and in the lake.
 
-With authentication, this command needs the admin role.
+If authentication is on, you need the admin role.
 
 ` + selectLettersHelp
 
-// maxErrorCell is how many characters of an error the list shows.
+// maxErrorCell is how many characters of a dead letter's error "queen dlq list" shows.
 const maxErrorCell = 60
 
 func newDLQCommand(environ []string) *cobra.Command {
@@ -166,7 +167,8 @@ func (f *letterFlags) list(ctx context.Context, cmd *cobra.Command, c *client.Cl
 	return err
 }
 
-// parseLetterIDs returns IDs as the broker writes them.
+// parseLetterIDs parses the IDs of dead letters, and returns them in the form that the broker uses:
+// lower-case UUIDs with hyphens.
 func parseLetterIDs(args []string) (ids []string, _ error) {
 	for _, arg := range args {
 		id, err := uuid.Parse(arg)
@@ -220,7 +222,8 @@ func showLetter(ctx context.Context, cmd *cobra.Command, c *client.Client, args 
 	return err
 }
 
-// selectLetters returns the dead letters that the IDs in args, or else the flags, select.
+// selectLetters returns the dead letters whose IDs are in args. If args is empty, it returns the
+// dead letters that match the flags.
 func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args []string) (*dlq.Selection, error) {
 	ids, err := parseLetterIDs(args)
 	if err != nil {
@@ -253,7 +256,8 @@ func reportSelection(cmd *cobra.Command, s *dlq.Selection, verb string) error {
 	})
 }
 
-// confirmSelection asks whether to do what verb says, unless nothing is selected.
+// confirmSelection asks the user to confirm the action, which verb names as "delete" or "replay".
+// It does not ask if no dead letter is selected.
 func confirmSelection(ctx context.Context, cmd *cobra.Command, s *dlq.Selection, verb string) error {
 	groups := s.Groups()
 	if len(groups) == 0 {
@@ -322,8 +326,9 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	return fmt.Errorf("%w\nTo continue, run the command again with %s", err, selectedTimes(s))
 }
 
-// selectedTimes returns the flags for the range of time that a selection covers. With these flags,
-// a second run leaves out the messages that the first run replayed and that failed again.
+// selectedTimes returns --from and --to flags that cover the failure times of the dead letters in
+// s. A replayed message that fails again gets a later failure time, so a second run with these
+// flags does not replay that message again.
 func selectedTimes(s *dlq.Selection) string {
 	groups := s.Groups()
 	oldest, newest := groups[0].Oldest, groups[0].Newest
@@ -331,7 +336,8 @@ func selectedTimes(s *dlq.Selection) string {
 		oldest = min(oldest, g.Oldest)
 		newest = max(newest, g.Newest)
 	}
-	last, _ := record.ParseISO(newest) // the broker wrote it
+	// This cannot fail, because the timestamp comes from the broker.
+	last, _ := record.ParseISO(newest)
 	return "--from " + oldest + " --to " + (last + 1).ISO()
 }
 

@@ -40,7 +40,7 @@ func failMessages(t *testing.T, broker *process, source, group string, n int) {
 	}
 }
 
-// deadLetters returns the dead letters that some flags select, oldest first.
+// deadLetters returns the dead letters that "dlq list" prints with these flags, oldest first.
 func (s shell) deadLetters(flags string) (letters []api.DeadLetterInfo) {
 	s.t.Helper()
 	stdout, _ := s.run(exitOK, "", "dlq list -n 0 --json "+flags)
@@ -60,7 +60,8 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 	sh.run(exitOK, payload, "push odd")
 	sh.run(exitOK, numbers(0, 1010), "push q -p a")
 	failMessages(t, broker, "odd", "g", 1)
-	failMessages(t, broker, "q", "g", 1005) // more than a page, all with the same time
+	// These dead letters fill more than one page, and all have the same failure time.
+	failMessages(t, broker, "q", "g", 1005)
 	failMessages(t, broker, "q", "h", 2)
 	letters := sh.deadLetters("")
 	if len(letters) != 1008 {
@@ -78,7 +79,8 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 	sh.expect(exitOK, "dlq delete --yes "+newest.ID, "deleted 1 of 1 dead letter")
 	sh.expect(exitFailed, "dlq delete --yes "+odd.ID+" "+newest.ID, newest.ID+" does not exist")
 
-	// The list shrinks between its two pages, and grows after the confirmation.
+	// One dead letter is deleted while the command is between the two pages of its list. Another is
+	// added after the confirmation, and must survive the delete.
 	busy := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
 		switch query := r.URL.Query(); {
 		case r.Method == http.MethodGet && query.Has("upTo"):
@@ -135,7 +137,8 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	failMessages(t, broker, "q/partition/b", "g", 3)
 	letters := sh.deadLetters("")
 
-	// The broker rejects the second of partition a, and someone deletes the second of partition b.
+	// The broker rejects the second dead letter of partition a. Meanwhile, someone deletes the
+	// second dead letter of partition b.
 	rejecting := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
 		if strings.Contains(r.URL.Path, letters[1].ID) {
 			request(t, broker, "DELETE", "/api/v1/dlq?queue=q&id="+letters[4].ID, "")
@@ -149,7 +152,8 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	sh.expectPayloads("q -p b", "10\n11\n12\n"+"10\n12\n")
 
 	// SIGINT arrives while the first request is under way. The command may send the second request
-	// before it sees the signal, so that request is always rejected.
+	// before it sees the signal, so the test rejects the second request to get the same result
+	// either way.
 	replay := selfCommand(t, "queen")
 	started := make(chan struct{})
 	interrupting := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {

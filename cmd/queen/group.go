@@ -22,11 +22,11 @@ import (
 
 const groupsPath = "/api/v1/consumer-groups"
 
-const seekHelp = `Move a consumer group to a time, or to the end, and end its leases.
+const seekHelp = `Move a consumer group to a time or to the end. This also ends the group's consumer leases.
 
-The group gets the records from that time on, again if it has already completed them. Earlier
-ones count as completed. Without --queue, it is moved in all its queues. The time must not be in
-the future.
+The group gets all messages from that time on, even messages that it has already completed. Earlier
+messages count as completed. Without --queue, the group is moved in all its queues. The time must
+not be in the future.
 
 The command says how many messages the group skips and how many it repeats, and asks before it
 moves the group. The numbers are exact if nothing is pushed or consumed meanwhile.
@@ -46,7 +46,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the consumer groups with their lag",
-		Long:    "List the consumer groups of each queue. LAG is the records that a group has not completed.",
+		Long:    "List the consumer groups of each queue. LAG counts the messages that a group has not completed.",
 		Example: "  queen group list",
 		Args:    cobra.NoArgs,
 	}, listGroups)
@@ -68,9 +68,9 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Args: exactArgs(0, "GROUP"),
 	})
 	seek.Flags().BoolVar(&f.dryRun, "dry-run", false, "show what would be skipped and repeated, and change nothing")
-	seek.Flags().StringVar(&f.to, "to", "", "the `time` to move to, or end (required)")
-	seek.Flags().StringVar(&f.queue, "queue", "", "move it only in the queue with this `name`")
-	seek.Flags().StringVar(&f.partition, "partition", "", "and only in the partition with this `name`")
+	seek.Flags().StringVar(&f.to, "to", "", "the `time` to move to, or \"end\" (required)")
+	seek.Flags().StringVar(&f.queue, "queue", "", "move the group only in the queue with this `name`")
+	seek.Flags().StringVar(&f.partition, "partition", "", "move the group only in the partition with this `name`")
 	completeFlag(seek, "to", []string{"start", "end"})
 	add(seek, f.seek)
 
@@ -81,7 +81,7 @@ func newGroupCommand(environ []string) *cobra.Command {
 		Example: "  queen group delete billing --queue orders --yes",
 		Args:    exactArgs(0, "GROUP"),
 	})
-	remove.Flags().StringVar(&f.queue, "queue", "", "delete it only from the queue with this `name`")
+	remove.Flags().StringVar(&f.queue, "queue", "", "delete the group only from the queue with this `name`")
 	add(remove, f.delete)
 	return parent
 }
@@ -135,7 +135,7 @@ type groupFlags struct {
 	dryRun               bool
 }
 
-// scope says where the group is changed.
+// scope returns a text such as `queue "q"`, which says where the command changes the group.
 func (f *groupFlags) scope() string {
 	switch {
 	case f.partition != "":

@@ -48,7 +48,7 @@ func attachTables(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 
 const gcHelp = `Remove the metadata files of Iceberg tables that newer versions have superseded.
 
-Without --delete, it only shows what it would remove. It never removes a data object or the
+Without --delete, the command only shows what it would remove. It never removes a data object or the
 manifest of a window. It can run while the sink publishes, and can be interrupted and repeated.
 Every version that was current within --min-age stays readable, with all its snapshots.
 
@@ -65,7 +65,7 @@ func newGCCommand(environ []string) *cobra.Command {
 		Example: "  queen lake gc s3://lake\n  queen lake gc s3://lake --delete",
 	})
 	flags.register(cmd)
-	cmd.Flags().DurationVar(&minAge, "min-age", 24*time.Hour, "keep what a query that began this long ago may need")
+	cmd.Flags().DurationVar(&minAge, "min-age", 24*time.Hour, "keep the table versions that were current this recently")
 	cmd.Flags().BoolVar(&remove, "delete", false, "remove the files; the default is a dry run")
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		if minAge < 0 {
@@ -124,11 +124,12 @@ func printGarbage(w io.Writer, tables []lake.Garbage, removed bool) {
 
 const dropHelp = `Drop the days before a date from Iceberg tables.
 
-Run it before a lifecycle rule deletes the objects of those days: queries fail if a table lists
-an object that is gone. It deletes no object, but it cannot be undone, and it also removes the
-earlier snapshots. It can be repeated.
+Queries fail if a table lists an object that is gone. So run this command before a lifecycle rule
+deletes the objects of those days. The command deletes no object, and can be repeated. But a drop
+cannot be undone, and it also removes the table's earlier snapshots.
 
-It needs the client port, also with --tenant, and with authentication the admin role.`
+Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
+authentication is on, you need the admin role.`
 
 func newDropCommand(environ []string) *cobra.Command {
 	var req sinkapi.DropRequest
@@ -169,7 +170,7 @@ func newDropCommand(environ []string) *cobra.Command {
 	})
 }
 
-// postAndWait is Client.Call without a time limit.
+// postAndWait sends a POST like Client.Call, but waits for the response without a time limit.
 func postAndWait(ctx context.Context, c *client.Client, path string, request, response any) error {
 	body, err := json.Marshal(request)
 	if err != nil {

@@ -26,14 +26,15 @@ QUEEN_S3_SECRET_KEY and QUEEN_S3_PATH_STYLE.`
 
 const verifyHelp = `Audit a lake, and exit with code 1 if it has errors.
 
-With --broker or QUEEN_BROKER, it also compares each record with the broker's log, and reports how
-many records are not mirrored yet and the age of the oldest. That is no error, unless --wait is
-given: it then waits for the records that the broker has now, and fails if they do not arrive.`
+With --broker or QUEEN_BROKER, the command also compares each record with the broker's log. It
+reports how many records are not mirrored yet, and how old the oldest of them is. Such records are
+normally not an error. With --wait, the command waits until the lake has the records that the broker
+has now, and fails if they do not arrive in time.`
 
 const catHelp = `Print the records of a lake as uncompressed JSON lines.
 
-With --from or --to, it downloads only the windows that overlap that range. With --partition, it
-downloads only the objects of that partition, if the lake has the per-partition layout.
+With --from or --to, the command downloads only the windows that overlap that range. If the lake has
+the per-partition layout, --partition also limits the download to the objects of that partition.
 
 ` + timeHelp
 
@@ -149,7 +150,8 @@ func (f *catFlags) cat(ctx context.Context, cmd *cobra.Command, l *openLake) err
 	if err != nil {
 		return err
 	}
-	return l.finish(ctx, cmd, summary, map[string]any{}, cmd.ErrOrStderr()) // standard output has only records
+	// The summary goes to standard error, so that standard output has only records.
+	return l.finish(ctx, cmd, summary, map[string]any{}, cmd.ErrOrStderr())
 }
 
 func lakeStats(ctx context.Context, cmd *cobra.Command, l *openLake) error {
@@ -191,7 +193,8 @@ func lakeDDL(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 
 func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	switch cmd.Flag("align").Value.String() {
-	case "", "hour", "day": // these are evident from the keys
+	// The audit recognizes these alignments from the object keys.
+	case "", "hour", "day":
 	case "none":
 		l.options.Align = lake.AlignNone
 	default:
@@ -228,7 +231,7 @@ func verifyLake(ctx context.Context, cmd *cobra.Command, l *openLake) error {
 	if err != nil {
 		return err
 	}
-	// With --wait, the queues that are behind have been printed as problems.
+	// Print the queues that are behind. With --wait, they have already been printed as problems.
 	if summary.Broker != nil && l.options.Wait == 0 && !wantsJSON(cmd) {
 		for _, backlog := range summary.Broker.NotMirrored {
 			fmt.Fprintf(cmd.ErrOrStderr(), "queue %q: %s\n", backlog.Queue, backlog)
@@ -253,10 +256,13 @@ func (f *lakeFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.prefix, "prefix", "", "root of the object keys (default: QUEEN_S3_PREFIX, or queen)")
 	flags.StringVar(&f.queue, "queue", "", "read only this queue")
-	if cmd.Name() != "ddl" { // its views have the tenant as a column
+	// "lake ddl" needs no --tenant, because its views have the tenant as a column.
+	if cmd.Name() != "ddl" {
 		addTenantFlag(cmd, &f.tenant, "read only the tenant with this `UUID`")
 	}
-	flags.Bool("moved", false, "") // accepted for older scripts: a lake may now start at any window
+	// --moved has no effect, because a lake may now start at any window. The flag is accepted so
+	// that older scripts keep working.
+	flags.Bool("moved", false, "")
 	flags.Lookup("moved").Hidden = true
 }
 
@@ -282,7 +288,8 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 		}
 		prefix = inTarget
 	}
-	// Arguments override the environment, because the first occurrence of a variable wins.
+	// The bucket and the prefix from the command line must override the environment. They go first
+	// in the list, because the first occurrence of a variable wins.
 	env := []string{"QUEEN_S3_BUCKET=" + bucket}
 	if !remote {
 		env = []string{"QUEEN_S3_BUCKET=none", "QUEEN_S3_ENDPOINT=http://localhost", "QUEEN_S3_REGION=none",
@@ -315,8 +322,8 @@ func (f *lakeFlags) open(cmd *cobra.Command, environ []string, target string) (*
 	return l, nil
 }
 
-// compareWith sets Options.Log and Options.Tenant for a comparison with the broker. It does nothing
-// unless --broker or QUEEN_BROKER is set.
+// compareWith sets l.options.Log and l.options.Tenant, so that the audit compares the lake with the
+// broker's log. It does nothing unless --broker or QUEEN_BROKER is set.
 func (l *openLake) compareWith(ctx context.Context, environ []string, broker clientFlags) error {
 	if broker.address == "" && config.ClientBroker(environ) == "" {
 		return nil
@@ -338,7 +345,7 @@ func (l *openLake) showProgress(cmd *cobra.Command) terminal.Progress {
 	return bar
 }
 
-// teeStore copies all that is read from a store to a writer.
+// teeStore is a lake.Store that also writes every byte that it reads to a writer.
 type teeStore struct {
 	lake.Store
 	to io.Writer
@@ -381,7 +388,8 @@ func (l *openLake) finish(
 		if cmd.Name() == "verify" {
 			failure = exitWith(exitFailed)
 		}
-	case cmd.Name() == "verify": // only verify has checked enough to say ok
+	// Only "lake verify" checks enough to call a lake ok.
+	case cmd.Name() == "verify":
 		text = "ok: " + text
 	}
 	document["ok"] = failure == nil
@@ -393,11 +401,12 @@ func (l *openLake) finish(
 	return failure
 }
 
-// checkEmpty returns an error if no queue was found for a reason other than an empty lake.
+// checkEmpty is called when a command has found no queue. It returns nil if the lake is simply
+// empty, and an error if the arguments seem to be wrong, such as a mistyped prefix or queue.
 func (l *openLake) checkEmpty(ctx context.Context, summary lake.Summary) error {
 	where := fmt.Sprintf("under %s/ in %s", l.options.Prefix, l.target)
-	// A queue that is still waiting for its first window does not mean that the arguments are
-	// wrong.
+	// If the broker has records that are not mirrored yet, the first window may still be on its
+	// way.
 	awaited := summary.Broker != nil && len(summary.Broker.NotMirrored) > 0
 	switch other, found := lake.FindPrefix(ctx, l.store); {
 	case awaited && (!found || other == l.options.Prefix):

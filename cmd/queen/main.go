@@ -1,9 +1,10 @@
 // Command queen runs the broker and its S3 sink, and is the command line for both.
 //
 // Without arguments it runs the broker, with settings from the environment. This package only
-// handles arguments, output, signals and exit codes; command.go has what all commands share.
-// Package node runs the broker and the sink, config reads the settings, lake reads lakes, and
-// client, ingest, tail and replay talk to a broker. Package bench measures a backfill.
+// handles arguments, output, signals and exit codes; command.go has what all commands share. The
+// work is done in packages under internal: node runs the broker and the sink, config reads the
+// settings, and lake reads lakes. The packages under internal/cli talk to a broker, format the
+// output and measure a backfill.
 package main
 
 import (
@@ -22,8 +23,8 @@ import (
 
 const rootHelp = `Queen is a message broker with an exactly-once S3 sink.
 
-Without a command, queen runs the broker. It is configured by environment variables;
-see "queen settings".
+Without a command, queen runs the broker. The broker is configured by environment variables; see
+"queen settings".
 
 ` + exitCodesHelp
 
@@ -34,7 +35,7 @@ const rootExamples = `  queen
 
 func main() {
 	// Every file that Queen creates holds user data, so files get mode 0600 and directories 0700.
-	// This needs the umask, because pebble and raft-wal have no option for the mode.
+	// The umask enforces that, because pebble and raft-wal have no option for the mode.
 	syscall.Umask(0o077)
 	trimExternalSettings()
 	os.Exit(run(os.Args[1:], os.Environ(), os.Stdout, os.Stderr))
@@ -110,7 +111,8 @@ func addBuiltinCommands(root *cobra.Command) {
 	root.InitDefaultHelpCmd()
 	root.InitDefaultCompletionCmd()
 	rejectUnknownCommands(root)
-	help, _, _ := root.Find([]string{"help"}) // it was just added
+	// This cannot fail, because InitDefaultHelpCmd has just added the command.
+	help, _, _ := root.Find([]string{"help"})
 	help.Args = func(_ *cobra.Command, args []string) error {
 		topic, rest, err := root.Find(args)
 		if err != nil {
@@ -136,7 +138,7 @@ func printVersion(cmd *cobra.Command, _ []string) error {
 	})
 }
 
-// version returns the version, with the VCS revision if the build recorded it.
+// version returns the version, followed by the commit hash if the build recorded one.
 func version() string {
 	text := node.Version
 	if info, ok := debug.ReadBuildInfo(); ok {

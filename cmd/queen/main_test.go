@@ -19,7 +19,8 @@ import (
 	"queen/internal/config"
 )
 
-// With this variable, the test binary runs as the program: signals and exit codes need a process.
+// roleEnv names a variable that makes the test binary act as the queen program instead of running
+// tests. Tests of signals and exit codes need such a real process.
 const roleEnv = "TEST_ACT_AS"
 
 func TestMain(m *testing.M) {
@@ -160,8 +161,8 @@ func TestInvalidSettingFailsStartup(t *testing.T) {
 	}
 }
 
-// A configuration error is logged in the configured format, whichever setting caused it, so that
-// log collectors can parse it.
+// A configuration error is logged in the format of QUEEN_LOG_FORMAT, so that log collectors can
+// parse it. This must hold whichever setting is wrong.
 func TestStartupErrorIsLoggedAsJSON(t *testing.T) {
 	for _, bad := range []string{"PORT=x", "QUEEN_S3_QUEUES=a,*"} {
 		text, _ := selfCommand(t, "queen", "QUEEN_LOG_FORMAT=JSON", "QUEEN_S3_EMBEDDED=true", bad).CombinedOutput()
@@ -181,7 +182,7 @@ type process struct {
 	stderr *bufio.Reader
 }
 
-// startQueen runs queen until it logs its address.
+// startQueen starts a queen process, and returns once the process has logged its address.
 func startQueen(t *testing.T, env ...string) *process {
 	t.Helper()
 	// env overrides these defaults: os/exec uses the last occurrence of a variable.
@@ -333,8 +334,9 @@ func TestSecondSignalForcesExit(t *testing.T) {
 
 func TestAbort(t *testing.T) {
 	c := selfCommand(t, "abort")
-	c.Dir = t.TempDir() // a core file, where the system writes one, is removed with it
-	_ = c.Run()         // the status is checked below
+	// If the system writes a core file, the file is removed with this directory.
+	c.Dir = t.TempDir()
+	_ = c.Run() // the status is checked below
 	if status := c.ProcessState.Sys().(syscall.WaitStatus); !status.Signaled() || status.Signal() != syscall.SIGABRT {
 		t.Errorf("ended by %v", c.ProcessState)
 	}

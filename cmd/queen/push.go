@@ -18,17 +18,19 @@ import (
 
 const pushHelp = `Push each line of FILE, or of standard input, to a queue, which is created if necessary.
 
-A line is one JSON value, and becomes the payload of a record unchanged. Blank lines are skipped.
-Records keep their order within each partition.
+Each line must be one JSON value, which is stored unchanged as the payload of a record. Blank lines
+are skipped. Records keep their order within each partition.
 
-A bad line stops the command with its number and exit code 65. A file is checked first, for valid
-JSON and the sizes of lines, partitions and IDs. From a pipe, the lines before the bad one are
-stored. After any failure, the command says which lines are stored and how to continue.
+At a bad line, the command prints the line's number and exits with code 65. A line is bad if it is
+not valid JSON, or if the line, its partition name or its ID is too long. A file is checked
+completely before anything is pushed. A pipe cannot be checked first, so the lines before the bad
+line are stored. After any failure, the command says which lines are stored and how to continue.
 
-Each record gets the transaction ID "ID:LINE", and requests that fail are repeated for up to a
-minute without storing anything twice. ID is random, so pushing a file again stores it again. With
---id or --id-field, the command can be repeated, even after it was killed: the queue drops what it
-has received within its dedupWindowSeconds, one hour by default.`
+Each record gets the transaction ID "ID:LINE". So the command can retry a failed request, for up to
+a minute, without storing anything twice. By default, ID is random, so pushing a file again stores
+it again. With --id or --id-field, you can safely repeat the command, even after it was killed. The
+queue then drops the records that it has already received within its dedupWindowSeconds (one hour by
+default).`
 
 const pushExamples = `  queen push orders orders.jsonl
   echo '{"order": 1}' | queen push orders --partition cust-1
@@ -46,9 +48,9 @@ func newPushCommand(environ []string) *cobra.Command {
 	})
 	flags := cmd.Flags()
 	flags.StringVarP(&opts.Partition, "partition", "p", "", "`name` of the partition (default: Default)")
-	flags.StringVar(&opts.PartitionField, "partition-field", "", "`field` with the partition, such as user.id")
-	flags.StringVar(&opts.ID, "id", "", "`ID` of this input, the start of its transaction IDs (default: random)")
-	flags.StringVar(&opts.IDField, "id-field", "", "`field` with the transaction ID")
+	flags.StringVar(&opts.PartitionField, "partition-field", "", "JSON `field` with the partition, such as user.id")
+	flags.StringVar(&opts.ID, "id", "", "the `ID` that begins each transaction ID (default: random)")
+	flags.StringVar(&opts.IDField, "id-field", "", "JSON `field` that holds the transaction ID")
 	flags.Int64Var(&opts.Skip, "skip", 0, "leave out the first `N` lines")
 	cmd.MarkFlagsMutuallyExclusive("partition", "partition-field")
 	cmd.MarkFlagsMutuallyExclusive("id", "id-field")
@@ -76,8 +78,8 @@ func newPushCommand(environ []string) *cobra.Command {
 	return withBroker(environ, cmd, do)
 }
 
-// looksLikeFile reports whether name is an existing file and contains a dot or a slash. A plain
-// name does not count, because "queen push orders < orders" is a valid command.
+// looksLikeFile reports whether name is an existing file and contains a dot or a slash. Any other
+// name may well be a queue that is named like a file, as in "queen push orders < orders".
 func looksLikeFile(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && !info.IsDir() && strings.ContainsAny(name, "./")

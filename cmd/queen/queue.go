@@ -22,10 +22,11 @@ import (
 	"queen/internal/console"
 )
 
-const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters. Its lake stays.
+const deleteQueueHelp = `Delete a queue with its records, consumer groups, timers and dead letters.
+The queue's objects in the lake stay.
 
-If the queue is mirrored, the broker first waits up to 20 s until its records are in the lake.
-Those that are not by then are deleted too, and the lake lists them as lost.`
+If the queue is mirrored, the broker first waits up to 20 s for the queue's records to reach the
+lake. Records that are not mirrored by then are deleted anyway, and the lake lists them as lost.`
 
 func newQueueCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{
@@ -40,9 +41,9 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the queues",
-		Long: "List the queues. DEPTH is the records that the broker has, consumed or not.\n" +
-			"PENDING and LEASED count for the consumer group that is furthest behind.\n" +
-			"DISK is about how much space the queue takes on the node that responds.",
+		Long: "List the queues. DEPTH counts the records that the broker has, consumed or not.\n" +
+			"PENDING and LEASED refer to the consumer group that is furthest behind.\n" +
+			"DISK is the approximate size of the queue on the node that responds.",
 		Example: "  queen queue list\n  queen queue list --json | jq -r '.[].name'",
 		Args:    cobra.NoArgs,
 	}, listQueues)
@@ -64,7 +65,7 @@ func newQueueCommand(environ []string) *cobra.Command {
 		Use:        "configure QUEUE OPTION=VALUE...",
 		SuggestFor: []string{"alter", "edit", "set", "update"},
 		Short:      "Change options of a queue",
-		Long:       "Change options of a queue. The others keep their values.\n\n" + optionsHelp(),
+		Long:       "Change options of a queue. All other options keep their values.\n\n" + optionsHelp(),
 		Example:    "  queen queue configure orders retentionEnabled=true retentionSeconds=604800",
 		Args:       exactArgs(anyNumber, "QUEUE", "OPTION=VALUE"),
 	}, configureQueue)
@@ -113,7 +114,8 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := json.Unmarshal(q.Options, &options); err != nil {
 		return err
 	}
-	defer warnAboutOptions(cmd, q.Warnings) // after the tables, which may be long
+	// Print the warnings after the tables, which may be long.
+	defer warnAboutOptions(cmd, q.Warnings)
 	return report(cmd, q, func(w io.Writer) {
 		t := terminal.NewTable(w)
 		t.Row("Queue:", q.Name)
@@ -146,7 +148,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	})
 }
 
-// configureQueue runs both create and configure, which are the same request.
+// configureQueue implements "queue create" and "queue configure", which send the same request.
 func configureQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	name := args[0]
 	options, err := parseOptions(args[1:])
@@ -178,8 +180,8 @@ func warnAboutOptions(cmd *cobra.Command, warnings []api.Text) {
 	}
 }
 
-// optionTypes returns all options of a queue. Options without an effect are included, so that they
-// can be set back to their defaults.
+// optionTypes returns the type of every queue option, by name. It includes the options that Queen
+// accepts but does not implement, so that a user can set them back to their defaults.
 func optionTypes() map[string]command.OptionType {
 	types := map[string]command.OptionType{"namespace": command.TypeString, "task": command.TypeString}
 	for _, spec := range state.OptionSpecs() {
@@ -188,7 +190,7 @@ func optionTypes() map[string]command.OptionType {
 	return types
 }
 
-// optionNames returns the options that have an effect, in order.
+// optionNames returns the sorted names of the options that Queen implements.
 func optionNames() []string {
 	types := optionTypes()
 	for _, spec := range state.OptionSpecs() {
@@ -200,7 +202,7 @@ func optionNames() []string {
 }
 
 func optionsHelp() string {
-	text := "An option that would have no effect is an error, such as retentionSeconds without\n" +
+	text := "The command rejects an option that would have no effect, such as retentionSeconds without\n" +
 		"retentionEnabled=true. An empty VALUE restores the default. The options are:"
 	for names := range slices.Chunk(optionNames(), 4) {
 		text += "\n  " + strings.Join(names, ", ")

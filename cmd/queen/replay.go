@@ -23,25 +23,27 @@ const replayHelp = `Push the records of a lake, or of one queue or time range, i
 
 Records keep their partition, their order within it, their payload and their transaction ID. They
 get new offsets and timestamps. If a partition already has a record's transaction ID, the record
-is pushed with a new one; a queue with dedupWindowSeconds=0 keeps all IDs.
+gets a new ID. In a queue with dedupWindowSeconds=0, all records keep their IDs.
 
 The broker stores the progress atomically with the records. So the command can be killed and run
 again at any time, from any machine, even concurrently, and adds no duplicate. It pushes only what
-the target queue has not received from this lake yet: the rest, new windows, or another range.
-A queue that was deleted starts over.
+the target queue has not received from this lake yet, such as the rest of an interrupted run, new
+windows, or another time range. If the target queue was deleted, the replay starts over.
 
-A replay must continue what the target queue has. It is refused if the queue has its records from
-elsewhere, such as another lake or queue, if it would leave a gap after the last replay, or if it
-would push older records after newer ones. --append allows all three. A lake is recognized by its
-windows, so it may be copied or moved. An age such as --from 6h is a later time in each run: if
-that leaves a gap, the command prints the time to continue from.
+To protect the target queue, the command refuses to mix the lake's records with records from another
+source, to leave a gap after the last replay, or to push older records after newer ones. --append
+allows all three. A copied or moved lake counts as the same source, because a lake is recognized by
+its windows.
 
-A lake has plain text and no queue options. To encrypt a queue, or to set other options, run
-"queen queue create" first.
+An age such as --from 6h means a later time in each run. If that would leave a gap, the command
+prints the time to continue from.
 
-A replay is refused if the broker mirrors the target queue into the same lake, which would then
-have every record twice. That includes a queue that was deleted. Replay it under another name with
---into, or give the sink another prefix first.
+A lake holds unencrypted payloads and no queue options. To encrypt the target queue, or to set other
+options, run "queen queue create" first.
+
+A replay is refused if the broker mirrors the target queue into the same lake, because the lake
+would then have every record twice. This also applies to a queue that was deleted. Replay such a
+queue under another name with --into, or give the sink another prefix first.
 
 ` + timeHelp + "\n\n" + targetHelp
 
@@ -64,7 +66,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 	times.register(cmd, "replay the records")
 	flags := cmd.Flags()
 	flags.StringVar(&r.Into, "into", "", "push to the queue with this `name`; needs --queue")
-	flags.BoolVar(&r.Append, "append", false, "allow records from elsewhere in the target, a gap, or another order")
+	flags.BoolVar(&r.Append, "append", false, "replay even if that mixes sources, leaves a gap or breaks the order")
 	flags.BoolVar(&dryRun, "dry-run", false, "show what the lake has for the range, and push nothing")
 	do := func(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 		if err := times.check(); err != nil {
@@ -107,7 +109,7 @@ func newReplayCommand(environ []string) *cobra.Command {
 
 // checkNotMirrored fails if the broker's sink would write the replayed records back into the part
 // of the lake that they came from, which would duplicate them. A replay into another queue name or
-// tenant is safe, because those records get another path.
+// tenant is safe, because the sink writes those records under other object keys.
 func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues []lake.Queue, into string) error {
 	tenant, err := c.ResolveTenant(ctx)
 	if err != nil {
@@ -130,7 +132,7 @@ func checkNotMirrored(ctx context.Context, c *client.Client, l *openLake, queues
 	return nil
 }
 
-// warnIncomplete warns about the records of the range that cannot be replayed.
+// warnIncomplete warns if some records in the selected time range cannot be replayed.
 func warnIncomplete(cmd *cobra.Command, q lake.Queue) {
 	if q.Expired {
 		warnf(cmd, "the oldest windows of queue %q have expired or are stored elsewhere", q.Name)
@@ -153,8 +155,8 @@ func countRecords(queues ...lake.Queue) (n int64) {
 	return n
 }
 
-// reportRange prints the result of --dry-run. The first and the last window may also have records
-// outside of the range.
+// reportRange prints the result of --dry-run. The number of records is an upper bound, because the
+// first and the last window may have records outside the time range.
 func reportRange(cmd *cobra.Command, queues []lake.Queue) error {
 	var rows []map[string]any
 	for _, q := range queues {
@@ -196,14 +198,16 @@ func runReplay(ctx context.Context, cmd *cobra.Command, r *replay.Replayer, queu
 	}))
 }
 
-// explainReplay adds instructions for continuing to an error, if the error may be temporary.
+// explainReplay extends an error that may be temporary: it says how to continue the replay. It
+// returns any other error unchanged.
 func explainReplay(ctx context.Context, r *replay.Replayer, err error) error {
 	if ctx.Err() != nil {
 		err = errInterrupted
 	} else if !r.Broker.IsTemporary(ctx, err) && !client.HasStatus(err, http.StatusInsufficientStorage) {
 		return err
 	}
-	var times string // absolute times, because an age such as 6h would differ in the next run
+	// Print absolute times, because an age such as 6h would mean a later time in the next run.
+	var times string
 	if r.From != record.Beginning {
 		times += " --from " + r.From.ISO()
 	}

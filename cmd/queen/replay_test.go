@@ -27,7 +27,7 @@ type testLake struct {
 	shell
 	broker *process
 	store  *fakes3.Server
-	bucket []string // the settings for reading it
+	bucket []string // the QUEEN_S3_* settings of the bucket
 }
 
 func startLake(t *testing.T, env ...string) testLake {
@@ -41,7 +41,8 @@ func (l testLake) wait(records int64) {
 	l.t.Helper()
 	var stats struct{ Summary struct{ Records int64 } }
 	for deadline := time.Now().Add(time.Minute); stats.Summary.Records != records; time.Sleep(20 * time.Millisecond) {
-		var out strings.Builder // a listing that overlaps an upload may find problems
+		// Ignore the exit code, because a listing during an upload may find problems.
+		var out strings.Builder
 		run([]string{"lake", "stats", "s3://lake", "--json"}, l.bucket, &out, io.Discard)
 		_ = json.Unmarshal([]byte(out.String()), &stats)
 		if time.Now().After(deadline) {
@@ -56,7 +57,8 @@ func (l testLake) lastTime(queue string) string {
 	return strings.Fields(stdout)[0]
 }
 
-// copy copies the bucket to a directory, with the objects that change returns for each key.
+// copy copies the bucket to a new directory, and returns the directory. Each object is replaced by
+// what the function change returns for it, or is left out if change returns nil.
 func (l testLake) copy(change func(key string, data []byte) []byte) string {
 	dir := l.t.TempDir()
 	for _, key := range l.store.Keys() {
@@ -98,12 +100,14 @@ func TestReplayEveryFormatAndLayout(t *testing.T) {
 	}
 }
 
-// The target queues do not deduplicate, as if the window had passed.
+// The target queues have deduplication turned off, as if they had forgotten the transaction IDs. So
+// only the progress that the replay stores in the broker can prevent duplicates.
 func TestReplayAddsNoDuplicates(t *testing.T) {
 	t.Parallel()
 	source := startLake(t, "QUEEN_S3_COMPRESSION=none", "QUEEN_S3_MAX_WINDOW_MS=500")
 	var times []string
-	for _, r := range [][2]int{{0, 3}, {3, 5}, {5, 6}, {6, 12_000}} { // the first ones likely share a window
+	// The first three pushes are likely to share a window.
+	for _, r := range [][2]int{{0, 3}, {3, 5}, {5, 6}, {6, 12_000}} {
 		source.run(exitOK, numbers(r[0], r[1]), "push q")
 		times = append(times, source.lastTime("q"))
 	}
@@ -177,7 +181,7 @@ func TestReplayOnlyContinuesItsTarget(t *testing.T) {
 			target = target.with(source.bucket...)
 
 			target.expect(exitOK, into+"gap --to "+times[1], "q gap 1 0")
-			for _, from := range []string{times[2], "0s"} { // the range of the latter is empty
+			for _, from := range []string{times[2], "0s"} { // "0s" selects no records
 				target.expect(exitFailed, into+"gap --from "+from, "continue it with --from "+times[0])
 			}
 			target.expect(exitOK, into+"gap --from "+times[1], "q gap 2 0")

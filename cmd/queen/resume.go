@@ -15,18 +15,20 @@ import (
 
 const resumeHelp = `Continue mirroring after the last window of the lake.
 
-After a restore or a loss of data, the bucket may hold windows that the broker does not know.
-The queue then stops, so that it overwrites nothing. This command moves its commit pointer to
-the lake's last window. Records in the broker that are older than the end of that window are
-skipped, and never mirrored. The command compares them with the lake's manifests and, where
-those do not decide, with its objects. It resumes a queue only if the lake has all of them.
-Otherwise it lists the records that the lake lacks or may lack: save them, then repeat the
-command with --accept-loss.
+After a restore or a loss of data, the bucket may hold windows that the broker does not know. The
+sink then stops mirroring the queue, so that it overwrites nothing. This command moves the queue's
+commit pointer to the lake's last window.
 
-Make sure that no other broker writes to the same prefix. Queues that are not behind their
-lake are left alone, and the command can be repeated. See docs/recovery.md.
+Records in the broker that are older than the end of that window are skipped, and never mirrored. So
+the command first looks for these records in the lake: in the manifests, and if necessary in the
+data objects. It resumes a queue only if the lake has all of them. Otherwise it lists the records
+that the lake lacks or may lack. Save those records, and then repeat the command with --accept-loss.
 
-It needs the client port, also with --tenant, and with authentication the admin role.`
+Make sure that no other broker writes to the same prefix. The command can be repeated, because it
+changes a queue only if the lake is ahead of the broker. See docs/recovery.md.
+
+Connect to the client port (6632 by default), not to the proxy, even if you use --tenant. If
+authentication is on, you need the admin role.`
 
 func newResumeCommand(environ []string) *cobra.Command {
 	var req sinkapi.ResumeRequest

@@ -23,9 +23,13 @@ import (
 // Time limits for closing a node. Anything not flushed by then is in the raft log and is replayed
 // at the next startup.
 const (
-	fatalGrace   = 10 * time.Second // after a fatal error, when the disk may be unresponsive
-	restartGrace = 2 * time.Second  // for the sink, before an in-process restart; its leases then expire
-	stopGrace    = time.Minute      // after a signal, in addition to the sink's grace period
+	// fatalGrace applies after a fatal error, when the disk may be unresponsive.
+	fatalGrace = 10 * time.Second
+	// restartGrace is the time that the sink gets before the node restarts within this process.
+	// Sink leases that are not released by then expire by themselves.
+	restartGrace = 2 * time.Second
+	// stopGrace applies after a signal, in addition to the sink's grace period.
+	stopGrace = time.Minute
 )
 
 const serveHelp = `Run the broker, and the S3 sink if QUEEN_S3_EMBEDDED is true. This is the default command.
@@ -123,14 +127,14 @@ func serve(environ []string, stderr io.Writer) int {
 // service manages the lifecycle of a node, which is first opening, then running, then stopping.
 //
 // The first signal starts a graceful shutdown. The process exits immediately on a second signal, on
-// any signal after a fatal error, or when the shutdown times out. The timeout is needed because an
-// unresponsive disk can block forever, and a hung process neither works nor gets restarted.
+// any signal after a fatal error, or when the shutdown times out. Without the timeout, an
+// unresponsive disk could block the shutdown forever, and nothing would restart the hung process.
 type service struct {
-	open    func(context.Context) error // when it fails, nothing stays open
+	open    func(context.Context) error // leaves nothing open if it fails
 	close   func(context.Context) error // only called after open has succeeded
 	log     zerolog.Logger
 	signals <-chan os.Signal
-	fatal   <-chan error    // holds the first error after which only a restart is safe
+	fatal   <-chan error    // receives the first fatal error; the process must then exit
 	restart <-chan struct{} // receives when the node must be closed and reopened; may be nil
 	grace   time.Duration   // time limit of a shutdown after a signal
 	// onFirstSignal handles a signal that arrives while the node closes for a restart. If
@@ -138,7 +142,8 @@ type service struct {
 	onFirstSignal func(os.Signal)
 }
 
-// run returns the exit code.
+// run opens the node, and closes it after a signal, a fatal error or a request to restart. It
+// returns an exit code, or restartNode.
 func (s service) run() int {
 	openCtx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -156,7 +161,8 @@ func (s service) run() int {
 		cancel()
 		return s.closeAfterFatal(err, func(ctx context.Context) error {
 			if <-opened != nil {
-				return nil // same cause as the fatal error, which is already logged
+				// open has failed because of the fatal error, which is already logged.
+				return nil
 			}
 			return s.close(ctx)
 		})
@@ -174,9 +180,9 @@ func (s service) run() int {
 // restartNode is not an exit code: it tells serve to open a new node on the same data directory.
 const restartNode = -1
 
-// closeForRestart closes a node whose state is about to be replaced by a snapshot. The sink only
-// gets restartGrace, unless a signal arrives meanwhile: then this is a normal shutdown with the
-// full grace period.
+// closeForRestart closes a node whose state is about to be replaced by a snapshot. The sink gets
+// only restartGrace to finish. If a signal arrives meanwhile, the restart becomes a normal shutdown
+// with the full grace period.
 func (s service) closeForRestart() int {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -206,7 +212,7 @@ func (s service) closeAfterInterrupt(err error) error {
 	return err
 }
 
-// shutDown closes after a signal.
+// shutDown closes the node after a signal.
 func (s service) shutDown(sig os.Signal, closeNode func() error) int {
 	s.logSignal(sig)
 	return s.awaitClose(closeNode, s.grace, exitOK)
@@ -217,10 +223,10 @@ func (s service) logSignal(sig os.Signal) {
 	logger.Info().Str("signal", sig.String()).Msg("shutting down; a second signal forces exit")
 }
 
-// closeAfterFatal closes after a fatal error.
+// closeAfterFatal closes the node after a fatal error.
 func (s service) closeAfterFatal(err error, closeNode func(context.Context) error) int {
 	s.logFatal(err)
-	// Abort the sink after half of the time, so that the broker can still close.
+	// Abort the sink after half of fatalGrace, so that the broker has the other half to close.
 	ctx, cancel := context.WithTimeout(context.Background(), fatalGrace/2)
 	defer cancel()
 	return s.awaitClose(func() error { return closeNode(ctx) }, fatalGrace, exitFailed)
@@ -231,7 +237,8 @@ func (s service) logFatal(err error) {
 	logger.Error().Msg("FATAL: " + err.Error())
 }
 
-// awaitClose runs closeNode with a time limit and returns the exit code, which is at least code.
+// awaitClose runs closeNode with a time limit and returns the exit code. If code is exitFailed, the
+// result is exitFailed even if the close succeeds.
 func (s service) awaitClose(closeNode func() error, limit time.Duration, code int) int {
 	logger := logline.Named(s.log, "queen")
 	done := make(chan error, 1)
@@ -283,10 +290,12 @@ func reportClose(log zerolog.Logger, err error) int {
 	return exitOK
 }
 
-// abort ends the process with SIGABRT, so that tests can check recovery from a crash (contract
-// S15). As in a real crash, nothing is flushed and no deferred call runs.
+// abort ends the process with SIGABRT, so that tests can check recovery from a crash
+// (docs/reference/contract.md, S15). As in a real crash, nothing is flushed and no deferred call
+// runs.
 func abort() {
-	debug.SetTraceback("crash") // or the runtime would turn the signal into exit code 2
+	// Without this, the runtime would turn the signal into exit code 2.
+	debug.SetTraceback("crash")
 	signal.Reset(syscall.SIGABRT)
 	if err := syscall.Kill(os.Getpid(), syscall.SIGABRT); err != nil {
 		os.Exit(128 + int(syscall.SIGABRT))

@@ -19,7 +19,7 @@ import (
 func TestServiceAlwaysExits(t *testing.T) {
 	const grace = 90 * time.Second
 	term, eio := os.Signal(syscall.SIGTERM), errors.New("sync: input/output error")
-	canceled := func(hang <-chan struct{}) func(context.Context) error { // as Open does
+	canceled := func(hang <-chan struct{}) func(context.Context) error { // returns when ctx ends, like Open
 		return func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	}
 	ready := func(<-chan struct{}) func(context.Context) error {
@@ -31,7 +31,8 @@ func TestServiceAlwaysExits(t *testing.T) {
 	broken := func(<-chan struct{}) func(context.Context) error {
 		return func(context.Context) error { return eio }
 	}
-	drains := func(<-chan struct{}) func(context.Context) error { // for five seconds, or until it is interrupted
+	// drains takes five seconds, unless its context ends first.
+	drains := func(<-chan struct{}) func(context.Context) error {
 		return func(ctx context.Context) error {
 			select {
 			case <-time.After(5 * time.Second):

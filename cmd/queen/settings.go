@@ -19,8 +19,8 @@ import (
 
 const settingsHelp = `Show the value that each setting has in this environment, and where it comes from.
 
-Secrets are masked. With TEXT, only settings whose name contains it are shown. A default in
-parentheses depends on the machine. If a setting is invalid, the exit code is 78.`
+Secrets are masked. With TEXT, only settings whose name contains TEXT are shown. A default is shown
+in parentheses if it depends on the machine. If a setting is invalid, the exit code is 78.`
 
 func newSettingsCommand(environ []string) *cobra.Command {
 	var describe, markdown bool
@@ -71,12 +71,13 @@ func printSettings(w io.Writer, values []config.Value) {
 
 const checkHelp = `Check the settings in this environment without starting a broker.
 
-It validates every setting, loads the TLS certificates, and tests the data directory, its free
-space and the bucket. For the bucket, it starts an upload and aborts it. A broker may be running.
-The command does not ask that broker for its settings, so run it in the broker's environment.
+The command validates every setting, loads the TLS certificates, and tests the data directory, its
+free space and the bucket. To test the bucket, it starts an upload and aborts it. You can run the
+command while a broker is running. It does not ask that broker for its settings, so run it in the
+broker's environment.
 
-The exit code is 78 if no setting is set, or if a setting is missing or invalid. It is 1 if another
-check fails.`
+The exit code is 78 if the environment has none of the broker's settings, or if a setting is missing
+or invalid. It is 1 if another check fails.`
 
 var errNoSettings = errors.New("this environment has none of the broker's settings, so nothing was checked: " +
 	`run the command with the broker's environment, or ask a running broker with "queen status"`)

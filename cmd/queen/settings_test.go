@@ -85,8 +85,8 @@ func brokerSettingCases(t *testing.T) map[string][]settingCase {
 		}
 		return fmt.Sprint(err == nil)
 	}
-	// This returns the status of a push to an encrypted queue, and whether the plaintext is on
-	// disk.
+	// pushEncrypted returns the status of a push to an encrypted queue, and whether the plaintext
+	// is on disk.
 	pushEncrypted := func(t *testing.T, r *process) string {
 		request(t, r, "POST", "/api/v1/configure", `{"queue":"q","options":{"encryptionEnabled":true}}`)
 		text := request(t, r, "POST", "/api/v1/push",
@@ -190,7 +190,7 @@ func filesContain(t *testing.T, dir, text string) (found bool) {
 		}
 		data, err := os.ReadFile(path)
 		found = found || strings.Contains(string(data), text)
-		if errors.Is(err, fs.ErrNotExist) { // the process is running
+		if errors.Is(err, fs.ErrNotExist) { // the running broker may have removed the file
 			return nil
 		}
 		return err
@@ -201,7 +201,7 @@ func filesContain(t *testing.T, dir, text string) (found bool) {
 	return found
 }
 
-// between returns the part of a text between two others.
+// between returns the part of text between the strings before and after.
 func between(text, before, after string) string {
 	_, rest, _ := strings.Cut(text, before)
 	found, _, _ := strings.Cut(rest, after)
@@ -210,8 +210,9 @@ func between(text, before, after string) string {
 
 var portsTried atomic.Int64
 
-// freePort returns a free port below the range from which the kernel assigns ports, so that nobody
-// takes it meanwhile. It never returns a port twice. Concurrent test runs start at different ports.
+// freePort returns a port that is free now. The port is below the range from which the kernel
+// assigns ports, so the kernel cannot give it to someone else before the test uses it. freePort
+// never returns a port twice, and concurrent test runs start their search at different ports.
 func freePort(t *testing.T) string {
 	t.Helper()
 	for range 100 {
@@ -225,7 +226,7 @@ func freePort(t *testing.T) string {
 	return ""
 }
 
-// request returns the status of the response, a space and its body.
+// request sends a request to r, and returns the response as "STATUS BODY".
 func request(t *testing.T, r *process, method, path, body string) string {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), method, r.url+path, strings.NewReader(body))
@@ -244,9 +245,9 @@ func request(t *testing.T, r *process, method, path, body string) string {
 	return fmt.Sprintf("%d %s", resp.StatusCode, text)
 }
 
-// TestEveryBrokerSettingTakesEffect checks contract S11 for the broker: each setting has a visible
-// effect on a process, at a usual value and at another one. A setting without a case fails. Those
-// of the sink are tested in package sink.
+// TestEveryBrokerSettingTakesEffect checks that each broker setting has a visible effect on a
+// process, by trying a usual value and another value (docs/reference/contract.md, S11). The test
+// fails if a setting has no test case. The sink's settings are tested in package sink.
 func TestEveryBrokerSettingTakesEffect(t *testing.T) {
 	cases := brokerSettingCases(t)
 	known := []string{}

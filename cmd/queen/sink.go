@@ -16,30 +16,34 @@ import (
 	"queen/stages/sinkapi"
 )
 
-const listSinksHelp = `List the registered sinks, and since when each has covered its queues.
+const listSinksHelp = `List the registered sinks, with their queues and the time at which those queues were registered.
 
-A sink is registered when it is first configured, and stays so while it is off. Retention and
-deletes wait for it, and what they remove before it has read it is listed as lost.`
+A sink is registered when it is first configured, and stays registered while it is off. Retention
+and deletes wait for a registered sink. If they remove records that the sink has not read yet, the
+lake lists those records as lost.`
 
 const unregisterHelp = `End the registration of a sink that is gone for good.
 
-Retention and deletes then no longer wait for it. With --queue, this applies only to a name
-that you have taken out of QUEEN_S3_QUEUES, or to '*'. First restart every node with the new
-settings: a node registers its sink again when it starts. The lake stays as it is.
+Retention and deletes then no longer wait for the sink. With --queue, the command unregisters only
+one entry that you have removed from QUEEN_S3_QUEUES: a queue's name, or '*'. First restart every
+node with the new settings, because a node with the old settings would register the sink again. The
+lake stays as it is.
 
-A tenant's sink is unregistered by its DELETE in the control plane. This command needs the
-client port, and with authentication the admin role.`
+To unregister a tenant's sink, use "queen tenant sink delete" instead.
+
+Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
+the admin role.`
 
 const concurrencyHelp = `Override QUEEN_S3_FETCH_CONCURRENCY on all nodes, without a restart.
 
-The override applies to the sinks of all tenants. Windows that are being written, at most two
-per queue, finish with the old value. The override stays until you clear it, also across
-restarts.
+The override applies to the sinks of all tenants. Windows that are being written, at most two per
+queue, finish with the old value. The override stays until you clear it, even across restarts.
 
-As with the setting, the cores and the memory budget of a node limit the value, and a core stays
+A node's cores and memory budget limit the override, just as they limit the setting. One core stays
 free while pushes arrive. "queen status" shows the value in force, and the throughput in MB/s.
 
-This command needs the client port, and with authentication the admin role.`
+Connect to the client port (6632 by default), not to the proxy. If authentication is on, you need
+the admin role.`
 
 func newSinkCommand(environ []string) *cobra.Command {
 	parent := &cobra.Command{

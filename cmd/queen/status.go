@@ -29,7 +29,7 @@ const (
 
 // clusterStatus is the report of `queen status`.
 type clusterStatus struct {
-	Healthy bool `json:"healthy"` // no problem is an error
+	Healthy bool `json:"healthy"` // false if any problem has the severity "error"
 	console.Overview
 	Queues console.QueuePage `json:"queues"`
 }
@@ -45,12 +45,12 @@ func newStatusCommand(environ []string) *cobra.Command {
 			"can report, even without a quorum. Queues with problems come first.\n\n" +
 			"PAYLOAD MB/S is how fast records reach the lake, in millions of bytes of payload before\n" +
 			"compression. FETCH CONCURRENCY is the value in force on the node that reports.\n\n" +
-			"The exit code is 1 if a problem is an error, and 0 if there are only warnings.",
+			"The exit code is 1 if any problem is reported as ERROR, and 0 if there are only warnings.",
 		Example: "  queen status\n  queen status --watch --search orders\n" +
 			"  queen status --broker 10.0.0.2:6632 --json | jq '.problems[].cause'",
 		Args: cobra.NoArgs,
 	})
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, one line each time")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "repeat every two seconds; with --json, print one line each time")
 	cmd.Flags().StringVar(&search, "search", "", "show only queues whose names contain this `text`")
 	cmd.Flags().UintVar(&limit, "limit", 20, "show at most this `number` of queues, up to 200")
 	addTenantFlag(cmd, &tenant, "as an operator, show the queues of the tenant with this `UUID`")
@@ -243,7 +243,7 @@ func writeQueues(w io.Writer, page console.QueuePage) {
 	}
 }
 
-// writeTables lists the Iceberg tables of some queues, if they have any.
+// writeTables lists the Iceberg tables of the queues. It prints nothing if no queue has a table.
 func writeTables(w io.Writer, queues []console.Queue) {
 	queues = slices.DeleteFunc(slices.Clone(queues), func(q console.Queue) bool {
 		return q.Mirror == nil || q.Mirror.Iceberg == nil
@@ -280,7 +280,7 @@ func formatConcurrency(c console.FetchConcurrency) string {
 	return fmt.Sprintf("%d (%s)", c.Effective, strings.Join(notes, ", "))
 }
 
-// formatSeconds returns "" for nil.
+// formatSeconds returns a text like "1m30s", or "" for nil.
 func formatSeconds(seconds *float64) string {
 	if seconds == nil {
 		return ""
@@ -288,7 +288,7 @@ func formatSeconds(seconds *float64) string {
 	return time.Duration(*seconds * float64(time.Second)).Round(time.Second).String()
 }
 
-// formatBackfill returns "" for nil.
+// formatBackfill returns a text like "backfill 40%, 5m0s left", or "" for nil.
 func formatBackfill(b *console.Backfill) string {
 	if b == nil {
 		return ""

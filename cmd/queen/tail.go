@@ -11,14 +11,14 @@ import (
 	"queen/internal/cli/terminal"
 )
 
-const tailHelp = `Print the last records of a queue, or those from a time on, and with --follow wait for more.
-With --to and without --from, it prints the last records before that time.
+const tailHelp = `Print the last records of a queue. With --from, print all records from that time on. With --to but
+no --from, print the last records before that time. With --follow, keep printing new records.
 
-It reads by offset, so it creates no consumer group and consumes nothing. Each line has the time,
-the partition, the offset and the payload. The records of each partition are in order.
+The command reads by offset, so it creates no consumer group and consumes nothing. Each line has the
+time, the partition, the offset and the payload. The records of each partition are in order.
 
-Payloads are the stored text, with a space for each line break. On a terminal, their control
-characters are shown as \uXXXX.
+Payloads are printed as they were stored, except that each line break becomes a space. On a
+terminal, their control characters are shown as \uXXXX.
 
 ` + timeHelp
 

@@ -23,8 +23,9 @@ import (
 	"queen/internal/secret"
 )
 
-// The commands say tenant and account, as docs/tenants.md does. The control plane's routes and
-// types call a tenant a cluster, and an account a tenant.
+// A tenant has queues, API keys and a sink, and an account owns one or more tenants
+// (docs/tenants.md). The routes and types of the control plane use other words: there, "cluster"
+// means a tenant, and "tenant" means an account.
 
 const tenantHelp = `Manage tenants, with their API keys, statuses, quotas and sinks.
 
@@ -40,15 +41,17 @@ const provisionHelp = `Create a tenant and its first API key, and print the key.
 Standard output gets only the key. Save it: Queen stores only its hash, and cannot show it again.
 
 The tenant belongs to the account that --account names, which is created if necessary. Without
---account, the tenant gets a new account with the same slug.`
+--account, the tenant gets a new account with the same slug (short name).`
 
 const tenantStatusHelp = `Show or set the status of a tenant, or with --account of an account.
 
-A tenant is active, push_blocked, suspended or deleting. An account is active, grace, suspended or
-deleting. The stricter of the two statuses applies. push_blocked and grace reject the requests that
-store data. suspended and deleting reject all requests, and stop the sink.`
+A tenant's status is active, push_blocked, suspended or deleting. An account's status is active,
+grace, suspended or deleting. The stricter of the two statuses applies. With push_blocked or grace,
+requests that store data are rejected. With suspended or deleting, all requests are rejected, and
+the sink stops.`
 
-const quotasHelp = `Show the quotas of a tenant with their use, or change some. The others keep their values.
+const quotasHelp = `Show the quotas of a tenant and how much of each is used, or change quotas. A quota that you leave
+out keeps its value.
 
 The quotas are stored_bytes, requests_per_second and bytes_per_second. The rates are per node. A
 VALUE of 0 means no limit, and an empty VALUE restores the node's default.`
@@ -56,7 +59,7 @@ VALUE of 0 means no limit, and an empty VALUE restores the node's default.`
 const deleteAccountHelp = `Delete an account, and the queues, KV entries, API keys and sinks of all its tenants.
 
 This cannot be undone, and records that are not in a bucket yet are lost. The buckets stay as they
-are. The account must have the status deleting. If you interrupt the command, run it again.`
+are. The account must have the status "deleting". If you interrupt the command, run it again.`
 
 // purgeInterval is how long delete-account waits before it asks again whether a sink has stopped.
 const purgeInterval = 200 * time.Millisecond
@@ -75,7 +78,7 @@ func newTenantCommand(environ []string) *cobra.Command {
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List the tenants",
-		Long:    "List the tenants. UUID names a tenant in metrics and in the keys of its lake.",
+		Long:    "List the tenants. Metrics and object keys identify a tenant by its UUID.",
 		Example: "  queen tenant list",
 		Args:    cobra.NoArgs,
 	}
@@ -152,7 +155,7 @@ func (f *controlFlags) register(parent *cobra.Command) {
 	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` of the CA of an https proxy (default: QUEEN_CA_FILE)")
 }
 
-// with adds --json to cmd, and makes it run do with a client of the control plane.
+// with adds --json to cmd, and sets cmd.RunE to call do with a client of the control plane.
 func (f *controlFlags) with(cmd *cobra.Command, do brokerAction) *cobra.Command {
 	cmd.RunE = action(func(ctx context.Context, cmd *cobra.Command, args []string) error {
 		c, err := f.newClient(ctx, cmd)
@@ -191,7 +194,9 @@ func (f *controlFlags) newClient(ctx context.Context, cmd *cobra.Command) (_ *cl
 func readSecret(ctx context.Context, cmd *cobra.Command, flag string) (secret.String, error) {
 	var value secret.String
 	done := make(chan error, 1)
-	go func() { // a read of standard input cannot be cancelled; it ends with the process
+	// A read of standard input cannot be cancelled, so this goroutine may run until the process
+	// exits.
+	go func() {
 		var err error
 		if path := cmd.Flag(flag).Value.String(); path == "-" {
 			value, err = config.ReadSecret(cmd.InOrStdin())
@@ -216,8 +221,9 @@ func hasCode(err error, code controlplane.Code) bool {
 	return ok && e.Status == code.Status && string(e.Code) == code.Name
 }
 
-// explainControlError rewords the control plane's common errors in the terms of the commands. The
-// first of args is the slug, if the command takes one.
+// explainControlError rewords the control plane's common errors with the terms "tenant" and
+// "account". args are the command's arguments. If there are any, args[0] names the tenant or the
+// account.
 func explainControlError(err error, args []string) error {
 	switch {
 	case hasCode(err, controlplane.CodeClusterUnknown) && len(args) > 0:
@@ -344,7 +350,8 @@ func provisionTenant(ctx context.Context, cmd *cobra.Command, c *client.Client, 
 	return reportKey(cmd, resp, resp.Key, created)
 }
 
-// provisionInAccount is the provision route for an account that exists. It takes two requests.
+// provisionInAccount creates a tenant and its first API key in an existing account. The control
+// plane's provision route is for new accounts, so this takes two separate requests.
 func provisionInAccount(
 	ctx context.Context, c *client.Client, req controlplane.ProvisionRequest, resp *controlplane.ProvisionResponse,
 ) error {
@@ -363,7 +370,8 @@ func provisionInAccount(
 }
 
 func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	// Both routes respond with the object, so one call serves to show and to set.
+	// call reads the status, or sets it if the user gave a new status. In both cases, the response
+	// is the tenant or the account.
 	call := func(path string, response any) error {
 		if len(args) == 1 {
 			return c.Get(ctx, path, response)
@@ -392,7 +400,8 @@ func tenantStatus(ctx context.Context, cmd *cobra.Command, c *client.Client, arg
 func tenantQuotas(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	path := tenantPath(args[0])
 	if len(args) > 1 {
-		var tenant controlplane.ClusterInfo // the route replaces all quotas, so start from the current ones
+		// The PUT replaces all quotas, so start from the current quotas.
+		var tenant controlplane.ClusterInfo
 		if err := c.Get(ctx, path, &tenant); err != nil {
 			return err
 		}
@@ -474,7 +483,8 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
-	path := accountPath(account.ID) // not the slug, which a new account may take in the meantime
+	// Use the account's ID, because a new account may take over the slug in the meantime.
+	path := accountPath(account.ID)
 	if err := purgeAccount(ctx, cmd, c, path); err != nil {
 		return err
 	}
@@ -487,7 +497,8 @@ func deleteAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	})
 }
 
-// purgeAccount removes the data of an account. Each request removes a bounded part.
+// purgeAccount removes the data of an account. One request removes only part of the data, so
+// purgeAccount repeats the request until the control plane reports that it is done.
 func purgeAccount(ctx context.Context, cmd *cobra.Command, c *client.Client, path string) error {
 	for waitingFor := ""; ; {
 		var resp controlplane.PurgeResponse

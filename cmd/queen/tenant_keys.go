@@ -78,8 +78,9 @@ func parseScopes(cmd *cobra.Command) (scopes []controlplane.Scope, _ error) {
 	return scopes, nil
 }
 
-// reportKey prints a new API key, or with --json the response that has the key. The sentence that
-// begins with created goes to standard error, so that a script can capture the key alone.
+// reportKey prints a new API key to standard output. With --json it prints the whole response
+// instead. A sentence for the user goes to standard error, so that a script can capture the key
+// alone. The parameter created is the start of that sentence.
 func reportKey(cmd *cobra.Command, response any, key *controlplane.CreatedKey, created string) error {
 	fmt.Fprintln(cmd.ErrOrStderr(), terminal.Escape(created+" the key "+key.ID+": save it, it is not shown again"))
 	return report(cmd, response, func(w io.Writer) { fmt.Fprintln(w, key.APIKey) })
@@ -116,15 +117,16 @@ func listKeys(ctx context.Context, cmd *cobra.Command, c *client.Client, args []
 	})
 }
 
-// revokeKey first looks for the key among those of the tenant, because the route would also delete
-// the key of another tenant.
+// revokeKey first checks that the key belongs to the tenant. The DELETE route takes only the key's
+// ID, so it would delete another tenant's key just as well.
 func revokeKey(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
 	var list controlplane.KeyList
 	if err := c.Get(ctx, tenantPath(args[0])+"/keys", &list); err != nil {
 		return err
 	}
 	i := slices.IndexFunc(list.Keys, func(key controlplane.Key) bool { return key.ID == args[1] })
-	if i < 0 { // the error leaves out the argument, which may be the key itself by mistake
+	// The error does not quote the ID, because the user may have passed the secret key by mistake.
+	if i < 0 {
 		return fmt.Errorf(`tenant %q has no key with this ID: "queen tenant keys list" shows the IDs`, args[0])
 	}
 	key := list.Keys[i]

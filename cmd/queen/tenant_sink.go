@@ -20,10 +20,11 @@ import (
 	"queen/internal/controlplane"
 )
 
-const setSinkHelp = `Create the sink of a tenant, or change some of its settings. The others keep their values.
+const setSinkHelp = `Create the sink of a tenant, or change some of its settings. All other settings keep their values.
 
 A new sink or a new accessKey needs the secret key, which --secret-key-file reads from a file or
-from standard input. The secret key is never an argument, because other users can see those in ps.
+from standard input. The secret key is never an argument, because other users can see arguments in
+ps.
 
 enabled=false stops the sink and keeps its settings. The other settings are the QUEEN_S3_*
 variables of a sink in camel case: "queen settings --describe" explains them.
@@ -88,7 +89,8 @@ func sinkFields() map[string]config.Kind {
 func sinkFieldNames() []string { return slices.Sorted(maps.Keys(sinkFields())) }
 
 // parseSinkSettings parses SETTING=VALUE arguments. An empty value becomes nil. The control plane
-// validates the values. No error quotes a whole argument, which may be a secret by mistake.
+// validates the values. No error quotes a whole argument, because the user may have passed a secret
+// by mistake.
 func parseSinkSettings(args []string) (map[string]any, error) {
 	settings := map[string]any{}
 	for i, arg := range args {
@@ -117,7 +119,7 @@ func parseSinkSettings(args []string) (map[string]any, error) {
 	return settings, nil
 }
 
-// sinkSettings returns the settings of a sink as the fields of a request that would change nothing.
+// sinkSettings returns the current settings of a sink, in the form that a PUT of the sink takes.
 func sinkSettings(sink controlplane.SinkResponse) (map[string]any, error) {
 	settings := map[string]any{"enabled": sink.Enabled}
 	d := json.NewDecoder(bytes.NewReader(sink.Config))
@@ -159,7 +161,7 @@ func setSink(ctx context.Context, cmd *cobra.Command, c *client.Client, args []s
 	if len(changes) == 0 && !hasSecret {
 		return usagef("give SETTING=VALUE or --secret-key-file")
 	}
-	// The route replaces all settings, so start from the current ones.
+	// The PUT replaces all settings, so start from the current settings.
 	path := tenantPath(args[0]) + "/s3"
 	sink := controlplane.SinkResponse{Enabled: true, Config: json.RawMessage("{}")}
 	if err := c.Get(ctx, path, &sink); err != nil && !hasCode(err, controlplane.CodeS3Unset) {

@@ -10,7 +10,7 @@ import (
 )
 
 // startProxy starts a broker with its proxy, and returns a shell that has the control-plane token.
-// The other commands of the shell use the proxy too.
+// The shell sends all commands to the proxy, not only "queen tenant".
 func startProxy(t *testing.T) shell {
 	t.Helper()
 	const token = "QUEEN_PROXY_CP_TOKEN=0123456789abcdef0123456789abcdef"
