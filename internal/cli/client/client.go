@@ -77,12 +77,12 @@ type Options struct {
 	URL    *url.URL
 	Token  secret.String // a JWT or an API key
 	Tenant string        // a UUID, sent as record.TenantHeader
-	CAFile string        // PEM certificates that replace those of the system
+	CAFile string        // a PEM file of CA certificates to trust instead of the system's
 	// ControlPlaneToken is set instead of Token for a client of the control plane.
 	ControlPlaneToken secret.String
-	// Retrying is called with the error after which Retry begins to repeat a request.
+	// Retrying, if set, is called with the first error when Retry begins to repeat a request.
 	Retrying func(error)
-	// Transport, if not nil, sends the requests instead of the network. CAFile then has no effect.
+	// Transport, if not nil, replaces the default HTTP transport. CAFile then has no effect.
 	Transport http.RoundTripper
 }
 
@@ -90,7 +90,7 @@ type Options struct {
 type Client struct {
 	opts      Options
 	transport http.RoundTripper
-	reached   atomic.Bool // a request has been sent
+	reached   atomic.Bool // true once any request has been sent to the server
 }
 
 // New returns a client. It does not connect.
@@ -150,7 +150,7 @@ func (c *Client) RoundTrip(req *http.Request) (*http.Response, error) {
 // Error is a response with a status other than 2xx.
 type Error struct {
 	Status  int
-	Code    api.Code // empty if the route has none
+	Code    api.Code // empty if the response has no error code
 	Message string
 }
 
@@ -165,7 +165,7 @@ func HasStatus(err error, status int) bool {
 }
 
 // Do sends a request with a JSON body, which may be nil. target is a path with an optional query.
-// Any status but 2xx is an *Error. The caller closes the response's body.
+// For any status other than 2xx, Do returns an *Error. The caller closes the response's body.
 func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*http.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, method, c.opts.URL.String()+target, bytes.NewReader(body))
 	if err != nil {
@@ -187,7 +187,7 @@ func (c *Client) Do(ctx context.Context, method, target string, body []byte) (*h
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 2000))
 	var failure struct {
 		api.ErrorResponse
-		Detail api.Text `json:"detail"` // of an api.KVErrorResponse
+		Detail api.Text `json:"detail"` // set only in an api.KVErrorResponse
 	}
 	_ = json.Unmarshal(text, &failure) // a body that is not JSON is shown as it is
 	message := string(cmp.Or(failure.Detail, failure.Error, api.Text(bytes.TrimSpace(text))))
@@ -231,7 +231,7 @@ func (c *Client) Call(ctx context.Context, method, target string, request, respo
 	return nil
 }
 
-// Get decodes the response to a GET into response.
+// Get sends a GET, and decodes the JSON body into response.
 func (c *Client) Get(ctx context.Context, target string, response any) error {
 	return c.Call(ctx, http.MethodGet, target, nil, response)
 }

@@ -15,13 +15,13 @@ import (
 
 const deadLettersPath = "/api/v1/dlq"
 
-// MaxLetterPage is the most dead letters that the broker returns at once.
+// MaxLetterPage is the largest number of dead letters that the broker returns in one response.
 const MaxLetterPage = 1000
 
 // LetterFilter selects dead letters. A field that is empty or nil matches all.
 type LetterFilter struct {
 	Queue, Group, Partition string
-	From, To                *record.Micros // of the failure
+	From, To                *record.Micros // the range of failure times
 	ID                      string         // only this dead letter
 	UpTo                    string         // the dead letter with this ID, and older ones
 }
@@ -43,7 +43,8 @@ func (f LetterFilter) query() url.Values {
 	return query
 }
 
-// LetterPage is an api.MessageListResponse that has dead letters.
+// LetterPage is one page of dead letters: an api.MessageListResponse whose messages are decoded as
+// dead letters.
 type LetterPage struct {
 	api.MessageListResponse
 	Letters []api.DeadLetterInfo `json:"messages"`
@@ -64,7 +65,8 @@ func (c *Client) DeadLetter(ctx context.Context, id string) (api.DeadLetterInfo,
 	if err != nil {
 		return api.DeadLetterInfo{}, err
 	}
-	// A broker that ignores the filter must not be sent a delete that relies on it.
+	// Check that the broker has applied the ID filter. If the broker ignores that filter, a later
+	// delete by ID would remove other dead letters too.
 	if page.Total != 1 || len(page.Letters) != 1 || page.Letters[0].ID != id {
 		return api.DeadLetterInfo{}, letterNotFound(id)
 	}
@@ -83,7 +85,9 @@ func (c *Client) DeadLetterPayload(ctx context.Context, id string) ([]byte, erro
 		return nil, err
 	}
 	var payload json.RawMessage
-	d := json.NewDecoder(bytes.NewReader(body)) // member by member, as in parseFetchResponse
+	// Decode member by member, because the payload may be nested too deeply to decode the whole
+	// response at once. See parseFetchResponse.
+	d := json.NewDecoder(bytes.NewReader(body))
 	readLetter := func() error { return decodeObject(d, map[string]any{"payload": &payload}) }
 	if err := decodeObject(d, map[string]any{"messages": readLetter}); err != nil {
 		return nil, fmt.Errorf("read dead letter %s: %w", id, err)

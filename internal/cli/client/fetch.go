@@ -11,7 +11,7 @@ import (
 	"queen/stages/record"
 )
 
-// The errors of one entry in a response to a read by offset.
+// Error codes that the broker reports for a single partition, as in FetchResult.Error.
 const (
 	UnknownPartition = "UNKNOWN_TOPIC_OR_PARTITION"
 	OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
@@ -21,7 +21,7 @@ const (
 // default.
 type FetchRequest struct {
 	Entries  []FetchEntry `json:"entries"`
-	MaxBytes int64        `json:"maxBytes,omitempty"` // of all entries together
+	MaxBytes int64        `json:"maxBytes,omitempty"` // the limit for all entries together
 }
 
 // FetchEntry asks for the records of one partition, from Offset on.
@@ -41,8 +41,9 @@ type FetchResult struct {
 
 // Fetch reads records by offset, and returns one result for each entry. It does not retry.
 //
-// The audit compares the lake with these records, so Fetch parses them with encoding/json and not
-// with jsontext, which the broker and the sink use. A bug in jsontext then cannot hide itself.
+// "queen lake verify" compares the lake with these records. The broker and the sink use package
+// jsontext, so a bug there could go unnoticed if Fetch used it too. Fetch therefore parses the
+// records with encoding/json.
 func (c *Client) Fetch(ctx context.Context, request FetchRequest) ([]FetchResult, error) {
 	var body []byte
 	if err := c.Call(ctx, http.MethodPost, "/api/v1/fetch", request, &body); err != nil {

@@ -14,7 +14,8 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// Log returns the log of the client's tenant, for comparing a lake with it.
+// Log returns a reader for the records that the broker stores for the client's tenant. An audit
+// compares the lake with these records.
 func (c *Client) Log() lake.Log { return brokerLog{client: c} }
 
 // brokerLog implements lake.Log, which documents the methods.
@@ -29,7 +30,8 @@ func (l brokerLog) Queues(ctx context.Context) (names []string, err error) {
 	return names, err
 }
 
-// sinkEntry reads an entry that a sink keeps for a queue in the KV store, or nil if there is none.
+// sinkEntry returns one of the KV entries that a sink keeps for a queue, such as the commit
+// pointer. It returns nil if the entry does not exist.
 func (l brokerLog) sinkEntry(ctx context.Context, sink, queue, entry string) (json.RawMessage, error) {
 	var resp struct {
 		Found bool
@@ -70,7 +72,7 @@ func (l brokerLog) Start(ctx context.Context, sink, queue string) (at record.Mic
 
 func (l brokerLog) Sinks(ctx context.Context) (resp sinkapi.SinksResponse, err error) {
 	err = l.client.Get(ctx, sinkapi.SinksPath, &resp)
-	if HasStatus(err, http.StatusNotFound) { // an older broker
+	if HasStatus(err, http.StatusNotFound) { // an older broker lacks this route
 		return resp, nil
 	}
 	return resp, err
@@ -97,8 +99,8 @@ func (l brokerLog) Partitions(ctx context.Context, queue string) (partitions []l
 	return partitions, nil
 }
 
-// FirstWrites uses each partition's creation time, because a partition is created by its first
-// record.
+// FirstWrites returns each partition's creation time. That is also the time of its first write,
+// because a partition is created by its first record.
 func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]record.Micros, error) {
 	var resp struct {
 		Partitions []struct {
@@ -116,7 +118,8 @@ func (l brokerLog) FirstWrites(ctx context.Context, queue string) (map[string]re
 	return times, nil
 }
 
-// SafeTime has to name a queue in its request, but the queue need not exist.
+// SafeTime asks for the changed partitions of a queue, because that response includes safeTime. The
+// queue need not exist.
 func (l brokerLog) SafeTime(ctx context.Context) (record.Micros, error) {
 	var resp struct{ SafeTime isoTime }
 	err := l.client.Call(ctx, http.MethodPost, changedPath, []byte(`{"entries":[{"queue":"any","limit":1}]}`), &resp)

@@ -32,7 +32,8 @@ func logAnswering(t *testing.T, status int, body string) lake.Log {
 
 func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
 	const ts = "2026-10-03T06:37:37.501942Z"
-	deepest := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) // that a push allows
+	// This is the deepest nesting that a push allows.
+	deepest := strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000)
 	for _, payload := range []string{"{\r\n \"a\": 42.00,\"a\":\"\\u0041\"}", "null", deepest} {
 		log := logAnswering(t, 200, fmt.Sprintf(`{"entries":[{"new":[1],"records":[{"offset":7,"transactionId":"t",`+
 			`"payload":%s,"ts":%q}],"highWatermark":8,"logStartOffset":5}]}`, payload, ts))
@@ -47,7 +48,8 @@ func TestFetchKeepsPayloadsByteForByte(t *testing.T) {
 	}
 }
 
-// An audit would take an empty log for proof that the lake lacks nothing.
+// A failed read must return an error. If it looked like an empty log, an audit would conclude that
+// the lake lacks no records.
 func TestFailedReadIsNotAnEmptyLog(t *testing.T) {
 	for body, status := range map[string]int{
 		`not here`:                         404,

@@ -29,7 +29,8 @@ func QueueNotFound(queue string) error {
 }
 
 // Queue returns the ID, the options and the creation time of a queue, or nil if there is no such
-// queue. It does not wait for the partitions, of which there may be millions.
+// queue. The response also lists the partitions, of which there may be millions, so Queue stops
+// reading as soon as it has those three fields.
 func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -63,8 +64,8 @@ func (c *Client) Queue(ctx context.Context, name string) (*api.QueueDetailRespon
 	return q, nil
 }
 
-// Configure creates a queue if necessary, and sets the given options. Others keep their values.
-// The broker rejects an option that would not do what it says.
+// Configure creates a queue if necessary, and sets the given options. All other options keep their
+// values. The request is strict, so the broker rejects an option that would have no effect.
 func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) (api.ConfigureResponse, error) {
 	var resp api.ConfigureResponse
 	request := api.ConfigureRequest{Queue: queue, Options: options, Strict: true}
@@ -76,10 +77,10 @@ func (c *Client) Configure(ctx context.Context, queue string, options map[string
 type Partition struct {
 	ID, Name             string
 	LogStart, LastOffset int64
-	LastWriteAt          string // as record.Micros.ISO
+	LastWriteAt          string // in the format of record.Micros.ISO
 }
 
-// PartitionPage is a part of the partitions of a queue.
+// PartitionPage is one page of the list of a queue's partitions.
 type PartitionPage struct {
 	SafeTime   string // the page reflects every write up to this time
 	Partitions []Partition
@@ -138,10 +139,11 @@ type Item struct {
 	Payload         []byte // one JSON value
 }
 
-// Size returns about how many bytes the item adds to a request.
+// Size estimates how many bytes the item adds to a request.
 func (it Item) Size() int { return len(it.Partition) + len(it.TxID) + len(it.Payload) + 64 }
 
-// Append appends the item as an element of "items", with its payload unchanged.
+// Append appends the item to dst as an element of the "items" array of a push. The payload is
+// copied unchanged.
 func (it Item) Append(dst []byte, queue string) []byte {
 	dst = jsontext.AppendQuoted(append(dst, `{"queue":`...), queue)
 	if it.Partition != "" {

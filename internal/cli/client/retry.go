@@ -34,7 +34,8 @@ func (c *Client) Retry(ctx context.Context, attempt func() error) error {
 	return err
 }
 
-// CallWithRetry is Call within Retry, for requests that are safe to repeat.
+// CallWithRetry is like Call, but repeats the request as Retry does. Use it only for requests that
+// are safe to repeat.
 func (c *Client) CallWithRetry(ctx context.Context, method, target string, request, response any) error {
 	return c.Retry(ctx, func() error { return c.Call(ctx, method, target, request, response) })
 }

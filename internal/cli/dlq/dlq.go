@@ -1,9 +1,10 @@
 // Package dlq lists, replays and deletes dead letters in bulk, for queen dlq.
 //
-// The dead letters change while a command runs. Each replay removes one, and a replayed message
-// that fails again adds a new one. So a command first takes a Selection, which is a complete list,
-// and then works through that list. The command skips no dead letter, never sees those that it has
-// caused, and changes only those that the user has confirmed.
+// The dead letters change while a command runs. Each replay removes a dead letter, and a replayed
+// message that fails again adds a new dead letter. So a command first lists all matching dead
+// letters in a Selection, and then works through that fixed list. This way the command skips no
+// dead letter, ignores the new dead letters that it causes, and changes only what the user has
+// confirmed.
 package dlq
 
 import (
@@ -18,8 +19,9 @@ import (
 	"queen/internal/cli/client"
 )
 
-// List calls each for the newest limit dead letters that match, newest first. It returns how many
-// matched in all when it started.
+// List passes the dead letters that match f to the function each, newest first, and stops after
+// limit of them. total is the number of dead letters that matched when List started, whatever the
+// limit.
 func List(
 	ctx context.Context, broker *client.Client, f client.LetterFilter, limit int, each func(api.DeadLetterInfo),
 ) (total int64, _ error) {
@@ -28,7 +30,8 @@ func List(
 		if err != nil {
 			return 0, err
 		}
-		total = max(total, page.Total) // only the first page counts them all
+		// Only the total of the first page counts all matches.
+		total = max(total, page.Total)
 		for _, letter := range page.Letters {
 			each(letter)
 		}
@@ -46,14 +49,14 @@ type letter struct {
 	id, queue, group       string // within a queue, a newer dead letter has a larger id
 	partition, partitionID string
 	offset                 int64
-	failedAt               string // as record.Micros.ISO
+	failedAt               string // in the format of record.Micros.ISO
 }
 
 // Selection is a fixed set of dead letters.
 type Selection struct {
 	broker  *client.Client
 	filter  *client.LetterFilter // nil if the dead letters were selected by ID
-	letters []letter             // by queue, partition and offset
+	letters []letter             // sorted by queue, partition and offset
 }
 
 // Select returns the dead letters that match a filter now.
@@ -92,8 +95,8 @@ func (s *Selection) add(info api.DeadLetterInfo) {
 	})
 }
 
-// sort orders each partition by offset. The order of the failures may differ: one group can give up
-// on offset 5 before a slower group gives up on offset 3.
+// sort orders the dead letters of each partition by offset. They may have failed in another order:
+// one group can give up on offset 5 before a slower group gives up on offset 3.
 func (s *Selection) sort() {
 	slices.SortFunc(s.letters, func(a, b letter) int {
 		return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.partitionID, b.partitionID),
@@ -104,8 +107,9 @@ func (s *Selection) sort() {
 // Len returns the number of dead letters.
 func (s *Selection) Len() int { return len(s.letters) }
 
-// Copies returns how many dead letters have the same record as another dead letter, not counting
-// the first of each record. A record that two groups gave up on counts as 1.
+// Copies returns how many duplicates a replay would push. A record has several dead letters if
+// several groups gave up on it, and a replay pushes each of them. A record with two dead letters
+// counts as 1.
 func (s *Selection) Copies() (n int) {
 	for i := 1; i < len(s.letters); i++ {
 		a, b := s.letters[i-1], s.letters[i]
@@ -118,10 +122,11 @@ func (s *Selection) Copies() (n int) {
 
 // Group counts the selected dead letters of one consumer group in one queue.
 type Group struct {
-	Queue  string `json:"queue"`
-	Name   string `json:"consumerGroup"`
-	Count  int    `json:"count"`
-	Oldest string `json:"oldest"` // time of the failure
+	Queue string `json:"queue"`
+	Name  string `json:"consumerGroup"`
+	Count int    `json:"count"`
+	// Oldest and Newest are the times of the first and the last failure.
+	Oldest string `json:"oldest"`
 	Newest string `json:"newest"`
 }
 
@@ -144,8 +149,8 @@ func (s *Selection) Groups() []Group {
 	})
 }
 
-// Delete deletes the dead letters, and returns how many the broker has confirmed. After an error,
-// more may have been deleted.
+// Delete deletes the dead letters, and returns the number of deletions that the broker has
+// confirmed. After an error, more may have been deleted.
 func (s *Selection) Delete(ctx context.Context) (deleted int, _ error) {
 	for _, f := range s.deleteFilters() {
 		n, err := s.broker.DeleteDeadLetters(ctx, f)

@@ -10,12 +10,13 @@ import (
 	"queen/internal/cli/client"
 )
 
-// ReplayResult says what happened to each selected dead letter. Selected is the sum of the rest.
+// ReplayResult says what happened to each selected dead letter. Selected equals the sum of the
+// other counts, including len(Failed).
 type ReplayResult struct {
 	Selected int `json:"selected"`
 	Replayed int `json:"replayed"`
-	// Duplicates were removed without a push, because the partition already had a record with the
-	// transaction ID of their replay.
+	// Duplicates counts the dead letters that were removed without a push, because the partition
+	// already had a record with the replay's transaction ID, "dlq:<id>".
 	Duplicates int       `json:"duplicates"`
 	Gone       int       `json:"gone"` // replayed or deleted by someone else
 	Failed     []Failure `json:"failed"`
@@ -28,14 +29,14 @@ type Failure struct {
 	Queue     string `json:"queue"`
 	Partition string `json:"partition"`
 	Error     string `json:"error"`
-	// OutcomeUnknown means that the broker may have replayed the dead letter all the same.
+	// OutcomeUnknown means that the broker may have replayed the dead letter despite the error.
 	OutcomeUnknown bool `json:"outcomeUnknown"`
 }
 
-// Replay replays the dead letters one at a time, in the order of each partition, and calls advance
-// after each. After a failure it leaves the rest of that partition, because those messages would
-// overtake the failed one. It ends early when ctx ends, or after a failure that the other
-// partitions would have too.
+// Replay replays the dead letters one at a time, in offset order within each partition, and calls
+// advance after each dead letter. After a failure it skips the rest of that partition, because
+// those messages would overtake the failed message. Replay stops early when ctx ends, or after an
+// error that would also affect the other partitions, such as a full disk.
 func (s *Selection) Replay(ctx context.Context, advance func()) ReplayResult {
 	result := ReplayResult{Selected: s.Len(), NotTried: s.Len(), Failed: []Failure{}}
 	failedPartition := ""
@@ -82,7 +83,8 @@ func (s *Selection) replay(ctx context.Context, l letter) (resp api.ReplayRespon
 		return err
 	})
 	if unknown && client.HasStatus(err, http.StatusNotFound) {
-		// A response was lost, and now the dead letter is gone. Look for the record of its replay.
+		// A response was lost, and now the dead letter is gone. If the partition has a record with
+		// the replay's transaction ID, the replay has succeeded.
 		message := "/api/v1/messages/" + url.PathEscape(l.partitionID) + "/" + url.PathEscape("dlq:"+l.id)
 		if s.broker.Get(uninterrupted, message, nil) == nil {
 			return api.ReplayResponse{}, false, nil
@@ -91,7 +93,8 @@ func (s *Selection) replay(ctx context.Context, l letter) (resp api.ReplayRespon
 	return resp, unknown, err
 }
 
-// affectsAll reports whether err is about the broker or the caller, and not about one dead letter.
+// affectsAll reports whether every other dead letter would fail with err too, for example because
+// the broker is down or rejects the token.
 func (s *Selection) affectsAll(ctx context.Context, err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	return !ok || s.broker.IsTemporary(ctx, err) || e.Status == http.StatusUnauthorized ||

@@ -1,7 +1,8 @@
 // Package ingest pushes JSON lines to a queue, for queen push.
 //
-// Batches are sent one at a time, so records keep the order of their lines, and what is stored is
-// always a prefix of the input. Every record has a transaction ID, so a batch can be sent again.
+// Batches are sent one at a time. So records keep the order of their lines, and the stored lines
+// are always a prefix of the input. Every record has a transaction ID, so a batch can be sent
+// again.
 package ingest
 
 import (
@@ -29,14 +30,14 @@ const pushPath = "/api/v1/push"
 // Options say how lines become records.
 type Options struct {
 	Queue          string
-	Partition      string // of all records; empty means the default partition
+	Partition      string // the partition of all records; empty means the default partition
 	PartitionField string // if set, the field that holds the partition, such as user.id
 	ID             string // each record gets the transaction ID "ID:LINE"
 	IDField        string // if set, the field that holds the transaction ID instead
 	Skip           int64  // lines to leave out at the start
 }
 
-// Result says how far a push got, also after an error.
+// Result says how far a push got. It is valid even after an error.
 type Result struct {
 	Stored     int64 `json:"stored"`     // new records
 	Duplicates int64 `json:"duplicates"` // records whose transaction ID the partition already had
@@ -60,8 +61,8 @@ type line struct {
 	client.Item
 }
 
-// smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. Check does
-// not probe the broker's limit for lines this small.
+// smallRequest is a request size, in bytes, that fits any usable QUEEN_MAX_BODY_BYTES. If every
+// line fits in a request of this size, Check need not test the broker's limit.
 const smallRequest = 4 << 10
 
 // Check validates the whole input without storing anything. It returns a *LineError for the first
@@ -116,13 +117,14 @@ func Push(ctx context.Context, broker *client.Client, in io.Reader, opts Options
 	return p.result, err
 }
 
-// scan calls each for every line that is neither skipped nor blank. The payload is only valid
-// during the call.
+// scan passes every line that is neither skipped nor blank to the function each. The payload is
+// only valid during the call.
 func (o *Options) scan(in io.Reader, each func(line) error) error {
 	lines := bufio.NewScanner(in)
 	lines.Buffer(make([]byte, chunkSize), config.MaxBodyLimit)
 	number := int64(1)
-	for ; lines.Scan() && lines.Err() == nil; number++ { // after an error, the line is incomplete
+	// After a read error, Scan still returns the incomplete last line, which must not be pushed.
+	for ; lines.Scan() && lines.Err() == nil; number++ {
 		text := lines.Bytes()
 		if number == 1 {
 			text = bytes.TrimPrefix(text, []byte("\ufeff"))
@@ -169,7 +171,8 @@ func field(value jsontext.Value, path string) (string, error) {
 	for name := range strings.SplitSeq(path, ".") {
 		c := jsontext.NewCursor(value.Text)
 		value = jsontext.Value{}
-		_ = c.Object(func(member jsontext.Name) error { // only an object has fields
+		// If the value is not an object, this fails, and the field counts as missing.
+		_ = c.Object(func(member jsontext.Name) error {
 			v, err := c.Value()
 			if member.Is(name) {
 				value = v
@@ -195,7 +198,7 @@ type pusher struct {
 	broker *client.Client
 	queue  string
 	batch  []line
-	size   int // of batch, in bytes
+	size   int // the size of batch, in bytes
 	result Result
 }
 
@@ -228,7 +231,7 @@ func (p *pusher) store(ctx context.Context, lines []line) error {
 	return p.store(ctx, lines[len(lines)/2:])
 }
 
-// appendRequest appends the body of a push of at least one line.
+// appendRequest appends the body of a push to dst. lines must not be empty.
 func appendRequest(dst []byte, queue string, lines ...line) []byte {
 	dst = append(dst, `{"items":[`...)
 	for _, l := range lines {
@@ -270,8 +273,8 @@ func (p *pusher) send(ctx context.Context, lines []line) error {
 	return nil
 }
 
-// minDedupWindow is the shortest deduplication window with which a batch can safely be sent again.
-// It is longer than a request that times out (150 s) plus its retries (1 minute).
+// minDedupWindow is how long a queue must remember transaction IDs, so that a batch can safely be
+// sent again. It exceeds the timeout of a request (150 s) plus the time for retries (1 minute).
 const minDedupWindow = 5 * time.Minute
 
 // checkDeduplication fails if the queue may forget a batch's transaction IDs before the batch is

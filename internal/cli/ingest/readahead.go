@@ -16,12 +16,12 @@ type readAhead struct {
 	ctx    context.Context
 	idle   func() error // called before a Read blocks
 	chunks chan []byte
-	err    error  // of the input; set before chunks is closed
-	rest   []byte // of the current chunk
+	err    error  // the error that ended the input; set before chunks is closed
+	rest   []byte // the unread part of the current chunk
 }
 
 // newReadAhead starts a goroutine that nobody can wait for, because a read of standard input cannot
-// be interrupted. It exits once ctx has ended and that read returns.
+// be interrupted. The goroutine exits once ctx has ended and that read has returned.
 func newReadAhead(ctx context.Context, in io.Reader, idle func() error) *readAhead {
 	r := &readAhead{ctx: ctx, idle: idle, chunks: make(chan []byte, chunksAhead)}
 	go func() {

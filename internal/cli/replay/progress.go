@@ -15,8 +15,9 @@ import (
 // namespace is the KV namespace of the progress documents (docs/reference/formats.md).
 const namespace = "queen-replay"
 
-// span describes a set of a window's records: of the first Rows records, all that have From <= ts <
-// To. A replay pushes one span per window, and Rows grows with each batch.
+// span describes which records of a window a replay has pushed. The replay has read the first Rows
+// records of the window, and has pushed those with From <= ts < To. A replay has one span per
+// window, and Rows grows with each batch.
 type span struct {
 	From record.Micros `json:"from"`
 	To   record.Micros `json:"to"`
@@ -29,10 +30,11 @@ func (s span) covers(other span) bool {
 	return s.From <= other.From && other.To <= s.To && other.Rows <= s.Rows
 }
 
-// progress is the document of one window and target queue, as it was last read or written.
+// progress is a KV document that says which records of one window the target queue has. The struct
+// holds the document as this process last read or wrote it.
 type progress struct {
 	key     string
-	spans   []span // the records that the queue has
+	spans   []span // the records that the target queue has
 	version uint64 // 0 if there is no document
 }
 
@@ -48,7 +50,7 @@ func (p *progress) covers(s span) bool {
 	return slices.ContainsFunc(p.spans, func(have span) bool { return have.covers(s) })
 }
 
-// with returns the spans after s has been pushed.
+// with returns p.spans with s added, and without the spans that s covers.
 func (p *progress) with(s span) []span {
 	return append(slices.DeleteFunc(slices.Clone(p.spans), s.covers), s)
 }
@@ -66,7 +68,8 @@ func (p *progress) load(ctx context.Context, broker *client.Client) error {
 	return nil
 }
 
-// put returns the KV operation that stores spans, unless the document has changed.
+// put returns the KV operation that stores spans. The operation fails if someone else has changed
+// the document since p was loaded or written.
 func (p *progress) put(spans []span) map[string]any {
 	return map[string]any{
 		"op": "put", "ns": namespace, "key": p.key, "value": spans, "forever": true,

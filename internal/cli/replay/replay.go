@@ -9,10 +9,10 @@
 //   - Batches and windows are sent one at a time, in the lake's order, which preserves the order of
 //     each partition.
 //   - A batch never has the same transaction ID twice in one partition, because the broker would
-//     drop the second record. If the partition already has an ID, the broker rolls the transaction
-//     back, so no record is dropped silently.
-//   - Unless Append is set, a replay may only continue what the target queue has: from the same
-//     source, without a gap, and without going back in time (target.go).
+//     drop the second record. If the partition already has one of the batch's IDs, the broker rolls
+//     the transaction back. So no record is dropped silently.
+//   - Unless Append is set, a replay may only continue where the last replay into the target queue
+//     ended. It must have the same source, leave no gap, and not go back in time (target.go).
 package replay
 
 import (
@@ -35,9 +35,9 @@ type Replayer struct {
 	Store    lake.Store
 	Lake     lake.Options
 	Broker   *client.Client
-	From, To record.Micros // records with From <= ts < To
+	From, To record.Micros // selects the records with From <= ts < To
 	Into     string        // the target queue; empty means the name in the lake
-	Append   bool          // allow records from elsewhere in the target, a gap, and another order
+	Append   bool          // replay even if that mixes sources, leaves a gap or breaks the order
 	Advance  func(n int64) // reports that n more records of the windows have been processed
 }
 
@@ -51,8 +51,8 @@ type Result struct {
 	Lost    int64  `json:"lost"`    // listed as lost in the lake
 }
 
-// Replay pushes the records of q that its target does not have. The result is valid after an error
-// too.
+// Replay pushes the records of q that the target queue does not have yet. The result is valid even
+// after an error.
 func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	result := Result{Queue: q.Name, Into: cmp.Or(r.Into, q.Name), Lost: q.Lost}
 	t, err := r.openTarget(ctx, q, result.Into)
@@ -95,12 +95,12 @@ type windowCopy struct {
 	*Replayer
 	target   *target
 	window   lake.Window
-	want     span // the part of the window's time to replay
+	want     span // the time range to replay from this window
 	progress progress
 	result   *Result
 
 	batch []row
-	size  int                // of batch, in bytes
+	size  int                // the size of batch, in bytes
 	ids   map[[2]string]bool // partitions and transaction IDs in batch
 }
 
@@ -146,9 +146,10 @@ func (c *windowCopy) run(ctx context.Context) error {
 	return flush()
 }
 
-// store pushes the rows that the target lacks, and records that the window is done up to row number
-// end. If the request is too large or a transaction ID is already taken, store splits the rows in
-// half and recurses. A single row whose ID is taken gets a new ID.
+// store pushes the rows that the target lacks, and notes in the progress document that the window
+// is done up to the row index end (exclusive). If the request is too large or a transaction ID is
+// already taken, store splits the rows in half and recurses. A single row whose ID is taken gets a
+// new ID.
 func (c *windowCopy) store(ctx context.Context, rows []row, end int64) error {
 	for {
 		before := len(rows)

@@ -10,20 +10,23 @@ import (
 	"queen/stages/record"
 )
 
-// pushLeaseTime is the leaseTime of a queue that a push creates, in seconds.
+// pushLeaseTime is the leaseTime, in seconds, that a queue gets if a push creates it. A replay
+// creates its target queue with the same value.
 const pushLeaseTime = 60
 
 // target is the queue that a replay pushes to.
 type target struct {
 	name string
-	id   string // part of the progress keys, so a recreated queue starts without progress
+	// id is the queue's ID. It is part of the keys under which replays store their progress, so a
+	// queue that was deleted and created again starts without progress.
+	id string
 	// newest is a timestamp inside the newest window that earlier replays had pushed to the queue.
 	newest record.Micros
 }
 
 // openTarget returns the target queue, and creates the queue if necessary. Unless r.Append is set,
-// it fails if the replay would not continue what the queue already has. It returns nil if there is
-// nothing to replay.
+// it fails if the queue has records that this replay would not continue (see checkTarget). It
+// returns nil if there is nothing to replay.
 func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*target, error) {
 	t := &target{name: name, newest: record.Beginning}
 	err := r.Broker.Retry(ctx, func() error {
@@ -49,13 +52,14 @@ func (r *Replayer) openTarget(ctx context.Context, q lake.Queue, name string) (*
 	return t, nil
 }
 
-// checkTarget checks that the replay continues what the target queue already has, and sets
-// t.newest. An empty target always passes. Otherwise the newest replayed records must come from a
-// window of q, and q must have no records between them and r.From. Windows are matched by content,
-// so the lake may have been copied or moved.
+// checkTarget checks that this replay continues where the last replay into the target queue ended,
+// and sets t.newest. An empty target always passes. Otherwise the newest replayed records must come
+// from a window of q, and q must have no records between them and r.From. Windows are matched by
+// content, so the lake may have been copied or moved.
 func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) error {
 	// Look for records before reading the progress. In the other order, a concurrent replay could
-	// add both in between, and its records would seem to come from elsewhere.
+	// store records and progress between the two reads, and its records would seem to come from
+	// another source.
 	used, err := hasRecords(ctx, r.Broker, t.name)
 	if err != nil {
 		return err
@@ -64,7 +68,8 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 	if err != nil || (key == "" && !used) {
 		return err
 	}
-	var since lake.Queue // from the last span up to the range
+	// since holds the lake's windows from the last replayed window up to r.From.
+	var since lake.Queue
 	if key != "" {
 		if since, err = q.Select(ctx, last.From, max(r.From, last.From+1)); err != nil {
 			return fmt.Errorf("look for the records that queue %q already has, which --append skips: %w", t.name, err)

@@ -28,7 +28,7 @@ const (
 type Options struct {
 	Queue     string
 	Partition string         // empty means all
-	From      *record.Micros // start at this time; if nil, with the Last records
+	From      *record.Micros // start at this time; if nil, read the newest Last records
 	To        *record.Micros // end before this time; must be nil with Follow
 	Last      int
 	Follow    bool // wait for new records until the context ends
@@ -39,11 +39,11 @@ type Record struct {
 	Partition string
 	Offset    int64
 	TxID      string
-	TS        string // as record.Micros.ISO
+	TS        string // in the format of record.Micros.ISO
 	Payload   []byte // the stored text, with a space for each line break, as in a JSONL lake
 }
 
-// AppendJSON appends the record as it is in a JSONL lake, without the line feed.
+// AppendJSON appends the record to dst as a line of a JSONL lake, but without the line feed.
 func (r Record) AppendJSON(dst []byte) []byte {
 	dst = jsontext.AppendQuoted(append(dst, `{"partition":`...), r.Partition)
 	dst = jsontext.AppendQuoted(fmt.Appendf(dst, `,"offset":%d,"transactionId":`, r.Offset), r.TxID)
@@ -77,12 +77,12 @@ func Read(ctx context.Context, broker *client.Client, opts Options, emit func([]
 type reader struct {
 	broker *client.Client
 	opts   Options
-	since  string           // the safeTime of the last poll
+	since  string           // the last poll saw every write up to this time (its safeTime)
 	next   map[string]int64 // by partition ID, the first offset that no poll has returned
 }
 
-// cursor is a range of a partition's records that remain to be read. It also serves as an entry in
-// a request.
+// cursor is a range of a partition's records that remain to be read. Its exported fields are also
+// sent as one entry of a request for offsets (see seek).
 type cursor struct {
 	client.FetchEntry
 	Timestamp string `json:"timestamp,omitempty"`
@@ -122,9 +122,10 @@ func (r *reader) poll(ctx context.Context) (cursors []cursor, _ error) {
 	return cursors, nil
 }
 
-// readLast emits the newest n records, where n is Options.Last. It is enough to read the last n
-// records of each of the n most recently written partitions. With Options.To, any partition may
-// have the newest records before that time, so all partitions are read.
+// readLast emits the newest n records, where n is Options.Last. They are all in the n most recently
+// written partitions, so readLast reads only the last n records of each of those partitions. With
+// Options.To, any partition may have the newest records before that time, so all partitions are
+// read.
 func (r *reader) readLast(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	n := r.opts.Last
 	slices.SortFunc(cursors, func(a, b cursor) int {
@@ -161,8 +162,9 @@ func (r *reader) narrow(ctx context.Context, cursors []cursor) error {
 	return r.seek(ctx, cursors, r.opts.To, func(c *cursor, offset int64) { c.end = min(c.end, offset) })
 }
 
-// seek calls move for each cursor, with the offset of the partition's first record at or after a
-// time, or with the cursor's end if there is no such record. seek does nothing if at is nil.
+// seek finds, for each cursor, the offset of the partition's first record at or after the time at,
+// and passes the offset to move. If there is no such record, it passes the cursor's end. seek does
+// nothing if at is nil.
 func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, move func(*cursor, int64)) error {
 	if at == nil {
 		return nil
@@ -183,13 +185,15 @@ func (r *reader) seek(ctx context.Context, cursors []cursor, at *record.Micros, 
 	return nil
 }
 
-// read emits the records of cursors.
+// read passes all remaining records of the cursors to emit.
 func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record) error) error {
 	isDone := func(c cursor) bool { return c.Offset >= c.end }
 	for chunk := range slices.Chunk(cursors, fetchEntries) {
 		for chunk = slices.DeleteFunc(chunk, isDone); len(chunk) > 0; chunk = slices.DeleteFunc(chunk, isDone) {
 			records, err := r.fetch(ctx, chunk)
-			if err == nil && len(records) == 0 { // a load balancer may have picked a node that lags
+			// A load balancer may have picked a node that lacks the records so far. Wait, and try
+			// again.
+			if err == nil && len(records) == 0 {
 				err = retry.Sleep(ctx, pollInterval)
 			}
 			if err != nil {
@@ -204,7 +208,8 @@ func (r *reader) read(ctx context.Context, cursors []cursor, emit func([]Record)
 	return nil
 }
 
-// fetch returns some records of cursors, and moves the cursors past those records.
+// fetch reads the next records of the cursors in one request, and moves the cursors past those
+// records.
 func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record, _ error) {
 	request := client.FetchRequest{MaxBytes: fetchBytes}
 	for _, c := range cursors {
@@ -222,7 +227,8 @@ func (r *reader) fetch(ctx context.Context, cursors []cursor) (records []Record,
 		c := &cursors[i]
 		for _, row := range result.Records {
 			tooEarly := r.opts.From != nil && row.TS < *r.opts.From // with Follow, From may be in the future
-			if row.Offset < c.end && !tooEarly {                    // later records are for the next poll
+			// Records from c.end on are out of range. With Follow, the next poll returns them.
+			if row.Offset < c.end && !tooEarly {
 				records = append(records, newRecord(row))
 			}
 			c.Offset = row.Offset + 1

@@ -8,7 +8,7 @@ import (
 	"github.com/schollz/progressbar/v3"
 )
 
-// Bytes is the unit of a Progress that is shown in kB, MB and so on.
+// Bytes is a unit for NewProgress. A bar with this unit shows its count in kB, MB and so on.
 const Bytes = "bytes"
 
 // Progress is a progress bar. It shows nothing unless its output is a terminal.
@@ -44,7 +44,9 @@ func startProgress(w io.Writer, label string, total int64, unit string) Progress
 		progressbar.OptionSetSpinnerChangeInterval(0), // otherwise the bar starts a goroutine
 		progressbar.OptionClearOnFinish(),
 	)}
-	p.Add(0) // starts the clock of the rate, or the first units would seem to take no time
+	// Start the bar's clock now. Otherwise the first units would seem to take no time, and the rate
+	// would be too high.
+	p.Add(0)
 	return p
 }
 
@@ -70,7 +72,7 @@ func (p Progress) Close() {
 }
 
 // ClearLine erases a progress bar, if w is a terminal, so that a line can be printed. The bar
-// returns with its next update.
+// reappears at its next update.
 func ClearLine(w io.Writer) {
 	if Is(w) {
 		fmt.Fprint(w, "\r\x1b[K")
