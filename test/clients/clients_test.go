@@ -1,5 +1,5 @@
 // Package clients runs the tests of the public Python and Rust clients, unmodified, against real
-// processes. `make clients` downloads them into bin/clients and bin/rust-client.
+// Queen processes. `make clients` downloads the clients into bin/clients and bin/rust-client.
 package clients
 
 import (
@@ -30,7 +30,7 @@ const (
 
 func TestClientSuitePasses(t *testing.T) {
 	t.Parallel()
-	// Two of the 116 tests need JWT, and one needs it to be off.
+	// Two of the 116 tests need JWT, and one test needs JWT to be off.
 	const plainSummary, jwtSummary = "114 passed, 2 skipped", "115 passed, 1 skipped"
 	for _, c := range []struct {
 		name    string
@@ -121,8 +121,8 @@ func adminToken(t *testing.T) string {
 // outOfScope matches the routes that Queen does not have.
 var outOfScope = regexp.MustCompile(`^/(api/v1/(traces|ephemeral|status/analytics|stats/refresh)|streams)(/|$)`)
 
-// startProxy returns the URL of a proxy for a broker. The client hides many errors, so the proxy
-// fails the test for each response that no test expects.
+// startProxy returns the URL of a proxy for a broker. The clients hide many errors. So the proxy
+// fails the test if it sees a response that no client test expects, such as a 401 or a 500.
 func startProxy(t *testing.T, broker *harness.Broker) string {
 	target, err := url.Parse(broker.URL)
 	if err != nil {

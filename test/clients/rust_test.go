@@ -15,13 +15,13 @@ import (
 	"queen/test/harness"
 )
 
-// rustSuite is one of the test programs of the Rust client that talk to a broker. The Makefile
-// builds them.
+// rustSuite is a test program of the Rust client that talks to a broker. The Makefile builds these
+// programs.
 type rustSuite struct {
 	name  string
 	tests int
-	// failures has the tests that must fail, each with a part of its output. The name "*" stands
-	// for all tests.
+	// failures maps the name of each test that must fail to a text that its output must contain.
+	// The name "*" stands for all tests.
 	failures map[string]string
 }
 
@@ -45,9 +45,9 @@ func rustSuites() []rustSuite {
 	}
 }
 
-// Nothing runs beside these tests, because some depend on speed. For example,
-// concurrent_consumers_never_deliver_the_same_message_twice stops its consumers after 6 s, and
-// reports "lost messages" unless they have acked 200 messages by then, one after the other.
+// This test does not run in parallel with others, because some Rust tests depend on speed. For
+// example, concurrent_consumers_never_deliver_the_same_message_twice stops its consumers after 6 s,
+// and reports "lost messages" unless they have acked 200 messages by then, one after the other.
 func TestRustClientSuitePasses(t *testing.T) {
 	for name, start := range map[string]func(*testing.T, harness.Env) *harness.Broker{
 		"one node": startNode,
@@ -80,7 +80,8 @@ func (s rustSuite) run(t *testing.T, address string) string {
 	cmd := exec.CommandContext(ctx, programs[0], "--test-threads=4", "--color=never")
 	cmd.Env = harness.Env{"QUEEN_TEST_URL": address, "QUEEN_TEST_STRICT": "1", "PATH": os.Getenv("PATH")}.List()
 	out, err := cmd.CombinedOutput()
-	if !strings.Contains(string(out), "\ntest result: ") { // an expected failure also causes an error
+	// err is also set after an expected failure, so check the output instead.
+	if !strings.Contains(string(out), "\ntest result: ") {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return string(out)
