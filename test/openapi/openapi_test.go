@@ -28,10 +28,10 @@ func TestResponsesMatchDescription(t *testing.T) {
 
 	t.Run("a wrong description fails", func(t *testing.T) {
 		wrong := strings.NewReplacer(
-			"'201':", "'202':", // of a push
-			" engine: {", " motor: {", // of /health, among others
+			"'201':", "'202':", // the status of a push
+			" engine: {", " motor: {", // a field of /health and of other responses
 			"required: [status, engine,", "required: [status,",
-			"application/octet-stream", "application/zip", // of a backup
+			"application/octet-stream", "application/zip", // the content type of a backup
 		).Replace(description)
 		out, err := f.run(t, wrong, f.broker, "--max-examples=1", "--phases=examples,fuzzing", "--mode=positive",
 			"--include-operation-id-regex=^(push|getHealth|getBackup)$")
@@ -83,12 +83,13 @@ type fuzzer struct {
 	bins          harness.Binaries
 	broker, proxy string // URLs
 	headers       map[string]string
-	successes     string // a file with the ID of the operation for each 2xx
-	settings      []byte // for hooks.py
+	successes     string // a file to which hooks.py appends the operation ID of each 2xx response
+	settings      []byte // JSON that is passed to hooks.py
 }
 
-// startFuzzer starts a cluster of one node with authentication, a proxy and a sink that has written
-// a window, and a second node that waits to be added.
+// startFuzzer starts a cluster of one node. That node has authentication, a proxy, and a sink that
+// has written a window. startFuzzer also starts a second node, which waits to be added to the
+// cluster.
 func startFuzzer(t *testing.T) *fuzzer {
 	t.Helper()
 	const secret = "a-secret-of-the-test-with-32-bytes"
@@ -106,7 +107,8 @@ func startFuzzer(t *testing.T) *fuzzer {
 		"QUEEN_ENCRYPTION_KEY", strings.Repeat("ab", 32), "QUEEN_S3_FORMAT", "parquet", "QUEEN_S3_ICEBERG", "true")
 	c := harness.NewCluster(t, env)
 	port := fmt.Sprint(harness.FreePort(t))
-	// The example of unregisterSink needs a sink that is registered and does not run.
+	// The example request of the operation unregisterSink needs a sink that is registered but does
+	// not run. So the node first starts once with the sink "retired".
 	c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "QUEEN_S3_SINK", "retired", "QUEEN_S3_PREFIX", "retired",
 		"QUEEN_S3_QUEUES", "unused").WaitHealthy(t)
 	c.Stop(1)
@@ -116,7 +118,8 @@ func startFuzzer(t *testing.T) *fuzzer {
 		t.Fatal(err)
 	}
 	b.WaitTable(t, "mirrored", 1, time.Minute)
-	c.Stop(1) // the harness sends no token, so authentication is turned on only now
+	// Restart with authentication. It was off until now, because the harness sends no token.
+	c.Stop(1)
 	b = c.Launch(1, "QUEEN_RAFT_PEERS", c.Peers(1), "JWT_ENABLED", "true", "JWT_SECRET", secret,
 		"QUEEN_PROXY_EMBEDDED", "true", "QUEEN_PROXY_PORT", port, "QUEEN_PROXY_CP_TOKEN", secret)
 	b.WaitHealthy(t)
