@@ -145,7 +145,7 @@ func confirmChange(ctx context.Context, cmd *cobra.Command, c *client.Client, id
 	}
 	for _, id := range ids {
 		if !slices.ContainsFunc(resp.Membership.Members, func(m raftnode.Member) bool { return m.NodeID == id }) {
-			return fmt.Errorf(`node %d is not a member: "queen cluster list" shows those that are`, id)
+			return fmt.Errorf(`node %d is not a member: "queen cluster list" shows the members`, id)
 		}
 	}
 	if change := ask(resp.Membership, ids); change != "" {

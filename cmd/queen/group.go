@@ -105,7 +105,7 @@ func listGroups(ctx context.Context, cmd *cobra.Command, c *client.Client, _ []s
 		}
 		t.Flush()
 		if slices.ContainsFunc(groups, func(g api.GroupInfo) bool { return g.Name == consume.DefaultGroup }) {
-			fmt.Fprintf(w, "\n%s is the group of the consumers that name none\n", consume.DefaultGroup)
+			fmt.Fprintf(w, "\n%s is the group of the consumers that do not name a group\n", consume.DefaultGroup)
 		}
 	})
 }

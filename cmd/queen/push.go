@@ -60,7 +60,7 @@ func newPushCommand(environ []string) *cobra.Command {
 		}
 		opts.Queue = args[0]
 		if len(args) == 1 && looksLikeFile(opts.Queue) {
-			return usagef("%q is a file: name the queue before it, or if it is the queue, add - as FILE", opts.Queue)
+			return usagef("%q is a file: name a queue first; if the queue has this name, add - as FILE", opts.Queue)
 		}
 		if opts.ID == "" && opts.IDField == "" {
 			opts.ID = strings.ToLower(rand.Text()[:16])
@@ -122,7 +122,7 @@ func reportPush(cmd *cobra.Command, opts ingest.Options, result ingest.Result, f
 		}
 		fmt.Fprintf(w, "pushed %s to %s", terminal.Count(result.Stored, "record"), terminal.Escape(opts.Queue))
 		if result.Duplicates > 0 {
-			fmt.Fprintf(w, "; it already had %d more, by their transaction IDs", result.Duplicates)
+			fmt.Fprintf(w, "; skipped %d more, whose transaction IDs the queue already had", result.Duplicates)
 		}
 		fmt.Fprintln(w)
 	})
@@ -150,7 +150,7 @@ func explainPush(ctx context.Context, opts ingest.Options, result ingest.Result,
 	if result.UnknownUntil > 0 {
 		fmt.Fprintf(&text, "Lines %d to %d may be stored. ", result.LastLine+1, result.UnknownUntil)
 	}
-	fmt.Fprintf(&text, "No later line is.\nTo continue, push the same input with --skip %d", result.LastLine)
+	fmt.Fprintf(&text, "No later line is stored.\nTo continue, push the same input with --skip %d", result.LastLine)
 	if opts.ID != "" {
 		fmt.Fprintf(&text, " --id %q", opts.ID)
 	}

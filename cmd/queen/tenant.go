@@ -227,7 +227,7 @@ func hasCode(err error, code controlplane.Code) bool {
 func explainControlError(err error, args []string) error {
 	switch {
 	case hasCode(err, controlplane.CodeClusterUnknown) && len(args) > 0:
-		return fmt.Errorf(`tenant %q does not exist: "queen tenant list" shows those that do`, args[0])
+		return fmt.Errorf(`tenant %q does not exist: "queen tenant list" shows the tenants`, args[0])
 	case hasCode(err, controlplane.CodeTenantUnknown) && len(args) > 0:
 		return fmt.Errorf(`account %q does not exist: "queen tenant list" shows the account of each tenant`, args[0])
 	case hasCode(err, controlplane.CodeS3Unset) && len(args) > 0:

@@ -100,7 +100,7 @@ func parseSinkSettings(args []string) (map[string]any, error) {
 		case name == "secretKey":
 			return nil, usagef("other users can see arguments in ps: pass the secret key with --secret-key-file")
 		case !hasValue || !known:
-			return nil, usagef("setting %d is not SETTING=VALUE with one of %s",
+			return nil, usagef("setting %d is not SETTING=VALUE, where SETTING is one of %s",
 				i+1, strings.Join(sinkFieldNames(), ", "))
 		case value == "":
 			settings[name] = nil

@@ -25,7 +25,7 @@ func QueuePath(queue string) string { return QueuesPath + "/" + url.PathEscape(q
 
 // QueueNotFound returns the error for a queue that does not exist.
 func QueueNotFound(queue string) error {
-	return fmt.Errorf(`queue %q %w: "queen queue list" shows those that do`, queue, errNoQueue)
+	return fmt.Errorf(`queue %q %w: "queen queue list" shows the queues`, queue, errNoQueue)
 }
 
 // Queue returns the ID, the options and the creation time of a queue, or nil if there is no such

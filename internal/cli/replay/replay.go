@@ -76,7 +76,7 @@ func (r *Replayer) Replay(ctx context.Context, q lake.Queue) (Result, error) {
 	return result, r.Broker.Retry(ctx, func() error {
 		now, err := r.Broker.Queue(ctx, result.Into)
 		if err == nil && (now == nil || now.ID != t.id) {
-			return fmt.Errorf("queue %q was deleted during the replay: delete what it has now, and replay again",
+			return fmt.Errorf("queue %q was deleted during the replay: delete it if it exists again, and replay again",
 				result.Into)
 		}
 		return err

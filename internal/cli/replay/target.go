@@ -72,7 +72,7 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 	var since lake.Queue
 	if key != "" {
 		if since, err = q.Select(ctx, last.From, max(r.From, last.From+1)); err != nil {
-			return fmt.Errorf("look for the records that queue %q already has, which --append skips: %w", t.name, err)
+			return fmt.Errorf("check the records that queue %q already has (--append skips this step): %w", t.name, err)
 		}
 	}
 	if len(since.Windows) == 0 || progressKey(t.id, q, since.Windows[0]) != key {
@@ -80,7 +80,8 @@ func (r *Replayer) checkTarget(ctx context.Context, q lake.Queue, t *target) err
 			return nil
 		}
 		return fmt.Errorf("queue %q already has records that are not from a replay of the lake's windows of %q, "+
-			"and may be the same: name another queue with --into, or add to them with --append", t.name, q.Name)
+			"so the replay could duplicate them: name another queue with --into, or replay anyway with --append",
+			t.name, q.Name)
 	}
 	t.newest = last.From
 	w := since.Windows[0]
@@ -109,6 +110,6 @@ func (c *windowCopy) checkOrder(r row) error {
 	if c.Append || (c.window.MaxTS >= c.target.newest && !slices.ContainsFunc(c.progress.spans, later)) {
 		return nil
 	}
-	return fmt.Errorf("queue %q already has later records than that of %s, so they would be out of order: "+
+	return fmt.Errorf("queue %q already has records later than %s, so the replay would be out of order: "+
 		"name another queue with --into, or accept that with --append", c.target.name, r.ts.ISO())
 }
