@@ -370,6 +370,7 @@ func (s *server) handleRetryMessage(w http.ResponseWriter, r *http.Request, para
 type messageQuery struct {
 	partition, status string
 	from, before      record.Micros
+	fromOffset        int64 // in partition
 	skip, limit       int
 	steps             int // steps that the search may still take
 }
@@ -385,16 +386,20 @@ func (s *server) handleListMessages(w http.ResponseWriter, r *http.Request, _ []
 	name, namespace, task := q.text("queue"), q.text("namespace"), q.text("task")
 	resp := &MessageListResponse{Pagination: parsePagination(q, 200)}
 	mq := &messageQuery{
-		partition: q.text("partition"),
-		status:    q.text("status"),
-		from:      q.timestamp("from", s.opts.Broker.State().Now().Add(-time.Hour)),
-		before:    q.timestamp("to", math.MaxInt64),
-		skip:      resp.Pagination.Offset,
-		limit:     resp.Pagination.Limit,
-		steps:     maxMessageSteps,
+		partition:  q.text("partition"),
+		status:     q.text("status"),
+		from:       q.timestamp("from", s.opts.Broker.State().Now().Add(-time.Hour)),
+		before:     q.timestamp("to", math.MaxInt64),
+		fromOffset: int64(q.number("fromOffset", 0, 0, math.MaxInt)),
+		skip:       resp.Pagination.Offset,
+		limit:      resp.Pagination.Limit,
+		steps:      maxMessageSteps,
 	}
 	if !slices.Contains([]string{"", "pending", "processing", "completed"}, mq.status) {
 		q.fail("status", "pending, processing or completed; GET /api/v1/dlq lists dead letters")
+	}
+	if q.has("fromOffset") && mq.partition == "" {
+		q.fail("fromOffset", "sent together with partition, because each partition has its own offsets")
 	}
 	if q.err != nil {
 		return q.err
@@ -443,7 +448,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 	}
 	appends := view.Headers(from, mq.before)
 	if mq.partition != "" {
-		appends = view.Appends(only.ID, from, 0)
+		appends = view.Appends(only.ID, from, mq.fromOffset)
 	}
 	for h, err := range appends {
 		if err != nil || h.TS >= mq.before {
@@ -487,7 +492,7 @@ func (s *server) listMessages(r *http.Request, list *listStream, queue record.Qu
 // may have 100,000 messages, so they are examined in runs of the same status.
 func (mq *messageQuery) selectOffsets(p *partitionSnapshot, h record.Header) (offsets []int64) {
 	end := h.Base + int64(h.Count)
-	for from := h.Base; from < end && len(offsets) < mq.limit; {
+	for from := max(h.Base, mq.fromOffset); from < end && len(offsets) < mq.limit; {
 		to := min(p.nextChange(from), end)
 		mq.steps -= max(len(p.groups), 1)
 		if mq.status == "" || mq.status == p.status(from) {
