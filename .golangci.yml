@@ -229,6 +229,11 @@ linters:
           allow: [github.com/cockroachdb/pebble/v2/vfs]
           deny:
             - {pkg: github.com/cockroachdb/pebble, desc: "use broker/state"}
+        goldmark:
+          list-mode: lax
+          files: ["$all", "!${base-path}/internal/console/**"]
+          deny:
+            - {pkg: github.com/yuin/goldmark, desc: "only the console renders Markdown"}
         go-streams:
           list-mode: lax
           files: ["$all", "!${base-path}/stages/**", "!${base-path}/internal/sink/**", "!${base-path}/examples/**"]

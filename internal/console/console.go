@@ -3,7 +3,8 @@
 // Each node samples its own rates and lags (sampler.go) and diagnoses its own sinks (report.go,
 // problems.go). The node that gets a request collects these reports over the raft port and merges
 // them (snapshot.go). Nothing goes through the log, so the console works without a quorum. The
-// views then select what the caller may see. The pages themselves are the static files in assets.
+// views then select what the caller may see. The pages themselves are the static files in assets,
+// and link to the documentation, which the console also serves (docs.go).
 package console
 
 import (
@@ -56,7 +57,7 @@ type Options struct {
 type Console struct {
 	opts    Options
 	started time.Time
-	files   map[string]file
+	files   map[string]func() file
 	sampler *sampler
 	reads   *bucketLimiter
 

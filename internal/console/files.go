@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"path"
 	"strconv"
+	"sync"
 )
 
 //go:embed assets
@@ -24,7 +25,25 @@ type file struct {
 	contentType, etag string
 }
 
-func loadFiles() map[string]file {
+// loadFiles returns the assets and the pages of the documentation, by name. A page is rendered when
+// it is first requested.
+func loadFiles() map[string]func() file {
+	files := map[string]func() file{}
+	entries, _ := assets.ReadDir("assets") // embedded files cannot fail
+	for _, entry := range entries {
+		files[entry.Name()] = sync.OnceValue(func() file {
+			content, _ := assets.ReadFile("assets/" + entry.Name())
+			return newFile(entry.Name(), content)
+		})
+	}
+	for _, docPath := range docPaths() {
+		name := docFileName(docPath)
+		files[name] = sync.OnceValue(func() file { return newFile(name, renderDoc(docPath)) })
+	}
+	return files
+}
+
+func newFile(name string, content []byte) file {
 	// Package mime reads the host's tables, which may map .js to text/plain.
 	types := map[string]string{
 		".html": "text/html; charset=utf-8",
@@ -33,26 +52,17 @@ func loadFiles() map[string]file {
 		".svg":  "image/svg+xml",
 		".txt":  "text/plain; charset=utf-8",
 	}
-	files := map[string]file{}
-	entries, _ := assets.ReadDir("assets") // embedded files cannot fail
-	for _, entry := range entries {
-		content, _ := assets.ReadFile("assets/" + entry.Name())
-		sum := sha256.Sum256(content)
-		files[entry.Name()] = file{
-			content:     content,
-			contentType: types[path.Ext(entry.Name())],
-			etag:        fmt.Sprintf(`"%x"`, sum[:8]),
-		}
-	}
-	return files
+	sum := sha256.Sum256(content)
+	return file{content: content, contentType: types[path.Ext(name)], etag: fmt.Sprintf(`"%x"`, sum[:8])}
 }
 
 // ServeFile implements api.Console.
 func (c *Console) ServeFile(w http.ResponseWriter, r *http.Request, name string) bool {
-	f, ok := c.files[name]
+	load, ok := c.files[name]
 	if !ok {
 		return false
 	}
+	f := load()
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")
