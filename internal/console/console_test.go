@@ -3,6 +3,7 @@ package console
 // The console as a whole is tested in internal/node (access) and in test/console (Chromium).
 
 import (
+	"bytes"
 	"fmt"
 	"math"
 	"os"
@@ -78,16 +79,45 @@ func TestAdviceToATenantNamesNoVariable(t *testing.T) {
 	}
 }
 
-func TestEveryProblemLinksToASection(t *testing.T) {
-	page, err := os.ReadFile("../../" + troubleshoot)
-	if err != nil {
-		t.Fatal(err)
+func TestEveryLinkToTheDocumentationHasATarget(t *testing.T) {
+	files := loadFiles()
+	check := func(source, link string) {
+		name, anchor, _ := strings.Cut(link, "#")
+		if name == "" {
+			name = source
+		}
+		load := files[name]
+		if load == nil || (anchor != "" && !bytes.Contains(load().content, []byte(`id="`+anchor+`"`))) {
+			t.Errorf("%s links to %s, which the console does not serve", source, link)
+		}
+	}
+	checkReferences := func(source, text string) {
+		for _, match := range regexp.MustCompile(`docs/([\w/-]+\.md)(#[\w-]+)?`).FindAllStringSubmatch(text, -1) {
+			check(source, docFileName(match[1])+match[2])
+		}
 	}
 	for _, spec := range causes {
-		heading := regexp.MustCompile("(?im)^#+ " + strings.ReplaceAll(strings.TrimPrefix(spec.docs, "#"), "-", " "))
-		if !heading.Match(page) {
-			t.Errorf("%s: %s has no section %s", spec.cause, troubleshoot, spec.docs)
+		p := newProblem(spec.cause, "")
+		checkReferences(string(p.Cause), p.Advice+" "+p.Docs)
+	}
+	href := regexp.MustCompile(`<a href="([^":]+)"`) // not to other sites
+	for name, load := range files {
+		if strings.HasSuffix(name, ".js") {
+			checkReferences(name, string(load().content))
+			continue
 		}
+		for _, match := range href.FindAllStringSubmatch(string(load().content), -1) {
+			if match[1] != "../" {
+				check(name, match[1])
+			}
+		}
+	}
+}
+
+func TestAdviceForAHangingBucketNamesAnAction(t *testing.T) {
+	p := diagnose(record.DefaultTenant, &s3client.Error{Err: os.ErrDeadlineExceeded, Hint: "endpoint http://s3.test"})
+	if p.Cause != CauseBucketUnreachable || !strings.Contains(p.Advice, "`queen check`") {
+		t.Errorf("%+v", p)
 	}
 }
 

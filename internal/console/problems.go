@@ -84,15 +84,19 @@ var causes = append([]causeSpec{
 		"Correct QUEEN_S3_ACCESS_KEY and QUEEN_S3_SECRET_KEY, try them with `queen check`, and restart.",
 		"#wrong-credentials"},
 	{CauseAccessDenied, SeverityError, "Access denied", "The bucket denies access",
-		"The sink continues by itself once it has access.", "#missing-permission"},
+		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
+		"#missing-permission"},
 	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
 		"The sink starts as soon as it exists. Its name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
 	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
 		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#wrong-region"},
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
-		"The sink keeps retrying, and catches up by itself.", "#bucket-unreachable"},
+		"Make sure that the store is running and not overloaded, and that no firewall or proxy holds up the " +
+			"requests. `queen check` tests the connection. The sink keeps retrying, and catches up by itself.",
+		"#bucket-unreachable"},
 	{CauseBucketError, SeverityError, "Bucket error", "The bucket returns errors",
-		"The sink keeps retrying, and catches up by itself.", "#uploads-rejected"},
+		"Look for the cause in the store's log or on its status page. The sink keeps retrying, and catches up " +
+			"by itself.", "#uploads-rejected"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
 		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
 			"If another broker writes to this prefix, give each its own.", "#lake-ahead-of-the-broker"},
