@@ -20,6 +20,7 @@ type Console interface {
 	Overview(context.Context, ConsoleRequest) (any, error)
 	Queues(context.Context, ConsoleRequest) (any, error)
 	Queue(context.Context, ConsoleRequest) (any, error)
+	Group(context.Context, ConsoleRequest) (any, error)
 	History(context.Context, ConsoleRequest) (any, error)
 	Windows(context.Context, ConsoleRequest) (any, error)
 	Window(context.Context, ConsoleRequest) (any, error)
@@ -39,17 +40,21 @@ type ConsoleRequest struct {
 	// records.
 	OwnTenant bool
 
-	Queue         string
+	Queue, Group  string
 	Search, Sort  string
+	Reverse       bool // the opposite of the order that Sort names
 	Offset, Limit int
 	K             uint64 // the number of a window; 0 means the last window
 }
 
-// Sizes of a page of queues.
+// Sizes of a page of queues or partitions.
 const (
 	defaultConsolePage = 25
 	maxConsolePage     = 200
 )
+
+// BadRequestError returns the error for a 400.
+func BadRequestError(text string) error { return newError(codeBadRequest, text) }
 
 // NotFoundError returns the error for a 404.
 func NotFoundError(text string) error { return newError(codeNotFound, text) }
@@ -70,16 +75,13 @@ func parseConsoleRequest(r *http.Request) (ConsoleRequest, error) {
 		Admin:    c.Allows(AccessAdmin),
 		Tenant:   c.tenantID,
 		Queue:    q.text("queue"),
+		Group:    q.text("group"),
 		Search:   q.text("search"),
 		Sort:     q.text("sort"),
+		Reverse:  q.flag("reverse", false),
 		Offset:   q.number("offset", 0, 0, math.MaxInt32),
 		Limit:    q.number("limit", defaultConsolePage, 1, maxConsolePage),
 		K:        uint64(q.number("k", 0, 0, math.MaxInt)),
-	}
-	switch req.Sort {
-	case "", "name", "lag", "rate":
-	default:
-		q.fail("sort", "name, lag or rate")
 	}
 	if q.has("tenant") {
 		var ok bool

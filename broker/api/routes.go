@@ -114,6 +114,7 @@ func Routes() []Route {
 		{"GET", ConsolePath + "overview", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Overview)},
 		{"GET", ConsolePath + "queues", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Queues)},
 		{"GET", ConsolePath + "queue", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Queue)},
+		{"GET", ConsolePath + "group", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Group)},
 		{"GET", ConsolePath + "history", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.History)},
 		{"GET", ConsolePath + "windows", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Windows)},
 		{"GET", ConsolePath + "window", AccessReadOnly, ScopeTenant, formatStandard, consoleView(Console.Window)},

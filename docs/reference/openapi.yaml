@@ -810,6 +810,10 @@ paths:
         - name: status
           in: query
           schema: {type: string, enum: [pending, processing, completed]}
+        - name: fromOffset
+          in: query
+          description: The lowest offset to list. It needs `partition`, and `from` still applies.
+          schema: {type: integer, minimum: 0}
         - {$ref: '#/components/parameters/from'}
         - {$ref: '#/components/parameters/to'}
         - name: limit
@@ -1256,8 +1260,12 @@ paths:
           schema: {type: string}
         - name: sort
           in: query
-          description: By default, queues with problems come first.
-          schema: {type: string, enum: [name, lag, rate]}
+          description: Amounts sort largest first; `lag` is the lake lag. By default, queues with problems come first.
+          schema: {type: string, enum: [name, rate, consumeRate, depth, disk, consumerLag, deadLetters, lag, sink, owner]}
+        - name: reverse
+          in: query
+          description: Reverses the order.
+          schema: {type: boolean, default: false}
         - name: offset
           in: query
           schema: {type: integer, minimum: 0, default: 0}
@@ -1278,7 +1286,7 @@ paths:
     get:
       operationId: getConsoleQueue
       tags: [Console]
-      summary: Get a queue with its groups, its sink and SQL to query it
+      summary: Get a queue with its groups, its options, its sink and SQL to query it
       security: [{token: [read-only]}]
       parameters:
         - {$ref: '#/components/parameters/tenant'}
@@ -1289,6 +1297,48 @@ paths:
           content:
             application/json:
               schema: {$ref: '#/components/schemas/console.QueueDetail'}
+        '400': {$ref: '#/components/responses/BadRequest'}
+        '404': {$ref: '#/components/responses/NotFound'}
+        default: {$ref: '#/components/responses/Error'}
+
+  /api/v1/console/group:
+    get:
+      operationId: getConsoleGroup
+      tags: [Console]
+      summary: Get a consumer group with a page of its partitions
+      security: [{token: [read-only]}]
+      parameters:
+        - {$ref: '#/components/parameters/tenant'}
+        - {$ref: '#/components/parameters/requiredQueue'}
+        - name: group
+          in: query
+          required: true
+          schema: {type: string, minLength: 1}
+        - name: search
+          in: query
+          description: A part of the partition's name, in any case.
+          schema: {type: string}
+        - name: sort
+          in: query
+          description: Numbers sort largest first.
+          schema: {type: string, enum: [name, lag, oldest, leased, next, end], default: lag}
+        - name: reverse
+          in: query
+          description: Reverses the order.
+          schema: {type: boolean, default: false}
+        - name: offset
+          in: query
+          schema: {type: integer, minimum: 0, maximum: 10000, default: 0}
+        - name: limit
+          in: query
+          description: 200 at most.
+          schema: {type: integer, minimum: 1, default: 25}
+      responses:
+        '200':
+          description: The group.
+          content:
+            application/json:
+              schema: {$ref: '#/components/schemas/console.GroupDetail'}
         '400': {$ref: '#/components/responses/BadRequest'}
         '404': {$ref: '#/components/responses/NotFound'}
         default: {$ref: '#/components/responses/Error'}
@@ -1386,7 +1436,7 @@ paths:
     get:
       operationId: getConsoleFile
       tags: [Console]
-      summary: Get a static file of the console
+      summary: Get a static file of the console, or a page of the documentation
       security: []
       responses:
         '200':
@@ -4299,6 +4349,35 @@ components:
           description: StalledSeconds is how long the group has had messages waiting without completing any.
           type: number
         stuck: {description: the group has been stalled for 5 minutes or more, type: boolean}
+    console.GroupDetail:
+      description: 'GroupDetail is the body of GET group: a consumer group, and one page of its partitions.'
+      type: object
+      required: [group, total, offset, partitions]
+      properties:
+        group: {$ref: '#/components/schemas/console.Group'}
+        offset: {type: integer}
+        partitions: {type: array, items: {$ref: '#/components/schemas/console.GroupPartition'}}
+        total: {description: partitions that match the search, type: integer}
+    console.GroupPartition:
+      description: GroupPartition is the position of a consumer group in one partition.
+      type: object
+      required: [name, lag, lagSeconds, leased, next, end]
+      properties:
+        end:
+          description: the offset that the next push will get
+          type: integer
+          format: int64
+        lag:
+          description: messages that the group has not completed
+          type: integer
+          format: int64
+        lagSeconds: {description: age of the oldest such message, type: number}
+        leased: {type: integer, format: int64}
+        name: {type: string}
+        next:
+          description: the lowest offset that the group has not completed
+          type: integer
+          format: int64
     console.History:
       description: 'History is the body of GET history: about ten minutes of samples, for one queue or for all queues of a tenant.'
       type: object
@@ -4400,6 +4479,11 @@ components:
         uptimeSeconds: {type: number}
         version: {type: string}
         voter: {type: boolean}
+    console.Option:
+      description: Option is an option of a queue. Its values are text, because a browser rounds large integers.
+      type: object
+      required: [name, value, default]
+      properties: {default: {type: string}, name: {type: string}, value: {type: string}}
     console.Overview:
       description: Overview is the body of GET overview.
       type: object
@@ -4485,20 +4569,20 @@ components:
     console.QueueDetail:
       description: QueueDetail is the body of GET queue.
       type: object
-      required: [queue, groups, sql]
+      required: [queue, groups, options, sql]
       properties:
         groups:
           description: the first 50 by name
           type: array
           items: {$ref: '#/components/schemas/console.Group'}
+        options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
           description: SkippedBefore is the time at which the sink began, if its start was "latest". Records from before that time are not mirrored.
           type: string
         sql:
-          description: empty if no sink mirrors the queue
-          type: array
-          items: {$ref: '#/components/schemas/console.SQL'}
+          description: a DuckDB script that queries the lake; empty if no sink mirrors the queue
+          type: string
     console.QueuePage:
       description: QueuePage is the body of GET queues.
       type: object
@@ -4507,11 +4591,6 @@ components:
         offset: {type: integer}
         queues: {type: array, items: {$ref: '#/components/schemas/console.Queue'}}
         total: {description: queues that match the search, type: integer}
-    console.SQL:
-      description: SQL is a script that queries the lake of a queue.
-      type: object
-      required: [engine, text]
-      properties: {engine: {type: string}, text: {type: string}}
     console.Series:
       description: Series is a time series that one node has sampled.
       type: object

@@ -8,30 +8,25 @@ import (
 	"queen/internal/lake"
 )
 
-// queryScripts returns, for each engine, the SQL that defines a queue's view and queries it. DuckDB
-// comes first.
-func queryScripts(cfg *config.Sink, queue string) []SQL {
-	layout := lake.QueueLayout{
-		Location:    lake.Location{Bucket: cfg.Bucket, Endpoint: cfg.Endpoint, Region: cfg.Region},
+// sampleQuery returns a short DuckDB script that shows ten records of a queue. Unlike the views of
+// `queen lake ddl`, it lets DuckDB parse JSONL payloads, and assumes that the sink's format has
+// never changed.
+func sampleQuery(cfg *config.Sink, queue string) string {
+	objects := quoteSQL(lake.QueueGlob(lake.QueueLayout{
+		Bucket:      cfg.Bucket,
 		Prefix:      cfg.Prefix,
 		Tenant:      cfg.Tenant,
 		Queue:       queue,
 		Format:      cfg.Format,
 		Compression: cfg.Codec(),
 		Align:       cfg.Align,
+	}))
+	source := "read_parquet(" + objects + ")"
+	if cfg.Format != "parquet" {
+		source = "read_json(" + objects + ",\n" +
+			`  columns = {partition: 'VARCHAR', "offset": 'BIGINT', ts: 'TIMESTAMPTZ', payload: 'JSON'})`
 	}
-	script := func(engine, setup, quote string) SQL {
-		name, statements := lake.QueueDDL(strings.ToLower(engine), layout)
-		query := "SELECT * FROM " + quote + name + quote + " LIMIT 10;"
-		return SQL{Engine: engine, Text: setup + statements + "\n" + query}
-	}
-	return []SQL{
-		script("DuckDB", duckDBSecret(cfg), `"`),
-		script("ClickHouse", "", `"`),
-		script("Spark", "", "`"),
-		script("Trino", "", `"`),
-		script("Athena", "", `"`),
-	}
+	return duckDBSecret(cfg) + `SELECT partition, "offset", ts, payload` + "\nFROM " + source + "\nLIMIT 10;"
 }
 
 // duckDBSecret returns the statement that tells DuckDB where the bucket is, without the keys.
@@ -41,8 +36,9 @@ func duckDBSecret(cfg *config.Sink) string {
 	if cfg.PathStyle {
 		style = "path"
 	}
-	escape := strings.NewReplacer("'", "''").Replace
 	return fmt.Sprintf("CREATE OR REPLACE SECRET queen (TYPE s3, KEY_ID 'your-access-key', SECRET 'your-secret-key',\n"+
-		"  ENDPOINT '%s', REGION '%s', URL_STYLE '%s', USE_SSL %t);\n\n",
-		escape(host), escape(cfg.Region), style, scheme == "https")
+		"  ENDPOINT %s, REGION %s, URL_STYLE '%s', USE_SSL %t);\n\n",
+		quoteSQL(host), quoteSQL(cfg.Region), style, scheme == "https")
 }
+
+func quoteSQL(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }

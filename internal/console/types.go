@@ -186,20 +186,40 @@ type Group struct {
 	Stuck          bool    `json:"stuck"` // the group has been stalled for 5 minutes or more
 }
 
+// GroupDetail is the body of GET group: a consumer group, and one page of its partitions.
+type GroupDetail struct {
+	Group      Group            `json:"group"`
+	Total      int              `json:"total"` // partitions that match the search
+	Offset     int              `json:"offset"`
+	Partitions []GroupPartition `json:"partitions"`
+}
+
+// GroupPartition is the position of a consumer group in one partition.
+type GroupPartition struct {
+	Name       string  `json:"name"`
+	Lag        int64   `json:"lag"`        // messages that the group has not completed
+	LagSeconds float64 `json:"lagSeconds"` // age of the oldest such message
+	Leased     int64   `json:"leased"`
+	Next       int64   `json:"next"` // the lowest offset that the group has not completed
+	End        int64   `json:"end"`  // the offset that the next push will get
+}
+
 // QueueDetail is the body of GET queue.
 type QueueDetail struct {
-	Queue  Queue   `json:"queue"`
-	Groups []Group `json:"groups"` // the first 50 by name
-	SQL    []SQL   `json:"sql"`    // empty if no sink mirrors the queue
+	Queue   Queue    `json:"queue"`
+	Groups  []Group  `json:"groups"` // the first 50 by name
+	Options []Option `json:"options"`
+	SQL     string   `json:"sql"` // a DuckDB script that queries the lake; empty if no sink mirrors the queue
 	// SkippedBefore is the time at which the sink began, if its start was "latest". Records from
 	// before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
 }
 
-// SQL is a script that queries the lake of a queue.
-type SQL struct {
-	Engine string `json:"engine"`
-	Text   string `json:"text"`
+// Option is an option of a queue. Its values are text, because a browser rounds large integers.
+type Option struct {
+	Name    string `json:"name"`
+	Value   string `json:"value"`
+	Default string `json:"default"`
 }
 
 // History is the body of GET history: about ten minutes of samples, for one queue or for all queues

@@ -4,12 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"queen/broker/api"
+	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/state"
 	"queen/commit"
@@ -88,57 +91,117 @@ func forTenant(p *Problem) *Problem {
 	return p
 }
 
-// listedQueue holds the fields of a queue that searching and sorting need.
+// listedQueue is a queue before describeQueue has measured it. Queue has only the name, the rates,
+// the mirror and the problems.
 type listedQueue struct {
-	config   *state.QueueConfig
-	mirror   *Mirror   // may be nil
-	problems []Problem // of its consumers
-	pushRate float64
+	Queue
+	config *state.QueueConfig
 }
 
-// listQueue returns what the snapshot knows about a queue.
-func (s *snapshot) listQueue(config *state.QueueConfig) listedQueue {
+// listQueue returns what the snapshot and the sampler know about a queue.
+func (c *Console) listQueue(s *snapshot, config *state.QueueConfig) listedQueue {
 	key := queueKey{Tenant: config.Tenant, Queue: config.Name}
-	return listedQueue{
-		config:   config,
-		mirror:   s.mirrors[key.Tenant.String()][key.Queue],
-		problems: s.queueProblems[key],
+	q := Queue{
+		Name:     config.Name,
+		Mirror:   s.mirrors[key.Tenant.String()][key.Queue],
+		Problems: append([]Problem{}, s.queueProblems[key]...),
 	}
+	q.PushRate, q.ConsumeRate = c.sampler.rates(key)
+	return listedQueue{Queue: q, config: config}
 }
 
 // urgency is 2 for a queue with an error, 1 with a warning, and otherwise 0.
 func (q listedQueue) urgency() int {
 	switch {
-	case q.mirror == nil || q.mirror.Problem == nil:
-		return min(len(q.problems), 1) // the problems of consumers are warnings
-	case q.mirror.Problem.Severity == SeverityWarning:
+	case q.Mirror == nil || q.Mirror.Problem == nil:
+		return min(len(q.Problems), 1) // the problems of consumers are warnings
+	case q.Mirror.Problem.Severity == SeverityWarning:
 		return 1
 	}
 	return 2
 }
 
-func (q listedQueue) lag() float64 {
-	if q.mirror == nil || q.mirror.LagSeconds == nil {
+// sinkRank is the urgency of the queue's sink alone, or -1 if the queue is not mirrored.
+func (q listedQueue) sinkRank() int {
+	if q.Mirror == nil {
 		return -1
 	}
-	return *q.mirror.LagSeconds
+	q.Problems = nil
+	return q.urgency()
 }
 
-// Queues implements api.Console with a QueuePage. By default, queues with problems come first. Only
-// the partitions of the page's queues are scanned.
+func (q listedQueue) lakeLag() float64 {
+	if q.Mirror == nil || q.Mirror.LagSeconds == nil {
+		return -1
+	}
+	return *q.Mirror.LagSeconds
+}
+
+func (q listedQueue) consumerLag() int64 {
+	if q.Slowest == nil {
+		return -1
+	}
+	return q.Slowest.Lag
+}
+
+// owner returns the node that mirrors the queue, or a number above all nodes.
+func (q listedQueue) owner() int {
+	if q.Mirror == nil || q.Mirror.OwnerNode == 0 {
+		return math.MaxInt
+	}
+	return q.Mirror.OwnerNode
+}
+
+// quickQueueOrders need only what listQueue returns.
+func quickQueueOrders() orders[listedQueue] {
+	return orders[listedQueue]{
+		"":            largestFirst(listedQueue.urgency),
+		"name":        alphabetical(func(q listedQueue) string { return q.Name }),
+		"rate":        largestFirst(func(q listedQueue) float64 { return q.PushRate }),
+		"consumeRate": largestFirst(func(q listedQueue) float64 { return q.ConsumeRate }),
+		"lag":         largestFirst(listedQueue.lakeLag),
+		"sink":        largestFirst(listedQueue.sinkRank),
+		"owner":       func(a, b listedQueue) int { return cmp.Compare(a.owner(), b.owner()) },
+	}
+}
+
+// queueOrders adds the orders that need describeQueue for every queue.
+func queueOrders() orders[listedQueue] {
+	all := quickQueueOrders()
+	all["depth"] = largestFirst(func(q listedQueue) int64 { return q.Messages })
+	all["disk"] = largestFirst(func(q listedQueue) int64 { return q.DiskBytes })
+	all["consumerLag"] = largestFirst(listedQueue.consumerLag)
+	all["deadLetters"] = largestFirst(func(q listedQueue) int64 { return q.DeadLetters })
+	return all
+}
+
+// Queues implements api.Console with a QueuePage. By default, queues with problems come first. With
+// one of quickQueueOrders, only the partitions of the page's queues are scanned.
 func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
-	s := c.snapshot()
-	var found []listedQueue
-	err := c.opts.Broker.State().InTurn(ctx, req.Tenant, func() (err error) {
-		found, err = c.findQueues(req, s)
-		return err
+	compare, err := queueOrders().choose(req)
+	if err != nil {
+		return nil, err
+	}
+	found, err := c.findQueues(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	if quickQueueOrders()[req.Sort] == nil {
+		for i, q := range found {
+			if found[i].Queue, _, err = c.describeQueue(ctx, req, q); err != nil {
+				return nil, err
+			}
+		}
+	}
+	err = c.opts.Broker.State().InTurn(ctx, req.Tenant, func() error {
+		slices.SortFunc(found, compare)
+		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
 	page := QueuePage{Total: len(found), Offset: req.Offset, Queues: []Queue{}}
-	found = slices.Clone(found[min(req.Offset, len(found)):min(req.Offset+req.Limit, len(found))]) // frees the rest
-	for _, listed := range found {
+	for _, listed := range pageOf(found, req) {
 		q, _, err := c.describeQueue(ctx, req, listed)
 		if err != nil {
 			return nil, err
@@ -148,53 +211,36 @@ func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, erro
 	return page, nil
 }
 
-// findQueues returns the queues that match the request's search, in the requested sort order.
-func (c *Console) findQueues(req api.ConsoleRequest, s *snapshot) ([]listedQueue, error) {
-	var configs []*state.QueueConfig
-	err := c.opts.Broker.State().Read(func(rd *state.Reader) error {
-		configs = rd.Queues(req.Tenant)
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	var found []listedQueue
+// findQueues returns the queues that match the request's search.
+func (c *Console) findQueues(ctx context.Context, req api.ConsoleRequest) (found []listedQueue, err error) {
+	s := c.snapshot()
 	search := strings.ToLower(req.Search)
-	for _, config := range configs {
-		if strings.Contains(strings.ToLower(config.Name), search) {
-			q := s.listQueue(config)
-			if req.Sort == "rate" {
-				q.pushRate, _ = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
+	st := c.opts.Broker.State()
+	err = st.InTurn(ctx, req.Tenant, func() error {
+		var configs []*state.QueueConfig
+		err := st.Read(func(rd *state.Reader) error {
+			configs = rd.Queues(req.Tenant)
+			return nil
+		})
+		for _, config := range configs {
+			if strings.Contains(strings.ToLower(config.Name), search) {
+				found = append(found, c.listQueue(s, config))
 			}
-			found = append(found, q)
 		}
-	}
-	slices.SortFunc(found, func(a, b listedQueue) (order int) {
-		switch req.Sort {
-		case "":
-			order = b.urgency() - a.urgency()
-		case "lag":
-			order = cmp.Compare(b.lag(), a.lag())
-		case "rate":
-			order = cmp.Compare(b.pushRate, a.pushRate)
-		}
-		return cmp.Or(order, strings.Compare(a.config.Name, b.config.Name))
+		return err
 	})
-	return found, nil
+	return found, err
 }
 
 // describeQueue returns the details of a queue and the names of its first 50 groups.
 func (c *Console) describeQueue(
 	ctx context.Context, req api.ConsoleRequest, listed listedQueue,
 ) (q Queue, groups []string, err error) {
-	config := listed.config
-	m := listed.mirror
-	if m != nil && !req.Operator {
-		m = new(*m)
-		m.Problem = forTenant(m.Problem)
+	q, config := listed.Queue, listed.config
+	if q.Mirror != nil && !req.Operator {
+		q.Mirror = new(*q.Mirror)
+		q.Mirror.Problem = forTenant(q.Mirror.Problem)
 	}
-	q = Queue{Name: config.Name, Mirror: m, Problems: append([]Problem{}, listed.problems...)}
-	q.PushRate, q.ConsumeRate = c.sampler.rates(queueKey{Tenant: req.Tenant, Queue: config.Name})
 	slowest := ""
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
 		if _, exists := rd.QueueByID(config.ID); !exists {
@@ -221,7 +267,7 @@ func (c *Console) describeQueue(
 	if err != nil {
 		return q, nil, err
 	}
-	group, messages, err := c.measureGroup(ctx, config, slowest)
+	group, messages, err := c.measureGroup(ctx, config, slowest, nil)
 	q.Messages = messages
 	if q.GroupCount > 0 {
 		q.Slowest = &group
@@ -230,7 +276,10 @@ func (c *Console) describeQueue(
 }
 
 // measureGroup returns the lag of a group, and the number of messages in its queue.
-func (c *Console) measureGroup(ctx context.Context, q *state.QueueConfig, name string) (Group, int64, error) {
+// Unless visit is nil, it is called for each partition.
+func (c *Console) measureGroup(
+	ctx context.Context, q *state.QueueConfig, name string, visit func(GroupPartition),
+) (Group, int64, error) {
 	st := c.opts.Broker.State()
 	g := Group{Name: name}
 	var messages int64
@@ -238,11 +287,18 @@ func (c *Console) measureGroup(ctx context.Context, q *state.QueueConfig, name s
 	now := st.Now()
 	err := st.ScanProgress(ctx, q.Tenant, q.ID, name, func(p state.Partition, progress consume.Progress) error {
 		messages += p.Next - p.Start
+		partition := GroupPartition{Name: p.Name, Next: progress.Next, End: p.Next}
 		if progress.Head != 0 {
-			g.Lag += p.Next - progress.Next
-			g.Leased += progress.Leased()
-			g.LagSeconds = max(g.LagSeconds, float64(now.Sub(progress.Head).Milliseconds())/1000)
+			partition.Lag = p.Next - progress.Next
+			partition.LagSeconds = max(0, float64(now.Sub(progress.Head).Milliseconds())/1000)
+			partition.Leased = progress.Leased()
 			stalledSince = progress.EarlierStall(stalledSince)
+		}
+		g.Lag += partition.Lag
+		g.LagSeconds = max(g.LagSeconds, partition.LagSeconds)
+		g.Leased += partition.Leased
+		if visit != nil {
+			visit(partition)
 		}
 		return nil
 	})
@@ -267,20 +323,20 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		return nil, err
 	}
 	tenant := req.Tenant.String()
-	q, groups, err := c.describeQueue(ctx, req, c.snapshot().listQueue(config))
+	q, groups, err := c.describeQueue(ctx, req, c.listQueue(c.snapshot(), config))
 	if err != nil {
 		return nil, err
 	}
-	out := QueueDetail{Queue: q, Groups: []Group{}, SQL: []SQL{}}
+	out := QueueDetail{Queue: q, Groups: []Group{}, Options: listOptions(config)}
 	for _, name := range groups {
-		g, _, err := c.measureGroup(ctx, config, name)
+		g, _, err := c.measureGroup(ctx, config, name, nil)
 		if err != nil {
 			return nil, err
 		}
 		out.Groups = append(out.Groups, g)
 	}
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
-		out.SQL = queryScripts(cfg, req.Queue)
+		out.SQL = sampleQuery(cfg, req.Queue)
 		key := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue)).Start()
 		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key}) // the state was just read
 		for _, entry := range entries {
@@ -290,6 +346,28 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 		}
 	}
 	return out, nil
+}
+
+// listOptions returns the options that have an effect, and any other option that has been changed.
+func listOptions(config *state.QueueConfig) []Option {
+	options := []Option{}
+	for _, spec := range state.OptionSpecs() {
+		o := Option{Name: spec.Name, Value: optionText(config.Option(spec.Number)), Default: optionText(spec.Default)}
+		if spec.Implemented || o.Value != o.Default {
+			options = append(options, o)
+		}
+	}
+	return options
+}
+
+func optionText(o command.Option) string {
+	switch o.Type {
+	case command.TypeBool:
+		return strconv.FormatBool(o.Bool)
+	case command.TypeString:
+		return o.Str
+	}
+	return strconv.FormatInt(o.Int, 10)
 }
 
 // History implements api.Console with a History. Nodes that do not respond are left out.

@@ -107,22 +107,14 @@ func PreviewParquet(object io.ReaderAt, size int64, compression string, n int) (
 
 // QueueLayout says where and how a sink writes one queue.
 type QueueLayout struct {
-	Location
-	Prefix, Tenant, Queue      string
-	Format, Compression, Align string
+	Bucket, Prefix, Tenant, Queue string
+	Format, Compression, Align    string
 }
 
-// QueueDDL is like DDL, for one queue whose layout has never changed. It reads nothing from the
-// lake. It returns the name of the view or table, and the statements that create it.
-func QueueDDL(engine string, l QueueLayout) (name, statements string) {
+// QueueGlob returns an s3:// pattern that matches the data objects with this layout.
+func QueueGlob(l QueueLayout) string {
 	q := queueKeys{tenant: record.EscapeName(l.Tenant), queue: record.EscapeName(l.Queue)}
 	m := Manifest{Format: l.Format, Compression: l.Compression}
-	t := &table{
-		location: l.Location,
-		path:     l.Prefix + "/" + q.String(),
-		name:     identifier(l.Queue),
-		first:    "2000-01-01",
-		shapes:   map[shape][]string{{format: l.Format, hour: l.Align != "day"}: {m.ext()}},
-	}
-	return t.name, dialects()[engine](t)
+	s := shape{format: l.Format, hour: l.Align != "day"}
+	return "s3://" + l.Bucket + "/" + l.Prefix + "/" + q.String() + s.glob(m.ext())
 }

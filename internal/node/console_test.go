@@ -1,6 +1,7 @@
 package node
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"queen/broker/api"
+	"queen/internal/console"
 	"queen/internal/testutil/fakes3"
 	"queen/stages/record"
 	"queen/upload"
@@ -15,7 +17,9 @@ import (
 
 func TestConsoleHasAStrictPolicy(t *testing.T) {
 	n, _ := openNode(t, t.TempDir())
-	for path, contentType := range map[string]string{"/": "text/html", "/console/app.js": "text/javascript"} {
+	for path, contentType := range map[string]string{
+		"/": "text/html", "/console/app.js": "text/javascript", "/console/troubleshoot.html": "text/html",
+	} {
 		resp, err := newClient().Get(n.URL() + path)
 		if err != nil {
 			t.Fatal(err)
@@ -28,6 +32,61 @@ func TestConsoleHasAStrictPolicy(t *testing.T) {
 		}
 	}
 	identity{url: n.URL()}.expect(t, 404, "GET", "/console/..%2Ffiles.go", "")
+}
+
+func TestConsoleSortsAndPagesItsLists(t *testing.T) {
+	n, _ := openNode(t, t.TempDir())
+	user := identity{url: n.URL()}
+	// Queue a has 1 message and queue c has 2. In queue b, partition p1 has 1 message and p9 has 9.
+	items := []string{`{"queue":"a","payload":0}`, `{"queue":"c","payload":0}`, `{"queue":"c","payload":1}`}
+	for _, size := range []int{4, 9, 1, 6, 3, 8, 2, 7, 5} {
+		for i := range size {
+			items = append(items, fmt.Sprintf(`{"queue":"b","partition":"p%d","payload":%d}`, size, i))
+		}
+	}
+	user.expect(t, 201, "POST", "/api/v1/push", `{"items":[`+strings.Join(items, ",")+`]}`)
+	user.expect(t, 200, "GET",
+		"/api/v1/pop/queue/b/partition/p9?consumerGroup=g&subscriptionMode=all&batch=7&autoAck=true", "")
+
+	for path, want := range map[string]string{
+		"console/queues?sort=depth":                                   "b c a",
+		"console/queues?sort=depth&reverse=true&limit=2":              "a c",
+		"console/queues?sort=consumerLag":                             "b a c",
+		"console/group?queue=b&group=g&limit=2":                       "p8:0+8 p7:0+7",
+		"console/group?queue=b&group=g&limit=2&offset=2":              "p6:0+6 p5:0+5",
+		"console/group?queue=b&group=g&limit=3&reverse=true":          "p1:0+1 p9:7+2 p2:0+2",
+		"console/group?queue=b&group=g&limit=1&sort=next":             "p9:7+2",
+		"console/group?queue=b&group=g&search=P3":                     "p3:0+3",
+		"messages?queue=b&partition=p9&fromOffset=6":                  "6 7 8",
+		"messages?queue=b&partition=p9&fromOffset=2&offset=1&limit=2": "3 4",
+		"messages?queue=b&partition=p9&fromOffset=9":                  "",
+	} {
+		var body struct {
+			Queues     []console.Queue
+			Partitions []console.GroupPartition
+			Messages   []struct{ Offset int64 }
+		}
+		if err := json.Unmarshal([]byte(user.expect(t, 200, "GET", "/api/v1/"+path, "")), &body); err != nil {
+			t.Fatal(err)
+		}
+		var got []string
+		for _, q := range body.Queues {
+			got = append(got, q.Name)
+		}
+		for _, p := range body.Partitions {
+			got = append(got, fmt.Sprintf("%s:%d+%d", p.Name, p.Next, p.Lag))
+		}
+		for _, m := range body.Messages {
+			got = append(got, fmt.Sprint(m.Offset))
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %q", path, got, want)
+		}
+	}
+	user.expect(t, 400, "GET", api.ConsolePath+"queues?sort=size", "")
+	user.expect(t, 400, "GET", api.ConsolePath+"group?queue=b&group=g&offset=10001", "")
+	user.expect(t, 404, "GET", api.ConsolePath+"group?queue=a&group=g", "")
+	user.expect(t, 400, "GET", "/api/v1/messages?queue=b&fromOffset=1", "")
 }
 
 func TestConsoleShowsATenantOnlyItsOwnData(t *testing.T) {
@@ -50,6 +109,7 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	tenant := cluster.BrokerTenant.String()
 	f.withKey(key, "POST", "/api/v1/push", `{"items":[{"queue":"orders","payload":"classified-payload"}]}`).
 		expect("201")
+	f.withKey(key, "GET", "/api/v1/pop/queue/orders?consumerGroup=billing&subscriptionMode=all", "").expect("200")
 	f.control("PUT", "clusters/classified/s3", fmt.Sprintf(`{"endpoint":%q,"region":"us-east-1","pathStyle":true,
 		"bucket":"classified-lake","accessKey":"queen","secretKey":%q,"queues":"orders,classified-typo",
 		"start":"earliest","maxWindowMs":100,"format":%q}`, endpoint, s3Secret, format)).expect("200")
@@ -70,8 +130,8 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	await("overview", `"nodes":[]`)
 
 	operator := identity{url: f.node.URL()}
-	for _, view := range []string{"overview", "queues", "queue", "history", "windows", "window"} {
-		path := api.ConsolePath + view + "?queue=orders"
+	for _, view := range []string{"overview", "queues", "queue", "group", "history", "windows", "window"} {
+		path := api.ConsolePath + view + "?queue=orders&group=billing"
 		if body := f.withKey(otherKey, "GET", path, "").body; strings.Contains(body, "classified") ||
 			strings.Contains(body, tenant) {
 			t.Errorf("another tenant gets from %s: %s", view, body)

@@ -21,6 +21,9 @@ import (
 // patience is how long a test waits for a state.
 const patience = 90 * time.Second
 
+// plainHost is a name for 127.0.0.1 that the browser does not treat as a secure origin.
+const plainHost = "queen.test"
+
 // page is a tab in a browser of its own. An exception or a violation of the content security policy
 // fails the test.
 type page struct {
@@ -36,7 +39,8 @@ func openPage(t *testing.T, url string) *page {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU,
 		chromedp.StartTimeout(patience), chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")) // offline
+		chromedp.Flag("host-resolver-rules", // offline
+			"MAP "+plainHost+" 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
 	}
@@ -47,7 +51,7 @@ func openPage(t *testing.T, url string) *page {
 	reading.Go(func() {
 		for m, err := range messages {
 			// The browser also logs the requests that a test makes fail.
-			if err == nil && (m.IsException() || (m.Type == "error" && !strings.Contains(m.URL, "/api/v1/console/"))) {
+			if err == nil && (m.IsException() || (m.Type == "error" && !strings.Contains(m.URL, "/api/v1/"))) {
 				t.Errorf("the browser logged: %v (%s:%d)", m, m.URL, m.Line+1)
 			}
 		}
@@ -137,12 +141,30 @@ func (p *page) activate(text string) {
 	p.t.Fatalf("the tab key does not reach %q", text)
 }
 
-// screenshot checks that the page fits its window, and saves it if SCREENSHOTS is set.
+// fill replaces the text of the field with this name.
+func (p *page) fill(name, keys string) {
+	p.t.Helper()
+	p.waitFor(`document.getElementsByName(%q).length == 1`, name)
+	p.eval(`((field) => { field.focus(); field.select(); })(document.getElementsByName(%q)[0])`, name)
+	p.press(keys)
+}
+
+// clipboard returns the text that pasting would insert.
+func (p *page) clipboard() string {
+	p.t.Helper()
+	p.eval(`window.pasted = null,
+		document.addEventListener("paste", (e) => (window.pasted = e.clipboardData.getData("text")), { once: true })`)
+	p.do(chromedp.KeyEvent("v", chromedp.KeyModifiers(chromedp.ModifierCtrl)))
+	p.waitFor("pasted !== null")
+	return p.eval("pasted")
+}
+
+// screenshot checks that the page fits its window and each table its card. It saves a picture if
+// SCREENSHOTS is set.
 func (p *page) screenshot(name string) {
 	p.t.Helper()
-	if p.eval("document.documentElement.scrollWidth > innerWidth") == "true" {
-		p.t.Errorf("%s: the page is wider than its window", name)
-	}
+	p.waitFor(`/* %s */ [document.documentElement, ...document.querySelectorAll(".table")]
+		.every((e) => e.scrollWidth <= e.clientWidth)`, name)
 	if bad := regexp.MustCompile(`NaN|undefined|\[object|Infinity`).FindString(p.text("body")); bad != "" {
 		p.t.Errorf("%s: the page shows %s", name, bad)
 	}

@@ -125,7 +125,8 @@ func TestOrders(t *testing.T) {
 
 	p := openPage(t, b.URL)
 	p.expect("#health", "Healthy")
-	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 2 1 [\d.]+ s Mirroring Node 1$`) // depth, lag, dead letters
+	// The row has the depth, the disk bytes, the consumer lag and the dead letters.
+	p.expect("#queues tbody", `^orders \S+/s \S+/s 3 \S+ \S*B 2 1 [\d.]+ s Mirroring Node 1$`)
 	p.expectLine("#lag")
 	p.activate("orders")
 	p.expect("#groups tbody", "^billing 2 ")
@@ -449,7 +450,8 @@ func TestHostileNamesAndPayloads(t *testing.T) {
 				p.expect("#groups", map[bool]string{true: markup, false: "No group"}[name == "__proto__"])
 				p.activate("Window 1")
 				p.waitFor(`JSON.stringify([...document.querySelectorAll(".payload")].map((e) => e.textContent))
-					== JSON.stringify(%s.map((payload) => payload.slice(0, 8192)))`, want)
+					== JSON.stringify(%s.map((payload) => payload.slice(0, 500)))`, want)
+				p.activate(payloads[6][:500])
 				p.expect("#records", "Only the first 8 KiB")
 				p.waitFor(`!window.attacked && !document.querySelector("main img, main script")`)
 				p.screenshot("hostile-payloads")

@@ -107,7 +107,9 @@ def seeded_values(operation):
         values["ref"] = values["key"]
     if id == "provision":
         values["tenant_slug"] = next(names)
-    if id == "resumeLake" or operation.path.startswith("/api/v1/console/"):
+    if id == "getConsoleGroup":
+        values |= {"offset": 0, "tenant": "00000000-0000-0000-0000-000000000001"}
+    elif id == "resumeLake" or operation.path.startswith("/api/v1/console/"):
         values |= {"queue": "mirrored", "k": 1, "tenant": "00000000-0000-0000-0000-000000000001"}
     if id == "getConsoleFile":
         values["file"] = "app.js"

@@ -1,9 +1,14 @@
 // Requests to the broker, the token, and the addresses of the pages.
 
+import { parseMessages } from "./payload.js";
+
 const { useEffect, useState } = preactHooks;
 
 const POLL_INTERVAL_MS = 2000;
-const REQUEST_TIMEOUT_MS = 15000;
+const READ_TIMEOUT_MS = 15000;
+const ACTION_TIMEOUT_MS = 45000; // the broker gives up after 30 s
+// A page of 25 messages can have over 1 GB, so the console stops reading after about 8 MB.
+const MAX_LIST_LENGTH = 8e6;
 
 // The token lasts as long as the tab. It is no cookie, so no other site can make a request with it.
 export const token = {
@@ -17,18 +22,26 @@ function queryString(params) {
   return text && `?${text}`;
 }
 
-// link returns the address of a page. Names are parameters, because a browser rewrites the path "..".
+// link returns the address of a page. Names are parameters, because a browser rewrites the path
+// "..".
 export const link = (page, params = {}) => `#/${page}${queryString(params)}`;
 
-// get returns the body of a view. Its error has the HTTP status, or 0 if there was no response.
-export async function get(view, params = {}) {
+// docLink returns the address of a reference such as docs/troubleshoot.md#disk-full (see docs.go).
+export const docLink = (reference) =>
+  `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;
+
+// request returns the body of a response, as `read` decodes it. Its error has the HTTP status, or 0
+// if there was no response.
+async function request(path, options, read = (response) => response.json()) {
   let response, body;
   try {
-    response = await fetch(`api/v1/console/${view}${queryString(params)}`, {
+    response = await fetch(`api/v1/${path}`, {
       headers: token.get() ? { Authorization: `Bearer ${token.get()}` } : {},
-      signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+      signal: AbortSignal.timeout(READ_TIMEOUT_MS),
+      cache: "no-store",
+      ...options,
     });
-    body = await response.json();
+    body = await (response.ok ? read(response) : response.json());
   } catch {
     const status = response?.ok === false ? response.status : 0;
     throw Object.assign(new Error(status ? `HTTP ${status}` : "This node does not respond."), { status });
@@ -37,9 +50,49 @@ export async function get(view, params = {}) {
   return body;
 }
 
-// useView loads a view and polls it while the tab is visible. With `once`, it stops at the first
-// success. A change of `version` loads it again. The last data stays until new data replaces it.
-export function useView(view, params, { once = false, version } = {}) {
+// readMessages reads a list of messages or dead letters. It sets `cut` if it left out the end of
+// the list, but returns at least one message.
+async function readMessages(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let text = "";
+  for (let limit = MAX_LIST_LENGTH; ; limit *= 2) {
+    while (text.length < limit) {
+      const { done, value } = await reader.read();
+      if (done) return parseMessages(text, true);
+      text += value;
+    }
+    const list = parseMessages(text, false);
+    if (list.messages.length > 0) {
+      await reader.cancel();
+      return { ...list, cut: true };
+    }
+  }
+}
+
+// post carries out an action, given the segments of its path. All actions need read-write access.
+export async function post(segments, body = {}) {
+  // A browser would turn the seek of a partition named ".." into a seek of the whole queue.
+  const dots = segments.find((segment) => segment === "." || segment === "..");
+  if (dots) throw new Error(`A browser cannot send the name "${dots}" in a path. Use the \`queen\` command.`);
+  const options = { method: "POST", body: JSON.stringify(body), signal: AbortSignal.timeout(ACTION_TIMEOUT_MS) };
+  try {
+    return await request(segments.map(encodeURIComponent).join("/"), options);
+  } catch (error) {
+    if (error.status === 403 && /insufficient permissions|scopes of this API key/i.test(error.message)) {
+      error.message = "Nothing was changed: this action needs read-write access, which your token lacks. " +
+        "Sign out, and sign in with a token or API key that has it (docs/security.md#roles).";
+    }
+    if (error.status === 0 && !body.dryRun) {
+      error.message += " The action may have been carried out, so check before you repeat it.";
+    }
+    throw error;
+  }
+}
+
+// useResource loads a path and polls it while the tab is visible. With `once`, it stops at the
+// first success. A change of `version` loads it again. The last data stays until new data replaces
+// it, and is marked as `stale` if it belongs to another path or version.
+function useResource(path, { once = false, version, read }) {
   const [result, setResult] = useState({});
   useEffect(() => {
     let timer;
@@ -47,12 +100,12 @@ export function useView(view, params, { once = false, version } = {}) {
     async function load(first) {
       if (first || !document.hidden) {
         try {
-          const data = await get(view, params);
-          if (active) setResult({ data, at: new Date() });
+          const data = await request(path, {}, read);
+          if (active) setResult({ data, at: new Date(), path, version });
           if (once) return;
         } catch (error) {
           if (active) setResult((last) => ({ ...last, error }));
-          if (error.status === 401) return;
+          if (error.status === 400 || error.status === 401) return;
         }
       }
       // All views poll at the same moment, so that they show the same state.
@@ -63,6 +116,14 @@ export function useView(view, params, { once = false, version } = {}) {
       active = false;
       clearTimeout(timer);
     };
-  }, [view, queryString(params), version]);
-  return result;
+  }, [path, version]);
+  return { ...result, stale: result.path !== path || result.version !== version };
 }
+
+// useView loads one of the console's own routes.
+export const useView = (view, params, options = {}) => useResource(`console/${view}${queryString(params)}`, options);
+
+// useMessages loads a page of the route `messages` or `dlq`. It does not poll, because payloads are
+// large.
+export const useMessages = (route, params, version) =>
+  useResource(`${route}${queryString(params)}`, { once: true, version, read: readMessages });

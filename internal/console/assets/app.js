@@ -1,8 +1,11 @@
 // The entry point: routing, the header, themes and signing in. There is no build step.
 
-import { link, token, useView } from "./api.js";
-import { Badge, Pending, html } from "./components.js";
+import { docLink, link, token, useView } from "./api.js";
+import { Alert, Badge, Empty, Pending, html } from "./components.js";
+import { DeadLettersPage } from "./dead-letters.js";
 import * as format from "./format.js";
+import { GroupPage } from "./group.js";
+import { MessagesPage } from "./messages.js";
 import { OverviewPage } from "./overview.js";
 import { QueuePage } from "./queue.js";
 import { QueuesPage } from "./queues.js";
@@ -10,7 +13,18 @@ import { WindowPage } from "./window.js";
 
 const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
 
-const PAGES = new Map([["queues", QueuesPage], ["queue", QueuePage], ["window", WindowPage]]);
+const PAGES = new Map([["queues", QueuesPage], ["queue", QueuePage], ["group", GroupPage]]);
+// These pages show payloads. Their routes serve only the caller's own tenant, even to an operator.
+const RECORD_PAGES = new Map([["messages", MessagesPage], ["dead-letters", DeadLettersPage], ["window", WindowPage]]);
+
+const OtherTenantPage = () => html`
+  <div class="card"><${Empty}>Only a tenant itself can read its records: sign in with one of its API keys.<//></div>
+`;
+
+function findPage({ page, params }) {
+  if (RECORD_PAGES.has(page)) return params.tenant ? OtherTenantPage : RECORD_PAGES.get(page);
+  return PAGES.get(page) ?? OverviewPage;
+}
 
 function useEvent(target, type, listener) {
   useEffect(() => {
@@ -61,7 +75,7 @@ function Login({ error, onToken }) {
       <h1>Sign in</h1>
       <label for="token">Token or API key</label>
       <input id="token" ref=${field} type="password" required pattern="[ -~]+" autocomplete="off" />
-      ${token.get() && html`<p class="attention" role="alert">${format.sentence(error.message)}</p>`}
+      ${token.get() && html`<${Alert} error=${error} />`}
       <button class="primary">Sign in</button>
       <p class="muted">It needs read access, and is kept only until this tab is closed.</p>
     </form>
@@ -75,8 +89,8 @@ function Session({ theme, toggleTheme, onToken }) {
   const result = useView("overview", { tenant: params.tenant });
   const { data, error } = result;
   const denied = error?.status === 401 || error?.status === 403;
-  const Page = PAGES.get(page) ?? OverviewPage;
-  const identity = JSON.stringify([page, params.tenant, params.queue, params.k]);
+  const Page = findPage({ page, params });
+  const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.k]);
 
   // As after loading a page, the keyboard and screen readers start at the top of the new one.
   const main = useRef();
@@ -109,7 +123,12 @@ function Session({ theme, toggleTheme, onToken }) {
     <header class="top">
       <a class="brand" href=${link("")}><img src="console/icon.svg" alt="" />Queen</a>
       ${data && !denied && html`
-        <nav>${tab("", "Overview", Page === OverviewPage)}${tab("queues", "Queues", Page !== OverviewPage)}</nav>
+        <nav>
+          ${tab("", "Overview", Page === OverviewPage)}
+          ${tab("queues", "Queues", Page !== OverviewPage && Page !== DeadLettersPage)}
+          ${!params.tenant && tab("dead-letters", "Dead letters", Page === DeadLettersPage)}
+          <a href=${docLink("docs/README.md")}>Docs</a>
+        </nav>
       `}
       <span class="spacer"></span>
       ${data && !denied && html`<a id="health" href=${link("")} aria-live="polite"><${Health} result=${result} /></a>`}

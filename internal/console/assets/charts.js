@@ -6,6 +6,9 @@ const { useEffect, useRef } = preactHooks;
 
 const HEIGHT = 150;
 const MIN_SPAN_SECONDS = 60;
+// Seconds between the labels of the time axis. uPlot's own steps jump from 1 minute to 5 minutes,
+// which leaves a chart of 6 minutes with a single label.
+const TIME_STEPS = [10, 15, 20, 30, 60, 120, 180, 300, 600, 900, 1800, 3600, 7200, 14400, 43200, 86400];
 
 // color resolves a variable of style.css for the current theme, which a canvas cannot do itself.
 function color(name) {
@@ -18,6 +21,7 @@ function color(name) {
 
 function createPlot(element, lines, formatValue) {
   const clock = (seconds) => new Date(seconds * 1000).toISOString().slice(11, 19);
+  const timeLabels = (_, ticks) => ticks.map((t) => clock(t).slice(0, ticks.some((u) => u % 60) ? 8 : 5));
   const axis = {
     stroke: color("muted"),
     font: `11px ${getComputedStyle(element).fontFamily}`,
@@ -30,11 +34,11 @@ function createPlot(element, lines, formatValue) {
     padding: [10, 28, 0, 0],
     cursor: { y: false, drag: { x: false } },
     scales: {
-      x: { range: (_, min, max) => [Math.min(min, max - MIN_SPAN_SECONDS), max] },
+      x: { time: false, range: (_, min, max) => [Math.min(min, max - MIN_SPAN_SECONDS), max] },
       y: { range: (_, min, max) => [0, Math.max(1, max * 1.15)] },
     },
     axes: [
-      { ...axis, space: 90, size: 28, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
+      { ...axis, space: 64, size: 28, grid: { show: false }, incrs: TIME_STEPS, values: timeLabels },
       { ...axis, space: 28, size: 76, values: (_, ticks) => ticks.map(formatValue) },
     ],
     series: [

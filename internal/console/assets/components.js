@@ -1,10 +1,10 @@
 // The parts that several pages use. Preact creates text nodes from all values, and the content
 // security policy forbids parsing markup, so no name or payload can become an element.
 
-import { link } from "./api.js";
+import { docLink, link } from "./api.js";
 import * as format from "./format.js";
 
-const { useState } = preactHooks;
+const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
 
 export const html = htm.bind(preact.h);
 
@@ -22,7 +22,9 @@ export const Card = ({ id, title, actions, children }) => html`
 
 export const Tiles = ({ items }) => html`
   <dl class="tiles">
-    ${items.map(([label, value, note]) => html`<div><dt>${label}</dt><dd>${value}<small>${note}</small></dd></div>`)}
+    ${items
+      .filter(Boolean)
+      .map(([label, value, note]) => html`<div><dt>${label}</dt><dd>${value}<small>${note}</small></dd></div>`)}
   </dl>
 `;
 
@@ -34,26 +36,84 @@ export const Empty = ({ children }) => html`<div class="empty">${children}</div>
 
 // Pending stands in for the result of useView until it has data.
 export const Pending = ({ result }) =>
-  html`<${Empty}>${result.error ? format.sentence(result.error.message) : "Loading…"}<//>`;
+  html`<${Empty}><${Prose} text=${result.error ? format.sentence(result.error.message) : "Loading…"} /><//>`;
 
-// Table has columns of the form { label, cell(row), numeric, header, sort }.
-export function Table({ columns, rows, rowKey }) {
-  const align = (column) => (column.numeric ? "numeric" : undefined);
+// Heading is the title of a page. If the page belongs to a queue, the title follows links to it.
+export const Heading = ({ queue, tenant, title, actions, children }) => html`
+  <div class="heading">
+    ${queue && html`<a href=${link("queues", { tenant })}>Queues</a><span>/</span>`}
+    ${queue && title && html`<a href=${link("queue", { queue, tenant })}><${Name} text=${queue} /></a><span>/</span>`}
+    <h1>${title ?? html`<${Name} text=${queue} />`}</h1>
+    ${children}
+    ${actions && html`<p class="actions">${actions}</p>`}
+  </div>
+`;
+
+// groupName returns the name to show for a group. Consumers that name no group share
+// __QUEUE_MODE__.
+export const groupName = (name) => (name === "__QUEUE_MODE__" ? "(no group name)" : name);
+
+export const GroupLink = ({ queue, group, tenant, children }) => html`
+  <a href=${link("group", { queue, group, tenant })}>${children ?? html`<${Name} text=${groupName(group)} />`}</a>
+`;
+
+export const StuckBadge = ({ group }) =>
+  group.stuck && html`<${Badge} tone="warning">Stuck for ${format.duration(group.stalledSeconds)}<//>`;
+
+// GroupLag is the consumer lag of a queue. If there is any, it links to the group that is furthest
+// behind.
+export function GroupLag({ queue: { name, slowest }, tenant }) {
+  const text = format.count(slowest?.lag);
+  return slowest?.lag ? html`<${GroupLink} queue=${name} group=${slowest.name} tenant=${tenant}>${text}<//>` : text;
+}
+
+// DeadLetterCount links to the dead letters, unless they belong to another tenant.
+export function DeadLetterCount({ count, queue, tenant }) {
+  const text = html`<span class=${count ? "attention" : ""}>${format.count(count)}</span>`;
+  if (!count || tenant) return text;
+  return html`<a href=${link("dead-letters", { queue })} title="Show the dead letters">${text}</a>`;
+}
+
+export const Field = ({ label, ...input }) =>
+  html`<label>${label}<input autocomplete="off" autocapitalize="off" ...${input} /></label>`;
+
+export const Alert = ({ error }) =>
+  html`<p class="attention" role="alert"><${Prose} text=${format.sentence(error.message)} /></p>`;
+
+// Notice reports that an action has succeeded. It takes the focus, which also scrolls to it.
+export function Notice({ children }) {
+  const element = useRef();
+  useEffect(() => element.current.focus(), []);
+  return html`<div class="notice ok" role="status" tabindex="-1" ref=${element}>${children}</div>`;
+}
+
+// Confirm asks before it calls `action`, and passes the result to `onDone`. It stays open to show
+// an error.
+export function Confirm({ title, label, action, onDone, onClose, children }) {
+  const dialog = useRef();
+  const [{ busy, error }, setState] = useState({});
+  useLayoutEffect(() => dialog.current.showModal(), []);
+  async function confirm() {
+    setState({ busy: true });
+    try {
+      const result = await action();
+      dialog.current?.close();
+      onDone(result);
+    } catch (failure) {
+      setState({ error: failure });
+    }
+  }
+  // A request that has been sent cannot be cancelled, so the dialog waits for the response.
   return html`
-    <div class="scroll">
-      <table>
-        <thead>
-          <tr>${columns.map((c) => html`<th class=${align(c)} aria-sort=${c.sort}>${c.header ?? c.label}</th>`)}</tr>
-        </thead>
-        <tbody>
-          ${rows.map(
-            (row) => html`
-              <tr key=${rowKey(row)}>${columns.map((c) => html`<td class=${align(c)}>${c.cell(row)}</td>`)}</tr>
-            `,
-          )}
-        </tbody>
-      </table>
-    </div>
+    <dialog ref=${dialog} aria-label=${title} onClose=${onClose} onCancel=${(event) => busy && event.preventDefault()}>
+      <h2>${title}</h2>
+      ${children}
+      ${error && html`<${Alert} error=${error} />`}
+      <p class="actions">
+        <button autofocus aria-disabled=${busy} onClick=${() => busy || dialog.current.close()}>Cancel</button>
+        <button class="primary" aria-disabled=${busy} onClick=${() => busy || confirm()}>${label}</button>
+      </p>
+    </dialog>
   `;
 }
 
@@ -63,20 +123,45 @@ export function Pager({ text, labels = ["Previous", "Next"], onPrevious, onNext 
   return html`<footer><span>${text}</span>${button(labels[0], onPrevious)}${button(labels[1], onNext)}</footer>`;
 }
 
-export function Code({ text }) {
-  const [copied, setCopied] = useState(null);
-  // Browsers have no clipboard API on plain HTTP, except for localhost.
-  const copy = () => navigator.clipboard.writeText(text).then(() => setCopied(text));
+// copyText puts text on the clipboard. Browsers have no clipboard API on plain HTTP, except for
+// localhost. The older command works there, but only while something is selected: here `element`.
+async function copyText(text, element) {
+  if (navigator.clipboard) return navigator.clipboard.writeText(text);
+  function onCopy(event) {
+    event.clipboardData.setData("text/plain", text);
+    event.preventDefault();
+  }
+  getSelection().selectAllChildren(element);
+  document.addEventListener("copy", onCopy);
+  const copied = document.execCommand("copy");
+  document.removeEventListener("copy", onCopy);
+  getSelection().removeAllRanges();
+  if (!copied) throw new Error("the browser refused to copy");
+}
+
+// Code shows text, or `shown` in its place, with a button that copies the text.
+export function Code({ text, shown = text }) {
+  const block = useRef();
+  const [last, setLast] = useState({});
+  const report = (label) => () => setLast({ text, label });
+  const copy = () => copyText(text, block.current).then(report("Copied"), report("Cannot copy"));
   return html`
     <div class="code">
-      <pre tabindex="0">${text}</pre>
-      ${navigator.clipboard && html`<button onClick=${copy}>${copied === text ? "Copied" : "Copy"}</button>`}
+      <pre tabindex="0" ref=${block}>${shown}</pre>
+      <button onClick=${copy} aria-live="polite">${last.text === text ? last.label : "Copy"}</button>
     </div>
   `;
 }
 
-// Prose shows text in which backquotes mark commands.
-const Prose = ({ text }) => text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : part));
+// DocLinks shows text, and turns each reference such as docs/tuning.md into a link.
+function DocLinks({ text }) {
+  const parts = text.split(/\b(docs\/[\w/-]+\.md(?:#[\w-]+)?)/);
+  return parts.map((part, i) => (i % 2 ? html`<a href=${docLink(part)}>${part}</a>` : part));
+}
+
+// Prose is like DocLinks, for text in which backquotes mark commands.
+export const Prose = ({ text }) =>
+  text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : html`<${DocLinks} text=${part} />`));
 
 // ProblemBox shows a problem. `tenant` is that of the caller, whose name is left out.
 export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
@@ -91,13 +176,16 @@ export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
         (queue, i) =>
           html`${i > 0 && ", "}<a href=${link("queue", { queue, tenant: other })}><${Name} text=${queue} /></a>`,
       )}${more > 0 && ` and ${format.count(more)} more`}`,
+    p.group && p.queues && html`Group <${GroupLink} queue=${p.queues[0]} group=${p.group} tenant=${other} />`,
+    p.cause === "dead_letters" && p.queues && !other &&
+      html`<a href=${link("dead-letters", { queue: p.queues[0] })}>Show the dead letters</a>`,
   ].filter(Boolean);
   return html`
     <article class="problem ${tone}" data-cause=${p.cause}>
       <h2>${p.title}</h2>
       <p class="scope">${scope.map((part, i) => html`${i > 0 && " · "}${part}`)}</p>
-      ${p.detail && html`<p class="detail">${p.detail}</p>`}
-      <p><strong>What to do:</strong> <${Prose} text=${p.advice} /> <span class="muted">See ${p.docs}</span></p>
+      ${p.detail && html`<p class="detail"><${DocLinks} text=${p.detail} /></p>`}
+      <p><strong>What to do:</strong> <${Prose} text=${p.advice} /> <${Prose} text="See ${p.docs}" /></p>
     </article>
   `;
 }

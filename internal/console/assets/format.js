@@ -34,6 +34,20 @@ export const duration = orDash((seconds) => {
 // time shortens an ISO timestamp to seconds. It stays in UTC, like the keys in the lake.
 export const time = orDash((iso) => iso.slice(0, 19).replace("T", " "));
 
+export const TIME_EXAMPLE = "2026-10-03 06:00, or 15m";
+
+// parseTime converts what a user has typed to ISO 8601: a time, in UTC unless it has a zone, or an
+// age such as 15m. It returns any other text unchanged, for the broker to reject.
+export function parseTime(input) {
+  const text = input?.trim() || undefined;
+  const age = /^(\d{1,5})([smhd])$/.exec(text);
+  if (age) return new Date(Date.now() - age[1] * { s: 1, m: 60, h: 3600, d: 86400 }[age[2]] * 1000).toISOString();
+  const parts = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d)(:\d\d(?:\.\d+)?)?)?(Z|[+-]\d\d:\d\d)?$/.exec(text);
+  if (!parts) return text;
+  const [, day, minute = "00:00", second = ":00", zone = "Z"] = parts;
+  return `${day}T${minute}${second}${zone}`;
+}
+
 // visible escapes the characters that would hide or reorder the text of a name.
 export const visible = (text) =>
   text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (c) => `\\u{${c.codePointAt(0).toString(16)}}`);

@@ -1,12 +1,14 @@
 import { link } from "./api.js";
 import { Charts } from "./charts.js";
-import { BackfillBar, Badge, Card, Code, Empty, Facts, Name, ProblemBox, Table, Tiles, html } from "./components.js";
+import {
+  BackfillBar, Badge, Card, Code, DeadLetterCount, Empty, Facts, Name, ProblemBox, Prose, Tiles, html,
+} from "./components.js";
 import * as format from "./format.js";
 import { QueueList } from "./queues.js";
+import { Table, numberColumn } from "./table.js";
 
-// With many tenants, the overview shows the most urgent of their problems and sinks.
+// With many tenants, the overview shows the most urgent of their problems.
 const MAX_PROBLEMS = 10;
-const MAX_SINKS = 100;
 
 export function OverviewPage({ overview, params, ownTenant, theme }) {
   const { problems, totals, nodes, sinks } = overview;
@@ -26,7 +28,7 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
               ["Queues", format.count(totals.queues), sink && `${format.count(sink.queues)} mirrored`],
               ["Pushed", format.rate(totals.pushRate)],
               ["Consumed", format.rate(totals.consumeRate)],
-              ["Dead letters", format.count(totals.deadLetters)],
+              ["Dead letters", html`<${DeadLetterCount} count=${totals.deadLetters} tenant=${params.tenant} />`],
               ["Mirrored", format.megabytesPerSecond(sink?.payloadMBPerSecond), sink && "of payload"],
               ["Lake lag", format.duration(sink?.lagSeconds), totals.queues > 1 && sink?.lagSeconds && "at most"],
             ]}
@@ -34,7 +36,8 @@ export function OverviewPage({ overview, params, ownTenant, theme }) {
           <${Charts} tenant=${params.tenant} theme=${theme} />
           <${QueueList} page="" params=${params} limit=${8} />
         `}
-    <div class="columns">${overview.operator && html`<${Nodes} nodes=${nodes} />`}<${Sink} sink=${sink} /></div>
+    ${overview.operator && html`<${Nodes} nodes=${nodes} />`}
+    <${Sink} sink=${sink} />
     ${others.length > 0 && html`<${OtherSinks} sinks=${others} ownTenant=${ownTenant} />`}
   `;
 }
@@ -60,18 +63,25 @@ function NodeBadge({ node: n }) {
 }
 
 function Nodes({ nodes }) {
-  const known = (cell) => (n) => (n.error ? "–" : cell(n));
+  const number = (label, field, show) => numberColumn(label, (n) => (n.error ? null : n[field]), show);
+  const hasDisk = nodes.some((n) => n.diskFreeBytes > 0 || n.diskUsedBytes > 0);
   const columns = [
-    { label: "Node", cell: (n) => html`${n.id}${n.self && html`<span class="muted"> (this one)</span>`}` },
-    { label: "Role", cell: (n) => html`<${NodeBadge} node=${n} />` },
-    nodes.some((n) => n.address) && { label: "Raft address", cell: (n) => n.address },
-    { label: "Queues", numeric: true, cell: known((n) => format.count(n.ownedQueues)) },
-    { label: "Uptime", numeric: true, cell: known((n) => format.duration(n.uptimeSeconds)) },
-    { label: "Version", numeric: true, cell: known((n) => n.version) },
+    {
+      label: "Node",
+      value: (n) => n.id,
+      cell: (n) => html`${n.id}${n.self && html`<span class="muted"> (this one)</span>`}`,
+    },
+    { label: "Role", bare: true, value: (n) => n.role, cell: (n) => html`<${NodeBadge} node=${n} />` },
+    nodes.some((n) => n.address) && { label: "Raft address", value: (n) => n.address },
+    { label: "Version", value: (n) => (n.error ? "–" : n.version) },
+    number("Queues", "ownedQueues", format.count),
+    hasDisk && number("Disk used", "diskUsedBytes", format.bytes),
+    hasDisk && number("Disk free", "diskFreeBytes", format.bytes),
+    number("Uptime", "uptimeSeconds", format.duration),
   ];
   return html`
     <${Card} id="nodes" title="Nodes">
-      <${Table} columns=${columns.filter(Boolean)} rows=${nodes} rowKey=${(n) => n.id} />
+      <${Table} columns=${columns} rows=${nodes} rowKey=${(n) => n.id} />
     <//>
   `;
 }
@@ -93,7 +103,9 @@ function Sink({ sink }) {
   if (!sink) {
     return html`
       <${Card} id="sink" title="Sink">
-        <${Empty}>No sink is set up, so nothing is mirrored to a bucket. See docs/get-started.md.<//>
+        <${Empty}>
+          <${Prose} text="No sink is set up, so nothing is mirrored to a bucket. See docs/get-started.md." />
+        <//>
       <//>
     `;
   }
@@ -117,23 +129,24 @@ function OtherSinks({ sinks, ownTenant }) {
   const columns = [
     {
       label: "Tenant",
+      wide: true,
+      value: (s) => s.cluster ?? s.tenant,
       cell: (s) => html`
         <a href=${link("", { tenant: s.tenant === ownTenant ? "" : s.tenant })}>
           <${Name} text=${s.cluster ?? s.tenant} />
         </a>
       `,
     },
-    { label: "State", cell: (s) => html`<${SinkBadge} sink=${s} />` },
-    { label: "Lake", cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
-    { label: "Queues", numeric: true, cell: (s) => format.count(s.queues) },
-    { label: "Mirrored payload", numeric: true, cell: (s) => format.megabytesPerSecond(s.payloadMBPerSecond) },
-    { label: "Lake lag", numeric: true, cell: (s) => format.duration(s.lagSeconds) },
+    { label: "State", bare: true, value: urgency, cell: (s) => html`<${SinkBadge} sink=${s} />` },
+    { label: "Lake", value: lakeURL, cell: (s) => html`<${Name} text=${lakeURL(s)} />` },
+    numberColumn("Queues", (s) => s.queues),
+    numberColumn("Mirrored payload", (s) => s.payloadMBPerSecond, format.megabytesPerSecond),
+    numberColumn("Lake lag", (s) => s.lagSeconds, format.duration),
   ];
-  const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b)).slice(0, MAX_SINKS);
+  const rows = sinks.toSorted((a, b) => urgency(a) - urgency(b));
   return html`
     <${Card} id="tenants" title="Sinks of other tenants">
-      <${Table} columns=${columns} rows=${rows} rowKey=${(s) => s.tenant} />
-      ${sinks.length > MAX_SINKS && html`<footer><span>${MAX_SINKS} of ${format.count(sinks.length)}</span></footer>`}
+      <${Table} columns=${columns} rows=${rows} rowKey=${(s) => s.tenant} pageSize=${25} />
     <//>
   `;
 }

@@ -1,36 +1,43 @@
 import { link, useView } from "./api.js";
 import { Charts } from "./charts.js";
 import {
-  BackfillBar, Card, Code, Empty, Facts, MirrorBadge, Name, Pager, Pending, ProblemBox, Table, Tiles, html, ownerOf,
+  BackfillBar, Card, Code, DeadLetterCount, Empty, Facts, GroupLag, GroupLink, Heading, MirrorBadge, Pager, Pending,
+  ProblemBox, Prose, StuckBadge, Tiles, groupName, html, ownerOf,
 } from "./components.js";
 import * as format from "./format.js";
+import { Table, numberColumn } from "./table.js";
 
 const { useState } = preactHooks;
 
-export function QueuePage({ params: { queue, tenant }, theme }) {
+export function QueuePage({ params: { queue = "", tenant }, ownTenant, theme }) {
   const result = useView("queue", { queue, tenant });
   const data = result.error?.status === 404 ? undefined : result.data;
   const q = data?.queue;
   const m = q?.mirror;
+  const browse = html`<a class="button" href=${link("messages", { queue })}>Browse messages</a>`;
   const heading = html`
-    <div class="heading">
-      <a href=${link("queues", { tenant })}>Queues</a> /
-      <h1><${Name} text=${queue ?? ""} /></h1>
+    <${Heading} queue=${queue} tenant=${tenant} actions=${q && !tenant && browse}>
       ${q && html`<${MirrorBadge} mirror=${m} />`}
-    </div>
+    <//>
   `;
   if (!q) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
   const lastError = m?.lastError?.problem.cause !== m?.problem?.cause && m?.lastError;
   return html`
     ${heading}
     ${m?.problem && html`<${ProblemBox} problem=${m.problem} />`}
+    ${q.problems?.map((p) => html`<${ProblemBox} problem=${p} tenant=${ownTenant} />`)}
     ${m?.backfill && html`<${BackfillBar} backfill=${m.backfill} />`}
     <${Tiles}
       items=${[
-        ["Depth", format.count(q.messages), `${format.bytes(q.bytes)}, ${format.plural(q.partitions, "partition")}`],
+        ["Depth", format.count(q.messages), format.plural(q.partitions, "partition")],
+        q.diskBytes != null && ["Disk", format.bytes(q.diskBytes), "on this node"],
         ["Pushed", format.rate(q.pushRate)],
-        ["Consumer lag", format.count(q.slowest?.lag), q.slowest?.lag > 0 && format.duration(q.slowest.lagSeconds)],
-        ["Dead letters", format.count(q.deadLetters)],
+        [
+          "Consumer lag",
+          html`<${GroupLag} queue=${q} tenant=${tenant} />`,
+          q.slowest?.lag > 0 && format.duration(q.slowest.lagSeconds),
+        ],
+        ["Dead letters", html`<${DeadLetterCount} count=${q.deadLetters} queue=${queue} tenant=${tenant} />`],
         ["Mirrored", format.megabytesPerSecond(m?.payloadMBPerSecond), m && "of payload"],
         ["Lake lag", format.duration(m?.lagSeconds)],
       ]}
@@ -38,14 +45,15 @@ export function QueuePage({ params: { queue, tenant }, theme }) {
     <${Charts} queue=${queue} tenant=${tenant} theme=${theme} />
     <div class="columns">
       <${Mirror} mirror=${m} skippedBefore=${data.skippedBefore} />
-      <${Groups} groups=${data.groups} total=${q.groupCount} />
+      <${Groups} queue=${queue} tenant=${tenant} groups=${data.groups} total=${q.groupCount} />
     </div>
     ${m?.iceberg && html`<${IcebergTable} table=${m.iceberg} />`}
     ${lastError &&
     html`<${ProblemBox} problem=${{ ...lastError.problem, title: `Last error: ${lastError.problem.label}` }}
       tone="past" note="${format.time(lastError.at)} UTC" />`}
     ${m && !tenant && html`<${Windows} queue=${queue} last=${m.k} />`}
-    ${data.sql.length > 0 && html`<${Query} scripts=${data.sql} />`}
+    ${data.sql && html`<${Query} sql=${data.sql} />`}
+    <${Options} options=${data.options} />
   `;
 }
 
@@ -85,22 +93,25 @@ function IcebergTable({ table: t }) {
   `;
 }
 
-// The group of the consumers that name none.
-const QUEUE_MODE = "__QUEUE_MODE__";
-
-function Groups({ groups, total }) {
+function Groups({ queue, tenant, groups, total }) {
   const columns = [
-    { label: "Group", cell: (g) => html`<${Name} text=${g.name === QUEUE_MODE ? "(no group name)" : g.name} />` },
-    { label: "Lag", numeric: true, cell: (g) => format.count(g.lag) },
-    { label: "Oldest", numeric: true, cell: (g) => format.duration(g.lag ? g.lagSeconds : null) },
-    { label: "Leased", numeric: true, cell: (g) => format.count(g.leased) },
+    {
+      label: "Group",
+      wide: true,
+      value: (g) => groupName(g.name),
+      cell: (g) => html`<${GroupLink} queue=${queue} group=${g.name} tenant=${tenant} /> <${StuckBadge} group=${g} />`,
+    },
+    numberColumn("Lag", (g) => g.lag),
+    numberColumn("Oldest", (g) => (g.lag ? g.lagSeconds : null), format.duration),
+    numberColumn("Leased", (g) => g.leased),
   ];
   return html`
     <${Card} id="groups" title="Consumer groups">
       ${groups.length > 0
-        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => g.name} />`
+        ? html`<${Table} columns=${columns} rows=${groups} rowKey=${(g) => g.name} pageSize=${10} />`
         : html`<${Empty}>No group has consumed from this queue.<//>`}
-      ${total > groups.length && html`<footer><span>${groups.length} of ${format.count(total)}</span></footer>`}
+      ${total > groups.length &&
+      html`<footer><span>The first ${groups.length} of ${format.count(total)} groups, by name</span></footer>`}
     <//>
   `;
 }
@@ -109,15 +120,20 @@ function Groups({ groups, total }) {
 function Windows({ queue, last }) {
   const [k, setK] = useState(0); // the newest window of the page; 0 follows the queue
   const result = useView("windows", { queue, k }, { once: true, version: k || last });
-  const known = (cell) => (w) => (w.error ? "–" : cell(w));
+  const number = (label, field, show) => numberColumn(label, (w) => (w.error ? null : w[field]), show);
   const columns = [
-    { label: "Window", cell: (w) => html`<a href=${link("window", { queue, k: w.k })}>Window ${w.k}</a>` },
-    { label: "From (UTC)", cell: (w) => (w.error ? "Unavailable" : format.time(w.start)) },
-    { label: "To (UTC)", cell: known((w) => format.time(w.end)) },
-    { label: "Records", numeric: true, cell: known((w) => format.count(w.records)) },
-    { label: "Size", numeric: true, cell: known((w) => format.bytes(w.bytes)) },
-    { label: "Objects", numeric: true, cell: known((w) => format.count(w.objects)) },
-    { label: "Lost", numeric: true, cell: known((w) => format.count(w.lost)) },
+    {
+      label: "Window",
+      wide: true,
+      value: (w) => w.k,
+      cell: (w) => html`<a href=${link("window", { queue, k: w.k })}>Window ${w.k}</a>`,
+    },
+    { label: "From (UTC)", value: (w) => w.start, cell: (w) => (w.error ? "Unavailable" : format.time(w.start)) },
+    { label: "To (UTC)", value: (w) => w.end, cell: (w) => format.time(w.end) },
+    number("Records", "records"),
+    number("Size", "bytes", format.bytes),
+    number("Objects", "objects"),
+    number("Lost", "lost"),
   ];
   let body = html`<${Pending} result=${result} />`;
   const { data } = result;
@@ -136,17 +152,26 @@ function Windows({ queue, last }) {
   return html`<${Card} id="windows" title="Recent windows">${body}<//>`;
 }
 
-function Query({ scripts }) {
-  const [engine, setEngine] = useState(scripts[0].engine);
-  const tabs = scripts.map(
-    (s) => html`<button aria-pressed=${s.engine === engine} onClick=${() => setEngine(s.engine)}>${s.engine}</button>`,
-  );
+const QUERY_NOTE = "DuckDB may round long numbers here, and rejects a few payloads. `queen lake ddl` writes a view " +
+  "that reads every payload, also for ClickHouse, Spark, Trino and Athena. See docs/read-the-lake.md#query-with-sql.";
+
+const Query = ({ sql }) => html`
+  <${Card} id="sql" title="Query the lake with DuckDB">
+    <div class="body"><${Code} text=${sql} /><p class="muted"><${Prose} text=${QUERY_NOTE} /></p></div>
+  <//>
+`;
+
+function Options({ options }) {
+  function value(o) {
+    if (o.value === o.default) return o.value || "none";
+    return html`<b>${o.value}</b> <span class="muted">(default ${o.default || "none"})</span>`;
+  }
   return html`
-    <${Card} id="sql" title="Query the lake" actions=${html`<div class="tabs">${tabs}</div>`}>
+    <${Card} id="options" title="Options">
+      <dl class="options">${options.map((o) => html`<div><dt>${o.name}</dt><dd>${value(o)}</dd></div>`)}</dl>
       <div class="body">
-        <${Code} text=${scripts.find((s) => s.engine === engine).text} />
         <p class="muted">
-          This follows the sink's current settings. If its format has changed, use <code>queen lake ddl</code>.
+          <${Prose} text="Change them with \`queen queue configure\`. See docs/reference/queue-options.md." />
         </p>
       </div>
     <//>

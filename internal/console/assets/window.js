@@ -1,34 +1,23 @@
 import { link, useView } from "./api.js";
-import { Card, Code, Empty, Name, Pending, Table, Tiles, html } from "./components.js";
+import { Card, Code, Empty, Heading, Name, Pending, Tiles, html } from "./components.js";
 import * as format from "./format.js";
+import { RecordTable } from "./records.js";
 
 export function WindowPage({ params: { queue = "", k } }) {
   const result = useView("window", { queue, k }, { once: true });
   const { data } = result;
   const w = data?.window;
   const neighbor = (label, k) => html`<a class="button" href=${link("window", { queue, k })}>${label}</a>`;
-  const heading = html`
-    <div class="heading">
-      <a href=${link("queues")}>Queues</a> / <a href=${link("queue", { queue })}><${Name} text=${queue} /></a> /
-      <h1>Window ${w?.k ?? k}</h1>
-      <span class="spacer"></span>
-      ${w?.k > 1 && neighbor("Older", w.k - 1)} ${w?.k < data?.last && neighbor("Newer", w.k + 1)}
-    </div>
-  `;
+  const neighbors = [w?.k > 1 && neighbor("Older", w.k - 1), w?.k < data?.last && neighbor("Newer", w.k + 1)];
+  const heading = html`<${Heading} queue=${queue} title="Window ${w?.k ?? k}" actions=${neighbors} />`;
   if (!data) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
   if (w.error) return html`${heading}<div class="card"><${Empty}>${format.sentence(w.error)}<//></div>`;
-  // A payload arrives as a string and is never parsed, so it is shown exactly as it is stored.
-  const payload = (r) => html`
-    <pre class="payload">${r.payload}</pre>
-    ${r.truncated && html`<span class="muted">Only the first 8 KiB are shown.</span>`}
-  `;
   const columns = [
-    { label: "Partition", cell: (r) => html`<${Name} text=${r.partition} />` },
-    { label: "Offset", numeric: true, cell: (r) => r.offset },
-    { label: "Timestamp (UTC)", cell: (r) => r.ts.replace("T", " ").replace("Z", "") },
-    { label: "Transaction ID", cell: (r) => html`<${Name} text=${r.transactionId} />` },
-    { label: "Payload", cell: payload },
+    { label: "Partition", bare: true, value: (r) => r.partition, cell: (r) => html`<${Name} text=${r.partition} />` },
+    { label: "Offset", numeric: true, value: (r) => r.offset },
+    { label: "Time (UTC)", bare: true, value: (r) => r.ts, cell: (r) => format.time(r.ts) },
   ];
+  const facts = (r) => [["Timestamp", r.ts], ["Transaction ID", format.visible(r.transactionId)]];
   return html`
     ${heading}
     <${Tiles}
@@ -43,7 +32,8 @@ export function WindowPage({ params: { queue = "", k } }) {
     <${Card} id="records" title="First records"
       actions=${data.fromLog && html`<span class="muted">The oldest that the broker's log still has</span>`}>
       ${data.records.length > 0 &&
-      html`<${Table} columns=${columns} rows=${data.records} rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
+      html`<${RecordTable} columns=${columns} rows=${data.records} facts=${facts} pageSize=${10}
+        rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
       ${data.recordsError &&
       html`<${Empty}>The records cannot be shown: ${data.recordsError}. Try <code>queen lake cat</code>.<//>`}
       ${w.records === 0 && html`<${Empty}>This window has no records. Its manifest lists what was lost.<//>`}

@@ -1,0 +1,89 @@
+import { link, post, useMessages } from "./api.js";
+import { Card, Confirm, GroupLink, Heading, Name, Notice, groupName, html } from "./components.js";
+import * as format from "./format.js";
+import { Filters, PAGE_SIZE, RecordPage, useBrowsing } from "./records.js";
+
+const { useState } = preactHooks;
+
+const FIELDS = [
+  { name: "queue", label: "Queue", placeholder: "All" },
+  { name: "group", label: "Group", placeholder: "All" },
+  { name: "from", label: "Failed from (UTC)", placeholder: format.TIME_EXAMPLE },
+  { name: "to", label: "Failed before (UTC)", placeholder: format.TIME_EXAMPLE },
+];
+
+const messageLink = (queue, partition, offset) => link("messages", { queue, partition, offset });
+
+const facts = (d) => [
+  ["Error", format.visible(d.errorMessage) || "–"],
+  ["Retries", format.count(d.retryCount)],
+  ["Transaction ID", format.visible(d.transactionId)],
+  ["ID", d.id],
+];
+
+const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs } }) => html`
+  <${Notice}>
+    Replayed as${" "}
+    <a href=${messageLink(queue, partition, replayedAs.offset)}>offset ${replayedAs.offset}</a> of partition${" "}
+    <${Name} text=${partition} />. Watch the consumer lag of <${GroupLink} queue=${queue} group=${consumerGroup} />.
+  <//>
+`;
+
+export function DeadLettersPage({ params }) {
+  const { queue, group } = params;
+  const [chosen, setChosen] = useState(); // the dead letter whose replay awaits confirmation
+  const [replayed, setReplayed] = useState();
+  const browsing = useBrowsing(params);
+  const offset = browsing.cursor?.offset ?? 0;
+  const query = { queue, consumerGroup: group, ...browsing.times, offset, limit: PAGE_SIZE + 1 };
+  const result = useMessages("dlq", query, `${browsing.search} ${replayed?.dlqId}`);
+  const total = result.data?.total; // unknown if the list was cut
+  const summary = (rows) =>
+    `${format.count(offset + 1)}–${format.count(offset + rows.length)}${total ? ` of ${format.count(total)}` : ""}`;
+  const columns = [
+    { label: "Failed (UTC)", bare: true, value: (d) => d.failedAt, cell: (d) => format.time(d.failedAt) },
+    !queue && {
+      label: "Queue",
+      value: (d) => d.queue,
+      cell: (d) => html`<a href=${link("queue", { queue: d.queue })}><${Name} text=${d.queue} /></a>`,
+    },
+    {
+      label: "Group",
+      value: (d) => groupName(d.consumerGroup),
+      cell: (d) => html`<${GroupLink} queue=${d.queue} group=${d.consumerGroup} />`,
+    },
+    { label: "Partition", value: (d) => d.partition, cell: (d) => html`<${Name} text=${d.partition} />` },
+    {
+      label: "Offset",
+      numeric: true,
+      value: (d) => d.offset,
+      cell: (d) => html`<a href=${messageLink(d.queue, d.partition, d.offset)}>${d.offset}</a>`,
+    },
+    {
+      label: "Error",
+      value: (d) => d.errorMessage,
+      cell: (d) => html`<span class="reason"><${Name} text=${d.errorMessage || "–"} /></span>`,
+    },
+  ];
+  return html`
+    <${Heading} queue=${queue} title="Dead letters" />
+    ${replayed && html`<${Replayed} key=${replayed.dlqId} response=${replayed} />`}
+    <${Card} id="dead-letters" title="Failed messages"
+      actions=${html`<span class="muted">Open a payload to read or replay it</span>`}>
+      <${Filters} page="dead-letters" params=${params} fields=${FIELDS} onSubmit=${browsing.restart} />
+      <${RecordPage} ...${{ result, browsing, columns, facts, summary }} rowKey=${(d) => d.id}
+        after=${(rows) => ({ offset: offset + rows.length })} empty="There are no dead letters here."
+        actions=${(d) => html`<button class="primary" onClick=${() => setChosen(d)}>Replay…</button>`} />
+    <//>
+    ${chosen &&
+    html`<${Confirm} title="Replay this dead letter?" label="Replay" onClose=${() => setChosen(null)}
+      action=${() => post(["dlq", chosen.id, "replay"])} onDone=${setReplayed}>
+      <p>
+        The payload of offset ${chosen.offset} is pushed again, to the end of partition${" "}
+        <b><${Name} text=${chosen.partition} /></b> of queue <b><${Name} text=${chosen.queue} /></b>. The dead letter
+        is removed.
+      </p>
+      <p>Every group of the queue gets the new message, even a group that has completed the original.</p>
+    <//>`}
+  `;
+}

@@ -1,0 +1,108 @@
+import { link, post, useView } from "./api.js";
+import {
+  Alert, Card, Confirm, Empty, Facts, Field, Heading, Name, Notice, Pending, StuckBadge, Tiles, groupName, html,
+} from "./components.js";
+import * as format from "./format.js";
+import { OffsetPager, Table, serverList } from "./table.js";
+
+const { useState } = preactHooks;
+
+const MAX_OFFSET = 10000; // maxPartitionOffset in group.go
+
+export function GroupPage({ params }) {
+  const { queue = "", group = "", tenant } = params;
+  const [moved, setMoved] = useState(); // the response to the last seek
+  const list = serverList("group", params, 25);
+  const result = useView("group", { queue, group, tenant, ...list.query }, { version: moved });
+  const data = result.error?.status === 404 ? undefined : result.data;
+  const deadLetters = html`<a class="button" href=${link("dead-letters", { queue, group })}>Show dead letters</a>`;
+  const heading = html`
+    <${Heading} queue=${queue} tenant=${tenant} title=${html`Group <${Name} text=${groupName(group)} />`}
+      actions=${!tenant && deadLetters}>
+      ${data && html`<${StuckBadge} group=${data.group} />`}
+    <//>
+  `;
+  if (!data) return html`${heading}<div class="card"><${Pending} result=${result} /></div>`;
+
+  // The link leads to the message that the group is waiting at, or else to the last message.
+  function partitionCell(p) {
+    const name = html`<${Name} text=${p.name} />`;
+    const offset = Math.max(0, Math.min(p.next, p.end - 1));
+    return tenant ? name : html`<a href=${link("messages", { queue, partition: p.name, offset })}>${name}</a>`;
+  }
+  const columns = [
+    { label: "Partition", key: "name", wide: true, cell: partitionCell },
+    { label: "Lag", key: "lag", numeric: true, cell: (p) => format.count(p.lag) },
+    { label: "Oldest", key: "oldest", numeric: true, cell: (p) => format.duration(p.lag ? p.lagSeconds : null) },
+    { label: "Leased", key: "leased", numeric: true, cell: (p) => format.count(p.leased) },
+    { label: "Next offset", key: "next", numeric: true, cell: (p) => p.next },
+    { label: "End offset", key: "end", numeric: true, cell: (p) => p.end },
+  ];
+  const g = data.group;
+  return html`
+    ${heading}
+    ${moved && html`<${Notice} key=${moved}>The group was moved: ${seekEffect(moved)}.<//>`}
+    <${Tiles}
+      items=${[
+        ["Consumer lag", format.count(g.lag)],
+        ["Oldest", format.duration(g.lag ? g.lagSeconds : null)],
+        ["Leased", format.count(g.leased)],
+      ]}
+    />
+    <${Card} id="partitions" title="Partitions" actions=${list.searchField("Search partitions")}>
+      ${data.partitions.length > 0
+        ? html`<${Table} columns=${columns} rows=${data.partitions} rowKey=${(p) => p.name} ...${list.table} />`
+        : html`<${Empty}>${params.search ? "No partition matches the search." : "There are no partitions here."}<//>`}
+      <${OffsetPager} total=${data.total} maxOffset=${MAX_OFFSET} ...${list.pager} />
+    <//>
+    ${!tenant && html`<${Seek} queue=${queue} group=${group} onDone=${setMoved} />`}
+  `;
+}
+
+const seekEffect = ({ skipped, repeated }) =>
+  `it skips ${format.plural(skipped, "message")}, and gets ${format.plural(repeated, "message")} again`;
+
+// Seek moves a group. It shows the result of a dry run, and asks, before it changes anything.
+function Seek({ queue, group, onDone }) {
+  const [plan, setPlan] = useState();
+  const [error, setError] = useState();
+  async function dryRun(event) {
+    event.preventDefault();
+    const { to, partition } = Object.fromEntries(new FormData(event.target));
+    const path = ["consumer-groups", group, "queues", queue, ...(partition ? ["partitions", partition] : []), "seek"];
+    const body = to.trim().toLowerCase() === "end" ? { toEnd: true } : { timestamp: format.parseTime(to) };
+    setError(null);
+    try {
+      setPlan({ path, body, partition, effect: await post(path, { ...body, dryRun: true }) });
+    } catch (failure) {
+      setError(failure);
+    }
+  }
+  return html`
+    <${Card} id="seek" title="Seek">
+      <p class="body muted">Move the group to a time, or enter "end". You see the effect before the group moves.</p>
+      <form class="fields" onSubmit=${dryRun}>
+        <${Field} name="to" label="To (UTC)" placeholder=${format.TIME_EXAMPLE} required />
+        <${Field} name="partition" label="Partition" placeholder="All" />
+        <button>Seek…</button>
+      </form>
+      ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
+    <//>
+    ${plan &&
+    html`<${Confirm} title="Move this group?" label="Move the group" action=${() => post(plan.path, plan.body)}
+      onDone=${onDone} onClose=${() => setPlan(null)}>
+      <${Facts}
+        items=${[
+          ["Group", format.visible(`${groupName(group)}, of queue ${queue}`)],
+          ["Partition", plan.partition ? format.visible(plan.partition) : "All"],
+          ["To", plan.body.toEnd ? "The end" : `${format.time(plan.effect.newTimestamp)} UTC`],
+          ["Skipped", html`<b class=${plan.effect.skipped ? "attention" : ""}>
+            ${format.plural(plan.effect.skipped, "message")}
+          </b>`],
+          ["Repeated", html`<b>${format.plural(plan.effect.repeated, "message")}</b>`],
+        ]}
+      />
+      <p>The numbers change while producers and consumers run. A seek also ends the group's consumer leases.</p>
+    <//>`}
+  `;
+}

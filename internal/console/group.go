@@ -1,0 +1,72 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"queen/broker/api"
+	"queen/broker/state"
+)
+
+// maxPartitionOffset limits how far the pages of a group's partitions go. A queue may have millions
+// of partitions, and a request keeps those before its page in memory.
+const maxPartitionOffset = 10_000
+
+func partitionOrders() orders[GroupPartition] {
+	byLag := largestFirst(func(p GroupPartition) int64 { return p.Lag })
+	return orders[GroupPartition]{
+		"":       byLag,
+		"name":   alphabetical(func(p GroupPartition) string { return p.Name }),
+		"lag":    byLag,
+		"oldest": largestFirst(func(p GroupPartition) float64 { return p.LagSeconds }),
+		"leased": largestFirst(func(p GroupPartition) int64 { return p.Leased }),
+		"next":   largestFirst(func(p GroupPartition) int64 { return p.Next }),
+		"end":    largestFirst(func(p GroupPartition) int64 { return p.End }),
+	}
+}
+
+// Group implements api.Console with a GroupDetail. By default, the partitions with the largest
+// consumer lag come first.
+func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error) {
+	compare, err := partitionOrders().choose(req)
+	if err != nil {
+		return nil, err
+	}
+	if req.Offset > maxPartitionOffset {
+		return nil, api.BadRequestError(fmt.Sprintf(
+			"offset is %d, but must be at most %d: search or sort the partitions", req.Offset, maxPartitionOffset))
+	}
+	var config *state.QueueConfig
+	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {
+		var exists bool
+		config, exists = rd.Queue(req.Tenant, req.Queue)
+		if !exists || rd.Consumers(config.ID).Group(req.Group) == nil {
+			return api.NotFoundError(fmt.Sprintf("there is no group %.256q of queue %.256q", req.Group, req.Queue))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	out := GroupDetail{Offset: req.Offset}
+	var first []GroupPartition // includes the first partitions in the order, up to the end of the page
+	wanted := req.Offset + req.Limit
+	search := strings.ToLower(req.Search)
+	out.Group, _, err = c.measureGroup(ctx, config, req.Group, func(p GroupPartition) {
+		if !strings.Contains(strings.ToLower(p.Name), search) {
+			return
+		}
+		out.Total++
+		first = append(first, p)
+		if len(first) == 2*wanted {
+			slices.SortFunc(first, compare)
+			first = first[:wanted]
+		}
+	})
+	slices.SortFunc(first, compare)
+	out.Partitions = pageOf(first, req)
+	return out, err
+}
