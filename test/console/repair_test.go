@@ -1,0 +1,277 @@
+package console
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"github.com/golang-jwt/jwt/v5"
+
+	"queen/test/harness"
+)
+
+// poison has everything that parsing and printing JSON would change.
+const poison = `{"order":9007199254740993, "total":42.00,"lines":[{"sku":"a,\"}b","tags":[]}],"currency":null}`
+
+type message struct {
+	PartitionID, TransactionID string
+	Data                       json.RawMessage
+}
+
+// pop takes messages of the queue orders for the group billing.
+func pop(t *testing.T, b *harness.Broker, path string) []message {
+	t.Helper()
+	var response struct{ Messages []message }
+	url := b.URL + "/api/v1/pop/queue/orders" + path + "&consumerGroup=billing&subscriptionMode=all"
+	call(t, "GET", url, "", "", &response)
+	return response.Messages
+}
+
+// pushOrders pushes 45 orders to 3 partitions. Offset 2 of cust-1 is the poison message.
+func pushOrders(t *testing.T, b *harness.Broker) {
+	t.Helper()
+	var items []harness.Item
+	for i := range 45 {
+		items = append(items, harness.Item{Queue: "orders", Partition: fmt.Sprint("cust-", i%3),
+			Payload: fmt.Sprintf(`{"order":%d,"total":%d.50,"currency":"EUR"}`, 1000+i, i)})
+	}
+	items[7].Payload = poison
+	if err := b.Push(items...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestPoisonMessage goes from the overview to a message that its consumer rejected, reads the
+// message, replays it, and sees the lag fall. The console is on plain HTTP, as in a private
+// network.
+func TestPoisonMessage(t *testing.T) {
+	for _, width := range []int64{1280, 400} {
+		t.Run(fmt.Sprint(width), func(t *testing.T) {
+			_, env := newLake(t, "orders")
+			b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_ALLOWED_HOSTS", plainHost))
+			pushOrders(t, b)
+			pop(t, b, "/partition/cust-1?batch=2&autoAck=true")
+			m := pop(t, b, "/partition/cust-1?batch=1")[0]
+			call(t, "POST", b.URL+"/api/v1/ack", "", fmt.Sprintf(`{"consumerGroup":"billing","partitionId":%q,
+				"transactionId":%q,"status":"dlq","error":"TypeError: currency must be a string, not null"}`,
+				m.PartitionID, m.TransactionID), nil)
+
+			p := openPage(t, strings.Replace(b.URL, "127.0.0.1", plainHost, 1))
+			p.do(chromedp.EmulateViewport(width, 800))
+			screenshot := func(name string) { p.screenshot(fmt.Sprintf("poison-%d-%s", width, name)) }
+			p.waitFor("navigator.clipboard === undefined")
+			p.expect("#queues tbody", `^orders .* 42 1 .*Mirroring`) // consumer lag, dead letters
+			screenshot("1-overview")
+
+			p.activate("1")
+			p.expect("#dead-letters tbody", `billing cust-1 2 TypeError: currency must be a string, not null`)
+			p.activate(poison)
+			p.waitFor(`document.querySelector(".record pre")?.textContent == %q`, `{
+  "order": 9007199254740993,
+  "total": 42.00,
+  "lines": [
+    {
+      "sku": "a,\"}b",
+      "tags": []
+    }
+  ],
+  "currency": null
+}`)
+			p.activate("Copy")
+			p.expect(".record", "Copied")
+			screenshot("2-dead-letter")
+			if got := p.clipboard(); got != poison {
+				t.Errorf("the clipboard has %s", got)
+			}
+
+			p.activate("Replay…")
+			p.activate("Cancel")
+			p.expect("dialog", "^$")
+			p.activate("Replay…")
+			p.expect("dialog", "Every group of the queue gets the new message")
+			screenshot("3-confirm")
+			p.activate("Replay")
+			p.expect(".notice", "^Replayed as offset 15 of partition cust-1")
+			p.expect("#dead-letters", "no dead letters")
+			screenshot("4-replayed")
+
+			p.activate("billing")
+			p.expect(".tiles", "^Consumer lag 43 ")
+			p.expect("#partitions tbody", `^cust-0 15 .* cust-2 15 .* cust-1 13 .* 0 3 16$`)
+			screenshot("5-group")
+			// The repaired consumer starts.
+			if got := pop(t, b, "/partition/cust-1?autoAck=true"); string(got[len(got)-1].Data) != poison {
+				t.Errorf("the consumer got %s", got[len(got)-1].Data)
+			}
+			p.expect(".tiles", "^Consumer lag 30 ")
+			pop(t, b, "?partitions=3&autoAck=true")
+			p.expect(".tiles", "^Consumer lag 0 ")
+
+			p.activate("cust-1")
+			p.expect("#messages tbody", `^\S+ \S+ cust-1 15 Passed \{"order":9007199254740993, "total":42.00,`)
+			p.activate("orders")
+			p.expect("#options", `leaseTime 60 \(default 300\)`)
+			p.expect("#windows tbody", "Window 1")
+			screenshot("6-queue")
+			p.activate("Window 1")
+			p.expect("#records tbody", `"order":1000`)
+			p.waitFor(`document.querySelector(".payload").getBoundingClientRect().bottom < innerHeight`)
+			p.waitFor("document.documentElement.scrollHeight < 2000")
+			screenshot("7-window")
+		})
+	}
+}
+
+func TestBrowseAndSeek(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	pushOrders(t, b)
+	pop(t, b, "/partition/cust-1?batch=4&autoAck=true")
+	p := openPage(t, b.URL+"/#/queue?queue=orders")
+	p.do(chromedp.EmulateViewport(400, 800))
+
+	p.activate("Browse messages")
+	p.expect("#messages footer", "^25 messages")
+	p.activate("Next") // within one push, whose messages have the same timestamp
+	p.expect("#messages footer", "^20 messages")
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 10 .* cust-2 14 Pending \S+$`)
+	p.fill("partition", "cust-1")
+	p.fill("offset", "3"+kb.Enter)
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 3 Passed \S+ \S+ \S+ cust-1 4 Pending`)
+	p.activate("Offset")
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 14 `)
+	p.activate(`{"order":1043,"total":43.50,"currency":"EUR"}`)
+	p.expect(".record", "Waiting for billing")
+	p.screenshot("messages-400")
+	p.do(chromedp.EmulateViewport(1280, 720))
+	p.screenshot("messages")
+	p.fill("from", "2999-01-01 06:00"+kb.Enter)
+	p.expect("#messages", "no such message")
+	p.fill("from", "yesterday"+kb.Enter)
+	p.expect("#messages", `"yesterday", but must be a time`)
+
+	p.activate("orders")
+	p.activate("billing")
+	p.fill("to", "2999-01-01"+kb.Enter)
+	p.expect("[role=alert]", "in the future")
+	p.fill("to", "end"+kb.Enter)
+	p.expect("dialog", "Partition All To The end Skipped 41 messages Repeated 0 messages")
+	p.screenshot("seek")
+	p.activate("Cancel")
+	p.fill("partition", ".."+kb.Enter) // as a path, this would name the whole queue
+	p.expect("[role=alert]", "cannot send the name")
+	p.fill("partition", "cust-1")
+	p.fill("to", "1h"+kb.Enter)
+	p.expect("dialog", "Partition cust-1 .* Skipped 0 messages Repeated 4 messages")
+	p.activate("Move the group")
+	p.expect(".notice", "gets 4 messages again")
+	p.expect(".tiles", "^Consumer lag 45 ") // and so the cancelled seek has skipped nothing
+}
+
+func TestActionsNeedTheRoleOfTheirRoute(t *testing.T) {
+	const secret = "a-secret-of-at-least-thirty-two-bytes"
+	dir := t.TempDir()
+	b := harness.StartBroker(t, dir, nil)
+	pushOrders(t, b)
+	pop(t, b, "?batch=1")
+	b.Kill()
+	b = harness.StartBroker(t, dir, harness.Env{"JWT_ENABLED": "true", "JWT_SECRET": secret})
+	claims := jwt.MapClaims{"role": "read-only"}
+	token, _ := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(secret))
+
+	p := openPage(t, b.URL+"/#/group?queue=orders&group=billing")
+	p.waitFor(`document.activeElement.id == "token"`)
+	p.press(token + kb.Enter)
+	p.fill("to", "end"+kb.Enter)
+	p.expect("[role=alert]", "^Nothing was changed: this action needs read-write access")
+	p.screenshot("forbidden")
+	p.activate("docs/security.md#roles")
+	p.expect(":target", "^Roles$")
+}
+
+func TestHangingBucketLinksToWhatToDo(t *testing.T) {
+	gateway, env := newLake(t, "orders")
+	proxy := harness.StartProxy(t, gateway.URL)
+	proxy.SetFault(func(_ http.ResponseWriter, r *http.Request, _ http.Handler) { <-r.Context().Done() })
+	b := harness.StartBroker(t, t.TempDir(), env.With("QUEEN_S3_ENDPOINT", proxy.URL))
+	push(t, b, "orders", "1")
+	p := openPage(t, b.URL)
+	expectProblem(p, b, "The bucket is unreachable", "Make sure that the store is running")
+	p.screenshot("bucket-hangs")
+	p.activate("docs/troubleshoot.md#bucket-unreachable")
+	p.expect(":target, :target ~ table", "^Bucket unreachable .*It accepts connections, but hangs")
+	p.screenshot("troubleshoot")
+	p.do(chromedp.EmulateViewport(400, 800))
+	p.screenshot("troubleshoot-400")
+}
+
+func TestLargeQueue(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	var items []harness.Item
+	for i := range 100_000 {
+		items = append(items, harness.Item{Queue: "orders", Partition: fmt.Sprintf("order-%06d", i), Payload: "1"})
+	}
+	if err := b.Push(items...); err != nil {
+		t.Fatal(err)
+	}
+	large := "[" + strings.Repeat("1.10,", 200_000) + "0]" // 1 MB
+	for range 10 {
+		push(t, b, "orders", large)
+	}
+	pop(t, b, "?batch=1")
+
+	p := openPage(t, b.URL+"/#/group?queue=orders&group=billing")
+	p.expect("#partitions footer", "^1–25 of 100,001")
+	p.expect("#partitions tbody", "^cust-1 10 ")
+	p.activate("Partition")
+	p.expect("[aria-sort=ascending]", "Partition")
+	p.press(kb.Enter)
+	p.expect("#partitions tbody a", "^order-099999 ")
+	p.activate("Next")
+	p.expect("#partitions tbody a", "^order-099974 ")
+	p.screenshot("many-partitions")
+
+	// The console stops reading a page after a few large messages, and continues on the next page.
+	p.do(chromedp.Navigate(b.URL + "/#/messages?queue=orders&partition=cust-1"))
+	p.expect("#messages footer", `^[3-5] messages`)
+	shown := p.eval(`document.querySelectorAll(".payload").length`)
+	p.activate("Next")
+	p.expect("#messages tbody", `^\S+ \S+ cust-1 `+shown+` `)
+	p.activate(large[:500])
+	p.expect(".record .actions", "50,000 of 1,000,003 characters")
+	p.screenshot("large-payload")
+	p.activate("Copy")
+	p.expect(".record button", "Copied")
+	if got := p.clipboard(); got != large {
+		t.Errorf("the clipboard has %d bytes: %.50s", len(got), got)
+	}
+}
+
+func TestTimeAxisHasSeveralLabels(t *testing.T) {
+	b := harness.StartBroker(t, t.TempDir(), nil)
+	push(t, b, "orders", "1")
+	p := openPage(t, b.URL)
+	p.expect("#queues tbody", "orders")
+	// Replace the history with one of window.minutes, and record the labels that the chart draws.
+	p.eval(`(() => {
+		const { fetch } = window, canvas = CanvasRenderingContext2D.prototype, { fillText } = canvas;
+		canvas.fillText = function (text, ...rest) { window.labels?.add(text); fillText.call(this, text, ...rest); };
+		window.fetch = async (url, options) => {
+			if (!url.includes("history")) return fetch(url, options);
+			const series = { times: [minutes * 3600 + 1, minutes * 3660 + 1], values: [1, 2] };
+			return Response.json({ pushed: series, consumed: series, lag: [] });
+		};
+		window.minutes = 1;
+	})()`)
+	for _, width := range []int64{1280, 400} {
+		p.do(chromedp.EmulateViewport(width, 800))
+		for _, minutes := range []int{1, 6, 10} { // each history is in an hour of its own
+			p.eval("window.minutes = %d, window.labels = new Set()", minutes)
+			p.waitFor(`[...labels].filter((label) => label.startsWith("%02d:")).length >= 3`, minutes)
+		}
+	}
+	p.screenshot("time-axis")
+}
