@@ -817,6 +817,15 @@ func TestWaitingPopRidesOutAnElection(t *testing.T) {
 	})
 }
 
+func TestAutoAckPopWithUnknownOutcomeDoesNotEndEmpty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, nil)
+		f.pushIDs(t, "a", "1")
+		f.proposeErr = raftnode.ErrOutcomeUnknown
+		f.contains(t, 503, "GET pop/queue/q?wait=true&timeout=100&autoAck=true", "", "outcome_unknown")
+	})
+}
+
 func TestOutageEndsEveryLongPoll(t *testing.T) {
 	const fetch = `{"maxWaitMs":30000,"entries":[{"queue":"q","partition":"a","offset":%d}]}`
 	for _, c := range []struct {

@@ -371,7 +371,7 @@ func (s *server) handleDeleteLetters(w http.ResponseWriter, r *http.Request, _ [
 		s.logChange(r).Str("queue", name).Int("deleted", resp.Deleted).Msg("dead letters deleted")
 	}
 	if err != nil {
-		return err
+		return afterChanges(resp.Deleted, err)
 	}
 	return writeJSON(w, http.StatusOK, resp)
 }

@@ -238,3 +238,12 @@ func (f errorFormat) write(w http.ResponseWriter, r *http.Request, e *Error) {
 	}
 	_ = writeJSON(w, e.Status, resp) // encoding strings cannot fail
 }
+
+// afterChanges returns the error for a request of several commands, which has failed with err after
+// making some changes. The code no_leader would tell the client that nothing was applied.
+func afterChanges(changes int, err error) error {
+	if changes > 0 && errors.Is(err, raftnode.ErrNoLeader) {
+		return sinkapi.ErrOutcomeUnknown
+	}
+	return err
+}

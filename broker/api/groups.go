@@ -426,7 +426,7 @@ func (s *server) changeGroups(
 	for _, cmd := range commands {
 		result, err := propose[state.GroupResult](ctx, s, command.KindGroup, cmd.Append(nil))
 		if err != nil {
-			return nil, 0, err
+			return nil, 0, afterChanges(len(queues), err)
 		}
 		if result.Found {
 			queues = append(queues, Text(cmd.Queue))

@@ -87,8 +87,8 @@ func (s *server) handlePop(w http.ResponseWriter, r *http.Request, params []stri
 	case p.unknown:
 		s.release(r, p)
 	}
-	// An earlier attempt may have completed messages, so the client must not get no_leader.
-	if p.unknown && p.autoAck && errors.Is(err, raftnode.ErrNoLeader) {
+	// An earlier attempt may have completed messages. An empty response or no_leader would deny that.
+	if p.unknown && p.autoAck && (err == nil || errors.Is(err, raftnode.ErrNoLeader)) {
 		return sinkapi.ErrOutcomeUnknown
 	}
 	if err != nil {
