@@ -75,24 +75,30 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	})
 }
 
-// checkStrictly returns an error if an option in the request is unknown, or would not do what it
-// says. Options that the request leaves out are not checked. Otherwise retentionEnabled=false would
-// be rejected, because it leaves the queue's retentionSeconds without effect.
+// checkStrictly returns an error if an option in the request is unknown or would not do what it
+// says, or if the request would break another option of the queue. The exception is a request that
+// switches retention off, which always works although it leaves retentionSeconds without effect.
 func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
 	if len(req.unknown) > 0 {
 		return badRequestf("%q is not an option", req.unknown[0])
 	}
-	var meta *state.QueueConfig
+	var before, after *state.QueueConfig
 	err := s.readCurrent(r, func(rd *state.Reader) error {
-		meta = rd.PreviewConfigure(req.Configure)
+		before = rd.PreviewConfigure(command.Configure{Tenant: req.Tenant, Queue: req.Queue})
+		after = rd.PreviewConfigure(req.Configure)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+	stopsRetention := before.Bool(command.OptRetentionEnabled) && !after.Bool(command.OptRetentionEnabled)
+	oldProblems := s.optionProblems(before)
 	var reasons []string
-	for _, p := range s.optionProblems(meta) {
-		if slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == p.Option.Number }) {
+	for _, p := range s.optionProblems(after) {
+		number := p.Option.Number
+		isRequested := slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == number })
+		isOld := slices.ContainsFunc(oldProblems, func(o state.OptionProblem) bool { return o.Option.Number == number })
+		if isRequested || (!isOld && !stopsRetention) {
 			reasons = append(reasons, p.Text)
 		}
 	}

@@ -75,6 +75,8 @@ func TestStrictConfigureChecksItsOwnOptionsAgainstTheQueue(t *testing.T) {
 	configure(400, `"mode":"replace","retentionSeconds":30`)
 	configure(200, `"retentionEnabled":false`, `"warnings":["retentionSeconds=90 has no effect`)
 	configure(400, `"retentionSeconds":30`)
+	configure(200, `"delayedProcessing":600`) // the problem of retentionSeconds is not new
+	configure(400, `"retentionEnabled":true`, "delayedProcessing=600 delays messages until retentionSeconds=90")
 }
 
 func TestQueueChangesAreLogged(t *testing.T) {
