@@ -49,6 +49,7 @@ func (a *abuser) readCases() []abuseCase {
 		{request: "GET /api/v1/timers/timed/k1"},
 		{request: "GET /api/v1/dlq?limit=1000&offset=100000"},
 		{request: "GET /api/v1/dlq?consumerGroup=nobody", note: "no match"},
+		{request: "GET /api/v1/dlq?consumerGroup=nobody&upTo=ffffffff-ffff-ffff-ffff-ffffffffffff", note: "no match"},
 		{request: "GET /api/v1/messages?limit=1000&offset=100000&from=" + epoch},
 		{request: "GET /api/v1/messages?status=processing&queue=wide&from=" + epoch, note: "no match"},
 		{request: "GET /api/v1/messages?queue=large&limit=1000&from=" + epoch, note: "large"},

@@ -306,7 +306,7 @@ func TestIneffectiveSettingsAreRejectedOrReported(t *testing.T) {
 	request(t, broker, "POST", "/api/v1/configure", `{"queue":"secret","encryptionEnabled":true}`)
 	request(t, broker, "POST", "/api/v1/configure", `{"queue":"old","retentionSeconds":60,"priority":5}`)
 	request(t, broker, "GET", "/api/v1/pop/queue/held?consumerGroup=g&subscriptionFrom=2999-01-01T00:00:00Z", "")
-	sh.expect(exitFailed, "status", "Unhealthy: 3 problems",
+	sh.expect(exitFailed, "status", "Unhealthy: ", // a nearly full disk would add a problem
 		`Nodes: 1 Queues: secret Detail: Queue "secret": encryptionEnabled=true has no key`,
 		`Queues: old Detail: Queue "old": priority=5 has no effect`,
 		`Group "g" of queue "held" starts at 2999-01-01`)
@@ -397,6 +397,7 @@ func TestCheck(t *testing.T) {
 	sh.with("QUEEN_DISK_RESERVE_MB=2000000000").expect(exitFailed, "check", "FAILED data directory", "MiB free")
 	shell{t: t}.expect(exitConfig, "lake ls s3://lake", "QUEEN_S3_ENDPOINT is not set", "QUEEN_S3_REGION is not set")
 	sh.with("QUEEN_TLS_CERT=/no/cert", "QUEEN_TLS_KEY=/no/key").expect(exitFailed, "check", "FAILED TLS")
+	shell{t: t, env: []string{"PORT=8080"}}.expect(exitConfig, "check", "none of the broker's settings")
 	shell{t: t}.expect(exitConfig, "check", "FAILED settings this environment has none of the broker's settings")
 	// Without QUEEN_S3_EMBEDDED, the broker ignores the bucket's settings: only lake commands use
 	// them.

@@ -235,10 +235,15 @@ func (f *letterFlags) selectLetters(ctx context.Context, c *client.Client, args 
 		return nil, err
 	case hasFilter == (len(ids) > 0):
 		return nil, usagef("select dead letters either by ID, or with --queue, --group, --partition, --from or --to")
-	case hasFilter:
-		return dlq.Select(ctx, c, filter)
+	case !hasFilter:
+		return dlq.SelectIDs(ctx, c, ids)
 	}
-	return dlq.SelectIDs(ctx, c, ids)
+	s, err := dlq.Select(ctx, c, filter)
+	// A misspelled name selects nothing. Only a range of time may be empty, as in a nightly cleanup.
+	if err == nil && s.Len() == 0 && (f.group != "" || f.partition != "") && filter.From == nil && filter.To == nil {
+		return nil, errors.New(`no dead letter has this group or partition: "queen dlq list" shows them`)
+	}
+	return s, err
 }
 
 // reportSelection prints the result of --dry-run. verb is what the command would have done.

@@ -71,6 +71,8 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 
 	sh.expect(exitOK, "dlq list -n 1", newest.ID+" "+newest.FailedAt+" q h a 1 boom", "the newest 1 of 1008")
 	sh.expect(exitFailed, "dlq list --queue typo", "does not exist")
+	sh.expect(exitFailed, "dlq replay --group typo --yes", "no dead letter has this group")
+	sh.expect(exitFailed, "dlq delete --queue q --partition typo --yes", "no dead letter has this group or partition")
 	sh.expect(exitOK, "dlq show "+odd.ID, "Group: g", "Error: boom "+payload)
 	sh.expect(exitOK, "dlq show --json "+odd.ID, `"queue":"odd"`, `"payload":`+payload+"}")
 	sh.expect(exitOK, "dlq replay --queue q --dry-run", "q g 1005", "q h 2", "replay 1007 dead", "pushes 2 duplicates")

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -176,7 +177,11 @@ func (f *groupFlags) seek(ctx context.Context, cmd *cobra.Command, c *client.Cli
 	var resp api.SeekResponse
 	send := func(dryRun bool) error {
 		request.DryRun = dryRun
-		return c.Call(ctx, http.MethodPost, path, request, &resp)
+		err := c.Call(ctx, http.MethodPost, path, request, &resp)
+		if err == nil && dryRun && resp.Updated {
+			return errors.New("the broker is too old for a dry run, and has moved the group")
+		}
+		return err
 	}
 	if !f.dryRun && !isConfirmed(cmd) {
 		if err := send(true); err != nil {

@@ -82,11 +82,13 @@ or invalid. It is 1 if another check fails.`
 var errNoSettings = errors.New("this environment has none of the broker's settings, so nothing was checked: " +
 	`run the command with the broker's environment, or ask a running broker with "queen status"`)
 
-// hasSettings reports whether the environment has any setting that a broker would use.
+// hasSettings reports whether the environment has any setting that a broker would use. Two settings
+// do not count, because other shells have them too: PORT, and the token that `queen tenant` needs.
 func hasSettings(environ []string) bool {
 	values, _ := config.Effective(environ) // the caller reports invalid settings
 	return slices.ContainsFunc(values, func(v config.Value) bool {
-		return v.Source == "environment" || v.Source == "file"
+		isSet := v.Source == "environment" || v.Source == "file"
+		return isSet && v.Name != "PORT" && v.Name != "QUEEN_PROXY_CP_TOKEN"
 	})
 }
 

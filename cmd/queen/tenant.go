@@ -426,6 +426,7 @@ func setQuotas(q *controlplane.Quotas, args []string) error {
 		"requests_per_second": &q.RequestsPerSecond,
 		"bytes_per_second":    &q.BytesPerSecond,
 	}
+	seen := map[string]bool{}
 	for _, arg := range args {
 		name, value, hasValue := strings.Cut(arg, "=")
 		limit, err := strconv.ParseInt(value, 10, 64)
@@ -434,6 +435,8 @@ func setQuotas(q *controlplane.Quotas, args []string) error {
 			return usagef("%q is not of the form QUOTA=VALUE", arg)
 		case field == nil:
 			return usagef("unknown quota %q: use stored_bytes, requests_per_second or bytes_per_second", name)
+		case seen[name]:
+			return usagef("%s is given twice", name)
 		case value == "":
 			*field = nil
 		case err != nil || limit < 0:
@@ -441,6 +444,7 @@ func setQuotas(q *controlplane.Quotas, args []string) error {
 		default:
 			*field = &limit
 		}
+		seen[name] = true
 	}
 	return nil
 }

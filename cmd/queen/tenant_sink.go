@@ -95,6 +95,7 @@ func parseSinkSettings(args []string) (map[string]any, error) {
 	settings := map[string]any{}
 	for i, arg := range args {
 		name, value, hasValue := strings.Cut(arg, "=")
+		_, repeated := settings[name]
 		var err error
 		switch kind, known := sinkFields()[name]; {
 		case name == "secretKey":
@@ -102,6 +103,8 @@ func parseSinkSettings(args []string) (map[string]any, error) {
 		case !hasValue || !known:
 			return nil, usagef("setting %d is not SETTING=VALUE, where SETTING is one of %s",
 				i+1, strings.Join(sinkFieldNames(), ", "))
+		case repeated:
+			return nil, usagef("%s is given twice", name)
 		case value == "":
 			settings[name] = nil
 		case kind == config.Boolean:

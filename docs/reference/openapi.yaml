@@ -3320,7 +3320,10 @@ components:
       required: [seq, frameIdx]
       properties:
         frameIdx: {type: integer, format: int64}
-        seq: {description: of those records, type: integer, format: int64}
+        seq:
+          description: offset of the first record that the push sent to the partition
+          type: integer
+          format: int64
     api.ApplyStatus:
       description: ApplyStatus reports whether the state machine has failed.
       type: object
@@ -3406,7 +3409,7 @@ components:
         batchesConsumed: {type: integer, format: int64}
         totalConsumed: {type: integer, format: int64}
     api.DeadLetterInfo:
-      description: DeadLetterInfo describes a dead letter. Its payload follows as both data and payload.
+      description: DeadLetterInfo describes a dead letter. The JSON object also has the payload, in both of the members "data" and "payload".
       type: object
       required:
         - id
@@ -3480,7 +3483,7 @@ components:
           items: {$ref: '#/components/schemas/api.SinkRecords'}
         queue: {type: string}
     api.DepthResponse:
-      description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending messages are not completed; they include the messages that are processing (leased) or ready (can be claimed now).
+      description: DepthResponse is the body of GET /api/v1/resources/queues/:queue/depth. Pending counts all messages that are not completed. Of these messages, Processing counts those that are leased, and Ready counts those that can be popped now.
       type: object
       required:
         - queue
@@ -3497,9 +3500,12 @@ components:
         - oldestUncompleted
       properties:
         conflation: {type: boolean}
-        effectivePending: {description: 'with conflation, one per partition', type: integer, format: int64}
+        effectivePending:
+          description: EffectivePending equals Pending, except that with conflation each partition counts at most one message.
+          type: integer
+          format: int64
         effectiveReady: {type: integer, format: int64}
-        group: {description: null if the queue has none, type: [string, "null"]}
+        group: {description: null if the queue has no group, type: [string, "null"]}
         oldestUncompleted: {anyOf: [{$ref: '#/components/schemas/api.Backlog'}, {type: "null"}]}
         partitions: {type: array, items: {$ref: '#/components/schemas/api.PartitionDepth'}}
         partitionsPending: {type: integer}
@@ -3509,12 +3515,12 @@ components:
         queue: {type: string}
         ready: {type: integer, format: int64}
     api.ErrorResponse:
-      description: ErrorResponse is the error body of most routes. Some omit the code; see Routes.
+      description: ErrorResponse is the error body of most routes. Some routes omit the code.
       type: object
       required: [error]
       properties: {code: {$ref: '#/components/schemas/api.Code'}, error: {type: string}}
     api.ExtendResponse:
-      description: ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and null without success.
+      description: ExtendResponse is the body of POST /api/v1/lease/:leaseId/extend. The three times are equal, and are null if the lease was not extended.
       type: object
       required: [leaseId, success, renewed, newExpiresAt, expiresAt, lease_expires_at]
       properties:
@@ -3522,18 +3528,18 @@ components:
         lease_expires_at: {type: [string, "null"]}
         leaseId: {type: string}
         newExpiresAt: {type: [string, "null"]}
-        renewed: {description: partitions, type: integer}
+        renewed: {description: number of partitions whose lease was extended, type: integer}
         success: {type: boolean}
     api.FetchConcurrencyRequest:
       description: FetchConcurrencyRequest overrides QUEEN_S3_FETCH_CONCURRENCY.
       type: object
       required: [override]
-      properties: {override: {description: within the limits of the setting, type: integer}}
+      properties: {override: {description: must be within the limits of the setting, type: integer}}
     api.FetchConcurrencyResponse:
       description: FetchConcurrencyResponse has the override of QUEEN_S3_FETCH_CONCURRENCY after a change.
       type: object
       required: [override]
-      properties: {override: {description: null if it was cleared, type: [integer, "null"]}}
+      properties: {override: {description: null if the override was cleared, type: [integer, "null"]}}
     api.GroupDetail:
       description: GroupDetail is the value for one queue in GET /api/v1/consumer-groups/:group.
       type: object
@@ -3564,7 +3570,7 @@ components:
           description: age of the oldest such message, in seconds
           type: integer
           format: int64
-        members: {description: 'live leases, at most 2,000', type: integer}
+        members: {description: 'number of active leases, counted up to 2,000', type: integer}
         name: {type: string}
         partitionCursors: {type: integer}
         partitionsWithLag: {type: integer}
@@ -3573,7 +3579,10 @@ components:
         subscriptionCreatedAt: {type: string}
         subscriptionMode: {type: string}
         subscriptionTimestamp: {type: [string, "null"]}
-        topics: {description: only QueueName, type: array, items: {type: string}}
+        topics:
+          description: has one element, which equals QueueName
+          type: array
+          items: {type: string}
         totalLag: {description: messages that are not completed, type: integer, format: int64}
     api.GroupPartition:
       description: GroupPartition is the position of a group in a partition.
@@ -3753,7 +3762,7 @@ components:
       required: [rss]
       properties: {rss: {type: integer, format: int64}}
     api.MessageCounts:
-      description: MessageCounts counts messages by their state for the group that is furthest behind. Without a group, all are pending. DeadLetter counts the dead letters of all groups. A dead letter's message also counts as completed.
+      description: MessageCounts counts messages by their state, as seen by the consumer group that is furthest behind. If the queue has no group, all messages are pending. DeadLetter counts the dead letters of all groups. A dead letter's message also counts as completed.
       type: object
       required: [total, pending, processing, completed, deadLetter]
       properties:
@@ -3763,7 +3772,7 @@ components:
         processing: {type: integer, format: int64}
         total: {type: integer, format: int64}
     api.MessageInfo:
-      description: MessageInfo describes a message. Its payload follows as both data and payload.
+      description: MessageInfo describes a message. The JSON object also has the payload, in both of the members "data" and "payload".
       type: object
       required:
         - id
@@ -3791,7 +3800,9 @@ components:
         consumerGroups: {type: array, items: {$ref: '#/components/schemas/api.MessageStatus'}}
         createdAt: {type: string}
         data: {$ref: '#/components/schemas/Payload'}
-        errorMessage: {description: of its newest dead letter; only in a lookup, type: [string, "null"]}
+        errorMessage:
+          description: ErrorMessage comes from the message's newest dead letter. It is set only in the lookup of a single message.
+          type: [string, "null"]
         id: {type: string}
         isEncrypted: {type: boolean}
         namespace: {type: string}
@@ -3801,14 +3812,16 @@ components:
         payload: {$ref: '#/components/schemas/Payload'}
         producerSub: {type: [string, "null"]}
         queue: {type: string}
-        queueConfig: {$ref: '#/components/schemas/QueueOptions', description: only in a lookup}
+        queueConfig:
+          $ref: '#/components/schemas/QueueOptions'
+          description: only in the lookup of a single message
         queuePath: {description: queue/partition, type: string}
-        retryCount: {description: likewise, type: integer}
+        retryCount: {description: RetryCount is set in the same way as ErrorMessage., type: integer}
         segment:
           description: null for a dead letter
           anyOf: [{$ref: '#/components/schemas/api.AppendPlace'}, {type: "null"}]
         status:
-          description: Status is processing if a group has leased the message, completed if all groups have passed the message, and otherwise pending. A lookup also shows dead_letter.
+          description: Status is "processing" if a group has leased the message, "completed" if all groups have passed the message, and otherwise "pending". The lookup of a single message can also show "dead_letter".
           type: string
         task: {type: string}
         traceId: {type: [string, "null"]}
@@ -3817,7 +3830,7 @@ components:
           description: the first 16 bytes of the SHA-256 of transactionId, in hex
           type: string
     api.MessageStats:
-      description: MessageStats is MessageCounts with the additional field that the queue detail has on the wire.
+      description: MessageStats is MessageCounts plus the field "failed", which only the details of a queue have.
       type: object
       required: [total, pending, processing, completed, failed, deadLetter]
       properties:
@@ -3888,7 +3901,7 @@ components:
         queues: {type: integer}
         tasks: {type: integer}
     api.Pagination:
-      description: Pagination repeats the position of a page.
+      description: Pagination has the limit and the offset that were used for a page.
       type: object
       required: [limit, offset]
       properties: {limit: {type: integer}, offset: {type: integer}}
@@ -3993,7 +4006,7 @@ components:
         name: {type: string}
         namespace: {type: string}
         oldestUncompleted:
-          description: null if there is none
+          description: null if no group is behind
           anyOf: [{$ref: '#/components/schemas/api.Backlog'}, {type: "null"}]
         options: {$ref: '#/components/schemas/QueueOptions'}
         partitions: {type: array, items: {$ref: '#/components/schemas/api.PartitionInfo'}}
@@ -4126,11 +4139,11 @@ components:
         queue: {type: string}
         replayedAs:
           $ref: '#/components/schemas/PushResult'
-          description: as an element of a push response
+          description: has the format of one element of a push response
         result: {description: 'moved, duplicate or gone', type: string}
         success: {type: boolean}
     api.RollbackResponse:
-      description: RollbackResponse is the body of a transaction that changed nothing. Without the ID and the results, it is the error body of the route.
+      description: RollbackResponse is the body of a transaction that changed nothing. The route's errors have the same body, but without the transaction ID and the results.
       type: object
       required: [success, reason, error]
       properties:
@@ -4145,7 +4158,7 @@ components:
         value: {}
         version: {type: integer, minimum: 0}
     api.SeekResponse:
-      description: SeekResponse is the body of the routes that move a group. A dry run has the numbers of a real seek.
+      description: SeekResponse is the body of the routes that move a group. A dry run reports the numbers that a real seek would report.
       type: object
       required:
         - success
@@ -4160,15 +4173,15 @@ components:
         - repeated
       properties:
         consumerGroup: {type: string}
-        newTimestamp: {description: 'null: the end', type: [string, "null"]}
+        newTimestamp: {description: null for a seek to the end, type: [string, "null"]}
         partitionsUpdated: {type: integer}
-        queueName: {description: 'null: all queues', type: [string, "null"]}
+        queueName: {description: null if the seek is for all queues, type: [string, "null"]}
         queues: {type: array, items: {type: string}}
         repeated:
           description: messages that the group moves back over, and gets again
           type: integer
           format: int64
-        rowsUpdated: {description: queues, type: integer}
+        rowsUpdated: {description: number of queues, type: integer}
         skipped:
           description: messages that the group moves forward over, and never gets
           type: integer
@@ -4176,14 +4189,14 @@ components:
         success: {type: boolean}
         updated: {description: false for a dry run, type: boolean}
     api.SegmentCounts:
-      description: SegmentCounts is the number of segments of a queue and of the messages in them.
+      description: SegmentCounts has the number of a queue's segment files, and the number of messages in them.
       type: object
       required: [segments, messages]
       properties:
         messages: {type: integer, format: int64}
         segments: {type: integer, format: int64}
     api.SinkRecords:
-      description: SinkRecords is a number of records that concerns one sink.
+      description: SinkRecords is a count of records for one sink.
       type: object
       required: [sink, records]
       properties: {records: {type: integer, format: int64}, sink: {type: string}}
@@ -4244,11 +4257,13 @@ components:
       required: [found, queue, timerKey, encrypted]
       properties:
         deliverAt: {type: string}
-        encrypted: {description: at rest; Payload is decrypted, type: boolean}
+        encrypted:
+          description: the payload is stored encrypted; Payload itself is decrypted
+          type: boolean
         found: {type: boolean}
         messageId: {type: string}
         partition: {type: string}
-        payload: {description: base64; not in lists, type: string, format: byte}
+        payload: {description: base64; left out in lists of timers, type: string, format: byte}
         producerSub: {type: string}
         queue: {type: string}
         timerKey: {type: string}
@@ -4276,7 +4291,7 @@ components:
         queue: {type: string}
         status: {description: 'scheduled, rescheduled, cancelled or absent', type: string}
         timerKey: {type: string}
-        txn: {description: the transaction ID of its message, type: [string, "null"]}
+        txn: {description: the transaction ID of the timer's message, type: [string, "null"]}
     console.Backfill:
       description: Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
       type: object
