@@ -2,9 +2,9 @@
 //
 // Each node samples its own rates and lags (sampler.go) and diagnoses its own sinks (report.go,
 // problems.go). The node that gets a request collects these reports over the raft port and merges
-// them (snapshot.go). Nothing goes through the log, so the console works without a quorum. The
-// views then select what the caller may see. The pages themselves are the static files in assets,
-// and link to the documentation, which the console also serves (docs.go).
+// them (snapshot.go). Nothing goes through the log, so the console works without a quorum. Each
+// route then returns the part of the merged reports that its caller may see (views.go). The pages
+// themselves are the static files in assets. The console also serves the documentation (docs.go).
 package console
 
 import (
@@ -37,7 +37,7 @@ type Broker interface {
 
 // Sinks is what the console needs from the sinks of this node.
 type Sinks interface {
-	// Status returns the status of one tenant's sink, or with "" of all.
+	// Status returns the status of one tenant's sink, or of all sinks if tenant is "".
 	Status(tenant string) status.Report
 	// Bucket returns the settings and the S3 client of a tenant's sink, or nil if this node runs no
 	// sink for the tenant.
@@ -50,7 +50,7 @@ type Options struct {
 	Sinks   Sinks  // nil if the sink is off
 	Version string
 	Now     func() time.Time
-	Key     encryption.Fingerprint // of this node's encryption key; 0 if it has none
+	Key     encryption.Fingerprint // identifies this node's encryption key; 0 if the node has no key
 }
 
 // Console implements api.Console. It is safe for concurrent use.

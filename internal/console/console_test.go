@@ -100,7 +100,7 @@ func TestEveryLinkToTheDocumentationHasATarget(t *testing.T) {
 		p := newProblem(spec.cause, "")
 		checkReferences(string(p.Cause), p.Advice+" "+p.Docs)
 	}
-	href := regexp.MustCompile(`<a href="([^":]+)"`) // not to other sites
+	href := regexp.MustCompile(`<a href="([^":]+)"`) // skips links to other sites
 	for name, load := range files {
 		if strings.HasSuffix(name, ".js") {
 			checkReferences(name, string(load().content))
@@ -134,7 +134,8 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 		})
 		return s.backfill(a)
 	}
-	step(1e6, 500) // a replayed log is no rate
+	// The first million pushes come from the replay of the log, and must not count as a rate.
+	step(1e6, 500)
 	if got := step(1e6+300, 1000); got.TotalBytes != 1000 || got.ETASeconds != nil {
 		t.Errorf("a growing backlog: %+v", got)
 	}
@@ -150,7 +151,8 @@ func TestRatesAndBackfillEstimate(t *testing.T) {
 	if lag(b) != nil || lag(all) == nil || *lag(all) != 7 {
 		t.Errorf("lags: %v and %v", lag(b), lag(all))
 	}
-	if got := step(0, 0); got != nil { // the queues were created again
+	// The counters return to 0, as if the queues had been deleted and created again.
+	if got := step(0, 0); got != nil {
 		t.Errorf("caught up: %+v", got)
 	}
 	if pushed, _ := s.rates(a); pushed != 20 {

@@ -18,29 +18,29 @@ import (
 const (
 	// stuckAfter is how long a group may have messages waiting without completing any.
 	stuckAfter = 5 * time.Minute
-	// The dead letters of a queue are growing if there are minNewDeadLetters more than at some time
-	// within deadLetterPeriod.
+	// A queue has a problem if its number of dead letters has risen by at least minNewDeadLetters
+	// within the last deadLetterPeriod.
 	minNewDeadLetters = 10
 	deadLetterPeriod  = time.Hour
 )
 
 const (
 	deadLetterStep = 5 * time.Minute // resolution of the history of dead letters
-	stallPageSize  = 1024            // partitions that are read per lock of the state
+	stallPageSize  = 1024            // partitions that are read each time the state is locked
 )
 
 // consumerChecker finds stuck groups and growing dead letters. Every node has all groups, so the
 // checker needs no reports from other nodes.
 //
-// A group that completes messages, or has none, is ruled out in constant time. Any other group is a
-// suspect, and only a look at each partition shows whether its messages are really waiting: they
-// may be delayed, or removed by retention. A queue can have 1,024 suspects, so a check measures
-// only one suspect per queue, and thus visits each partition of the node at most once. The checker
-// stays with a stuck group until the group recovers, and otherwise takes the suspects in turn.
+// A group is a suspect if it has a backlog and has completed nothing for stuckAfter. That test
+// takes constant time. But a suspect need not be stuck, because its messages may be delayed, or
+// removed by retention. To find out, the checker must look at every partition of the queue. A queue
+// can have 1,024 suspects, so each check measures only one suspect per queue. If that suspect is
+// stuck, the next check measures it again. Otherwise the next check takes the next suspect.
 type consumerChecker struct {
 	state  *state.State
 	queues map[record.QueueID]*checkedQueue // used only by check
-	found  atomic.Pointer[[]queueProblems]  // by queue name; replaced, never modified
+	found  atomic.Pointer[[]queueProblems]  // sorted by queue name; replaced, never modified
 }
 
 // checkedQueue is what the checker remembers about a queue.
@@ -128,7 +128,7 @@ func (c *consumerChecker) checkQueue(
 	if suspect != "" {
 		s := c.measureStall(id, suspect)
 		visited += s.partitions
-		q.nextGroup = suspect + "\x00" // the next name in order
+		q.nextGroup = suspect + "\x00" // the lowest name that sorts after the suspect's name
 		if stalledFor(s.since, logNow) >= stuckAfter {
 			q.nextGroup = suspect
 			out.problems = append(out.problems, stuckGroupProblem(out.key.Queue, suspect, s, logNow))
@@ -142,8 +142,8 @@ func (c *consumerChecker) checkQueue(
 	return out, visited
 }
 
-// nextSuspect returns the first group at or after a name that may be stuck, or else the first such
-// group of all. It returns "" if there is none. groups are sorted by name.
+// nextSuspect returns the name of a group that may be stuck, or "" if there is no such group.
+// groups must be sorted by name. The search begins at the name from, and wraps around.
 func nextSuspect(groups []*consume.Group, from string, now record.Micros) (first string) {
 	for _, g := range groups {
 		if !g.HasBacklog() || stalledFor(g.LastProgress(), now) < stuckAfter {
@@ -157,7 +157,8 @@ func nextSuspect(groups []*consume.Group, from string, now record.Micros) (first
 	return first
 }
 
-// stalledFor returns the age of a consume.Progress.StalledSince.
+// stalledFor returns the time that has passed since a stall began. It returns 0 if since is 0,
+// which means no stall, or is in the future.
 func stalledFor(since, now record.Micros) time.Duration {
 	if since == 0 {
 		return 0
@@ -165,7 +166,7 @@ func stalledFor(since, now record.Micros) time.Duration {
 	return max(now.Sub(since), 0)
 }
 
-// stall describes a group over all partitions of its queue.
+// stall sums up a group's waiting messages over all partitions of the queue.
 type stall struct {
 	since       record.Micros // the earliest consume.Progress.StalledSince, or 0
 	lag, leased int64         // messages
@@ -173,8 +174,8 @@ type stall struct {
 	partitions  int
 }
 
-// measureStall reads only memory. state.State.ScanProgress would give an exact lag, but may search
-// the log once for each partition.
+// measureStall measures a group without reading the disk. state.State.ScanProgress would give an
+// exact consumer lag, but may search the log once for each partition.
 func (c *consumerChecker) measureStall(id record.QueueID, group string) (s stall) {
 	for more := true; more; {
 		more = false
@@ -224,9 +225,9 @@ func deadLettersProblem(queue string, lowest, current int64) Problem {
 
 var plainArgument = regexp.MustCompile(`^\w[\w./:@-]*$`)
 
-// argument returns a name for a command in an advice. Clients choose the names, and an operator
-// pastes the command into a shell. So a name that could mean something to a shell, or look like a
-// flag, is replaced by the placeholder.
+// argument returns a queue or group name for use in a command that the advice suggests. Clients
+// choose the names, and an operator pastes the command into a shell. So a name that could mean
+// something to a shell, or look like a flag, is replaced by the placeholder.
 func argument(name, placeholder string) string {
 	if plainArgument.MatchString(name) {
 		return name

@@ -7,10 +7,11 @@ import (
 
 // deploy/prometheus/alerts.yaml has the same thresholds.
 const (
-	// A disk is nearly full if the free space above the reserve is less than a tenth of the disk,
-	// and also less than lowDiskBytes. A disk of 4 TiB with 300 GiB free is not nearly full.
+	// The reserve is the free space below which a node rejects pushes. A disk is nearly full if the
+	// free space above the reserve is less than a tenth of the disk, and also less than
+	// lowDiskBytes. So a disk of 4 TiB with 300 GiB free is not nearly full.
 	lowDiskBytes = 10 << 30
-	// fillingWithin is how soon a growing disk has to reach its reserve to be a problem.
+	// A disk is filling if its free space will fall to the reserve within fillingWithin.
 	fillingWithin = 6 * time.Hour
 )
 

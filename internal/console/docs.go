@@ -17,7 +17,7 @@ import (
 	"queen/docs"
 )
 
-// docTemplate is a page of the documentation, given its title and its content.
+// docTemplate is the HTML of a documentation page. Its arguments are the title and the content.
 const docTemplate = `<!doctype html>
 <html lang="en">
   <head>
@@ -68,8 +68,9 @@ func renderDoc(docPath string) []byte {
 	return fmt.Appendf(nil, docTemplate, html.EscapeString(strings.TrimLeft(heading, "# ")), content.Bytes())
 }
 
-// rewriteLinks points the links of a page in the directory dir at the pages that the console
-// serves. An image, or a link to a file that is not embedded, is replaced by its text.
+// rewriteLinks changes a page's links so that they lead to the pages that the console serves. dir
+// is the directory of the page. An image, or a link to a file that is not embedded, is replaced by
+// its text.
 func rewriteLinks(parent ast.Node, dir string) {
 	for node := parent.FirstChild(); node != nil; {
 		next := node.NextSibling()
@@ -88,7 +89,8 @@ func rewriteLinks(parent ast.Node, dir string) {
 	}
 }
 
-// resolveLink returns the address of a link's target, or false if the console does not have it.
+// resolveLink returns the address of a link's target, or false if the target is a file that is not
+// embedded.
 func resolveLink(dir string, destination []byte) ([]byte, bool) {
 	target, _, _ := strings.Cut(string(destination), "#")
 	if target == "" || strings.Contains(target, "://") {

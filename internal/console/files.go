@@ -13,8 +13,9 @@ import (
 //go:embed assets
 var assets embed.FS
 
-// contentSecurityPolicy allows only the console's own files, and no inline script or style. With
-// Trusted Types and no policy, no script can turn a string into markup.
+// contentSecurityPolicy allows only the console's own files, and no inline script or style. It also
+// requires Trusted Types, but allows no Trusted Types policy, so no script can turn a string into
+// markup.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
 	"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; " +
 	"require-trusted-types-for 'script'; trusted-types 'none'"
@@ -44,7 +45,8 @@ func loadFiles() map[string]func() file {
 }
 
 func newFile(name string, content []byte) file {
-	// Package mime reads the host's tables, which may map .js to text/plain.
+	// Package mime is not used, because it reads the host's tables, which may map .js to
+	// text/plain.
 	types := map[string]string{
 		".html": "text/html; charset=utf-8",
 		".css":  "text/css; charset=utf-8",

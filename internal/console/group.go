@@ -10,8 +10,8 @@ import (
 	"queen/broker/state"
 )
 
-// maxPartitionOffset limits how far the pages of a group's partitions go. A queue may have millions
-// of partitions, and a request keeps those before its page in memory.
+// maxPartitionOffset limits how many partitions a request may skip to reach its page. The request
+// keeps the skipped partitions in memory, and a queue may have millions of partitions.
 const maxPartitionOffset = 10_000
 
 func partitionOrders() orders[GroupPartition] {
@@ -52,7 +52,9 @@ func (c *Console) Group(ctx context.Context, req api.ConsoleRequest) (any, error
 	}
 
 	out := GroupDetail{Offset: req.Offset}
-	var first []GroupPartition // includes the first partitions in the order, up to the end of the page
+	// Only the partitions up to the end of the page are wanted. To bound memory, the list is sorted
+	// and cut whenever it has twice that many.
+	var first []GroupPartition
 	wanted := req.Offset + req.Limit
 	search := strings.ToLower(req.Search)
 	out.Group, _, err = c.measureGroup(ctx, config, req.Group, func(p GroupPartition) {

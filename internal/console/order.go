@@ -10,8 +10,8 @@ import (
 	"queen/broker/api"
 )
 
-// orders has the ways to sort a list, by the value of the parameter sort. The default order is
-// under "", and the order "name" breaks ties.
+// orders maps each value of the query parameter "sort" to a comparison. The key "" gives the
+// default order. The comparison for "name" also breaks the ties of all other comparisons.
 type orders[T any] map[string]func(a, b T) int
 
 // choose returns the comparison that a request asks for.
@@ -38,7 +38,7 @@ func largestFirst[T any, N cmp.Ordered](number func(T) N) func(a, b T) int {
 	return func(a, b T) int { return cmp.Compare(number(b), number(a)) }
 }
 
-// pageOf returns the elements of a sorted list that a request asks for.
+// pageOf returns the part of a sorted list that the request's offset and limit select.
 func pageOf[T any](list []T, req api.ConsoleRequest) []T {
 	return append([]T{}, list[min(req.Offset, len(list)):min(req.Offset+req.Limit, len(list))]...)
 }

@@ -179,7 +179,8 @@ func diagnose(tenant string, err error) *Problem {
 	if tenant != record.DefaultTenant && strings.Contains(p.Advice, "QUEEN_S3_") {
 		p.Advice = causes[CauseSinkSettings.rank()].advice // a tenant cannot set environment variables
 	}
-	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") { // such a hint gives no advice
+	// Move the hint from the detail to the advice, unless the hint only names the endpoint.
+	if hint := s3Err.Hint; hint != "" && !strings.HasPrefix(hint, "endpoint ") {
 		p.Detail = strings.Replace(p.Detail, " ("+hint+")", "", 1)
 		p.Advice = strings.TrimSpace(strings.ToUpper(hint[:1]) + hint[1:] + ". " + p.Advice)
 	}

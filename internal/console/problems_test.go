@@ -27,7 +27,7 @@ import (
 
 const gib = int64(1 << 30)
 
-// testDisk is a disk of 100 GiB that reports the used space that a test sets.
+// testDisk is a disk of 100 GiB. The test decides how much of the disk is used.
 type testDisk struct {
 	vfs.FS
 	used atomic.Int64
@@ -35,7 +35,8 @@ type testDisk struct {
 
 func (d *testDisk) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	used := uint64(d.used.Load())
-	// TotalBytes sets the size of the ballast, which would otherwise take 256 MiB of memory.
+	// The broker sets disk space aside in a ballast file, whose size depends on TotalBytes. With
+	// the true total, that file would take 256 MiB of memory.
 	return vfs.DiskUsage{AvailBytes: 100<<30 - used, UsedBytes: used, TotalBytes: 8 << 10}, nil
 }
 
@@ -45,13 +46,13 @@ type testNode struct {
 	disk    *testDisk
 	console *Console
 	handler http.Handler
-	skipped atomic.Int64 // by how much the node's clock is ahead of the bubble's
+	skipped atomic.Int64 // nanoseconds by which the node's clock is ahead of the bubble's clock
 }
 
 func (n *testNode) now() time.Time { return time.Now().Add(time.Duration(n.skipped.Load())) }
 
-// pass lets some time pass. The node runs only for the last 6 s, which keeps the test fast and
-// is enough for one check of the disk and of the consumers.
+// pass advances the node's clock by d. To keep the test fast, the clock jumps over all but the last
+// 6 s. Those 6 s are enough for one check of the disk and of the consumers.
 func (n *testNode) pass(d time.Duration) {
 	const running = 6 * time.Second
 	n.skipped.Add(int64(d - running))
@@ -80,7 +81,7 @@ func startNode(t *testing.T) *testNode {
 		running.Wait()
 		n.must(b.Close())
 	})
-	time.Sleep(2 * time.Second) // until the cluster version allows pops
+	time.Sleep(2 * time.Second) // wait until the cluster version allows pops
 	return n
 }
 
@@ -101,7 +102,7 @@ func (n *testNode) do(method, path, body string) string {
 	return w.Body.String()
 }
 
-// push pushes one message to each of some partitions.
+// push pushes one message to each of the given number of partitions.
 func (n *testNode) push(queue string, partitions int) {
 	n.t.Helper()
 	var items []string
@@ -139,8 +140,9 @@ func (n *testNode) overview(req api.ConsoleRequest) Overview {
 	return view.(Overview)
 }
 
-// expectProblems lets some time pass. Then it checks the causes and queues of the operator's
-// problems, and that the problems contain some texts.
+// expectProblems advances the clock, and then checks the problems that an operator sees. want lists
+// their causes and queues, such as "stuck_group[work]". Each of texts must occur in the detail or
+// the advice of some problem.
 func (n *testNode) expectProblems(after time.Duration, want string, texts ...string) {
 	n.t.Helper()
 	n.pass(after)
@@ -218,7 +220,9 @@ func TestCheckMeasuresOneGroupPerQueueAndStillFindsTheStuckGroup(t *testing.T) {
 		n := startNode(t)
 		n.do("POST", "/api/v1/configure", `{"queue":"q","options":{"leaseTime":3600}}`)
 		n.push("q", partitions)
-		for _, busy := range []string{"a", "b", "c"} { // suspects that hold all their messages
+		// These groups complete nothing, so the checker suspects them. But they are not stuck,
+		// because they have leased all their messages.
+		for _, busy := range []string{"a", "b", "c"} {
 			n.do("GET", "/api/v1/pop/queue/q?batch=50&partitions=50&subscriptionMode=all&consumerGroup="+busy, "")
 		}
 		n.consume("q", "d%3Breboot", "")

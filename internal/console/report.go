@@ -13,7 +13,7 @@ import (
 	"queen/stages/record"
 )
 
-// recentError is how long an error that is being retried counts as a problem.
+// recentError is how long an error counts as a problem while the sink retries.
 const recentError = time.Minute
 
 // query is a JSON request from another node. The response is a Series if Lag is set, and otherwise
@@ -27,7 +27,9 @@ type query struct {
 type nodeReport struct {
 	Node  Node
 	Sinks []sinkReport
-	Key   *encryption.Fingerprint // 0 if the node has no key; nil if it did not respond or is too old to say
+	// Key identifies the node's encryption key, and points to 0 if the node has no key. Key is nil
+	// if the node did not respond, or runs an older version.
+	Key *encryption.Fingerprint
 }
 
 type sinkReport struct {

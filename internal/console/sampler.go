@@ -39,7 +39,7 @@ type queueKey struct {
 type sample struct {
 	unixMilli        int64
 	pushed, consumed float32 // per second, since the previous sample
-	lag              float32 // seconds; NaN unless this node owns the queue
+	lag              float32 // lake lag in seconds; NaN unless this node owns the queue
 }
 
 // timeline has the samples of one queue.
@@ -48,7 +48,7 @@ type timeline struct {
 	pushed, consumed int64    // counters at the last sample
 
 	backfill *Backfill // nil unless the queue is behind; replaced, never modified
-	peakAt   time.Time // when its backlog was largest
+	peakAt   time.Time // when the queue's backlog was largest
 }
 
 // observation is what one round of sampling finds for a queue.
@@ -104,8 +104,8 @@ func (s *sampler) observe() map[queueKey]observation {
 	return observations
 }
 
-// backlog returns how many bytes of a queue are not mirrored yet. It returns 0 if the queue is not
-// behind, which means that the lag and the size are normal for an open window.
+// backlog returns how many bytes of a queue are not mirrored yet. It returns 0 if the lake lag and
+// the number of bytes are both normal for a window that is still filling.
 func (s *sampler) backlog(key queueKey, q status.QueueReport, cfg *config.Sink) (size int64) {
 	through, err := record.ParseISO(string(q.CompleteThrough))
 	if err != nil || q.LagSeconds == nil {
@@ -149,7 +149,8 @@ func (s *sampler) record(now time.Time, observations map[queueKey]observation) {
 	totals := map[uuid.UUID]sample{}
 	for key, o := range observations {
 		next := sample{unixMilli: now.UnixMilli(), lag: o.lag}
-		if !first { // otherwise the counters include the replay of the log
+		// The first sample has no rates, because its counters include the replay of the log.
+		if !first {
 			var previous timeline
 			if t := s.timelines[key]; t != nil {
 				previous = *t

@@ -10,8 +10,9 @@ import (
 	"queen/stages/sinkapi"
 )
 
-// This file reports what the API has accepted for compatibility with the public clients, although
-// it does not do what the user expects. The checks of options are in package state.
+// For compatibility with the public clients, the API accepts some settings that do not do what the
+// user expects. This file reports those settings as problems. Package state checks the queue
+// options.
 
 // The causes that lie in the settings of a queue or a group.
 const (
@@ -48,8 +49,8 @@ var settingsCauses = []causeSpec{
 	},
 }
 
-// settingsProblems checks the queues of all tenants. The reports supply the keys of the nodes. The
-// state is locked for one queue at a time.
+// settingsProblems checks the queues of all tenants. The reports say which encryption key each node
+// has. The state is locked for one queue at a time.
 func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 	st := c.opts.Broker.State()
 	var ids []record.QueueID
@@ -93,7 +94,8 @@ func (c *Console) settingsProblems(reports []nodeReport) problemSet {
 	return problems
 }
 
-// addOptionProblem adds the first option of a queue that does not work, other than encryption.
+// addOptionProblem adds a problem for a queue's first ineffective option. It leaves encryption to
+// addKeyProblem.
 func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.Registrations) {
 	for _, p := range q.OptionProblems(0, sinks) {
 		if p.Option.Number != command.OptEncryptionEnabled {
@@ -104,7 +106,7 @@ func addOptionProblem(problems problemSet, q *state.QueueConfig, sinks sinkapi.R
 	}
 }
 
-// addKeyProblem adds the nodes that cannot encrypt the payloads of a queue.
+// addKeyProblem adds a problem for each node that lacks the key of an encrypted queue.
 func addKeyProblem(problems problemSet, q *state.QueueConfig, reports []nodeReport) {
 	name := q.Name
 	for _, r := range reports {
@@ -114,7 +116,7 @@ func addKeyProblem(problems problemSet, q *state.QueueConfig, reports []nodeRepo
 		if reason := q.CheckEncryptionKey(*r.Key); reason != "" {
 			problem := newProblem(CauseEncryptionKey, "Queue %.256q: encryptionEnabled=true %s.", q.Name, reason)
 			problems.add(problem, uuid.UUID(q.Tenant).String(), r.Node.ID, name)
-			name = "" // the queue counts once
+			name = "" // count the queue only once, however many nodes lack the key
 		}
 	}
 }

@@ -37,14 +37,14 @@ const (
 type snapshot struct {
 	taken    time.Time
 	nodes    []Node
-	sinks    []*Sink                       // by tenant
+	sinks    []*Sink                       // sorted by tenant
 	mirrors  map[string]map[string]*Mirror // by tenant and queue
-	problems []Problem                     // by urgency
+	problems []Problem                     // the most urgent first
 
-	queueProblems map[queueKey][]Problem // other than those of the sinks
+	queueProblems map[queueKey][]Problem // the problems of each queue's consumers
 }
 
-// snapshot returns a recent snapshot. It may wait for peerTimeout.
+// snapshot returns a recent snapshot. It may wait up to peerTimeout for the other nodes.
 func (c *Console) snapshot() *snapshot {
 	c.refreshing.Lock()
 	defer c.refreshing.Unlock()
@@ -62,7 +62,8 @@ func (c *Console) snapshot() *snapshot {
 // collect returns a report for each member of the cluster, and for this node even if it is not a
 // member.
 func (c *Console) collect(membership raftnode.Membership) []nodeReport {
-	ctx, cancel := withPeerTimeout(context.Background()) // other requests share the result
+	// Other requests share the result, so the context of one request must not cancel the work.
+	ctx, cancel := withPeerTimeout(context.Background())
 	defer cancel()
 	members := membership.Members
 	isMember := slices.ContainsFunc(members, func(m raftnode.Member) bool { return m.NodeID == membership.NodeID })
@@ -125,12 +126,15 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 			if sinks[tenant] == nil || r.Node.Self {
 				sinks[tenant] = &sink.Sink
 			}
-			var explanation *Problem // a problem of the sink explains the problems of its queues
+			// A problem of the whole sink is the likely cause of the problems of its queues, and
+			// replaces them.
+			var explanation *Problem
 			for _, p := range sink.Problems {
 				if p.Cause != CauseSinkStalled || noLeader == nil {
 					problems.add(p, tenant, r.Node.ID, "")
 				}
-				if p.Cause != CauseSinkSettings { // the previous settings stay in use
+				// Invalid settings explain nothing, because the sink keeps its previous settings.
+				if p.Cause != CauseSinkSettings {
 					explanation = cmp.Or(explanation, p)
 				}
 			}
@@ -138,7 +142,7 @@ func merge(reports []nodeReport, hasLeader bool) *snapshot {
 				m := &q.Mirror
 				if noLeader != nil {
 					m.Problem = noLeader
-					m.LagSeconds = nil // lag is measured on the log's clock, which has stopped
+					m.LagSeconds = nil // the lake lag is measured on the log's clock, which has stopped
 				} else if explanation != nil && m.State != status.Held &&
 					(m.Problem == nil || m.Problem.Cause != CauseLakeAhead) {
 					m.Problem = explanation
@@ -192,7 +196,7 @@ func authority(m *Mirror) int {
 func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLeader *Problem) {
 	voters := 0
 	var down []int
-	rejected := 0 // voters with another token
+	rejected := 0 // voters that reject this node's raft token
 	for _, n := range nodes {
 		if n.Role == roleNonMember {
 			noLeader = newProblem(CauseNotMember, "Node %d has not been added, or was removed.", n.ID)
@@ -241,7 +245,8 @@ func addClusterProblems(problems problemSet, nodes []Node, hasLeader bool) (noLe
 	return noLeader
 }
 
-// summarize adds up the queues of a sink, and adds their problems other than noLeader.
+// summarize computes the totals of a sink from its queues. It also adds the problem of each queue
+// to problems, unless that problem is noLeader.
 func summarize(sink *Sink, mirrors map[string]*Mirror, problems problemSet, noLeader *Problem) {
 	var total, remaining int64
 	var rate float64

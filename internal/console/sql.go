@@ -9,8 +9,8 @@ import (
 )
 
 // sampleQuery returns a short DuckDB script that shows ten records of a queue. Unlike the views of
-// `queen lake ddl`, it lets DuckDB parse JSONL payloads, and assumes that the sink's format has
-// never changed.
+// `queen lake ddl`, the script lets DuckDB parse JSONL payloads, and assumes that the sink's format
+// has never changed.
 func sampleQuery(cfg *config.Sink, queue string) string {
 	objects := quoteSQL(lake.QueueGlob(lake.QueueLayout{
 		Bucket:      cfg.Bucket,
@@ -29,7 +29,8 @@ func sampleQuery(cfg *config.Sink, queue string) string {
 	return duckDBSecret(cfg) + `SELECT partition, "offset", ts, payload` + "\nFROM " + source + "\nLIMIT 10;"
 }
 
-// duckDBSecret returns the statement that tells DuckDB where the bucket is, without the keys.
+// duckDBSecret returns the statement that tells DuckDB where the bucket is. The credentials in the
+// statement are placeholders.
 func duckDBSecret(cfg *config.Sink) string {
 	scheme, host, _ := strings.Cut(strings.TrimSuffix(cfg.Endpoint, "/"), "://")
 	style := "vhost"

@@ -10,13 +10,13 @@ import (
 
 // Overview is the body of GET overview.
 type Overview struct {
-	Version  string `json:"version"` // of the node that responded
+	Version  string `json:"version"` // the version of the node that responded
 	Tenant   string `json:"tenant"`
 	Operator bool   `json:"operator"`
-	// Problems has errors before warnings. It is empty if the cluster is healthy.
+	// Problems lists errors before warnings. It is empty if the cluster is healthy.
 	Problems []Problem `json:"problems"`
-	Nodes    []Node    `json:"nodes"` // by ID; empty unless the caller is an operator
-	Sinks    []Sink    `json:"sinks"` // by tenant
+	Nodes    []Node    `json:"nodes"` // sorted by ID; empty unless the caller is an operator
+	Sinks    []Sink    `json:"sinks"` // sorted by tenant
 	Totals   Totals    `json:"totals"`
 }
 
@@ -32,13 +32,13 @@ type Totals struct {
 type Problem struct {
 	Cause    Cause    `json:"cause"`
 	Severity Severity `json:"severity"`
-	Label    string   `json:"label"` // two words, for a table
+	Label    string   `json:"label"` // a few words that fit in a table cell
 	Title    string   `json:"title"`
 	Detail   string   `json:"detail"` // what was observed, such as an error message
 	Advice   string   `json:"advice"` // what to do
 	Docs     string   `json:"docs"`   // a page of the documentation
 
-	Tenant     string   `json:"tenant,omitempty"` // of the sink or queue; empty for a problem of the cluster
+	Tenant     string   `json:"tenant,omitempty"` // the affected tenant; empty for a problem of the cluster
 	Nodes      []int    `json:"nodes,omitempty"`  // the affected nodes
 	Queues     []string `json:"queues,omitempty"` // the first 5 affected queues
 	QueueCount int      `json:"queueCount,omitempty"`
@@ -54,12 +54,13 @@ const (
 	SeverityWarning Severity = "warning"
 )
 
-// Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
+// Node is a member of the cluster. If the node did not respond, Error is set and the node's state
+// is unknown.
 type Node struct {
 	ID      int    `json:"id"`
 	Self    bool   `json:"self"` // this node served the request
 	Voter   bool   `json:"voter"`
-	Address string `json:"address,omitempty"` // of its raft port; only for administrators
+	Address string `json:"address,omitempty"` // the raft address; shown only to administrators
 	Error   string `json:"error,omitempty"`
 
 	// Role is leader, follower, candidate or shutdown, as in raft. It is unreachable if the node
@@ -68,9 +69,9 @@ type Node struct {
 	Role          string  `json:"role"`
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptimeSeconds"`
-	Applied       uint64  `json:"applied"` // index in the raft log
+	Applied       uint64  `json:"applied"` // the last applied index of the raft log
 	DiskFull      bool    `json:"diskFull"`
-	Failure       string  `json:"failure,omitempty"` // its fatal error
+	Failure       string  `json:"failure,omitempty"` // the node's fatal error
 	OwnedQueues   int     `json:"ownedQueues"`       // queues that the node mirrors, of all tenants
 
 	// DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if
@@ -83,7 +84,7 @@ type Node struct {
 	DiskGrowthBytesPerSecond int64 `json:"diskGrowthBytesPerSecond"`
 }
 
-// Sink is the sink of one tenant, over all nodes.
+// Sink describes the sink of one tenant. It combines the reports of all nodes.
 type Sink struct {
 	Tenant      string `json:"tenant"`
 	Cluster     string `json:"cluster,omitempty"` // the tenant's name in the control plane
@@ -95,25 +96,27 @@ type Sink struct {
 	Compression string `json:"compression"`
 	Layout      string `json:"layout"`
 
-	Severity   Severity  `json:"severity,omitempty"` // of its worst problem
+	Severity   Severity  `json:"severity,omitempty"` // the severity of the sink's worst problem
 	Queues     int       `json:"queues"`
-	LagSeconds *float64  `json:"lagSeconds"` // of the queue that is furthest behind
-	Backfill   *Backfill `json:"backfill"`   // of all queues that are behind
+	LagSeconds *float64  `json:"lagSeconds"` // the largest lake lag of any queue
+	Backfill   *Backfill `json:"backfill"`   // the sum over all queues that are behind
 	// PayloadMBPerSecond is the sum over all queues; see Mirror.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
 	FetchConcurrency FetchConcurrency `json:"fetchConcurrency"`
 }
 
-// FetchConcurrency is the fetch concurrency on the node that responded, or on another node if that
-// node does not run the sink. All values are 0 if the sink has not started.
+// FetchConcurrency is how many workers of a sink may read the log at once. The values come from the
+// node that responded. If that node does not run the sink, they come from another node. All values
+// are 0 if the sink has not started.
 type FetchConcurrency struct {
 	Effective   int `json:"effective"`          // as limited by the node's cores and memory
-	UnderPushes int `json:"underPushes"`        // what remains of Effective while pushes arrive
+	UnderPushes int `json:"underPushes"`        // the lower value that applies while pushes arrive
 	Override    int `json:"override,omitempty"` // what an administrator has set for the cluster
 }
 
-// Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
+// Backfill is the progress of a sink that is behind. Sizes are measured in the broker's log, not in
+// the lake.
 type Backfill struct {
 	TotalBytes     int64 `json:"totalBytes"` // the largest backlog since the sink fell behind
 	RemainingBytes int64 `json:"remainingBytes"`
@@ -125,13 +128,13 @@ type Backfill struct {
 // Mirror is the state of a queue in its sink.
 type Mirror struct {
 	State     status.State `json:"state"`
-	Owner     string       `json:"owner"`     // the instance that holds the lease, if any
+	Owner     string       `json:"owner"`     // the instance that holds the queue's sink lease, if any
 	OwnerNode int          `json:"ownerNode"` // the owner's node, or 0 if that node did not respond
-	// LagSeconds is how far CompleteThrough is behind the broker.
+	// LagSeconds is the time by which the lake trails the log.
 	LagSeconds      *float64   `json:"lagSeconds"`
 	CompleteThrough string     `json:"completeThrough,omitempty"`
 	K               uint64     `json:"k"`           // the last committed window, if the owner responded
-	RecordsLost     int64      `json:"recordsLost"` // since the owner started
+	RecordsLost     int64      `json:"recordsLost"` // counted since the owner started
 	Backfill        *Backfill  `json:"backfill"`
 	Problem         *Problem   `json:"problem"`   // what is wrong now
 	LastError       *LastError `json:"lastError"` // stays after the queue has recovered
@@ -139,7 +142,7 @@ type Mirror struct {
 	// compression.
 	PayloadMBPerSecond float64 `json:"payloadMBPerSecond"`
 
-	Iceberg *status.TableReport `json:"iceberg,omitempty"` // if the owner publishes a table
+	Iceberg *status.TableReport `json:"iceberg,omitempty"` // set if the owner publishes a table
 }
 
 // LastError is the most recent error of a queue.
@@ -160,18 +163,19 @@ type Queue struct {
 	Name        string  `json:"name"`
 	Partitions  int     `json:"partitions"`
 	Messages    int64   `json:"messages"` // the queue's depth: records that the broker has
-	Bytes       int64   `json:"bytes"`    // of its log
+	Bytes       int64   `json:"bytes"`    // the size of the queue's log
 	PushRate    float64 `json:"pushRate"`
-	ConsumeRate float64 `json:"consumeRate"` // of all groups together
+	ConsumeRate float64 `json:"consumeRate"` // the sum over all groups
 	DeadLetters int64   `json:"deadLetters"`
 	GroupCount  int     `json:"groupCount"`
-	Slowest     *Group  `json:"slowest"` // the group that is furthest behind; null without groups
+	Slowest     *Group  `json:"slowest"` // the group with the oldest backlog; null without groups
 	Mirror      *Mirror `json:"mirror"`  // null if no sink mirrors the queue
 
 	// DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers
 	// on the node that responded.
 	DiskBytes int64 `json:"diskBytes"`
-	// Problems has the problems of the queue's consumers. A problem of its sink is in Mirror.
+	// Problems has the problems of the queue's consumers. A problem of the queue's sink is in
+	// Mirror.
 	Problems []Problem `json:"problems"`
 }
 
@@ -210,8 +214,8 @@ type QueueDetail struct {
 	Groups  []Group  `json:"groups"` // the first 50 by name
 	Options []Option `json:"options"`
 	SQL     string   `json:"sql"` // a DuckDB script that queries the lake; empty if no sink mirrors the queue
-	// SkippedBefore is the time at which the sink began, if its start was "latest". Records from
-	// before that time are not mirrored.
+	// SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the
+	// sink started at "latest". Records from before that time are not mirrored.
 	SkippedBefore string `json:"skippedBefore,omitempty"`
 }
 
@@ -227,7 +231,7 @@ type Option struct {
 type History struct {
 	Pushed   Series   `json:"pushed"`
 	Consumed Series   `json:"consumed"`
-	Lag      []Series `json:"lag"` // in seconds; one for each node that has been an owner
+	Lag      []Series `json:"lag"` // lake lag in seconds; one series per node that has been an owner
 }
 
 // Series is a time series that one node has sampled.
@@ -261,7 +265,7 @@ type WindowDetail struct {
 	Window            Window               `json:"window"`
 	Last              uint64               `json:"last"`
 	ManifestURL       string               `json:"manifestUrl"`
-	Manifest          string               `json:"manifest"` // its text, indented
+	Manifest          string               `json:"manifest"` // the manifest's text, indented
 	ManifestTruncated bool                 `json:"manifestTruncated"`
 	Records           []lake.PreviewRecord `json:"records"`                // the first 20 records
 	FromLog           bool                 `json:"fromLog"`                // Records come from the log, not the bucket

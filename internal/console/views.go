@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	maxGroups = 50 // in a QueueDetail
+	maxGroups = 50 // limits QueueDetail.Groups
 	// maxHistoryQueries limits concurrent history queries to other nodes. The queries use the same
 	// streams as forwarded commands, and must leave most of those streams free.
 	maxHistoryQueries = 4
@@ -91,8 +91,8 @@ func forTenant(p *Problem) *Problem {
 	return p
 }
 
-// listedQueue is a queue before describeQueue has measured it. Queue has only the name, the rates,
-// the mirror and the problems.
+// listedQueue is a queue in a list. Until describeQueue has measured the queue, the embedded Queue
+// has only the name, the rates, the mirror and the problems.
 type listedQueue struct {
 	Queue
 	config *state.QueueConfig
@@ -110,7 +110,7 @@ func (c *Console) listQueue(s *snapshot, config *state.QueueConfig) listedQueue 
 	return listedQueue{Queue: q, config: config}
 }
 
-// urgency is 2 for a queue with an error, 1 with a warning, and otherwise 0.
+// urgency is 2 for a queue with an error, 1 for a queue with a warning, and otherwise 0.
 func (q listedQueue) urgency() int {
 	switch {
 	case q.Mirror == nil || q.Mirror.Problem == nil:
@@ -121,7 +121,8 @@ func (q listedQueue) urgency() int {
 	return 2
 }
 
-// sinkRank is the urgency of the queue's sink alone, or -1 if the queue is not mirrored.
+// sinkRank is like urgency, but ignores the problems of consumers. It is -1 if the queue is not
+// mirrored.
 func (q listedQueue) sinkRank() int {
 	if q.Mirror == nil {
 		return -1
@@ -144,7 +145,8 @@ func (q listedQueue) consumerLag() int64 {
 	return q.Slowest.Lag
 }
 
-// owner returns the node that mirrors the queue, or a number above all nodes.
+// owner returns the node that mirrors the queue. If no such node is known, owner returns
+// math.MaxInt, so that the queue sorts last.
 func (q listedQueue) owner() int {
 	if q.Mirror == nil || q.Mirror.OwnerNode == 0 {
 		return math.MaxInt
@@ -152,7 +154,7 @@ func (q listedQueue) owner() int {
 	return q.Mirror.OwnerNode
 }
 
-// quickQueueOrders need only what listQueue returns.
+// quickQueueOrders returns the sort orders that need only the fields that listQueue sets.
 func quickQueueOrders() orders[listedQueue] {
 	return orders[listedQueue]{
 		"":            largestFirst(listedQueue.urgency),
@@ -165,7 +167,8 @@ func quickQueueOrders() orders[listedQueue] {
 	}
 }
 
-// queueOrders adds the orders that need describeQueue for every queue.
+// queueOrders returns all sort orders: quickQueueOrders, and the slow orders that need a call of
+// describeQueue for every queue.
 func queueOrders() orders[listedQueue] {
 	all := quickQueueOrders()
 	all["depth"] = largestFirst(func(q listedQueue) int64 { return q.Messages })
@@ -175,8 +178,9 @@ func queueOrders() orders[listedQueue] {
 	return all
 }
 
-// Queues implements api.Console with a QueuePage. By default, queues with problems come first. With
-// one of quickQueueOrders, only the partitions of the page's queues are scanned.
+// Queues implements api.Console with a QueuePage. By default, queues with problems come first. If
+// the sort order is in quickQueueOrders, Queues scans the partitions only of the queues that it
+// returns. Any other order scans the partitions of all matching queues.
 func (c *Console) Queues(ctx context.Context, req api.ConsoleRequest) (any, error) {
 	compare, err := queueOrders().choose(req)
 	if err != nil {
@@ -275,8 +279,8 @@ func (c *Console) describeQueue(
 	return q, groups, err
 }
 
-// measureGroup returns the lag of a group, and the number of messages in its queue.
-// Unless visit is nil, it is called for each partition.
+// measureGroup returns a group's consumer lag, and the number of messages in the queue. Unless
+// visit is nil, it is called for each partition.
 func (c *Console) measureGroup(
 	ctx context.Context, q *state.QueueConfig, name string, visit func(GroupPartition),
 ) (Group, int64, error) {
@@ -338,7 +342,8 @@ func (c *Console) Queue(ctx context.Context, req api.ConsoleRequest) (any, error
 	if cfg, _ := c.opts.Sinks.Bucket(tenant); cfg != nil && q.Mirror != nil {
 		out.SQL = sampleQuery(cfg, req.Queue)
 		key := commit.NewKeys(cfg.Name, record.EscapeName(req.Queue)).Start()
-		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key}) // the state was just read
+		// Ignore the error: the reads above have just shown that the state works.
+		entries, _ := c.opts.Broker.LocalKV(tenant).Entries(ctx, []string{key})
 		for _, entry := range entries {
 			if start, err := sinkapi.ParseStart(entry.Value); err == nil && start > config.Created {
 				out.SkippedBefore = start.ISO()

@@ -31,7 +31,7 @@ import (
 const (
 	windowsPerPage   = 10
 	previewRecords   = 20
-	maxManifest      = 4 << 20  // bytes that are read: about 12,000 objects
+	maxManifest      = 4 << 20  // bytes; enough for a manifest with about 12,000 objects
 	maxManifestShown = 64 << 10 // bytes of WindowDetail.Manifest
 	maxBucketViews   = 4        // concurrent requests, each of a different tenant
 	manifestReads    = 3        // concurrent manifest reads within one request
@@ -44,7 +44,7 @@ var errBucketTimeout = fmt.Errorf("the bucket did not respond within %v", bucket
 // then occupies 1 of the 4 slots, and other tenants can use the rest.
 type bucketLimiter struct {
 	slots   *semaphore.Weighted
-	tenants sync.Map // of uuid.UUID to *semaphore.Weighted; only tenants with a sink
+	tenants sync.Map // maps uuid.UUID to *semaphore.Weighted; has only tenants with a sink
 }
 
 func newBucketLimiter() *bucketLimiter {
@@ -146,11 +146,12 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		_ = json.Indent(&indented, text, "", "  ") // the text is known to be valid JSON
 		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
 		out.ManifestTruncated = indented.Len() > 0
-		if manifest.Records == 0 { // the window lists only losses, and its queue may be gone
+		// A window without records only lists lost records. Its queue may have been deleted.
+		if manifest.Records == 0 {
 			return out, nil
 		}
-		// The broker never parses Parquet from a bucket that a tenant controls, because a crafted
-		// file can make the Parquet library allocate gigabytes. The preview comes from the log
+		// A crafted file can make the Parquet library allocate gigabytes. So the broker never
+		// parses Parquet from a bucket that a tenant controls, and reads the preview from the log
 		// instead.
 		read := l.recordsFromBucket
 		out.FromLog = manifest.Format == "parquet" && l.cfg.Tenant != record.DefaultTenant
@@ -177,7 +178,8 @@ func (l queueLake) recordsFromBucket(ctx context.Context, m *upload.Manifest) (r
 	return records, nil
 }
 
-// recordsFromLog returns the oldest records of a window that the broker still has.
+// recordsFromLog returns the first records of a window, leaving out any that the broker has
+// removed.
 func (l queueLake) recordsFromLog(ctx context.Context, m *upload.Manifest) (records []lake.PreviewRecord, _ error) {
 	queue, exists := l.broker.Queues(l.cfg.Tenant, l.cfg.Name).Find(l.queue)
 	if !exists {

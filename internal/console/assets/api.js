@@ -10,7 +10,8 @@ const ACTION_TIMEOUT_MS = 45000; // the broker gives up after 30 s
 // A page of 25 messages can have over 1 GB, so the console stops reading after about 8 MB.
 const MAX_LIST_LENGTH = 8e6;
 
-// The token lasts as long as the tab. It is no cookie, so no other site can make a request with it.
+// The token lasts as long as the tab. The token is not a cookie, so no other site can make a
+// request with it.
 export const token = {
   get: () => sessionStorage.getItem("token"),
   set: (value) => sessionStorage.setItem("token", value),
@@ -22,16 +23,16 @@ function queryString(params) {
   return text && `?${text}`;
 }
 
-// link returns the address of a page. Names are parameters, because a browser rewrites the path
-// "..".
+// link returns the address of a page. Names go into the query and not into the path, because a
+// browser would remove a name such as ".." from a path.
 export const link = (page, params = {}) => `#/${page}${queryString(params)}`;
 
 // docLink returns the address of a reference such as docs/troubleshoot.md#disk-full (see docs.go).
 export const docLink = (reference) =>
   `console/${reference.replace("docs/", "").replaceAll("/", "-").replace(".md", ".html")}`;
 
-// request returns the body of a response, as `read` decodes it. Its error has the HTTP status, or 0
-// if there was no response.
+// request returns the body of a response, as `read` decodes it. On failure it throws an error whose
+// `status` is the HTTP status, or 0 if there was no response.
 async function request(path, options, read = (response) => response.json()) {
   let response, body;
   try {
@@ -50,8 +51,8 @@ async function request(path, options, read = (response) => response.json()) {
   return body;
 }
 
-// readMessages reads a list of messages or dead letters. It sets `cut` if it left out the end of
-// the list, but returns at least one message.
+// readMessages reads a list of messages or dead letters. If the response is too long, readMessages
+// stops early and sets `cut`. A list that was cut still has at least one message.
 async function readMessages(response) {
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let text = "";
@@ -89,9 +90,9 @@ export async function post(segments, body = {}) {
   }
 }
 
-// useResource loads a path and polls it while the tab is visible. With `once`, it stops at the
-// first success. A change of `version` loads it again. The last data stays until new data replaces
-// it, and is marked as `stale` if it belongs to another path or version.
+// useResource loads a path, and polls the path while the tab is visible. With `once`, polling stops
+// at the first success. A change of `version` loads the path again. The result keeps the old data
+// until new data arrives. `stale` is true while the data belongs to another path or version.
 function useResource(path, { once = false, version, read }) {
   const [result, setResult] = useState({});
   useEffect(() => {

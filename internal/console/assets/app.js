@@ -14,7 +14,7 @@ import { WindowPage } from "./window.js";
 const { useEffect, useLayoutEffect, useRef, useState } = preactHooks;
 
 const PAGES = new Map([["queues", QueuesPage], ["queue", QueuePage], ["group", GroupPage]]);
-// These pages show payloads. Their routes serve only the caller's own tenant, even to an operator.
+// These pages show payloads. Even an operator can read only the payloads of its own tenant.
 const RECORD_PAGES = new Map([["messages", MessagesPage], ["dead-letters", DeadLettersPage], ["window", WindowPage]]);
 
 const OtherTenantPage = () => html`
@@ -82,8 +82,8 @@ function Login({ error, onToken }) {
   `;
 }
 
-// Session is everything that depends on the token. It is replaced when the token changes, so that
-// no data of one tenant is left for the next.
+// Session renders everything that depends on the token. When the token changes, App creates a new
+// Session, so that the next tenant sees none of the previous tenant's data.
 function Session({ theme, toggleTheme, onToken }) {
   const { page, params } = useRoute();
   const result = useView("overview", { tenant: params.tenant });
@@ -92,7 +92,8 @@ function Session({ theme, toggleTheme, onToken }) {
   const Page = findPage({ page, params });
   const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.k]);
 
-  // As after loading a page, the keyboard and screen readers start at the top of the new one.
+  // When the page changes, move the focus to its top, as a browser does when it loads a page.
+  // Keyboards and screen readers then start there.
   const main = useRef();
   const shown = useRef(identity);
   useEffect(() => {

@@ -74,7 +74,8 @@ function Chart({ title, lines, formatValue, theme }) {
   return html`<div class="chart" ref=${element} role="img" aria-label="${title}: ${latest}"></div>`;
 }
 
-// Charts shows the history of a queue, or without one that of all queues of the tenant.
+// Charts shows the history of a queue. Without `queue`, it shows the history of all the tenant's
+// queues.
 export function Charts({ queue, tenant, theme }) {
   const { data } = useView("history", { queue, tenant });
   const card = (id, title, lines, formatValue, otherwise) => html`

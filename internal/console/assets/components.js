@@ -34,11 +34,12 @@ export const Facts = ({ items }) => html`
 
 export const Empty = ({ children }) => html`<div class="empty">${children}</div>`;
 
-// Pending stands in for the result of useView until it has data.
+// Pending shows "Loading…" or the error, for a result of useView that has no data yet.
 export const Pending = ({ result }) =>
   html`<${Empty}><${Prose} text=${result.error ? format.sentence(result.error.message) : "Loading…"} /><//>`;
 
-// Heading is the title of a page. If the page belongs to a queue, the title follows links to it.
+// Heading is the title of a page. If the page belongs to a queue, links to the list of queues and
+// to that queue come before the title.
 export const Heading = ({ queue, tenant, title, actions, children }) => html`
   <div class="heading">
     ${queue && html`<a href=${link("queues", { tenant })}>Queues</a><span>/</span>`}
@@ -49,7 +50,7 @@ export const Heading = ({ queue, tenant, title, actions, children }) => html`
   </div>
 `;
 
-// groupName returns the name to show for a group. Consumers that name no group share
+// groupName returns the name to show for a group. Consumers that name no group share the group
 // __QUEUE_MODE__.
 export const groupName = (name) => (name === "__QUEUE_MODE__" ? "(no group name)" : name);
 
@@ -60,8 +61,7 @@ export const GroupLink = ({ queue, group, tenant, children }) => html`
 export const StuckBadge = ({ group }) =>
   group.stuck && html`<${Badge} tone="warning">Stuck for ${format.duration(group.stalledSeconds)}<//>`;
 
-// GroupLag is the consumer lag of a queue. If there is any, it links to the group that is furthest
-// behind.
+// GroupLag shows the consumer lag of a queue's slowest group. A lag above 0 links to that group.
 export function GroupLag({ queue: { name, slowest }, tenant }) {
   const text = format.count(slowest?.lag);
   return slowest?.lag ? html`<${GroupLink} queue=${name} group=${slowest.name} tenant=${tenant}>${text}<//>` : text;
@@ -80,15 +80,16 @@ export const Field = ({ label, ...input }) =>
 export const Alert = ({ error }) =>
   html`<p class="attention" role="alert"><${Prose} text=${format.sentence(error.message)} /></p>`;
 
-// Notice reports that an action has succeeded. It takes the focus, which also scrolls to it.
+// Notice reports that an action has succeeded. The notice takes the focus, so the browser scrolls
+// it into view.
 export function Notice({ children }) {
   const element = useRef();
   useEffect(() => element.current.focus(), []);
   return html`<div class="notice ok" role="status" tabindex="-1" ref=${element}>${children}</div>`;
 }
 
-// Confirm asks before it calls `action`, and passes the result to `onDone`. It stays open to show
-// an error.
+// Confirm is a dialog that asks before it calls `action`, and passes the result to `onDone`. If the
+// action fails, the dialog stays open and shows the error.
 export function Confirm({ title, label, action, onDone, onClose, children }) {
   const dialog = useRef();
   const [{ busy, error }, setState] = useState({});
@@ -117,14 +118,16 @@ export function Confirm({ title, label, action, onDone, onClose, children }) {
   `;
 }
 
-// Pager has two buttons, each enabled if it has a handler. They keep the focus when they are not.
+// Pager has two buttons. A button without a handler gets aria-disabled instead of disabled, so that
+// it can keep the focus.
 export function Pager({ text, labels = ["Previous", "Next"], onPrevious, onNext }) {
   const button = (label, onClick) => html`<button aria-disabled=${!onClick} onClick=${onClick}>${label}</button>`;
   return html`<footer><span>${text}</span>${button(labels[0], onPrevious)}${button(labels[1], onNext)}</footer>`;
 }
 
 // copyText puts text on the clipboard. Browsers have no clipboard API on plain HTTP, except for
-// localhost. The older command works there, but only while something is selected: here `element`.
+// localhost. The older execCommand works on plain HTTP, but only while something is selected, so
+// copyText selects `element`.
 async function copyText(text, element) {
   if (navigator.clipboard) return navigator.clipboard.writeText(text);
   function onCopy(event) {
@@ -139,7 +142,8 @@ async function copyText(text, element) {
   if (!copied) throw new Error("the browser refused to copy");
 }
 
-// Code shows text, or `shown` in its place, with a button that copies the text.
+// Code shows a block with a Copy button. The block shows `shown`, which defaults to `text`. The
+// button always copies `text`.
 export function Code({ text, shown = text }) {
   const block = useRef();
   const [last, setLast] = useState({});
@@ -163,7 +167,8 @@ function DocLinks({ text }) {
 export const Prose = ({ text }) =>
   text.split("`").map((part, i) => (i % 2 ? html`<code>${part}</code>` : html`<${DocLinks} text=${part} />`));
 
-// ProblemBox shows a problem. `tenant` is that of the caller, whose name is left out.
+// ProblemBox shows a problem. `tenant` is the caller's own tenant. The box names a tenant only if
+// the problem belongs to another tenant.
 export function ProblemBox({ problem: p, tenant, tone = p.severity, note }) {
   const other = p.tenant && p.tenant !== tenant ? p.tenant : "";
   const more = p.queueCount - p.queues?.length;

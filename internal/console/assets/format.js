@@ -31,13 +31,13 @@ export const duration = orDash((seconds) => {
   return two(s / 86400, "d", Math.floor(s / 3600) % 24, "h");
 });
 
-// time shortens an ISO timestamp to seconds. It stays in UTC, like the keys in the lake.
+// time shortens an ISO timestamp to seconds. The time stays in UTC, like the keys in the lake.
 export const time = orDash((iso) => iso.slice(0, 19).replace("T", " "));
 
 export const TIME_EXAMPLE = "2026-10-03 06:00, or 15m";
 
-// parseTime converts what a user has typed to ISO 8601: a time, in UTC unless it has a zone, or an
-// age such as 15m. It returns any other text unchanged, for the broker to reject.
+// parseTime converts a time, or an age such as 15m, to ISO 8601. A time without a zone is in UTC.
+// parseTime returns any other text unchanged, for the broker to reject.
 export function parseTime(input) {
   const text = input?.trim() || undefined;
   const age = /^(\d{1,5})([smhd])$/.exec(text);
@@ -52,5 +52,5 @@ export function parseTime(input) {
 export const visible = (text) =>
   text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (c) => `\\u{${c.codePointAt(0).toString(16)}}`);
 
-// sentence turns an error message into one.
+// sentence capitalizes an error message, and ends it with a full stop.
 export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");

@@ -7,7 +7,7 @@ import { OffsetPager, Table, serverList } from "./table.js";
 
 const { useState } = preactHooks;
 
-const MAX_OFFSET = 10000; // maxPartitionOffset in group.go
+const MAX_OFFSET = 10000; // the same as maxPartitionOffset in group.go
 
 export function GroupPage({ params }) {
   const { queue = "", group = "", tenant } = params;
@@ -62,7 +62,7 @@ export function GroupPage({ params }) {
 const seekEffect = ({ skipped, repeated }) =>
   `it skips ${format.plural(skipped, "message")}, and gets ${format.plural(repeated, "message")} again`;
 
-// Seek moves a group. It shows the result of a dry run, and asks, before it changes anything.
+// Seek moves a group. It first shows the result of a dry run, and asks for confirmation.
 function Seek({ queue, group, onDone }) {
   const [plan, setPlan] = useState();
   const [error, setError] = useState();

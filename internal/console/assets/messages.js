@@ -7,7 +7,8 @@ const EPOCH = "1970-01-01T00:00:00Z";
 const STATUSES = { pending: ["none", "Pending"], processing: ["busy", "Leased"], completed: ["ok", "Passed"] };
 const MAX_GROUPS = 5;
 
-// groupsText names up to 5 of the groups that have moved past a message, or that have not.
+// groupsText names up to 5 groups. If `consumed` is true, it names groups that have moved past the
+// message. Otherwise it names groups that have not.
 function groupsText(message, consumed) {
   const names = message.consumerGroups.filter((g) => g.consumed === consumed).map((g) => groupName(g.name));
   const more = names.length > MAX_GROUPS ? ` and ${format.count(names.length - MAX_GROUPS)} more` : "";
@@ -35,8 +36,9 @@ export function MessagesPage({ params }) {
   const query = { queue, partition, limit: PAGE_SIZE + 1, ...start, ...browsing.cursor };
   const result = useMessages("messages", query, browsing.search);
 
-  // All messages of a push have the same timestamp, so the next page begins at the last timestamp,
-  // and skips the messages with that timestamp that have been shown.
+  // All messages of a push have the same timestamp, and a page may end in the middle of a push. So
+  // the next page begins at the last row's timestamp, and skips the messages that were already
+  // shown.
   function after(rows) {
     const from = rows.at(-1).createdAt;
     const earlier = browsing.cursor?.from === from ? browsing.cursor.offset : 0;

@@ -1,7 +1,8 @@
 // Payloads as text. JSON.parse would turn 9007199254740993 into 9007199254740992 and 42.00 into 42,
-// so no payload is ever parsed: these functions only look for the ends of strings and brackets.
+// so no payload is ever parsed. These functions only look for the ends of strings and brackets.
 
-// Deeper levels are not indented further, or 10,000 nested arrays would need 200 MB of spaces.
+// The indentation stops growing at this depth. Otherwise 10,000 nested arrays would need 200 MB of
+// spaces.
 const MAX_INDENT = 16;
 
 // stringEnd returns the index after the string whose opening quote is at `start`.
@@ -25,16 +26,16 @@ function valueEnd(text, start) {
   return -1;
 }
 
-// parseMessages parses a list of messages or dead letters, and returns each payload as text. Unless
-// the text is `complete`, the result has only the messages that the text has in full.
+// parseMessages parses a list of messages or dead letters, and returns each payload as text. If
+// `complete` is false, the text may end in the middle of a message, and that message is left out.
 export function parseMessages(text, complete) {
-  // Each message ends with its payload, as `data` and again as `payload`. The pattern cannot match
-  // inside a string, because quotes in a string are escaped.
+  // Each message ends with two copies of its payload, in the members `data` and `payload`. The
+  // pattern cannot match inside a string, because quotes in a string are escaped.
   const member = /,"(data|payload)":/g;
   const payloads = [];
   let envelope = ""; // the text up to `position`, without the payloads
   let position = 0;
-  let lastMessageEnd = 0; // in envelope
+  let lastMessageEnd = 0; // an index into envelope
   for (let match = member.exec(text); match; match = member.exec(text)) {
     const end = valueEnd(text, member.lastIndex);
     if (end < 0) break;

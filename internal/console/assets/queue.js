@@ -116,9 +116,10 @@ function Groups({ queue, tenant, groups, total }) {
   `;
 }
 
-// Windows reads manifests from the bucket, and so only when the queue has committed another window.
+// Windows lists a queue's windows. Loading the list reads manifests from the bucket, so Windows
+// does not poll. It reloads the newest page when the queue has committed another window.
 function Windows({ queue, last }) {
-  const [k, setK] = useState(0); // the newest window of the page; 0 follows the queue
+  const [k, setK] = useState(0); // the newest window on the page; 0 means the queue's last window
   const result = useView("windows", { queue, k }, { once: true, version: k || last });
   const number = (label, field, show) => numberColumn(label, (w) => (w.error ? null : w[field]), show);
   const columns = [

@@ -1,4 +1,5 @@
-// Lists of records with their payloads: those of a window, of a queue, and the dead letters.
+// The parts of a list with payloads. The pages for a window, for a queue's messages and for dead
+// letters use them.
 
 import { link } from "./api.js";
 import { Code, Empty, Facts, Field, Pager, Pending, html } from "./components.js";
@@ -9,12 +10,13 @@ import { Table } from "./table.js";
 const { useEffect, useMemo, useRef, useState } = preactHooks;
 
 export const PAGE_SIZE = 25;
-// Characters of a payload that a row shows, and that its details show at first. A browser needs
-// seconds to lay out a payload of several megabytes.
+// A browser needs seconds to lay out a payload of several megabytes. So a row shows only
+// PREVIEW_LENGTH characters, and an opened payload at first shows only DETAILS_LENGTH.
 const PREVIEW_LENGTH = 500;
 const DETAILS_LENGTH = 50000;
 
-// breakAtCommas lets a line end after a comma, so that it need not end in the middle of a number.
+// breakAtCommas lets a line end after a comma, so that the line need not end in the middle of a
+// number.
 const breakAtCommas = (text) => text.split(/(?<=,)/).map((part) => html`${part}<wbr />`);
 
 function Payload({ text, truncated }) {
@@ -31,8 +33,8 @@ function Payload({ text, truncated }) {
   `;
 }
 
-// RecordTable is a Table whose last column is the payload. Choosing a payload opens it, formatted,
-// with `facts(row)` and `actions(row)`.
+// RecordTable is a Table whose last column is the payload. Choosing a payload opens a panel with
+// the formatted payload, `facts(row)` and `actions(row)`.
 export function RecordTable({ columns, rowKey, facts, actions, ...table }) {
   const [open, setOpen] = useState();
   const isOpen = (row) => rowKey(row) === open;
@@ -56,14 +58,16 @@ export function RecordTable({ columns, rowKey, facts, actions, ...table }) {
   return html`<${Table} columns=${[...columns, payload]} rowKey=${rowKey} details=${details} ...${table} />`;
 }
 
-// useBrowsing keeps the position in a list whose pages are found by cursors. A cursor is the query
-// parameters of a page. Other `params`, or a call of `restart`, return to the first page.
+// useBrowsing remembers which page of a list is shown. Each page has a cursor, which holds the
+// query parameters that load the page. The list returns to its first page when `params` changes or
+// `restart` is called.
 export function useBrowsing(params) {
   const [restarts, setRestarts] = useState(0);
   const [state, setState] = useState({});
   const search = JSON.stringify([params, restarts]);
   const cursors = state.search === search ? state.cursors : [];
-  // "15m" is converted once, or each rendering would ask for another time.
+  // An age such as "15m" is converted to a time only once. Otherwise each rendering would request a
+  // different time.
   const times = useMemo(() => ({ from: format.parseTime(params.from), to: format.parseTime(params.to) }), [search]);
   return {
     search,
@@ -92,8 +96,9 @@ export function Filters({ page, params, fields, onSubmit }) {
   `;
 }
 
-// RecordPage shows a result of useMessages, which must ask for one message more than PAGE_SIZE.
-// `after(rows)` returns the cursor of the next page.
+// RecordPage shows a result of useMessages. The request must ask for PAGE_SIZE + 1 messages,
+// because the extra message shows that there is a next page. `after(rows)` returns the cursor of
+// the next page.
 export function RecordPage({ result, browsing, after, summary, empty, ...table }) {
   if (!result.data || result.error) return html`<${Pending} result=${result} />`;
   const { messages, cut, truncated } = result.data;

@@ -18,7 +18,8 @@ function sortRows(rows, column, reverse) {
 }
 
 // useStacking reports whether a table is too wide for its container. The page then shows each row
-// as a block of labelled values, because a table that scrolls sideways shows 12,345 as 12,3.
+// as a block of labelled values, because a table that scrolls sideways could cut 12,345 off at
+// 12,3.
 function useStacking(container) {
   const [available, setAvailable] = useState(Infinity); // pixels
   const [needed, setNeeded] = useState(0);
@@ -43,8 +44,8 @@ function useStacking(container) {
 //   value(row)  what the table sorts by
 //   cell(row)   what the table shows; by default, the value
 //   numeric     aligns right, and sorts the largest value first
-//   key         replaces `value` if the server sorts: the name of the order
-//   bare, wide  in a stacked row, the cell has no label; a wide cell also has a line of its own
+//   key         the name of the sort order, if the server sorts; `value` is then not needed
+//   bare, wide  hide the label if rows are stacked (useStacking); `wide` also takes a whole line
 //
 // If the server sorts, `order` is { sort, reverse } and `onOrder` changes it. Otherwise the table
 // sorts its rows itself, and shows `pageSize` rows at a time. `details(row)` may return content to
@@ -102,8 +103,8 @@ export function Table({ columns: all, rows, rowKey, details, order, onOrder, pag
 export const numberColumn = (label, value, show = format.count) =>
   ({ label, value, numeric: true, cell: (row) => show(value(row)) });
 
-// OffsetPager moves through `total` rows, up to `maxOffset`. It shows nothing if they fit on one
-// page.
+// OffsetPager moves through `total` rows, up to `maxOffset`. It shows nothing if the rows fit on
+// one page.
 export function OffsetPager({ offset, limit, total, onOffset, maxOffset = Infinity }) {
   if (total <= limit && offset === 0) return null;
   const end = Math.min(offset + limit, total);
@@ -118,8 +119,9 @@ export function OffsetPager({ offset, limit, total, onOffset, maxOffset = Infini
   `;
 }
 
-// serverList connects a list that the server searches, sorts and pages to the address of its page,
-// so that the back button returns to the same rows.
+// serverList is for a list that the server searches, sorts and divides into pages. It keeps the
+// search, the order and the offset in the browser's address, so that the back button returns to the
+// same rows.
 export function serverList(page, params, limit) {
   const { search, sort, reverse } = params;
   const offset = Number(params.offset) || 0;
@@ -128,7 +130,8 @@ export function serverList(page, params, limit) {
     query: { search, sort, reverse, offset, limit },
     table: { order: { sort, reverse }, onOrder: (next) => update({ sort: next.sort, reverse: next.reverse }) },
     pager: { offset, limit, onOffset: (next) => update({ offset: next }) },
-    // The field is not controlled: the address changes only after the next key may have been pressed.
+    // The field uses defaultValue and not value. The address changes asynchronously, so a value
+    // from the address could overwrite a key that was just pressed.
     searchField: (label) => html`
       <input id="search" type="search" aria-label=${label} placeholder="${label} (press /)"
         defaultValue=${search ?? ""} onInput=${(event) => update({ search: event.target.value })} />
