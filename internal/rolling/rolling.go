@@ -4,7 +4,8 @@ package rolling
 
 import "time"
 
-// Min keeps the lowest value of each Step, for the last Span. It is not safe for concurrent use.
+// Min divides time into steps of length Step, and keeps the lowest value of each step within the
+// last Span. It is not safe for concurrent use.
 type Min struct {
 	Step, Span time.Duration
 
@@ -29,8 +30,8 @@ func (m *Min) Add(now time.Time, value int64) {
 	m.steps = append(m.steps, step{start: now, lowest: value})
 }
 
-// Lowest returns the lowest value of the steps that began within a period before end. ok is false
-// if there is no such step.
+// Lowest returns the lowest value of the steps that began after end-period, and at or before end.
+// ok is false if there is no such step.
 func (m *Min) Lowest(end time.Time, period time.Duration) (lowest int64, ok bool) {
 	begin := end.Add(-period)
 	for _, s := range m.steps {

@@ -18,7 +18,7 @@ func TestMinKeepsOneValuePerStepOfItsSpan(t *testing.T) {
 	now := start.Add(last * time.Second)
 	for _, c := range []struct {
 		ago, period time.Duration
-		want        int64 // 0: no value
+		want        int64 // 0 if Lowest must find no step
 	}{
 		{period: time.Minute, want: 9960},
 		{ago: 10 * time.Minute, period: 10 * time.Minute, want: 8820},
