@@ -18,7 +18,7 @@ import (
 	"queen/test/harness"
 )
 
-// patience is how long a test waits for a state.
+// patience is how long a test waits for a condition to become true.
 const patience = 90 * time.Second
 
 // plainHost is a name for 127.0.0.1 that the browser does not treat as a secure origin.
@@ -39,7 +39,8 @@ func openPage(t *testing.T, url string) *page {
 	}
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path), chromedp.DisableGPU,
 		chromedp.StartTimeout(patience), chromedp.Flag("disable-component-update", true),
-		chromedp.Flag("host-resolver-rules", // offline
+		// No name but plainHost resolves, so the console must work without the internet.
+		chromedp.Flag("host-resolver-rules",
 			"MAP "+plainHost+" 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
@@ -50,7 +51,7 @@ func openPage(t *testing.T, url string) *page {
 	var reading sync.WaitGroup
 	reading.Go(func() {
 		for m, err := range messages {
-			// The browser also logs the requests that a test makes fail.
+			// Ignore errors of API requests, because some tests make requests fail on purpose.
 			if err == nil && (m.IsException() || (m.Type == "error" && !strings.Contains(m.URL, "/api/v1/"))) {
 				t.Errorf("the browser logged: %v (%s:%d)", m, m.URL, m.Line+1)
 			}
@@ -112,7 +113,8 @@ func (p *page) waitFor(format string, args ...any) {
 	})
 }
 
-// expectLine waits until a chart has coloured pixels, which its grid and its labels are not.
+// expectLine waits until a chart has drawn a line. It looks for coloured pixels, because the grid
+// and the labels are grey.
 func (p *page) expectLine(card string) {
 	p.t.Helper()
 	p.waitFor(`[...document.querySelectorAll("%s canvas")].some((c) => c.width > 0 && c.getContext("2d")
@@ -126,8 +128,8 @@ func (p *page) press(keys string) {
 	p.do(chromedp.KeyEvent(keys))
 }
 
-// activate reaches the link or button with this text by the tab key, and presses enter. The tests
-// never use a mouse.
+// activate presses Tab until the link or button with this text has the focus, and then presses
+// Enter. The tests never use a mouse.
 func (p *page) activate(text string) {
 	p.t.Helper()
 	p.expect("a, button", regexp.QuoteMeta(text))
@@ -159,7 +161,7 @@ func (p *page) clipboard() string {
 	return p.eval("pasted")
 }
 
-// screenshot checks that the page fits its window and each table its card. It saves a picture if
+// screenshot checks that neither the page nor any table scrolls sideways. It saves a picture if
 // SCREENSHOTS is set.
 func (p *page) screenshot(name string) {
 	p.t.Helper()

@@ -85,7 +85,8 @@ func expectStatus(t *testing.T, b *harness.Broker, code int, pattern string) {
 	})
 }
 
-// expectProblem waits until the console and `queen status` both name a cause first.
+// expectProblem waits until the console and `queen status` both report exactly one error, with this
+// title and advice.
 func expectProblem(p *page, b *harness.Broker, title, advice string) {
 	p.t.Helper()
 	p.expect(".problem.error", "^"+title+".*What to do:.*"+advice)
@@ -110,7 +111,8 @@ func TestEmptyBroker(t *testing.T) {
 	p.screenshot("disconnected")
 }
 
-// TestOrders follows one queue from the overview to its records, and runs the SQL that it offers.
+// TestOrders follows one queue from the overview to its records, and runs the SQL from the queue's
+// page.
 func TestOrders(t *testing.T) {
 	gateway, env := newLake(t, "orders")
 	b := harness.StartBroker(t, t.TempDir(), env)
@@ -133,7 +135,7 @@ func TestOrders(t *testing.T) {
 	p.expect("#windows tbody", `^Window 1 [\d: -]+ 3 \d+ B 1 0$`)
 	expectStatus(t, b, 0, `(?s)^Healthy.*\norders +\S+ +3 +\S+ \S*B +2 +1 +1 +[\d.]+ +\S+ +node 1 +filling`)
 
-	// The machine may lack DuckDB's extension for S3, so the query reads the server's directory.
+	// The machine may lack DuckDB's extension for S3, so the query reads the S3 server's directory.
 	_, sql, _ := strings.Cut(p.eval(`document.querySelector("#sql pre").textContent`), ";")
 	bins, _ := harness.Build()
 	out, err := exec.Command(bins.Python, "-c",
@@ -149,7 +151,7 @@ func TestOrders(t *testing.T) {
 	p.screenshot("window")
 }
 
-// produce pushes to some queues and consumes from the first until the test ends.
+// produce pushes to all the queues, and consumes from the first queue, until the test ends.
 func produce(t *testing.T, b *harness.Broker, queues ...string) {
 	done := make(chan struct{})
 	t.Cleanup(func() { <-done })
@@ -163,7 +165,7 @@ func produce(t *testing.T, b *harness.Broker, queues ...string) {
 						Payload: fmt.Sprintf(`{"order":%d,"status":"paid","total":%d.50}`, round*1000+n, n)})
 				}
 			}
-			_ = b.TryPush(items...) // the tests stop nodes
+			_ = b.TryPush(items...) // pushes may fail, because the test stops nodes
 			_, _, _ = b.Do("GET", "/api/v1/pop/queue/"+queues[0]+
 				"?consumerGroup=billing&subscriptionMode=all&autoAck=true&batch=220&partitions=12", nil)
 			time.Sleep(250 * time.Millisecond)
@@ -198,14 +200,15 @@ func TestCluster(t *testing.T) {
 	p.expect("#windows tbody", "Window 1")
 	p.screenshot("queue-dark")
 	p.do(chromedp.Reload())
-	p.activate("Light theme") // the choice was kept
+	p.activate("Light theme") // the dark theme has survived the reload
 	p.activate("Overview")
 	p.do(chromedp.EmulateViewport(390, 800))
 	p.expect("#nodes", "Leader")
 	p.screenshot("narrow")
 	p.do(chromedp.EmulateViewport(1280, 720))
 
-	c.Nodes[leader].Signal(syscall.SIGSTOP) // harder than a kill: its connections stay open
+	// A stopped node is harder to detect than a killed node, because its connections stay open.
+	c.Nodes[leader].Signal(syscall.SIGSTOP)
 	p.expect(".problem", fmt.Sprintf("^A node is down Node %d 2 of 3 voters", leader))
 	p.expect("#nodes tbody", fmt.Sprintf(`%d Unreachable`, leader))
 	p.expect("#queues tbody", fmt.Sprintf(`^(.*? Node [%d%d]){4}$`, self, other))
@@ -313,7 +316,8 @@ func TestCauses(t *testing.T) {
 		{"lake-ahead", nil, "The lake is ahead of the broker", "queen lake resume"},
 	} {
 		b := harness.StartBroker(t, t.TempDir(), env.With(c.settings...))
-		_ = b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: "1"}) // a full disk rejects it
+		// Ignore the error, because the push fails in the case "disk-full".
+		_ = b.Push(harness.Item{Queue: "orders", Partition: "p", Payload: "1"})
 		p.do(chromedp.Navigate(b.URL))
 		expectProblem(p, b, c.title, c.advice)
 		p.screenshot(c.name)
@@ -328,7 +332,7 @@ func TestIcebergTable(t *testing.T) {
 	gateway, env := newLake(t, "orders")
 	dir := t.TempDir()
 	b := harness.StartBroker(t, dir, env)
-	push(t, b, "orders", "1", "2") // as JSONL, which no table can have
+	push(t, b, "orders", "1", "2") // mirrored as JSONL, which an Iceberg table cannot include
 	b.WaitWindows(t, "orders", 1, patience)
 	b.Kill()
 
@@ -397,7 +401,7 @@ func TestLogin(t *testing.T) {
 	p.activate("acme")
 	p.activate("invoices")
 	p.expect("#mirror", "Owner Node 1")
-	p.expect("#windows", "^$") // its records are not for the operator
+	p.expect("#windows", "^$") // the operator must not see another tenant's windows
 	p.activate("Sign out")
 	p.expect("main", "^Sign in")
 	p.waitFor("sessionStorage.length == 0")
@@ -478,7 +482,9 @@ func TestTenThousandQueues(t *testing.T) {
 	p.expect("#queues tbody a", `^queue-00025( \S+){23} queue-00049$`)
 	p.screenshot("many-queues")
 	p.press("/")
-	p.eval("document.activeElement.select()") // chromedp types the slash although its keydown was cancelled
+	// chromedp types the slash into the search field, although the page has cancelled the keydown.
+	// Select the slash, so that the next keys replace it.
+	p.eval("document.activeElement.select()")
 	p.press("UE-0998")
 	p.expect("#queues tbody a", `^queue-09980( \S+){9}$`)
 	p.activate("queue-09987")

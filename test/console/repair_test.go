@@ -14,7 +14,8 @@ import (
 	"queen/test/harness"
 )
 
-// poison has everything that parsing and printing JSON would change.
+// poison is the payload that the consumer rejects. Parsing and printing it as JSON would change its
+// digits and its white space.
 const poison = `{"order":9007199254740993, "total":42.00,"lines":[{"sku":"a,\"}b","tags":[]}],"currency":null}`
 
 type message struct {
@@ -22,7 +23,7 @@ type message struct {
 	Data                       json.RawMessage
 }
 
-// pop takes messages of the queue orders for the group billing.
+// pop takes messages of the queue "orders" for the group "billing".
 func pop(t *testing.T, b *harness.Broker, path string) []message {
 	t.Helper()
 	var response struct{ Messages []message }
@@ -46,8 +47,8 @@ func pushOrders(t *testing.T, b *harness.Broker) {
 }
 
 // TestPoisonMessage goes from the overview to a message that its consumer rejected, reads the
-// message, replays it, and sees the lag fall. The console is on plain HTTP, as in a private
-// network.
+// message, replays it, and sees the consumer lag fall. The console is on plain HTTP, as in a
+// private network.
 func TestPoisonMessage(t *testing.T) {
 	for _, width := range []int64{1280, 400} {
 		t.Run(fmt.Sprint(width), func(t *testing.T) {
@@ -64,7 +65,7 @@ func TestPoisonMessage(t *testing.T) {
 			p.do(chromedp.EmulateViewport(width, 800))
 			screenshot := func(name string) { p.screenshot(fmt.Sprintf("poison-%d-%s", width, name)) }
 			p.waitFor("navigator.clipboard === undefined")
-			p.expect("#queues tbody", `^orders .* 42 1 .*Mirroring`) // consumer lag, dead letters
+			p.expect("#queues tbody", `^orders .* 42 1 .*Mirroring`) // a consumer lag of 42, and 1 dead letter
 			screenshot("1-overview")
 
 			p.activate("1")
@@ -135,7 +136,8 @@ func TestBrowseAndSeek(t *testing.T) {
 
 	p.activate("Browse messages")
 	p.expect("#messages footer", "^25 messages")
-	p.activate("Next") // within one push, whose messages have the same timestamp
+	// The first page ends in the middle of a push, whose messages all have the same timestamp.
+	p.activate("Next")
 	p.expect("#messages footer", "^20 messages")
 	p.expect("#messages tbody", `^\S+ \S+ cust-1 10 .* cust-2 14 Pending \S+$`)
 	p.fill("partition", "cust-1")
@@ -161,14 +163,15 @@ func TestBrowseAndSeek(t *testing.T) {
 	p.expect("dialog", "Partition All To The end Skipped 41 messages Repeated 0 messages")
 	p.screenshot("seek")
 	p.activate("Cancel")
-	p.fill("partition", ".."+kb.Enter) // as a path, this would name the whole queue
+	p.fill("partition", ".."+kb.Enter) // in a path, ".." would select the whole queue
 	p.expect("[role=alert]", "cannot send the name")
 	p.fill("partition", "cust-1")
 	p.fill("to", "1h"+kb.Enter)
 	p.expect("dialog", "Partition cust-1 .* Skipped 0 messages Repeated 4 messages")
 	p.activate("Move the group")
 	p.expect(".notice", "gets 4 messages again")
-	p.expect(".tiles", "^Consumer lag 45 ") // and so the cancelled seek has skipped nothing
+	// All 45 messages are waiting, which shows that the cancelled seek has skipped nothing.
+	p.expect(".tiles", "^Consumer lag 45 ")
 }
 
 func TestActionsNeedTheRoleOfTheirRoute(t *testing.T) {
@@ -255,7 +258,8 @@ func TestTimeAxisHasSeveralLabels(t *testing.T) {
 	push(t, b, "orders", "1")
 	p := openPage(t, b.URL)
 	p.expect("#queues tbody", "orders")
-	// Replace the history with one of window.minutes, and record the labels that the chart draws.
+	// Replace the history with a fake history that is window.minutes long, and record the labels
+	// that the chart draws.
 	p.eval(`(() => {
 		const { fetch } = window, canvas = CanvasRenderingContext2D.prototype, { fillText } = canvas;
 		canvas.fillText = function (text, ...rest) { window.labels?.add(text); fillText.call(this, text, ...rest); };
@@ -268,7 +272,9 @@ func TestTimeAxisHasSeveralLabels(t *testing.T) {
 	})()`)
 	for _, width := range []int64{1280, 400} {
 		p.do(chromedp.EmulateViewport(width, 800))
-		for _, minutes := range []int{1, 6, 10} { // each history is in an hour of its own
+		// A history of 6 minutes begins at 06:00, and so on. That tells its labels from the labels
+		// of the other histories.
+		for _, minutes := range []int{1, 6, 10} {
 			p.eval("window.minutes = %d, window.labels = new Set()", minutes)
 			p.waitFor(`[...labels].filter((label) => label.startsWith("%02d:")).length >= 3`, minutes)
 		}
