@@ -66,15 +66,15 @@ type causeSpec struct {
 // queue and %[2]s for the group.
 var causes = append([]causeSpec{
 	{CauseNotMember, SeverityError, "Not a member", "This node is not a member of the cluster",
-		"It serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
+		"This node serves no requests, and its data is out of date. Ask a member for the state of the cluster. " +
 			"Add this node with `queen cluster add`, or stop it.", ""},
 	{CauseRaftToken, SeverityError, "Wrong token", "The other nodes reject this node's token",
-		"Give every node the same QUEEN_RAFT_TOKEN, and restart this one.", ""},
+		"Give every node the same QUEEN_RAFT_TOKEN, and restart this node.", ""},
 	{CauseLostQuorum, SeverityError, "No quorum", "The cluster has lost its quorum",
 		"Nothing can be pushed, consumed or mirrored. Start the missing nodes, or repair the network between them. " +
 			"Only if they are gone for good, recover the cluster (docs/recovery.md).", "#lost-quorum"},
 	{CauseNodeFailed, SeverityError, "Node failed", "A node has failed",
-		"It exits by itself. Fix the cause, then start it again.", "#node-down"},
+		"The node exits by itself. Fix the cause, then start the node again.", "#node-down"},
 	{CauseDiskFull, SeverityError, "Disk full", "The disk is full",
 		"Pushes are rejected, and nothing is lost. Free up space in the data directory, enlarge the volume, or " +
 			"delete a queue. Pushes then resume without a restart.", "#disk-full"},
@@ -87,7 +87,7 @@ var causes = append([]causeSpec{
 		"Grant the permission in the policy of the bucket or the key. The sink then continues by itself.",
 		"#missing-permission"},
 	{CauseMissingBucket, SeverityError, "Missing bucket", "The bucket does not exist",
-		"The sink starts as soon as it exists. Its name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
+		"The sink starts as soon as the bucket exists. The bucket's name is in QUEEN_S3_BUCKET.", "#missing-bucket"},
 	{CauseWrongRegion, SeverityError, "Wrong region", "The bucket is in another region",
 		"Correct QUEEN_S3_REGION and QUEEN_S3_ENDPOINT, try them with `queen check`, and restart.", "#wrong-region"},
 	{CauseBucketUnreachable, SeverityError, "Bucket unreachable", "The bucket is unreachable",
@@ -99,7 +99,7 @@ var causes = append([]causeSpec{
 			"by itself.", "#uploads-rejected"},
 	{CauseLakeAhead, SeverityError, "Lake ahead", "The lake is ahead of the broker",
 		"The queue is stopped so that it overwrites nothing. After a restore, run `queen lake resume`. " +
-			"If another broker writes to this prefix, give each its own.", "#lake-ahead-of-the-broker"},
+			"If another broker writes to this prefix, give each broker its own prefix.", "#lake-ahead-of-the-broker"},
 	{CauseSinkSettings, SeverityError, "Invalid settings", "The settings of the sink cannot be used",
 		"Send corrected settings to the control plane (docs/tenants.md).", "#tenant-settings-not-applied"},
 	{CauseSinkCrashed, SeverityError, "Sink crashed", "The sink has crashed",
@@ -108,12 +108,12 @@ var causes = append([]causeSpec{
 	{CauseQueueError, SeverityError, "Error", "Mirroring has stopped on an error",
 		"Fix what the message names. The queue is tried again every minute.", ""},
 	{CauseSinkStalled, SeverityError, "Stalled", "A node receives nothing from the leader",
-		"Check its network and its log. The other nodes take over its queues.", "#node-down"},
+		"Check that node's network and log. The other nodes take over its queues.", "#node-down"},
 	{CauseUnclaimed, SeverityError, "No owner", "No node mirrors the queue",
 		"Check that the nodes have the same sink settings, and look for errors in their logs.", "#lag-keeps-growing"},
 	{CauseNodeDown, SeverityWarning, "Node down", "A node is down",
-		"The others take over its queues, and it catches up when it returns. Start it again, or replace it " +
-			"(docs/recovery.md), before another one fails.", "#node-down"},
+		"The other nodes take over its queues, and the node catches up when it returns. Start the node again, or " +
+			"replace it (docs/recovery.md), before another node fails.", "#node-down"},
 	{CauseDiskFilling, SeverityWarning, "Disk filling", "A disk will soon be full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseDiskLow, SeverityWarning, "Disk low", "A disk is nearly full", freeDiskAdvice, "#disk-filling-up"},
 	{CauseStuckGroup, SeverityWarning, "Stuck group", "A consumer group is stuck",
@@ -131,11 +131,12 @@ var causes = append([]causeSpec{
 		"Fix what the message names. Mirroring goes on, readers see the last snapshot, and the table catches up " +
 			"by itself (docs/iceberg.md).", ""},
 	{CauseRecordsLost, SeverityWarning, "Records lost", "Records were removed before they were mirrored",
-		"The manifests list them under `lost`. If retention removed them, and not a delete of the queue, " +
-			"raise it above the longest outage of the bucket.",
+		"The manifests list the records under `lost`. Unless the queue was deleted, retention removed them: " +
+			"make the retention longer than the longest outage of the bucket.",
 		"#records-missing-from-the-lake"},
 	{CauseMissingQueue, SeverityWarning, "Missing queue", "The settings name a queue that does not exist",
-		"It is mirrored once something is pushed to it. If it should exist, check its spelling in the settings.",
+		"Mirroring begins with the first push to the queue. If the queue should already exist, check the " +
+			"spelling of its name in the settings.",
 		""},
 }, settingsCauses...)
 

@@ -126,7 +126,7 @@ func sinkProblems(s *status.SinkReport) (problems []*Problem) {
 	case status.ReasonCrashed:
 		problems = append(problems, newProblem(CauseSinkCrashed, "%s", s.LastExit))
 	case status.ReasonStalled:
-		problems = append(problems, newProblem(CauseSinkStalled, "Its safeTime has stopped advancing."))
+		problems = append(problems, newProblem(CauseSinkStalled, "The node's safeTime has stopped advancing."))
 	}
 	return problems
 }
@@ -173,13 +173,13 @@ func (c *Console) mirror(s *status.SinkReport, cfg *config.Sink, q *status.Queue
 			m.Problem.Severity = SeverityWarning
 		}
 	case q.Reason == status.ReasonUnclaimed:
-		m.Problem = newProblem(CauseUnclaimed, "It has had no owner for more than three windows.")
+		m.Problem = newProblem(CauseUnclaimed, "The queue has had no owner for more than three windows.")
 	case q.Reason == status.ReasonLag && !shrinking:
 		m.Problem = newProblem(CauseLag, "The lag exceeds %v.", time.Duration(s.Health.LimitMs)*time.Millisecond)
 	case q.Iceberg != nil && q.Iceberg.LastError != "":
 		m.Problem = newProblem(CauseIceberg, "%s", q.Iceberg.LastError)
 	case q.RecordsLost > 0:
-		m.Problem = newProblem(CauseRecordsLost, "Queue %q has lost %d.", q.Name, q.RecordsLost)
+		m.Problem = newProblem(CauseRecordsLost, "Records lost from queue %q: %d.", q.Name, q.RecordsLost)
 	case q.State == status.Missing:
 		m.Problem = newProblem(CauseMissingQueue, "The broker has no queue %q.", q.Name)
 	}

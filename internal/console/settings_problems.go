@@ -27,7 +27,7 @@ var settingsCauses = []causeSpec{
 		severity: SeverityError,
 		label:    "Missing key",
 		title:    "A node lacks the key of an encrypted queue",
-		advice:   "Give every node the same QUEEN_ENCRYPTION_KEY. Payloads that are stored unencrypted stay so.",
+		advice:   "Give every node the same QUEEN_ENCRYPTION_KEY. That does not encrypt the payloads already stored.",
 		docs:     "#missing-encryption-key",
 	},
 	{
@@ -43,8 +43,8 @@ var settingsCauses = []causeSpec{
 		severity: SeverityWarning,
 		label:    "Future start",
 		title:    "A consumer group starts in the future",
-		advice: "Until then the group skips every message, and shows no lag. If that is a mistake, move the group " +
-			"with `queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
+		advice: "Until its start, the group skips every message and shows no lag. If that is a mistake, move the " +
+			"group with `queen group seek`, and check the time zone of the consumer's subscriptionFrom.",
 		docs: "#group-starts-in-the-future",
 	},
 }

@@ -77,7 +77,7 @@ function Login({ error, onToken }) {
       <input id="token" ref=${field} type="password" required pattern="[ -~]+" autocomplete="off" />
       ${token.get() && html`<${Alert} error=${error} />`}
       <button class="primary">Sign in</button>
-      <p class="muted">It needs read access, and is kept only until this tab is closed.</p>
+      <p class="muted">The token needs read access, and is kept only until this tab is closed.</p>
     </form>
   `;
 }
@@ -114,9 +114,10 @@ function Session({ theme, toggleTheme, onToken }) {
       html`<article class="problem error" id="offline">
         <h2>${format.sentence(error.message)}</h2>
         <p>This is the state at ${result.at.toISOString().slice(11, 19)} UTC. The console keeps trying. In a cluster,
-          every other node serves it too.</p>
+          you can open the console on any other node.</p>
       </article>`}
-      ${params.tenant && html`<p class="muted">Tenant ${params.tenant} · <a href=${link("")}>Back to your own</a></p>`}
+      ${params.tenant &&
+      html`<p class="muted">Tenant ${params.tenant} · <a href=${link("")}>Back to your own tenant</a></p>`}
       <${Page} key=${identity} overview=${data} ownTenant=${params.tenant ? "" : data.tenant} ...${{ params, theme }} />
     `;
   }

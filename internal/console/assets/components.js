@@ -201,7 +201,7 @@ export function BackfillBar({ backfill: b }) {
       <section class="card backfill" aria-label="Backfill">
         <p>
           <strong>Backlog</strong><span>${format.bytes(b.remainingBytes)} to mirror</span>
-          <span class="muted">No estimate until it shrinks</span>
+          <span class="muted">No estimate until the backlog shrinks</span>
         </p>
       </section>
     `;

@@ -69,7 +69,7 @@ const Mirror = ({ mirror: m, skippedBefore }) => html`
             m.recordsLost > 0 && ["Records lost", format.count(m.recordsLost)],
           ]}
         />`
-      : html`<${Empty}>No sink mirrors this queue. A sink may take 20 seconds to find a new one.<//>`}
+      : html`<${Empty}>No sink mirrors this queue. A sink may take 20 seconds to find a new queue.<//>`}
   <//>
 `;
 

@@ -108,7 +108,7 @@ export function RecordPage({ result, browsing, after, summary, empty, ...table }
   return html`
     ${rows.length > 0 ? html`<${RecordTable} rows=${rows} ...${table} />` : html`<${Empty}>${empty}<//>`}
     ${paged &&
-    html`<${Pager} text="${summary(rows)}. Columns sort this page."
+    html`<${Pager} text="${summary(rows)}. Sorting affects only this page."
       onPrevious=${browsing.cursor ? browsing.back : undefined}
       onNext=${more && !result.stale ? () => browsing.forward(after(rows)) : undefined} />`}
   `;

@@ -30,7 +30,7 @@ export function WindowPage({ params: { queue = "", k } }) {
       ]}
     />
     <${Card} id="records" title="First records"
-      actions=${data.fromLog && html`<span class="muted">The oldest that the broker's log still has</span>`}>
+      actions=${data.fromLog && html`<span class="muted">The oldest records still in the broker's log</span>`}>
       ${data.records.length > 0 &&
       html`<${RecordTable} columns=${columns} rows=${data.records} facts=${facts} pageSize=${10}
         rowKey=${(r) => `${r.offset} ${r.partition}`} />`}
