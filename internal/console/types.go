@@ -265,7 +265,7 @@ type WindowDetail struct {
 	Window            Window               `json:"window"`
 	Last              uint64               `json:"last"`
 	ManifestURL       string               `json:"manifestUrl"`
-	Manifest          string               `json:"manifest"` // the manifest's text, indented
+	Manifest          string               `json:"manifest"` // the manifest's text, up to 64 KiB
 	ManifestTruncated bool                 `json:"manifestTruncated"`
 	Records           []lake.PreviewRecord `json:"records"`                // the first 20 records
 	FromLog           bool                 `json:"fromLog"`                // Records come from the log, not the bucket

@@ -244,6 +244,11 @@ func (c *Console) describeQueue(
 	if q.Mirror != nil && !req.Operator {
 		q.Mirror = new(*q.Mirror)
 		q.Mirror.Problem = forTenant(q.Mirror.Problem)
+		if q.Mirror.LastError != nil {
+			last := *q.Mirror.LastError
+			last.Problem = *forTenant(&last.Problem)
+			q.Mirror.LastError = &last
+		}
 	}
 	slowest := ""
 	err = c.opts.Broker.State().Read(func(rd *state.Reader) error {

@@ -1,10 +1,8 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -142,10 +140,9 @@ func (c *Console) Window(ctx context.Context, req api.ConsoleRequest) (any, erro
 		if manifest == nil {
 			return out, err
 		}
-		var indented bytes.Buffer
-		_ = json.Indent(&indented, text, "", "  ") // the text is known to be valid JSON
-		out.Manifest = strings.ToValidUTF8(string(indented.Next(maxManifestShown)), "")
-		out.ManifestTruncated = indented.Len() > 0
+		// The browser indents the text. Here, 4 MiB of nested lists could grow to gigabytes.
+		out.Manifest = strings.ToValidUTF8(string(text[:min(len(text), maxManifestShown)]), "")
+		out.ManifestTruncated = len(text) > maxManifestShown
 		// A window without records only lists lost records. Its queue may have been deleted.
 		if manifest.Records == 0 {
 			return out, nil

@@ -155,6 +155,11 @@ func testConsoleOfTenant(t *testing.T, format string) {
 	// log.
 	await("window?queue=orders", map[string]string{"jsonl": "outside of its", "parquet": "classified-payload"}[format])
 
+	// An unknown field is shown as it is. Indenting this one would take 50 MB.
+	nested := `"new":` + strings.Repeat("[", 5000) + strings.Repeat("]", 5000)
+	store.Put(manifestKey, []byte(strings.Replace(string(manifest), `"key":`, nested+`,"key":`, 1)))
+	await("window?queue=orders", strings.Repeat("]", 5000))
+
 	// A window that lists only lost records can be shown even after its queue is deleted.
 	losses := upload.Manifest{
 		Tenant: tenant, Queue: "orders", K: 1, End: 1, Format: format, Layout: "merged",

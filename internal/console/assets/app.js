@@ -87,7 +87,8 @@ function Login({ error, onToken }) {
 function Session({ theme, toggleTheme, onToken }) {
   const { page, params } = useRoute();
   const result = useView("overview", { tenant: params.tenant });
-  const { data, error } = result;
+  const { error } = result;
+  const data = result.stale ? undefined : result.data; // never the overview of the previous tenant
   const denied = error?.status === 401 || error?.status === 403;
   const Page = findPage({ page, params });
   const identity = JSON.stringify([page, params.tenant, params.queue, params.group, params.k]);

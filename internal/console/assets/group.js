@@ -66,17 +66,20 @@ const seekEffect = ({ skipped, repeated }) =>
 function Seek({ queue, group, onDone }) {
   const [plan, setPlan] = useState();
   const [error, setError] = useState();
+  const [busy, setBusy] = useState(false); // a second dry run could replace the plan in the dialog
   async function dryRun(event) {
     event.preventDefault();
     const { to, partition } = Object.fromEntries(new FormData(event.target));
     const path = ["consumer-groups", group, "queues", queue, ...(partition ? ["partitions", partition] : []), "seek"];
     const body = to.trim().toLowerCase() === "end" ? { toEnd: true } : { timestamp: format.parseTime(to) };
     setError(null);
+    setBusy(true);
     try {
       setPlan({ path, body, partition, effect: await post(path, { ...body, dryRun: true }) });
     } catch (failure) {
       setError(failure);
     }
+    setBusy(false);
   }
   return html`
     <${Card} id="seek" title="Seek">
@@ -84,7 +87,7 @@ function Seek({ queue, group, onDone }) {
       <form class="fields" onSubmit=${dryRun}>
         <${Field} name="to" label="To (UTC)" placeholder=${format.TIME_EXAMPLE} required />
         <${Field} name="partition" label="Partition" placeholder="All" />
-        <button>Seek…</button>
+        <button disabled=${busy}>Seek…</button>
       </form>
       ${error && html`<div class="body"><${Alert} error=${error} /></div>`}
     <//>

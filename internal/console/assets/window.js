@@ -1,6 +1,7 @@
 import { link, useView } from "./api.js";
 import { Card, Code, Empty, Heading, Name, Pending, Tiles, html } from "./components.js";
 import * as format from "./format.js";
+import { indent } from "./payload.js";
 import { RecordTable } from "./records.js";
 
 export function WindowPage({ params: { queue = "", k } }) {
@@ -41,7 +42,7 @@ export function WindowPage({ params: { queue = "", k } }) {
     <${Card} id="manifest" title="Manifest">
       <div class="body">
         <p class="muted">${data.manifestUrl}${data.manifestTruncated && " (only the beginning is shown)"}</p>
-        <${Code} text=${data.manifest} />
+        <${Code} text=${indent(data.manifest)} />
       </div>
     <//>
   `;
