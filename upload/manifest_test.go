@@ -98,7 +98,7 @@ func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
 
 func TestMalformedManifestIsRejected(t *testing.T) {
 	good := string(goldenManifest().Append(nil))
-	with := func(old, new string) string { return strings.Replace(good, old, new, 1) }
+	with := func(from, to string) string { return strings.Replace(good, from, to, 1) }
 	bad := map[string]string{
 		"an array":              "[" + good + "]",
 		"text after the end":    good + "{}",

@@ -46,7 +46,7 @@ type MessageInfo struct {
 
 	QueuePath   Text         `json:"queuePath"`             // queue/partition
 	QueueConfig QueueOptions `json:"queueConfig,omitempty"` // only in the lookup of a single message
-	TxnHash     string       `json:"txnHash"`               // the first 16 bytes of the SHA-256 of transactionId, in hex
+	TxnHash     string       `json:"txnHash"`               // 16 bytes of the SHA-256 of transactionId, in hex
 	Segment     *AppendPlace `json:"segment"`               // null for a dead letter
 }
 

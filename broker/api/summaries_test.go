@@ -62,7 +62,9 @@ func TestPartitionsAreRankedByPendingMessages(t *testing.T) {
 		f.expect(t, 201, "POST", "/api/v1/push",
 			`{"items":[`+repeatJSON(pending, fmt.Sprintf(`{"queue":"q%d","partition":"%d","payload":1}`, i/5, i))+`]}`)
 	}
-	for query, want := range map[string]string{"limit=1": "6", "limit=3": "691", "": "6917302458", "queue=q0": "13024"} {
+	for query, want := range map[string]string{
+		"limit=1": "6", "limit=3": "691", "": "6917302458", "queue=q0": "13024",
+	} {
 		var got string
 		text := f.expect(t, 200, "GET", "/api/v1/resources/partitions?"+query, "")
 		for _, p := range decodeAs[PartitionListResponse](t, text).Partitions {

@@ -8,7 +8,7 @@ import (
 	"queen/stages/record"
 )
 
-// FromNow, as the start of a group or the target of a seek, means the timestamp of the command.
+// FromNow stands for the timestamp of the command, as the start of a group or the target of a seek.
 const FromNow = record.Micros(-1)
 
 // Subscription holds the settings that are fixed when a group first pops from a queue.

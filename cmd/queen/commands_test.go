@@ -258,7 +258,8 @@ func TestQueueGroupAndCluster(t *testing.T) {
 	sh.expect(exitFailed, "queue configure typo leaseTime=1", "does not exist")
 	sh.expect(exitUsage, "queue configure a/b leasetime=1", `unknown option "leasetime"`)
 	sh.expect(exitUsage, "queue configure a/b retentionSeconds=-5", "0 or more")
-	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9", "warning: retentionSeconds=60 has no effect")
+	sh.expect(exitOK, "queue configure a/b retentionEnabled= retryLimit=9",
+		"warning: retentionSeconds=60 has no effect")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
 	sh.expect(exitOK, "queue describe a/b", "Disk: ")

@@ -219,7 +219,8 @@ func (f *groupFlags) describeSeek(resp api.SeekResponse) string {
 }
 
 func (f *groupFlags) delete(ctx context.Context, cmd *cobra.Command, c *client.Client, args []string) error {
-	if err := confirm(ctx, cmd, fmt.Sprintf("delete group %q and its positions in %s", args[0], f.scope())); err != nil {
+	change := fmt.Sprintf("delete group %q and its positions in %s", args[0], f.scope())
+	if err := confirm(ctx, cmd, change); err != nil {
 		return err
 	}
 	var resp api.DeleteGroupResponse

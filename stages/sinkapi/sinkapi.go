@@ -20,7 +20,7 @@ type Intent struct {
 	K     uint64         `json:"k"`
 	Start record.Micros  `json:"tStart"` // as shown in keys and manifest (Window.KeyStart)
 	End   record.Micros  `json:"tEnd"`
-	From  *record.Micros `json:"from,omitempty"` // end of the previous window, or the queue's start; nil = the beginning
+	From  *record.Micros `json:"from,omitempty"` // the last window's end, or the queue's start; nil = the beginning
 	// At is the wall-clock time of the intent, formatted like Micros.ISO. It becomes the manifest's
 	// committedAt.
 	At          string `json:"at"`

@@ -14,7 +14,7 @@ import (
 // TableNamespace is the Iceberg namespace of all tables of a tenant.
 const TableNamespace = "queen"
 
-// TableKeyPrefix, followed by the name of a table, is the KV key of the Table entry. The key has no
+// TableKeyPrefix and the name of a table together form the KV key of a Table entry. The key has no
 // sink name, because the table's location in the bucket does not depend on the sink's name.
 const TableKeyPrefix = "iceberg:"
 
