@@ -73,14 +73,15 @@ func parseOptions(args []string) (options, error) {
 		slices.Sorted(maps.Keys(scenarios)))
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := f.String("only", "table", "what to measure, comma-separated: "+strings.Join(names, ", "))
-	f.StringVar(&o.match, "match", "", "with -only abuse: a regular expression that selects cases by name")
+	f.StringVar(&o.match, "match", "", `a regular expression that selects cases of the "abuse" benchmark by name`)
 	f.StringVar(&o.queen, "queen", "bin/queen", "the binary to measure")
 	f.StringVar(&o.baseline, "baseline", "", "an older binary to measure side by side")
 	f.IntVar(&o.SizeMB, "mb", 1000, "the payload of a backfill, in MB")
 	f.IntVar(&o.MemoryMB, "memory-mb", 512, "QUEEN_S3_MEMORY_MB")
 	f.IntVar(&o.PushRate, "rate", 20_000, "records per second while push latency is measured")
 	f.IntVar(&o.runs, "runs", 3, "how often to repeat each backfill, if -time allows")
-	f.DurationVar(&o.time, "time", 5*time.Minute, "start no repetition that would end later than this")
+	f.DurationVar(&o.time, "time", 5*time.Minute,
+		"time budget: skip the remaining -runs if they would exceed it (the first run always completes)")
 	// Collect the arguments of -set here and check them later. Package flag prints any value that
 	// it rejects, and the value may be a secret.
 	var pairs []string

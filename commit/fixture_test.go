@@ -28,7 +28,7 @@ type fixture struct {
 	out      strings.Builder
 	safe     record.Micros
 	since    time.Time // when the log clock was started; zero = frozen
-	applyLag int       // number of listings that find the intent not applied yet
+	applyLag int       // how many more listings fail with ErrNoIntent, as on a node that is behind
 	bucket   map[string]bool
 	procs    map[string]*process
 	faults   []fault
@@ -38,8 +38,9 @@ type fixture struct {
 }
 
 type fault struct {
-	// entry says which batch gets the fault: the batch that writes "start", "intent" or
-	// "committed", a batch that writes only the "lease", or a "read".
+	// entry selects the KV batch that gets the fault. "start", "intent" and "committed" select a
+	// batch that writes that entry. "lease" selects a batch that writes only the lease. "read"
+	// selects a batch that writes nothing.
 	entry string
 	kind  committest.Fault
 }
@@ -156,7 +157,7 @@ func (p *process) runWindow(t *testing.T, d *datadriven.TestData) (err error) {
 		ctx, cancel = context.WithTimeout(ctx, limit)
 		defer cancel()
 	}
-	if d.HasArg("stop") { // the pipeline run ends while the pointer batch is in flight
+	if d.HasArg("stop") { // cancel ctx while the commit pointer is being written
 		p.fixture.onBatch = func(entry string) {
 			if entry == "committed" {
 				cancel()

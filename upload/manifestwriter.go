@@ -22,11 +22,12 @@ func (w *manifestWriter) addObject(ctx context.Context, o Object) error {
 	return w.flush(ctx)
 }
 
-// finish writes what comes after the objects and sends the rest. When it returns nil, the store has
-// the manifest.
+// finish appends the totals, the ranges of lost records and the closing fields, and completes the
+// upload. When it returns nil, the store has the manifest.
 func (w *manifestWriter) finish(ctx context.Context, m *Manifest) error {
 	w.buf = m.appendTotals(w.buf)
-	for i, l := range m.Lost { // there may be one range per partition
+	// Every partition may have a lost range, so flush after each range to keep buf small.
+	for i, l := range m.Lost {
 		w.buf = l.append(w.buf, i == 0)
 		if err := w.flush(ctx); err != nil {
 			return err

@@ -113,8 +113,9 @@ func TestTenantsAndClusters(t *testing.T) {
 	f.control("GET", "clusters/globex/usage", "").expect("200", `"queues":0`)
 }
 
-// The test checks each documented error of the control plane's S3 settings. Where possible, a
-// request would also fail a later check, which tests the order of the checks.
+// The test checks each documented error of the control plane's S3 settings. It also checks which
+// error wins if a request has two faults. For example, an invalid body for an unknown cluster gets
+// 400, not 404.
 func TestS3ResponseTable(t *testing.T) {
 	dir := t.TempDir()
 	f := openProxy(t, dir, "QUEEN_ENCRYPTION_KEY=")

@@ -14,8 +14,8 @@ import (
 )
 
 // This file implements sinkapi.Tables, which serves the Iceberg catalog. Any node that runs the
-// tenant's sink can answer, even if another node owns the queue. The answers leave out tables that
-// are in another bucket or under another prefix than the sink now uses.
+// tenant's sink can answer, even if another node owns the queue. If the sink's bucket or prefix has
+// changed, the catalog hides the tables in the old location.
 
 var _ sinkapi.Tables = (*Manager)(nil)
 

@@ -23,9 +23,9 @@ func crashEnv(s3 string) harness.Env {
 		"QUEEN_S3_DISCOVERY_INTERVAL_MS", "50", "QUEEN_S3_LEASE_TTL_MS", "2000")
 }
 
-// TestCrashPoints checks that a crash never changes the lake. Copies of one data directory are
-// mirrored for each layout: once without a crash, and once for each crash point, with a restart.
-// Every run must leave the same objects under the same keys.
+// TestCrashPoints checks that a crash never changes the lake. Each run mirrors a fresh copy of the
+// same data directory. For each layout, one run has no crash. The other runs crash at a crash
+// point, restart and finish. All runs of a layout must leave the same objects under the same keys.
 func TestCrashPoints(t *testing.T) {
 	if testing.Short() {
 		t.Parallel() // to run alongside TestCluster
@@ -39,7 +39,8 @@ func TestCrashPoints(t *testing.T) {
 	}
 	for layout, want := range wants {
 		if want.puts == 0 {
-			t.Fatalf("the proxy saw no upload of window 1 in the clean run of %s: the test would see nothing", layout)
+			t.Fatalf("layout %s: the proxy counted no upload of window 1 in the run without a crash, "+
+				"so the test cannot detect a repeated upload", layout)
 		}
 		if n := len(want.data); n < map[string]int{"merged": 2, "per-partition": 6}[layout] {
 			t.Fatalf("clean run of %s made %d objects; the test needs two windows or more", layout, n)
@@ -123,8 +124,9 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	proxy := harness.StartProxy(t, g.URL)
 	env := crashEnv(proxy.URL).With(more...)
 	if point == "" {
-		// Use the default lease TTL, which is longer. Without a crash there is no old lease to wait
-		// for, and a sink that lost a short lease would upload the window again.
+		// Use the default lease TTL, which is longer. A short lease can expire during an upload,
+		// and the sink would then upload the window again. Only the runs with a crash need a short
+		// TTL, because they wait for the crashed process's lease to expire.
 		env = env.With("QUEEN_S3_LEASE_TTL_MS", "")
 	} else {
 		b := harness.LaunchBroker(t, dir, env.With("QUEEN_S3_CRASH_AT", point))
@@ -136,7 +138,9 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 	b := harness.StartBroker(t, dir, env)
 	b.WaitWindows(t, "orders", 2, 60*time.Second)
 	harness.MustBeClean(t, g.Lake("lake"), b.URL)
-	r := readLake(t, g.Lake("lake")) // read before the stop, which commits a window that ends now
+	// Read the lake before stopping the broker. Stopping commits one more window, which ends at the
+	// current time and so differs between runs.
+	r := readLake(t, g.Lake("lake"))
 	r.puts = proxy.Uploads("/w-0000000001-") - before
 	b.Signal(syscall.SIGTERM)
 	if code, err := b.Wait(time.Minute); err != nil || code != 0 {
@@ -148,7 +152,8 @@ func mirror(t *testing.T, origin, work, point string, more []string) result {
 
 var committedAt = regexp.MustCompile(`,"committedAt":"[^"]*"`)
 
-// openWindow matches the keys of window 3, which is open unless an hour has ended meanwhile.
+// openWindow matches the keys of window 3, which readLake ignores. That window is normally still
+// open, but it reaches the lake if the clock passes a full hour during the test.
 var openWindow = regexp.MustCompile(`/w-0000000003-|/windows/0*3\.json$`)
 
 func readLake(t *testing.T, lake string) result {

@@ -36,7 +36,8 @@ func TestVersionsAgree(t *testing.T) {
 	for other, prefixes := range map[string][]string{
 		"cmd/demo/go.mod": {"github.com/klauspost/compress", "github.com/hashicorp/raft", "github.com/aws/",
 			"github.com/cockroachdb/pebble"},
-		// The test module links no broker, and its gateway uses its own version of the AWS SDK.
+		// Only the compression library must match here. The test module does not import the broker,
+		// and its S3 server (test/gateway) may use a different version of the AWS SDK.
 		"test/go.mod": {"github.com/klauspost/compress"},
 	} {
 		versions := moduleVersions(t, other)
