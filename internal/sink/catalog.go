@@ -105,8 +105,9 @@ func (s *Sink) LoadTable(ctx context.Context, name string) (sinkapi.Table, []byt
 	key := s.output.table(table.Queue).MetadataKey(table.Published.Version)
 	metadata, found, err := s.output.client.Get(ctx, key, iceberg.MaxMetadataBytes)
 	if err == nil && !found {
-		err = fmt.Errorf("%s is not in the bucket; the queue's owner builds the table again "+
-			"with its next window; after a restore, run `queen lake resume` first", key)
+		err = fmt.Errorf("the table's metadata file %s is not in the bucket; "+
+			"the sink rebuilds the table when it commits the queue's next window; "+
+			"if you restored the broker from a backup, run `queen lake resume` so that the sink continues", key)
 	}
 	if err == nil {
 		err = s.output.table(table.Queue).CheckMetadata(metadata, table.Published.Version)
