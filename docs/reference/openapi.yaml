@@ -3826,9 +3826,7 @@ components:
         task: {type: string}
         traceId: {type: [string, "null"]}
         transactionId: {type: string}
-        txnHash:
-          description: the first 16 bytes of the SHA-256 of transactionId, in hex
-          type: string
+        txnHash: {description: '16 bytes of the SHA-256 of transactionId, in hex', type: string}
     api.MessageStats:
       description: MessageStats is MessageCounts plus the field "failed", which only the details of a queue have.
       type: object
@@ -4293,7 +4291,7 @@ components:
         timerKey: {type: string}
         txn: {description: the transaction ID of the timer's message, type: [string, "null"]}
     console.Backfill:
-      description: Backfill is the progress of a sink that is behind. Sizes are those in the broker's log.
+      description: Backfill is the progress of a sink that is behind. Sizes are measured in the broker's log, not in the lake.
       type: object
       required: [totalBytes, remainingBytes, bytesPerSecond, etaSeconds]
       properties:
@@ -4341,13 +4339,13 @@ components:
         - queue_option
         - future_start
     console.FetchConcurrency:
-      description: FetchConcurrency is the fetch concurrency on the node that responded, or on another node if that node does not run the sink. All values are 0 if the sink has not started.
+      description: FetchConcurrency is how many workers of a sink may read the log at once. The values come from the node that responded. If that node does not run the sink, they come from another node. All values are 0 if the sink has not started.
       type: object
       required: [effective, underPushes]
       properties:
         effective: {description: as limited by the node's cores and memory, type: integer}
         override: {description: what an administrator has set for the cluster, type: integer}
-        underPushes: {description: what remains of Effective while pushes arrive, type: integer}
+        underPushes: {description: the lower value that applies while pushes arrive, type: integer}
     console.Group:
       description: Group is a consumer group of a queue.
       type: object
@@ -4400,7 +4398,7 @@ components:
       properties:
         consumed: {$ref: '#/components/schemas/console.Series'}
         lag:
-          description: in seconds; one for each node that has been an owner
+          description: lake lag in seconds; one series per node that has been an owner
           type: array
           items: {$ref: '#/components/schemas/console.Series'}
         pushed: {$ref: '#/components/schemas/console.Series'}
@@ -4428,18 +4426,20 @@ components:
         completeThrough: {type: string}
         iceberg:
           $ref: '#/components/schemas/status.TableReport'
-          description: if the owner publishes a table
+          description: set if the owner publishes a table
         k:
           description: the last committed window, if the owner responded
           type: integer
           minimum: 0
         lagSeconds:
-          description: LagSeconds is how far CompleteThrough is behind the broker.
+          description: LagSeconds is the time by which the lake trails the log.
           type: [number, "null"]
         lastError:
           description: stays after the queue has recovered
           anyOf: [{$ref: '#/components/schemas/console.LastError'}, {type: "null"}]
-        owner: {description: 'the instance that holds the lease, if any', type: string}
+        owner:
+          description: the instance that holds the queue's sink lease, if any
+          type: string
         ownerNode: {description: 'the owner''s node, or 0 if that node did not respond', type: integer}
         payloadMBPerSecond:
           description: PayloadMBPerSecond is how fast the owner commits payload to the lake, in 10^6 bytes before compression.
@@ -4447,10 +4447,10 @@ components:
         problem:
           description: what is wrong now
           anyOf: [{$ref: '#/components/schemas/console.Problem'}, {type: "null"}]
-        recordsLost: {description: since the owner started, type: integer, format: int64}
+        recordsLost: {description: counted since the owner started, type: integer, format: int64}
         state: {$ref: '#/components/schemas/status.State'}
     console.Node:
-      description: Node is a member of the cluster. If it did not respond, Error is set and its state is unknown.
+      description: Node is a member of the cluster. If the node did not respond, Error is set and the node's state is unknown.
       type: object
       required:
         - id
@@ -4467,8 +4467,8 @@ components:
         - diskReserveBytes
         - diskGrowthBytesPerSecond
       properties:
-        address: {description: of its raft port; only for administrators, type: string}
-        applied: {description: index in the raft log, type: integer, minimum: 0}
+        address: {description: the raft address; shown only to administrators, type: string}
+        applied: {description: the last applied index of the raft log, type: integer, minimum: 0}
         diskFreeBytes:
           description: DiskFreeBytes and DiskUsedBytes describe the file system of the data directory. Both are 0 if they are unknown.
           type: integer
@@ -4484,7 +4484,7 @@ components:
           format: int64
         diskUsedBytes: {type: integer, format: int64}
         error: {type: string}
-        failure: {description: its fatal error, type: string}
+        failure: {description: the node's fatal error, type: string}
         id: {type: integer}
         ownedQueues: {description: 'queues that the node mirrors, of all tenants', type: integer}
         role:
@@ -4505,21 +4505,21 @@ components:
       required: [version, tenant, operator, problems, nodes, sinks, totals]
       properties:
         nodes:
-          description: by ID; empty unless the caller is an operator
+          description: sorted by ID; empty unless the caller is an operator
           type: array
           items: {$ref: '#/components/schemas/console.Node'}
         operator: {type: boolean}
         problems:
-          description: Problems has errors before warnings. It is empty if the cluster is healthy.
+          description: Problems lists errors before warnings. It is empty if the cluster is healthy.
           type: array
           items: {$ref: '#/components/schemas/console.Problem'}
         sinks:
-          description: by tenant
+          description: sorted by tenant
           type: array
           items: {$ref: '#/components/schemas/console.Sink'}
         tenant: {type: string}
         totals: {$ref: '#/components/schemas/console.Totals'}
-        version: {description: of the node that responded, type: string}
+        version: {description: the version of the node that responded, type: string}
     console.Problem:
       description: Problem is something that an operator should know or fix.
       type: object
@@ -4530,13 +4530,13 @@ components:
         detail: {description: 'what was observed, such as an error message', type: string}
         docs: {description: a page of the documentation, type: string}
         group: {description: the affected consumer group of the first queue, type: string}
-        label: {description: 'two words, for a table', type: string}
+        label: {description: a few words that fit in a table cell, type: string}
         nodes: {description: the affected nodes, type: array, items: {type: integer}}
         queueCount: {type: integer}
         queues: {description: the first 5 affected queues, type: array, items: {type: string}}
         severity: {$ref: '#/components/schemas/console.Severity'}
         tenant:
-          description: of the sink or queue; empty for a problem of the cluster
+          description: the affected tenant; empty for a problem of the cluster
           type: string
         title: {type: string}
     console.Queue:
@@ -4556,8 +4556,8 @@ components:
         - diskBytes
         - problems
       properties:
-        bytes: {description: of its log, type: integer, format: int64}
-        consumeRate: {description: of all groups together, type: number}
+        bytes: {description: the size of the queue's log, type: integer, format: int64}
+        consumeRate: {description: the sum over all groups, type: number}
         deadLetters: {type: integer, format: int64}
         diskBytes:
           description: DiskBytes is the size of the queue's log, indexes, transaction IDs, dead letters and timers on the node that responded.
@@ -4574,12 +4574,12 @@ components:
         name: {type: string}
         partitions: {type: integer}
         problems:
-          description: Problems has the problems of the queue's consumers. A problem of its sink is in Mirror.
+          description: Problems has the problems of the queue's consumers. A problem of the queue's sink is in Mirror.
           type: array
           items: {$ref: '#/components/schemas/console.Problem'}
         pushRate: {type: number}
         slowest:
-          description: the group that is furthest behind; null without groups
+          description: the group with the oldest backlog; null without groups
           anyOf: [{$ref: '#/components/schemas/console.Group'}, {type: "null"}]
     console.QueueDetail:
       description: QueueDetail is the body of GET queue.
@@ -4593,7 +4593,7 @@ components:
         options: {type: array, items: {$ref: '#/components/schemas/console.Option'}}
         queue: {$ref: '#/components/schemas/console.Queue'}
         skippedBefore:
-          description: SkippedBefore is the time at which the sink began, if its start was "latest". Records from before that time are not mirrored.
+          description: SkippedBefore is the time at which the sink began to mirror the queue. It is set only if the sink started at "latest". Records from before that time are not mirrored.
           type: string
         sql:
           description: a DuckDB script that queries the lake; empty if no sink mirrors the queue
@@ -4625,7 +4625,7 @@ components:
       type: string
       enum: [error, warning]
     console.Sink:
-      description: Sink is the sink of one tenant, over all nodes.
+      description: Sink describes the sink of one tenant. It combines the reports of all nodes.
       type: object
       required:
         - tenant
@@ -4643,7 +4643,7 @@ components:
         - fetchConcurrency
       properties:
         backfill:
-          description: of all queues that are behind
+          description: the sum over all queues that are behind
           anyOf: [{$ref: '#/components/schemas/console.Backfill'}, {type: "null"}]
         bucket: {type: string}
         cluster: {description: the tenant's name in the control plane, type: string}
@@ -4651,7 +4651,7 @@ components:
         endpoint: {type: string}
         fetchConcurrency: {$ref: '#/components/schemas/console.FetchConcurrency'}
         format: {type: string}
-        lagSeconds: {description: of the queue that is furthest behind, type: [number, "null"]}
+        lagSeconds: {description: the largest lake lag of any queue, type: [number, "null"]}
         layout: {type: string}
         name: {type: string}
         payloadMBPerSecond:
@@ -4659,7 +4659,9 @@ components:
           type: number
         prefix: {type: string}
         queues: {type: integer}
-        severity: {$ref: '#/components/schemas/console.Severity', description: of its worst problem}
+        severity:
+          $ref: '#/components/schemas/console.Severity'
+          description: the severity of the sink's worst problem
         tenant: {type: string}
     console.Totals:
       description: Totals sums up the queues of one tenant.
@@ -4694,7 +4696,7 @@ components:
       properties:
         fromLog: {description: 'Records come from the log, not the bucket', type: boolean}
         last: {type: integer, minimum: 0}
-        manifest: {description: 'its text, indented', type: string}
+        manifest: {description: 'the manifest''s text, up to 64 KiB', type: string}
         manifestTruncated: {type: boolean}
         manifestUrl: {type: string}
         records:
