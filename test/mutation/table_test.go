@@ -255,7 +255,8 @@ var table = []mutation{
 	},
 	{
 		invariant: pointer, description: "any manifest under the key counts as a finished upload of this intent",
-		file: "upload/find.go", from: "if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {", to: "if m == nil {",
+		file: "upload/find.go", from: "if m == nil || m.hasExtraText || !m.matchesIntent(id, in) {",
+		to:  "if m == nil {",
 		pkg: "internal/sink", test: "TestForeignManifestIsNotTaken", wantMessage: "its manifest says sha256",
 	},
 	{
