@@ -91,7 +91,7 @@ func TestUnknownManifestFieldsAreIgnored(t *testing.T) {
 		}
 	}
 	long := `{"long":[` + strings.Repeat(`"partition",`, maxValueBytes/4) + `0],` + good[1:]
-	if _, err := ParseManifest([]byte(long)); err != nil {
+	if _, err := newManifestParser(strings.NewReader(long)).manifest(func(Object) {}, func(LostRange) {}); err != nil {
 		t.Error(err)
 	}
 }
@@ -109,7 +109,6 @@ func TestMalformedManifestIsRejected(t *testing.T) {
 		"an empty lost range":   with(`"lost":[]`, `"lost":[{}]`),
 		"an object without key": with(`"key"`, `"name"`),
 		"only one timestamp":    with(`"maxTs"`, `"other"`),
-		"an endless string":     with("orders", strings.Repeat("x", 2*maxValueBytes)),
 		"endless nesting":       with(`"k":1`, `"k":1,"x":`+strings.Repeat("[", 40)+strings.Repeat("]", 40)),
 	}
 	for n := range len(good) {

@@ -16,8 +16,8 @@ import (
 // These limits bound the memory for reading a manifest, which may come from a tenant's bucket.
 const (
 	// maxValueBytes limits one object, one lost range, or any other string or number. The longest
-	// value that Queen writes is an object with a key and a partition name of 1,024 bytes each. An
-	// escaped byte takes six.
+	// value that Queen writes is an object with a key of 1,024 bytes and a partition name of 411.
+	// An escaped byte takes six.
 	maxValueBytes = 16 << 10
 	// maxDepth limits the nesting of a field that the parser does not know.
 	maxDepth = 32
@@ -28,7 +28,9 @@ const (
 func ParseManifest(text []byte) (*Manifest, error) {
 	var objects []Object
 	lost := []LostRange{}
-	m, err := newManifestParser(bytes.NewReader(text)).manifest(
+	p := newManifestParser(bytes.NewReader(text))
+	p.maxValue = int64(len(text)) + 1 // the text is in memory already
+	m, err := p.manifest(
 		func(o Object) { objects = append(objects, o) },
 		func(l LostRange) { lost = append(lost, l) })
 	if err != nil {
@@ -41,12 +43,13 @@ func ParseManifest(text []byte) (*Manifest, error) {
 
 // manifestParser reads a manifest one value at a time, because a manifest can be of any length.
 type manifestParser struct {
-	decoder *json.Decoder
-	input   io.LimitedReader // its limit is renewed before each value
+	decoder  *json.Decoder
+	input    io.LimitedReader // its limit is set to maxValue before each value
+	maxValue int64
 }
 
 func newManifestParser(r io.Reader) *manifestParser {
-	p := &manifestParser{input: io.LimitedReader{R: bufio.NewReaderSize(r, 32<<10)}}
+	p := &manifestParser{input: io.LimitedReader{R: bufio.NewReaderSize(r, 32<<10)}, maxValue: maxValueBytes}
 	p.decoder = json.NewDecoder(&p.input)
 	p.decoder.UseNumber() // an unknown field may have a number that fits no float64
 	return p
@@ -204,17 +207,17 @@ func (p *manifestParser) expect(delimiter json.Delim) error {
 // more reports whether the current array or object has another element. It also returns false after
 // a read error, so the caller must go on to expect the closing bracket.
 func (p *manifestParser) more() bool {
-	p.input.N = maxValueBytes
+	p.input.N = p.maxValue
 	return p.decoder.More()
 }
 
 func (p *manifestParser) token() (json.Token, error) {
-	p.input.N = maxValueBytes
+	p.input.N = p.maxValue
 	return p.decoder.Token()
 }
 
 func (p *manifestParser) decode(v any) error {
-	p.input.N = maxValueBytes
+	p.input.N = p.maxValue
 	return p.decoder.Decode(v)
 }
 
