@@ -196,6 +196,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 		"/api/v1/kv/n/k":             `{"value":"OWNER","forever":true}`,
 		"/api/v1/configure":          `{"queue":"q","namespace":"OWNER"}`,
 	}
+	changesOverTime := regexp.MustCompile(`"timeRange":{[^}]*}|"(lagSeconds|diskBytes)":\d+`)
 	// call sends a request to each tenant route with one of the given access levels, and returns
 	// the responses.
 	call := func(id identity, owner string, deletes bool, levels ...api.Access) (responses string) {
@@ -217,7 +218,7 @@ func checkIsolation(t *testing.T, attacker identity, victims map[string]identity
 			if _, rest, ok := strings.Cut(text, "safeTimeDegraded"); ok {
 				text = rest // drop the part with safeTime, which changes between calls
 			}
-			responses += text + "\n"
+			responses += changesOverTime.ReplaceAllString(text, "") + "\n"
 		}
 		return responses
 	}
