@@ -834,6 +834,7 @@ paths:
                   total: {type: integer, format: int64}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
                   truncated: {type: boolean, description: 'The search gave up before the page was full: narrow it.'}
+                  mode: {$ref: '#/components/schemas/api.ConsumerMode'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
 
@@ -3396,6 +3397,16 @@ components:
           description: Warnings describe the options that are unknown, or do not do what they say.
           type: array
           items: {type: string}
+    api.ConsumerMode:
+      description: ConsumerMode says how the queues of a list of messages are consumed.
+      type: object
+      required: [hasQueueMode, busGroupsCount, type]
+      properties:
+        busGroupsCount: {description: named groups; a group counts once for each queue, type: integer}
+        hasQueueMode: {description: some consumer pops without naming a group, type: boolean}
+        type:
+          description: Type is "queue" if consumers pop only without a group, "bus" if they pop only in named groups, "hybrid" if they do both, and otherwise "none".
+          type: string
     api.Counter:
       description: Counter is a total since startup and its average per second.
       type: object
