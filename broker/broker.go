@@ -283,7 +283,7 @@ func (b *Broker) Close() error {
 // (raftnode.Node.Propose). A command that stores data fails with a raftnode.DiskFullError while any
 // live member has less free space than its Options.DiskReserve.
 func (b *Broker) Propose(ctx context.Context, kind command.Kind, body []byte) (any, error) {
-	b.awaitClusterVersion(ctx, kind.ClusterVersion())
+	b.awaitClusterVersion(ctx, command.ClusterVersionOf(kind, body))
 	release, err := b.admit(ctx, kind, body)
 	if err != nil {
 		return nil, err
@@ -337,7 +337,7 @@ func (b *Broker) admit(ctx context.Context, kind command.Kind, body []byte) (rel
 	if b.failure.Load() != nil {
 		return nil, raftnode.ErrNoLeader
 	}
-	if err := b.checkClusterVersion(kind); err != nil {
+	if err := b.checkClusterVersion(kind, body); err != nil {
 		return nil, err
 	}
 	use, err := b.diskUseOf(kind, body)

@@ -56,9 +56,11 @@ func (b *Broker) awaitClusterVersion(ctx context.Context, version int) {
 	_ = b.awaitState(ctx, supported) // checkClusterVersion reports the failure
 }
 
-// checkClusterVersion rejects a kind of command that some member may not be able to apply.
-func (b *Broker) checkClusterVersion(kind command.Kind) error {
-	if need, have := kind.ClusterVersion(), b.state.ClusterVersion(); need > have {
+// checkClusterVersion rejects a command that some member may not be able to apply.
+func (b *Broker) checkClusterVersion(kind command.Kind, body []byte) error {
+	need := command.ClusterVersionOf(kind, body)
+	have := b.state.ClusterVersion()
+	if need > have {
 		return fmt.Errorf("%w (%v needs cluster version %d, the cluster has %d)",
 			raftnode.ErrUnknownCommand, kind, need, have)
 	}

@@ -279,7 +279,7 @@ func TestMalformedBodiesAreRejected(t *testing.T) {
 		"kv: getMany with a key":      {decodeKV, op(func(o *kv.Op) { o.Kind = kv.GetMany })},
 		"kv: left over":               {decodeKV, append(exampleKV().Append(nil), 0)},
 		"configure: option 0":         {decodeConfigure, configure(command.Option{Type: command.TypeInt})},
-		"configure: option 20":        {decodeConfigure, configure(command.Option{Number: 20, Type: command.TypeInt})},
+		"configure: option 26":        {decodeConfigure, configure(command.Option{Number: 26, Type: command.TypeInt})},
 		"configure: type":             {decodeConfigure, configure(command.Option{Number: 1, Type: command.TypeBool})},
 		"configure: mode":             {decodeConfigure, command.Configure{Mode: 2}.Append(nil)},
 		"configure: left over":        {decodeConfigure, append(exampleConfigure().Append(nil), 0)},

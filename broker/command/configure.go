@@ -31,6 +31,15 @@ const (
 	OptEncryptionEnabled
 	OptRetentionSinkHold
 	OptRetentionSinkHoldMaxSeconds
+
+	// The following options need cluster version LifecycleVersion.
+
+	OptRetryDelayMax
+	OptDeliveryLimit
+	OptRetentionBytes
+	OptRemoveEmptyPartitions
+	OptGroupIdleSeconds
+	OptDeadLetterRetentionSeconds
 )
 
 // OptionType is the type of an option's value.
@@ -57,12 +66,13 @@ type Option struct {
 // number.
 func OptionTypeOf(number uint64) (t OptionType, ok bool) {
 	switch number {
-	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled:
+	case OptDeadLetterQueue, OptDLQAfterMaxRetries, OptRetentionEnabled, OptEncryptionEnabled,
+		OptRemoveEmptyPartitions:
 		return TypeBool, true
 	case OptRetentionSinkHold:
 		return TypeString, true
 	}
-	return TypeInt, number >= OptLeaseTime && number <= OptRetentionSinkHoldMaxSeconds
+	return TypeInt, number >= OptLeaseTime && number <= OptDeadLetterRetentionSeconds
 }
 
 // AppendOptions appends a list of options, sorted by number. If an option occurs several times, the

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // The cluster version says which commands every member can apply. A leader raises the version once
@@ -16,7 +17,7 @@ const (
 	// existed.
 	MinClusterVersion = 1
 	// MaxClusterVersion is the highest version that this build supports.
-	MaxClusterVersion = 6
+	MaxClusterVersion = 7
 
 	// RegistrationVersion added no command. From this version on, retention and deletes respect the
 	// registrations of sinks, and a sink may write a window that has no records and only lists lost
@@ -29,7 +30,23 @@ const (
 	// several commands: searching for the duplicates of a push, and copying a sink's list of lost
 	// records when the sink is renamed or resumed.
 	ContinuedWorkVersion = 6
+	// LifecycleVersion delays and limits the retries of a message, and lets partitions, groups and
+	// dead letters expire. It adds the queue options from OptRetryDelayMax on.
+	LifecycleVersion = 7
 )
+
+// ClusterVersionOf returns the cluster version that a command needs. That is the version of the
+// command's kind, unless the body uses something newer. A body that cannot be decoded is rejected
+// elsewhere.
+func ClusterVersionOf(kind Kind, body []byte) int {
+	if kind == KindConfigure {
+		c, _ := DecodeConfigure(body)
+		if slices.ContainsFunc(c.Options, func(o Option) bool { return o.Number >= OptRetryDelayMax }) {
+			return LifecycleVersion
+		}
+	}
+	return kind.ClusterVersion()
+}
 
 // ClusterVersion returns the cluster version that introduced the kind, or 0 if this build does not
 // know the kind.

@@ -83,7 +83,7 @@ func (q *Queue) Settle(tx Tx, group string, id record.PartitionID, acks []Ack) (
 	index, _ := q.source.PartitionIndex(id)
 	var c *cursor
 	if g := q.Group(group); g != nil {
-		c = g.cursors[int32(index)]
+		c = g.findCursor(index)
 	}
 	out := &Settlement{Results: make([]AckResult, len(acks))}
 	if c != nil {

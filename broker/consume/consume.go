@@ -262,7 +262,7 @@ func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
 	now := tx.Now()
 	for _, g := range q.groups {
 		var err error
-		switch c := g.cursors[int32(index)]; {
+		switch c := g.findCursor(index); {
 		case c != nil && c.next == base: // the group had caught up
 			next := c.cursorState
 			next.head = now

@@ -51,7 +51,7 @@ func (co *Coordinator) Wake(tx Tx, limit int) error {
 		from := max(g.wakeBelow-limit, 0)
 		limit -= g.wakeBelow - from
 		for index := from; index < g.wakeBelow; index++ {
-			c := g.cursors[int32(index)]
+			c := g.findCursor(index)
 			if c == nil || c.wakeAt == 0 || c.lease.deadline != 0 {
 				continue
 			}

@@ -120,10 +120,13 @@ func (g *Group) setReady(partition int, ready bool) {
 	g.ready.set(partition, ready)
 }
 
+// findCursor returns the cursor of a partition, or nil.
+func (g *Group) findCursor(partition int) *cursor { return g.cursors[int32(partition)] }
+
 // cursorAt returns the cursor of a partition. If there is no cursor yet, cursorAt creates an empty
 // one, which the caller must update.
 func (g *Group) cursorAt(partition int) *cursor {
-	c := g.cursors[int32(partition)]
+	c := g.findCursor(partition)
 	if c == nil {
 		c = &cursor{group: g, partition: int32(partition)}
 		g.cursors[c.partition] = c
@@ -329,7 +332,7 @@ func (p Progress) EarlierStall(since record.Micros) record.Micros {
 func (g *Group) Progress(partition int) Progress {
 	p := g.queue.source.PartitionAt(partition)
 	out := Progress{Next: p.Next}
-	c := g.cursors[int32(partition)]
+	c := g.findCursor(partition)
 	if c != nil {
 		out = Progress{
 			Next:      max(c.next, p.Start),

@@ -53,7 +53,7 @@ func (q *QueueConfig) checkOption(
 ) string {
 	const needsRetention = "has no effect: set retentionEnabled=true too"
 	switch {
-	case !spec.Implemented:
+	case spec.Ignored:
 		return "has no effect in this version: restore its default"
 	case o.Number == command.OptLeaseTime && o.Int <= 0:
 		return fmt.Sprintf("counts as %d: use 1 or more", defaultLeaseSeconds)

@@ -14,14 +14,14 @@ import (
 // OptionSpec describes one option of a queue. It is the only place that defines the option's name,
 // type, default and range.
 type OptionSpec struct {
-	Number      uint64 // as used in commands and entries
-	Name        string // as users write it
-	Alias       string // another accepted name, or ""
-	Type        command.OptionType
-	Default     command.Option
-	Min, Max    int64 // range of an integer
-	Clamp       bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
-	Implemented bool  // false means that this build stores the option but ignores it
+	Number   uint64 // as used in commands and entries
+	Name     string // as users write it
+	Alias    string // another accepted name, or ""
+	Type     command.OptionType
+	Default  command.Option
+	Min, Max int64 // range of an integer
+	Clamp    bool  // an integer out of range is set to the nearest limit; otherwise it is rejected
+	Ignored  bool  // the option is stored for the public clients, but has no effect
 }
 
 // OptionSpecs returns all options, sorted by number. The caller must not modify them.
@@ -59,15 +59,15 @@ func allSpecs() []OptionSpec {
 		{Number: command.OptRetentionSinkHold, Name: "retentionSinkHold", Type: command.TypeString,
 			Default: command.Option{Number: command.OptRetentionSinkHold, Type: command.TypeString}},
 		intOption(command.OptRetentionSinkHoldMaxSeconds, "retentionSinkHoldMaxSeconds", 604_800, 60, 31_536_000),
+		intOption(command.OptRetryDelayMax, "retryDelayMax", 0, 0, math.MaxInt64), // milliseconds
+		intOption(command.OptDeliveryLimit, "deliveryLimit", 0, 0, math.MaxInt32),
+		intOption(command.OptRetentionBytes, "retentionBytes", 0, 0, math.MaxInt64),
+		boolOption(command.OptRemoveEmptyPartitions, "removeEmptyPartitions", false),
+		intOption(command.OptGroupIdleSeconds, "groupIdleSeconds", 0, 0, math.MaxInt64),
+		intOption(command.OptDeadLetterRetentionSeconds, "deadLetterRetentionSeconds", 0, 0, math.MaxInt64),
 	}
-	for _, number := range []uint64{
-		command.OptRetentionEnabled, command.OptRetentionSeconds, command.OptMaxWaitTimeSeconds,
-		command.OptDedupWindowSeconds, command.OptCompletedRetentionSeconds,
-		command.OptLeaseTime, command.OptRetryLimit, command.OptDeadLetterQueue, command.OptDLQAfterMaxRetries,
-		command.OptDelayedProcessing, command.OptWindowBuffer,
-		command.OptEncryptionEnabled, command.OptRetentionSinkHold, command.OptRetentionSinkHoldMaxSeconds,
-	} {
-		all[number-1].Implemented = true
+	for _, number := range []uint64{command.OptPriority, command.OptMaxSize, command.OptTTL, command.OptMinPopWaitTime} {
+		all[number-1].Ignored = true
 	}
 	return all
 }

@@ -194,7 +194,7 @@ func optionTypes() map[string]command.OptionType {
 func optionNames() []string {
 	types := optionTypes()
 	for _, spec := range state.OptionSpecs() {
-		if !spec.Implemented {
+		if spec.Ignored {
 			delete(types, spec.Name)
 		}
 	}

@@ -3116,21 +3116,27 @@ components:
       required:
         - completedRetentionSeconds
         - deadLetterQueue
+        - deadLetterRetentionSeconds
         - dedupWindowSeconds
         - delayedProcessing
+        - deliveryLimit
         - dlqAfterMaxRetries
         - encryptionEnabled
+        - groupIdleSeconds
         - leaseTime
         - maxSize
         - maxWaitTimeSeconds
         - minPopWaitTime
         - namespace
         - priority
+        - removeEmptyPartitions
+        - retentionBytes
         - retentionEnabled
         - retentionSeconds
         - retentionSinkHold
         - retentionSinkHoldMaxSeconds
         - retryDelay
+        - retryDelayMax
         - retryLimit
         - task
         - ttl
@@ -3138,10 +3144,13 @@ components:
       properties:
         completedRetentionSeconds: {type: integer, format: int64, default: 0}
         deadLetterQueue: {type: boolean, default: true}
+        deadLetterRetentionSeconds: {type: integer, format: int64, minimum: 0, default: 0}
         dedupWindowSeconds: {type: integer, format: int64, minimum: 0, default: 3600}
         delayedProcessing: {type: integer, format: int64, default: 0}
+        deliveryLimit: {type: integer, format: int64, minimum: 0, maximum: 2147483647, default: 0}
         dlqAfterMaxRetries: {type: boolean, default: true}
         encryptionEnabled: {type: boolean, default: false}
+        groupIdleSeconds: {type: integer, format: int64, minimum: 0, default: 0}
         leaseTime: {type: integer, format: int64, default: 300}
         maxSize:
           description: Stored, but has no effect.
@@ -3162,15 +3171,14 @@ components:
           type: integer
           format: int64
           default: 0
+        removeEmptyPartitions: {type: boolean, default: false}
+        retentionBytes: {type: integer, format: int64, minimum: 0, default: 0}
         retentionEnabled: {type: boolean, default: false}
         retentionSeconds: {type: integer, format: int64, default: 0}
         retentionSinkHold: {type: string, default: ""}
         retentionSinkHoldMaxSeconds: {type: integer, format: int64, minimum: 60, maximum: 31536000, default: 604800}
-        retryDelay:
-          description: Stored, but has no effect.
-          type: integer
-          format: int64
-          default: 1000
+        retryDelay: {type: integer, format: int64, default: 1000}
+        retryDelayMax: {type: integer, format: int64, minimum: 0, default: 0}
         retryLimit: {type: integer, format: int64, default: 3}
         task: {type: string}
         ttl:
@@ -3185,10 +3193,18 @@ components:
       properties:
         completedRetentionSeconds: {type: [integer, "null"], format: int64, default: 0}
         deadLetterQueue: {type: [boolean, "null"], default: true}
+        deadLetterRetentionSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         dedupWindowSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 3600}
         delayedProcessing: {type: [integer, "null"], format: int64, default: 0}
+        deliveryLimit:
+          type: [integer, "null"]
+          format: int64
+          minimum: 0
+          maximum: 2147483647
+          default: 0
         dlqAfterMaxRetries: {type: [boolean, "null"], default: true}
         encryptionEnabled: {type: [boolean, "null"], default: false}
+        groupIdleSeconds: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         leaseTime: {type: [integer, "null"], format: int64, default: 300}
         maxSize:
           description: Stored, but has no effect.
@@ -3209,6 +3225,8 @@ components:
           type: [integer, "null"]
           format: int64
           default: 0
+        removeEmptyPartitions: {type: [boolean, "null"], default: false}
+        retentionBytes: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         retentionEnabled: {type: [boolean, "null"], default: false}
         retentionSeconds: {type: [integer, "null"], format: int64, default: 0}
         retentionSinkHold: {type: [string, "null"], default: ""}
@@ -3218,11 +3236,8 @@ components:
           minimum: 60
           maximum: 31536000
           default: 604800
-        retryDelay:
-          description: Stored, but has no effect.
-          type: [integer, "null"]
-          format: int64
-          default: 1000
+        retryDelay: {type: [integer, "null"], format: int64, default: 1000}
+        retryDelayMax: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         retryLimit: {type: [integer, "null"], format: int64, default: 3}
         task: {type: [string, "null"]}
         ttl:

@@ -363,7 +363,7 @@ func listOptions(config *state.QueueConfig) []Option {
 	options := []Option{}
 	for _, spec := range state.OptionSpecs() {
 		o := Option{Name: spec.Name, Value: optionText(config.Option(spec.Number)), Default: optionText(spec.Default)}
-		if spec.Implemented || o.Value != o.Default {
+		if !spec.Ignored || o.Value != o.Default {
 			options = append(options, o)
 		}
 	}

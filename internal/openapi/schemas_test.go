@@ -313,7 +313,7 @@ func (d *deriver) addQueueOptions() {
 		case spec.Min > math.MinInt64:
 			s.Minimum = &spec.Min
 		}
-		if !spec.Implemented {
+		if spec.Ignored {
 			s.Description = "Stored, but has no effect."
 		}
 		all[spec.Name] = s
