@@ -19,8 +19,8 @@ import (
 
 // sizedWindow returns a window with the given number of appends and records per append. Each append
 // has the length that it would have in the broker's log. There, a record without a transaction id
-// has only 19 bytes of overhead. Its line is much longer, because the line has the message id as
-// text.
+// has only 19 bytes of overhead. The record's JSONL line is much longer, because the line spells
+// out the message id (36 characters) in place of the missing transaction id.
 func sizedWindow(appends, records int, payload string) (*testWindow, []record.Append) {
 	l := &testWindow{}
 	for i := range appends {
@@ -37,8 +37,8 @@ func sizedWindow(appends, records int, payload string) (*testWindow, []record.Ap
 	return l, listed
 }
 
-// memoryCases are windows that are hard to split into small tasks. The field line is the length of
-// the window's longest line, or 0 if all lines are short.
+// memoryCases are windows that are hard to split into small tasks. In each case, "line" is an upper
+// bound on the bytes in the window's longest JSONL line, or 0 if all lines are short.
 var memoryCases = map[string]struct {
 	appends, records int
 	payload          string

@@ -377,8 +377,8 @@ func TestAccessDeniedCountsAsNotFound(t *testing.T) {
 	})
 }
 
-// An existing manifest is a conflict if it describes another window than the intent does. A
-// manifest with the same sink and bounds as the intent comes from an earlier attempt, and is no
+// An existing manifest is a conflict if the manifest and the intent describe different windows. A
+// manifest with the same sink and bounds as the intent comes from an earlier attempt, and is not a
 // conflict.
 func TestConflictingManifestIsDetected(t *testing.T) {
 	id := Identity{Sink: "default", Tenant: testTenant, Queue: "orders"}

@@ -39,12 +39,13 @@ type Limiter struct {
 	tenants map[[16]byte]*Tenant
 }
 
-// NewLimiter returns a Limiter that reads the time from now.
+// NewLimiter returns a Limiter that calls now() to get the current time.
 func NewLimiter(measurer Measurer, now func() time.Time) *Limiter {
 	return &Limiter{measurer: measurer, now: now, tenants: make(map[[16]byte]*Tenant)}
 }
 
-// Tenant is what one tenant uses. It is safe for concurrent use.
+// Tenant tracks one tenant's usage: stored bytes, requests per second and bytes per second. A
+// Tenant is safe for concurrent use.
 type Tenant struct {
 	limiter *Limiter
 	id      [16]byte

@@ -26,9 +26,9 @@ type LinkedFile struct {
 // Link may run concurrently with Append. Bytes before the tail never change, and bytes after the
 // tail are truncated when the links are used (Attach, Reconcile).
 //
-// Index files can be rebuilt, so a missing index is left out. If the last segment became full only
-// after the tail, its index is left out too. That index may not be durable, and it covers appends
-// after the tail.
+// Index files can be rebuilt, so a missing index is left out. The last segment's index is also left
+// out if tail.Len is less than SealBytes. Later appends may have sealed that segment and written an
+// index, but that index covers appends after the tail, and may not be durable.
 func (s *Store) Link(queue record.QueueID, tail Tail, dropped DroppedSet, linkDir string) ([]LinkedFile, error) {
 	var links []LinkedFile
 	dir := s.queueDir(queue)

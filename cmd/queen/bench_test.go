@@ -53,7 +53,8 @@ func (u benchUser) args(more ...string) []string {
 	return append([]string{"bench", "--time=1ms", "--max-mb=1", "--dir", u.dir}, more...)
 }
 
-// checkUntouched fails if the benchmark has left files, used the lake's keys or printed the secret.
+// checkUntouched fails the test if the benchmark left files on disk, accessed the bucket outside
+// the prefix "queen-bench-", or printed the S3 secret key.
 func (u benchUser) checkUntouched(t *testing.T, output string) {
 	t.Helper()
 	left, err := os.ReadDir(u.dir)

@@ -27,9 +27,10 @@ func recreatedLake(t *testing.T, lines ...string) memStore {
 	return m
 }
 
-// After a queue was deleted and created again, the log has only the new queue. The lake's records
-// of the deleted queue are counted, and are no problem. The new queue is compared as usual: missing
-// and different records are reported, even if the deleted queue had more records.
+// After a queue was deleted and created again, the log has only the new queue. The lake still has
+// the deleted queue's records. The audit counts those records, but does not report them as a
+// problem. The new queue is compared as usual: missing and different records are reported, even if
+// the deleted queue had more records.
 func TestRecreatedQueueComparesLastIncarnation(t *testing.T) {
 	for name, c := range map[string]struct {
 		lake     []string

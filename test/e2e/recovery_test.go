@@ -89,7 +89,8 @@ func growToThree(t *testing.T, c *harness.Cluster, pairs ...string) {
 	requireVoters(t, c.Nodes[1], 1, 2, 3)
 }
 
-// A backup of a follower is restored to a single node, and as the first node of a new cluster.
+// The test backs up a follower and restores the backup twice: first to start a new cluster of three
+// nodes, and then to start a standalone broker.
 func TestRunbookRestoreBackup(t *testing.T) {
 	lake := newLakeFixture(t)
 	c := harness.StartCluster(t, lake.env)
