@@ -354,6 +354,10 @@ func parseLabels(cmd *command.Configure, top, options map[string]jsontext.Value)
 	return nil
 }
 
+// unsetRetryDelay is what the public clients expect as the retryDelay of a queue that has not set
+// the option. They also expect such a queue to retry at once, so the real default is 0.
+const unsetRetryDelay = 1000
+
 // encodeOptions returns all options of a queue with their current values.
 func encodeOptions(meta *state.QueueConfig) QueueOptions {
 	b := []byte{'{'}
@@ -365,6 +369,9 @@ func encodeOptions(meta *state.QueueConfig) QueueOptions {
 		case command.TypeString:
 			b = jsontext.AppendQuoted(b, o.Str)
 		default:
+			if spec.Number == command.OptRetryDelay && !meta.IsSet(spec.Number) {
+				o.Int = unsetRetryDelay
+			}
 			b = appendInt(b, o.Int)
 		}
 		b = append(b, ',')

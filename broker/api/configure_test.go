@@ -37,6 +37,13 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		{options: `"maxWaitTimeSeconds":5,"windowBuffer":9`, want: "delays messages until maxWaitTimeSeconds=5"},
 		{options: `"leaseTime":0`, want: "leaseTime=0 counts as 60"},
 		{options: `"retryLimit":-1`, want: "retryLimit=-1 counts as 0"},
+		{options: `"retryDelay":1000,"retryDelayMax":1001,"retryLimit":2,"deliveryLimit":3`},
+		{options: `"retryDelay":1000,"retryLimit":0`, want: "retryDelay=1000 has no effect without retries"},
+		{options: `"retryDelay":5000,"maxWaitTimeSeconds":5`, want: "failed messages until maxWaitTimeSeconds=5"},
+		{options: `"retryDelayMax":5000`, want: "retryDelayMax=5000 has no effect: set retryDelay too"},
+		{options: `"retryDelay":9,"retryDelayMax":9`, want: "use more than retryDelay=9"},
+		{options: `"retryDelay":1,"retryDelayMax":9,"retryLimit":1`, want: "before the second retry"},
+		{options: `"retryLimit":5,"deliveryLimit":5`, want: "because deliveryLimit=5 ends the retries earlier"},
 		{options: `"maxQueueSize":9`, want: "maxSize=9 has no effect in this version"},
 	} {
 		body := func(strict bool) string {

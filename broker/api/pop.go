@@ -388,7 +388,7 @@ func (p *popRequest) discover(rd *state.Reader) (found bool, ready int, err erro
 	return false, 0, nil
 }
 
-// proposePop proposes p.cmd, and returns the result if anything was claimed.
+// proposePop proposes p.cmd, and returns the result if it has messages to deliver.
 func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest) (result *state.PopResult, err error) {
 	if p.creates && !p.unknown {
 		if err := s.checkStorage(ctx); err != nil {
@@ -424,6 +424,9 @@ func (s *server) proposePop(ctx context.Context, r *http.Request, p *popRequest)
 	p.conflates = result.Conflation
 	if len(result.Claims) == 0 {
 		return nil, nil
+	}
+	if result.Claims[0].Exhausted {
+		return nil, s.giveUp(ctx, r, p, result)
 	}
 	return result, nil
 }

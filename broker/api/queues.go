@@ -157,6 +157,7 @@ func (s *server) handleQueueDetail(w http.ResponseWriter, r *http.Request, param
 		OldestUncompleted: q.oldest,
 		Warnings:          s.optionWarnings(meta),
 	}
+	resp.EffectiveRetryDelay = max(meta.Int(command.OptRetryDelay), 0)
 	list, err := newListStream(s.newStream(w, r, http.StatusOK), &resp, "partitions")
 	if err != nil {
 		return err

@@ -97,13 +97,20 @@ func (u *quotaUse) reserveStorage(ctx context.Context) error {
 	if n == u.reserved {
 		return nil
 	}
-	u.tenant.Release(u.reserved)
-	u.reserved = 0
+	u.endReservation()
 	if err := u.tenant.Reserve(ctx, u.limits.StoredBytes, n); err != nil {
 		return quotaError(err)
 	}
 	u.reserved = n
 	return nil
+}
+
+// endReservation releases the storage reservation, so that reserveStorage checks the quota again.
+func (u *quotaUse) endReservation() {
+	if u != nil {
+		u.release()
+		u.reserved = 0
+	}
 }
 
 // finish releases the storage reservation. If the body broke off or was too large after

@@ -193,6 +193,9 @@ type QueueDetailResponse struct {
 	DiskBytes     int64           `json:"diskBytes"`     // approximate, on the node that responded
 
 	OldestUncompleted *Backlog `json:"oldestUncompleted"` // null if no group is behind
+	// EffectiveRetryDelay is the retryDelay that applies, in milliseconds. Options cannot tell,
+	// because it has 1000 for a queue that has not set retryDelay.
+	EffectiveRetryDelay int64 `json:"effectiveRetryDelay,omitempty"`
 	// Warnings describe the options that do not do what they say.
 	Warnings []Text `json:"warnings,omitempty"`
 }

@@ -17,7 +17,7 @@ type Status uint8
 const (
 	Completed  Status = iota // completes the message and all earlier messages
 	Retry                    // delivers the message again
-	Failed                   // like Retry, but gives the message up once the retry limit is exceeded
+	Failed                   // like Retry, but after the retry delay, and only up to the retry limit
 	DeadLetter               // gives the message up now
 )
 
@@ -143,6 +143,7 @@ func (s *cursorState) check(a *Ack, ttlNow record.Micros, rules Rules) AckResult
 // delivered again.
 func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error {
 	s := &out.next
+	rules := out.cursor.group.queue.source.Rules()
 	next := s.next
 	nacked := false
 	stopped := false
@@ -164,6 +165,9 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 				return err
 			}
 			stopped = !givenUp
+			if stopped && a.Status == Failed && rules.RetryDelay > 0 {
+				s.failedAt = tx.Now()
+			}
 			if stopped {
 				continue
 			}
@@ -180,6 +184,8 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next >= s.lease.end {
 		s.attempts = 0
 	}
+	s.updateSuspects(next)
+	s.updateRetryDelay(rules, max(next, p.Start), tx.Now())
 	if next == s.next {
 		return nil
 	}
@@ -195,11 +201,12 @@ func (out *Settlement) fail(tx Tx, p Partition, a *Ack, result *AckResult) (give
 	if a.Status != Retry && a.Offset != s.failed {
 		s.failed = a.Offset
 		s.failures = 0
+		s.endRetryDelay()
 	}
 	switch {
 	case a.Status == Retry:
 		return false, nil
-	case a.Status == Failed && int64(s.failures) < rules.RetryLimit:
+	case a.Status == Failed && int64(s.failures) < rules.RetryLimit && !s.isExhausted(rules, a.Offset):
 		s.failures++
 		return false, nil
 	case a.Status == Failed && !rules.DeadLetter, a.Offset < p.Start: // retention has removed the offsets below Start

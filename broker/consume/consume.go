@@ -13,7 +13,8 @@
 //   - A request that cannot be granted gets a result that says so. An error means that the storage
 //     has failed.
 //
-// Read group.go for the data, then pop.go and ack.go. encoding.go has the storage format.
+// Read group.go for the data, then pop.go and ack.go. retry_delay.go and delivery_limit.go slow
+// down and limit repeated deliveries. encoding.go has the storage format.
 package consume
 
 import (
@@ -53,6 +54,10 @@ type Rules struct {
 	DeadLetter bool          // keep a copy of a message that is given up
 	Delay      record.Micros // how old a message must be before it is delivered
 	Quiet      record.Micros // how long a partition must have had no push before it delivers
+
+	RetryDelay    record.Micros // how long a message waits after its first failure
+	RetryDelayMax record.Micros // if above RetryDelay, each further failure doubles the wait, up to this
+	DeliveryLimit int64         // how often a message is delivered before it is given up; 0 means no limit
 }
 
 // Source is a queue as its consumers see it. Partitions are numbered from 0, in creation order.
@@ -132,7 +137,7 @@ func (co *Coordinator) Expire(tx Tx) error {
 			break
 		}
 		next := c.cursorState
-		next.lease.deadline = 0
+		next.expireLease(c.group.queue.source.Rules())
 		if err := c.update(tx, next); err != nil {
 			return err
 		}
@@ -211,8 +216,7 @@ func (co *Coordinator) Extend(tx Tx, tenant [16]byte, id LeaseID, duration recor
 func (co *Coordinator) Release(tx Tx, tenant [16]byte, id LeaseID) error {
 	for _, c := range co.liveLeases(tenant, id, tx.TTLNow()) {
 		next := c.cursorState
-		next.lease.deadline = 0
-		next.attempts--
+		next.releaseLease()
 		if err := c.update(tx, next); err != nil {
 			return err
 		}

@@ -65,8 +65,13 @@ func (g *Group) append(dst []byte) []byte {
 
 func (s *cursorState) append(dst []byte) []byte {
 	dst = append(append(append(dst, formatVersion), s.lease.id[:]...), s.nack.lease[:]...)
-	return appendNumbers(dst, s.next, int64(s.head), int64(s.attempts), int64(s.failures), int64(s.wakeAt),
+	dst = appendNumbers(dst, s.next, int64(s.head), int64(s.attempts), int64(s.failures), int64(s.wakeAt),
 		s.lease.from, s.lease.end, int64(s.lease.deadline), s.nack.from, s.nack.next, s.failed)
+	// Only a RetryDelay or a DeliveryLimit sets these fields, so older cluster versions have none.
+	if s.failedAt != 0 || s.suspectEnd != 0 || s.lease.kind != leaseShared {
+		dst = appendNumbers(dst, int64(s.failedAt), s.suspectEnd, int64(s.lease.kind))
+	}
+	return dst
 }
 
 func decodeCursor(value []byte) (s cursorState, err error) {
@@ -84,6 +89,11 @@ func decodeCursor(value []byte) (s cursorState, err error) {
 	s.nack.from = int64(r.Uvarint())
 	s.nack.next = int64(r.Uvarint())
 	s.failed = int64(r.Uvarint())
+	if r.Len() > 0 {
+		s.failedAt = record.Micros(r.Uvarint())
+		s.suspectEnd = int64(r.Uvarint())
+		s.lease.kind = leaseKind(r.Bounded(0, int64(leaseExhausted)))
+	}
 	return s, r.End()
 }
 

@@ -70,6 +70,12 @@ type cursorState struct {
 	wakeAt   record.Micros // on the log clock; 0 unless the partition is delayed
 	lease    lease
 	nack     nack
+
+	// failedAt is when the message at the offset failed has last failed, on the log clock. It is 0
+	// if the queue had no RetryDelay then (retry_delay.go).
+	failedAt record.Micros
+	// The messages below the offset suspectEnd are delivered alone (delivery_limit.go).
+	suspectEnd int64
 }
 
 // lease is the last delivery from a partition. The fields are kept after the lease has ended.
@@ -77,6 +83,7 @@ type lease struct {
 	id        LeaseID
 	from, end int64         // offsets; end is exclusive
 	deadline  record.Micros // on the TTL clock; 0 once the lease was ended
+	kind      leaseKind
 }
 
 // nack records the last call that ended a lease by reporting a message as not completed. If the
@@ -350,12 +357,16 @@ func (g *Group) Progress(partition int) Progress {
 		out.Inexact = false
 	}
 	out.Ready = out.Head != 0 && g.ready.has(partition)
-	inFirstDelivery := c != nil && c.lease.deadline != 0 && c.attempts <= 1 && c.lease.end == p.Next
+	isDelivered := c != nil && c.lease.deadline != 0 && c.lease.kind != leaseExhausted
+	inFirstDelivery := isDelivered && c.attempts <= 1 && c.lease.end == p.Next
 	if out.Head != 0 && !inFirstDelivery {
 		rules := g.queue.source.Rules()
 		out.StalledSince = max(g.lastProgress, out.Head+rules.Delay)
 		if rules.Quiet > 0 {
 			out.StalledSince = max(out.StalledSince, p.Last+rules.Quiet)
+		}
+		if c != nil { // even if retention has removed the failed message, the partition stays delayed
+			out.StalledSince = max(out.StalledSince, c.retryAt(rules, c.next))
 		}
 	}
 	return out

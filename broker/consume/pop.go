@@ -44,6 +44,9 @@ type Claim struct {
 	From, End int64         // offsets; End is exclusive
 	TS        record.Micros // at or before the timestamp of the first record
 	Attempt   int           // 1 for the first delivery
+	// Exhausted means that the claim is one message that has reached Rules.DeliveryLimit, and that
+	// the pop has no other claim. The caller must give the message up instead of delivering it.
+	Exhausted bool
 }
 
 // Subscribe returns the group of a pop, and creates it if necessary. It returns nil if the queue
@@ -74,13 +77,22 @@ func (g *Group) Pop(tx Tx, pop *Pop) (claims []Claim, err error) {
 		if wanted == 0 || bytesLeft <= 0 || len(claims) == pop.Partitions || g.ready.count == 0 {
 			break
 		}
-		claim, err := g.claim(tx, pop, g.nextReady(), wanted, &bytesLeft)
+		index := g.nextReady()
+		alone := g.needsOwnPop(pop, index)
+		if alone && len(claims) > 0 {
+			g.position = index // the next pop begins with this partition
+			break
+		}
+		claim, err := g.claim(tx, pop, index, wanted, &bytesLeft)
 		if err != nil {
 			return nil, err
 		}
 		if claim.End > claim.From {
 			claims = append(claims, claim)
 			wanted -= claim.End - claim.From
+			if alone {
+				break
+			}
 		}
 	}
 	return claims, g.save(tx)
@@ -114,8 +126,10 @@ func (g *Group) repeatPop(tx Tx, pop *Pop) (claims []Claim, err error) {
 		}
 		p := g.queue.source.PartitionAt(int(c.partition))
 		if from := max(c.lease.from, p.Start); from < c.lease.end {
-			claims = append(claims,
-				Claim{Partition: p, From: from, End: c.lease.end, TS: c.head, Attempt: int(c.attempts)})
+			claims = append(claims, Claim{
+				Partition: p, From: from, End: c.lease.end, TS: c.head, Attempt: int(c.attempts),
+				Exhausted: c.lease.kind == leaseExhausted,
+			})
 		}
 	}
 	return claims, nil
@@ -156,16 +170,16 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	if end == s.next {
 		return Claim{}, c.update(tx, s)
 	}
-	s.attempts++
-	claim := Claim{Partition: p, From: s.next, End: min(end, s.next+limit), TS: s.head, Attempt: int(s.attempts)}
+	claim := Claim{Partition: p, From: s.next, End: min(end, s.next+limit), TS: s.head}
 	if g.Conflation {
 		claim.From = end - 1
 		claim.End = end
 	}
+	kind := g.countDelivery(pop, &s, &claim, limit == int64(pop.Batch))
 	if err := q.limitBytes(tx, pop, &claim, bytesLeft); err != nil {
 		return Claim{}, err
 	}
-	s.lease = lease{id: pop.Lease, from: claim.From, end: claim.End}
+	s.lease = lease{id: pop.Lease, from: claim.From, end: claim.End, kind: kind}
 	if pop.Lease != (LeaseID{}) {
 		s.lease.deadline = g.deadline(tx, pop)
 		return claim, c.update(tx, s)
@@ -185,7 +199,7 @@ func (q *Queue) visibleEnd(tx Tx, s *cursorState, p Partition) (int64, error) {
 		return s.next, nil
 	}
 	rules := q.source.Rules()
-	if at := max(s.head+rules.Delay, p.Last+rules.Quiet); at > tx.Now() {
+	if at := max(s.head+rules.Delay, p.Last+rules.Quiet, s.retryAt(rules, s.next)); at > tx.Now() {
 		s.wakeAt = at
 		return s.next, nil
 	}

@@ -24,19 +24,29 @@ const defaultLeaseSeconds = 60
 type consumerSource struct {
 	*queue
 	watches *watch.Registry
+	meta    *meta
 }
 
 func (q consumerSource) Rules() consume.Rules {
 	seconds := func(option uint64) record.Micros {
 		return min(dedup.Seconds(q.config.Int(option)), consume.MaxDuration)
 	}
-	return consume.Rules{
+	millis := func(option uint64) record.Micros {
+		return min(record.Micros(max(q.config.Int(option), 0)), consume.MaxDuration/1000) * 1000
+	}
+	rules := consume.Rules{
 		LeaseTime:  cmp.Or(seconds(command.OptLeaseTime), dedup.Seconds(defaultLeaseSeconds)),
 		RetryLimit: q.config.Int(command.OptRetryLimit),
-		DeadLetter: q.config.Bool(command.OptDeadLetterQueue) || q.config.Bool(command.OptDLQAfterMaxRetries),
+		DeadLetter: q.config.KeepsDeadLetters(),
 		Delay:      seconds(command.OptDelayedProcessing),
 		Quiet:      seconds(command.OptWindowBuffer),
 	}
+	if q.meta.clusterVersion >= command.LifecycleVersion { // older versions only store retryDelay
+		rules.RetryDelay = millis(command.OptRetryDelay)
+		rules.RetryDelayMax = millis(command.OptRetryDelayMax)
+		rules.DeliveryLimit = q.config.Int(command.OptDeliveryLimit)
+	}
+	return rules
 }
 
 func (q consumerSource) NumPartitions() int { return len(q.partitions) }

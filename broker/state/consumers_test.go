@@ -106,7 +106,10 @@ func (w *consumerWorkload) next(now record.Micros) command.Command {
 			return command.Option{Number: number, Type: command.TypeInt, Int: pickOne(rng, values...)}
 		}
 		return configureCmd(command.Configure{Queue: queue, Options: []command.Option{
-			option(command.OptRetryLimit, 0, 1),
+			option(command.OptRetryLimit, 0, 1, 3),
+			option(command.OptRetryDelay, 0, 700, 2000),
+			option(command.OptRetryDelayMax, 0, 3000),
+			option(command.OptDeliveryLimit, 0, 1, 1, 1, 2),
 			option(command.OptDelayedProcessing, 0, 0, 3),
 			option(command.OptWindowBuffer, 0, 0, 1),
 			{Number: command.OptRetentionEnabled, Type: command.TypeBool, Bool: true},
@@ -128,6 +131,10 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	for i := range count {
 		now := record.Micros(1e15 + i*500_000)
 		var commands []command.Command
+		if i == count/5 { // the entries before have the effects of the oldest cluster version
+			upgrade := command.AppendUpgrade(nil, command.LifecycleVersion)
+			commands = append(commands, command.Command{Kind: command.KindUpgrade, Body: upgrade})
+		}
 		for range 1 + w.rng.IntN(4) {
 			commands = append(commands, w.next(now))
 		}

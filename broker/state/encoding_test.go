@@ -176,7 +176,7 @@ func TestOptionTable(t *testing.T) {
 	}
 	empty := &QueueConfig{}
 	for number, want := range map[uint64]int64{
-		command.OptLeaseTime: 300, command.OptRetryLimit: 3, command.OptRetryDelay: 1000, command.OptTTL: 3600,
+		command.OptLeaseTime: 300, command.OptRetryLimit: 3, command.OptRetryDelay: 0, command.OptTTL: 3600,
 		command.OptDedupWindowSeconds: 3600, command.OptRetentionSinkHoldMaxSeconds: 604800,
 		command.OptMaxWaitTimeSeconds: 0,
 	} {

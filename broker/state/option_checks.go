@@ -96,6 +96,37 @@ func (q *QueueConfig) checkOption(
 		if name, age := q.maxAge(); age > 0 && age <= o.Int {
 			return fmt.Sprintf("delays messages until %s=%d has removed them: change either", name, age)
 		}
+	case command.OptRetryLimit, command.OptRetryDelay, command.OptRetryDelayMax:
+		return q.checkRetryOption(o)
+	}
+	return ""
+}
+
+// checkRetryOption is checkOption for retryLimit, retryDelay and retryDelayMax.
+func (q *QueueConfig) checkRetryOption(o command.Option) string {
+	retries := q.Int(command.OptRetryLimit)
+	switch o.Number {
+	case command.OptRetryLimit:
+		if limit := q.Int(command.OptDeliveryLimit); limit > 0 && limit <= retries {
+			return fmt.Sprintf("has no effect, because deliveryLimit=%d ends the retries earlier: change either", limit)
+		}
+		return ""
+	case command.OptRetryDelay:
+		if retries <= 0 {
+			return "has no effect without retries: set retryLimit to 1 or more"
+		}
+	case command.OptRetryDelayMax:
+		switch delay := q.Int(command.OptRetryDelay); {
+		case delay <= 0:
+			return "has no effect: set retryDelay too"
+		case o.Int <= delay:
+			return fmt.Sprintf("has no effect: use more than retryDelay=%d, or 0 for a constant delay", delay)
+		case retries <= 1:
+			return "has no effect before the second retry: set retryLimit to 2 or more"
+		}
+	}
+	if name, age := q.maxAge(); age > 0 && age <= o.Int/1000 {
+		return fmt.Sprintf("delays failed messages until %s=%d has removed them: change either", name, age)
 	}
 	return ""
 }

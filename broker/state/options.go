@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"regexp"
+	"slices"
 
 	"queen/broker/command"
 	"queen/broker/dedup"
@@ -38,9 +39,9 @@ func allSpecs() []OptionSpec {
 	minPop := intOption(command.OptMinPopWaitTime, "minPopWaitTime", 0, 0, 60_000) // milliseconds
 	minPop.Clamp = true
 	all := []OptionSpec{
-		any64(command.OptLeaseTime, "leaseTime", 300),    // seconds
-		any64(command.OptRetryLimit, "retryLimit", 3),    // failures before a message becomes a dead letter
-		any64(command.OptRetryDelay, "retryDelay", 1000), // milliseconds
+		any64(command.OptLeaseTime, "leaseTime", 300), // seconds
+		any64(command.OptRetryLimit, "retryLimit", 3), // failures before a message becomes a dead letter
+		any64(command.OptRetryDelay, "retryDelay", 0), // milliseconds
 		any64(command.OptPriority, "priority", 0),
 		maxSize,
 		any64(command.OptTTL, "ttl", 3600), // seconds
@@ -139,6 +140,16 @@ func (q *QueueConfig) Option(number uint64) command.Option {
 		return spec.Default
 	}
 	return command.Option{}
+}
+
+// IsSet reports whether the queue has a value for an option. That value may equal the default.
+func (q *QueueConfig) IsSet(number uint64) bool {
+	return slices.ContainsFunc(q.Options, func(o command.Option) bool { return o.Number == number })
+}
+
+// KeepsDeadLetters reports whether a message that is given up becomes a dead letter.
+func (q *QueueConfig) KeepsDeadLetters() bool {
+	return q.Bool(command.OptDeadLetterQueue) || q.Bool(command.OptDLQAfterMaxRetries)
 }
 
 // EncryptionEnabled reports whether payloads of the queue are to be encrypted at rest.

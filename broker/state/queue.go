@@ -189,7 +189,8 @@ func (tx *transaction) ensurePartition(q *queue, name string) (*partition, error
 // addQueue adds a queue to memory. Queues must be added in ID order.
 func (s *State) addQueue(config *QueueConfig) *queue {
 	q := &queue{config: config, byName: make(map[string]*partition), ids: dedup.NewIndex(config.ID, &s.ids)}
-	q.consumers = s.coordinator.NewQueue(config.ID, config.Tenant, consumerSource{queue: q, watches: &s.watches})
+	source := consumerSource{queue: q, watches: &s.watches, meta: &s.meta}
+	q.consumers = s.coordinator.NewQueue(config.ID, config.Tenant, source)
 	t := s.tenants[config.Tenant]
 	if t == nil {
 		t = &tenant{byName: make(map[string]*queue)}

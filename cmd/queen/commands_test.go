@@ -262,6 +262,10 @@ func TestQueueGroupAndCluster(t *testing.T) {
 		"warning: retentionSeconds=60 has no effect")
 	sh.run(exitOK, "1\n2\n3\n", "push a/b -p p")
 	sh.expect(exitOK, "queue describe a/b", "leaseTime 7", "retentionEnabled false", "retryLimit 9", "p 3 3 0")
+	sh.expect(exitOK, "queue configure a/b retryDelay=1000")
+	sh.expect(exitOK, "queue describe a/b", "retryDelay 1000")
+	sh.expect(exitOK, "queue configure a/b retryDelay=")
+	sh.expect(exitOK, "queue describe a/b", "retryDelay 0")
 	sh.expect(exitOK, "queue describe a/b", "Disk: ")
 	sh.expect(exitOK, "status", "DISK USED DISK FREE", "DEPTH DISK", "iB ")
 

@@ -114,6 +114,7 @@ func describeQueue(ctx context.Context, cmd *cobra.Command, c *client.Client, ar
 	if err := json.Unmarshal(q.Options, &options); err != nil {
 		return err
 	}
+	options["retryDelay"] = strconv.AppendInt(nil, q.EffectiveRetryDelay, 10)
 	// Print the warnings after the tables, which may be long.
 	defer warnAboutOptions(cmd, q.Warnings)
 	return report(cmd, q, func(w io.Writer) {

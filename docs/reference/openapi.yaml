@@ -3177,7 +3177,11 @@ components:
         retentionSeconds: {type: integer, format: int64, default: 0}
         retentionSinkHold: {type: string, default: ""}
         retentionSinkHoldMaxSeconds: {type: integer, format: int64, minimum: 60, maximum: 31536000, default: 604800}
-        retryDelay: {type: integer, format: int64, default: 1000}
+        retryDelay:
+          description: Responses show 1000 if the option is not set, although no delay applies then.
+          type: integer
+          format: int64
+          default: 0
         retryDelayMax: {type: integer, format: int64, minimum: 0, default: 0}
         retryLimit: {type: integer, format: int64, default: 3}
         task: {type: string}
@@ -3236,7 +3240,11 @@ components:
           minimum: 60
           maximum: 31536000
           default: 604800
-        retryDelay: {type: [integer, "null"], format: int64, default: 1000}
+        retryDelay:
+          description: Responses show 1000 if the option is not set, although no delay applies then.
+          type: [integer, "null"]
+          format: int64
+          default: 0
         retryDelayMax: {type: [integer, "null"], format: int64, minimum: 0, default: 0}
         retryLimit: {type: [integer, "null"], format: int64, default: 3}
         task: {type: [string, "null"]}
@@ -4024,6 +4032,10 @@ components:
         createdAt: {type: string}
         diskBytes:
           description: approximate, on the node that responded
+          type: integer
+          format: int64
+        effectiveRetryDelay:
+          description: EffectiveRetryDelay is the retryDelay that applies, in milliseconds. Options cannot tell, because it has 1000 for a queue that has not set retryDelay.
           type: integer
           format: int64
         id: {type: string}

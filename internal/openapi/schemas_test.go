@@ -316,6 +316,9 @@ func (d *deriver) addQueueOptions() {
 		if spec.Ignored {
 			s.Description = "Stored, but has no effect."
 		}
+		if spec.Number == command.OptRetryDelay {
+			s.Description = "Responses show 1000 if the option is not set, although no delay applies then."
+		}
 		all[spec.Name] = s
 	}
 	nullable := map[string]schema{}
