@@ -16,6 +16,7 @@ func (sim *simulation) startConsumers() *consumetest.Workload {
 		Seed:     sim.seed,
 		Pause:    2 * time.Second,
 		Patience: 5 * time.Minute,
+		Retries:  true,
 	})
 }
 

@@ -34,10 +34,13 @@ func (w *Workload) Finish() Report {
 		})
 		return done
 	})
+	report := Report{Records: map[string]int{}, Partitions: map[string][]string{}, Counts: h.counts}
+	if w.opts.Retries {
+		w.finishRetries(&report)
+	}
 	w.stopConsumers()
 	w.consumers.Wait()
 
-	report := Report{Records: map[string]int{}, Partitions: map[string][]string{}, Counts: h.counts}
 	for at, payloads := range inputs {
 		h.checkPartition(at, payloads)
 		complete := func(found []string, start int) bool { return start+len(found) >= len(payloads) }

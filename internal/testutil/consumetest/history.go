@@ -85,6 +85,7 @@ type history struct {
 	delivered  map[partitionKey]map[int64]string // payloads, by offset
 	timers     map[string]bool                   // by payload: whether scheduling was acknowledged
 	letters    map[letterKey]bool                // nacked messages: whether a dead letter was confirmed
+	outcomes   map[letterKey]outcome             // messages of retriedQueue
 	counts     map[string]int
 	violations []string
 }
@@ -97,6 +98,7 @@ func newHistory(now func() time.Time) *history {
 		delivered: map[partitionKey]map[int64]string{},
 		timers:    map[string]bool{},
 		letters:   map[letterKey]bool{},
+		outcomes:  map[letterKey]outcome{},
 		counts:    map[string]int{},
 	}
 }
@@ -142,7 +144,8 @@ func (h *history) addDelivery(d *delivery) {
 	if end := c.confirmedAt(d.called.seq); from < end {
 		h.failLocked("%v: an ack was undone: offset %d was delivered after %d was completed", d.cursor, from, end-1)
 	}
-	if from > c.attempted {
+	// In retriedQueue, the cursor also passes messages without an ack. finishRetries checks those.
+	if from > c.attempted && d.cursor.queue != retriedQueue {
 		h.failLocked("%v: out of order: offset %d was delivered before %d was completed", d.cursor, from, c.attempted)
 	}
 	for _, other := range c.deliveries {

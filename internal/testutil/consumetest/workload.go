@@ -56,6 +56,8 @@ type Options struct {
 	Pause time.Duration
 	// Patience is how long a request is repeated, and how long Finish waits for the consumers.
 	Patience time.Duration
+	// Retries adds the queue and the clients of retries.go.
+	Retries bool
 }
 
 // Workload is a set of running clients.
@@ -94,6 +96,9 @@ func Start(opts Options) *Workload {
 		w.producers.Go(func() { w.produce(r, queue) })
 	}
 	w.call("POST", "/api/v1/configure", object{"queue": ResultsQueue, "options": object{}}, nil)
+	if opts.Retries {
+		w.startRetries(ctx, newRand)
+	}
 	return w
 }
 
@@ -188,6 +193,7 @@ func (w *Workload) schedule(delay time.Duration) (key string, ok bool) {
 type message struct {
 	TransactionID, Partition, PartitionID, LeaseID, Data string
 	Offset                                               int64
+	DeliveryAttempt                                      int
 }
 
 func (m message) ack(group, status string) object {
