@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -123,14 +124,19 @@ func (n *testTenant) waitMirrored(more int64) {
 	})
 }
 
-// waitUntilSinkIsGone waits until no node has the tenant in its status or its metrics.
-func (n *testTenant) waitUntilSinkIsGone() {
+// waitUntilGone waits until no node has the tenant in its status, or in a metric whose name begins
+// with metricPrefix.
+func (n *testTenant) waitUntilGone(metricPrefix string) {
 	n.cell.t.Helper()
+	mentions := map[string]*regexp.Regexp{
+		"/status":             regexp.MustCompile(n.uuid),
+		"/metrics/prometheus": regexp.MustCompile("(?m)^" + metricPrefix + ".*" + n.uuid),
+	}
 	for _, b := range n.cell.Nodes {
-		for _, path := range []string{"/status", "/metrics/prometheus"} {
+		for path, mention := range mentions {
 			harness.Eventually(n.cell.t, time.Minute, func() (bool, string) {
 				status, out, _ := b.Do("GET", path, nil)
-				return status == http.StatusOK && !strings.Contains(string(out), n.uuid), string(out)
+				return status == http.StatusOK && !mention.Match(out), string(out)
 			})
 		}
 	}
@@ -192,7 +198,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 	bothProgress("it came back with another key")
 
 	c.control("PUT", "tenants/globex/status", `{"status":"suspended"}`)
-	globex.waitUntilSinkIsGone()
+	globex.waitUntilGone("queen_s3_") // the sink stops, but the queues still take disk space
 	if status := globex.push(1); status != http.StatusForbidden {
 		t.Errorf("a suspended tenant's push got %d", status)
 	}
@@ -220,7 +226,7 @@ func TestTenantsMirrorToTheirOwnBuckets(t *testing.T) {
 		return strings.Contains(out, `"done":true`), out
 	})
 	c.control("DELETE", "tenants/globex", "")
-	globex.waitUntilSinkIsGone()
+	globex.waitUntilGone("")
 	after := harness.Keys(t, globex.store.Lake("globex"))
 	for key, sum := range before {
 		if after[key] != sum || !strings.Contains(key, globex.uuid) {
