@@ -25,6 +25,8 @@ func TestIneffectiveOptionsAreRejectedOrReported(t *testing.T) {
 		{options: `"encryptionEnabled":true`, want: "encryptionEnabled=true has no key"},
 		{options: `"retentionSeconds":60`, want: "retentionSeconds=60 has no effect: set retentionEnabled"},
 		{options: `"completedRetentionSeconds":5`, want: "completedRetentionSeconds=5 has no effect: set retentionEn"},
+		{options: `"retentionEnabled":true,"retentionBytes":1000`},
+		{options: `"retentionBytes":1000`, want: "retentionBytes=1000 has no effect: set retentionEnabled"},
 		{options: `"retentionEnabled":true`, want: "retentionEnabled=true has no effect"},
 		{options: day + `"maxWaitTimeSeconds":60`, want: "retentionSeconds=86400 has no effect, because maxWait"},
 		{options: day + `"completedRetentionSeconds":86401`, want: "because retentionSeconds=86400 removes"},

@@ -3,7 +3,7 @@
 // The broker schedules retention, broker/state/retain.go applies the result to the state, and
 // broker/state/reclaim.go to the segment files.
 //
-// A queue's log is ordered by timestamp and retention is by age, so the removed records are those
+// A queue's log is ordered by timestamp and the oldest records go first, so the removed records are
 // below a cutoff. The exception is a window with an open intent, which neither retention nor a
 // delete may change (design invariant 2). When the cutoff passes such a window, the window's
 // records are kept until the window is committed. Records removed before the intent was written are

@@ -21,7 +21,7 @@ const (
 type Rules struct {
 	Seconds int64  // records older than this many seconds are removed; 0 means never
 	MaxWait int64  // like Seconds, but ignores Hold
-	Hold    string // Seconds and Completed remove only what this sink has committed; "" means no sink
+	Hold    string // the other rules remove only what this sink has committed; "" means no sink
 	HoldMax int64  // the longest wait for that sink, in seconds
 
 	// Records older than Completed seconds are removed if all consumer groups have completed them.
@@ -29,10 +29,18 @@ type Rules struct {
 	// this rule is off.
 	Completed      int64
 	CompletedBelow record.Micros
+
+	// The oldest records are removed while the queue has more than Bytes bytes. These are the
+	// records with a timestamp < ExcessBelow. If Bytes is 0, this rule is off.
+	Bytes       int64
+	ExcessBelow record.Micros
 }
 
 // Enabled reports whether the rules ever remove anything.
-func (r Rules) Enabled() bool { return r.Seconds > 0 || r.MaxWait > 0 || r.Completed > 0 }
+func (r Rules) Enabled() bool { return r.HasLimit() || r.MaxWait > 0 }
+
+// HasLimit reports whether any rule other than MaxWait is on.
+func (r Rules) HasLimit() bool { return r.Seconds > 0 || r.Completed > 0 || r.Bytes > 0 }
 
 // Sink is the progress of a sink on one queue, as recorded in the KV store.
 type Sink struct {
@@ -43,11 +51,37 @@ type Sink struct {
 	// Retired means that the sink is no longer registered to mirror the queue. Wait is then 0.
 	// Losses are still recorded, so that the lake has no unexplained gap if the sink comes back.
 	Retired bool
+	// OverdueBelow is what Rules.ExcessBelow was one Wait ago. The wait for this sink is over for
+	// the records below that timestamp.
+	OverdueBelow record.Micros
 }
 
 // Cutoff returns the timestamp below which records are removed. end is where the last committed
 // window of the sink r.Hold ends. end is valid only if known is true.
 func (r Rules) Cutoff(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
+	return max(r.cutoffByAge(now, sinks, end, known), r.cutoffBySize(now, sinks, end, known))
+}
+
+// cutoffBySize is Cutoff for the rule Bytes. Unlike a cutoff by age, ExcessBelow stands still when
+// the pushes stop. So a margin below it would never shrink, and neither holdSlack nor holdForSinks
+// can be used.
+func (r Rules) cutoffBySize(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
+	cutoff := r.ExcessBelow
+	if r.Hold != "" {
+		floor := secondsBefore(now, r.HoldMax)
+		if known {
+			floor = max(floor, end)
+		}
+		cutoff = min(cutoff, floor)
+	}
+	for _, s := range sinks {
+		cutoff = min(cutoff, max(s.Position, s.OverdueBelow))
+	}
+	return cutoff
+}
+
+// cutoffByAge is Cutoff for the rules Seconds, Completed and MaxWait.
+func (r Rules) cutoffByAge(now record.Micros, sinks []Sink, end record.Micros, known bool) record.Micros {
 	cutoff := record.Micros(0)
 	if r.Seconds > 0 {
 		cutoff = secondsBefore(now, r.Seconds)

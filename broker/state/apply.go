@@ -85,8 +85,12 @@ func (s *State) applySteps(index uint64, steps []step) ([]any, error) {
 	results := make([]any, len(steps))
 	for i, st := range steps {
 		s.applying.Store(st.activity)
+		previous := s.meta.now
 		if err := s.meta.advanceClocks(st.time); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
+		}
+		if err := tx.noteClockJump(previous); err != nil {
+			return nil, err
 		}
 		var err error
 		if results[i], err = st.effect.apply(tx); err != nil {

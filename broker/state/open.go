@@ -209,6 +209,9 @@ func (s *State) load() error {
 		}
 		s.ids.ClusterID = s.meta.clusterID
 	}
+	if err := s.loadClockJump(); err != nil {
+		return err
+	}
 	for _, t := range []struct {
 		table byte
 		read  func(key, value []byte) error

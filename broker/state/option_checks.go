@@ -65,8 +65,12 @@ func (q *QueueConfig) checkOption(
 	case command.OptEncryptionEnabled:
 		return q.CheckEncryptionKey(key)
 	case command.OptRetentionEnabled:
-		if rules.Seconds <= 0 && rules.Completed <= 0 {
-			return "has no effect: set retentionSeconds or completedRetentionSeconds too"
+		if !rules.HasLimit() {
+			return "has no effect: set retentionSeconds, retentionBytes or completedRetentionSeconds too"
+		}
+	case command.OptRetentionBytes:
+		if !q.Bool(command.OptRetentionEnabled) {
+			return needsRetention
 		}
 	case command.OptRetentionSeconds, command.OptCompletedRetentionSeconds:
 		if !q.Bool(command.OptRetentionEnabled) {
@@ -151,6 +155,9 @@ func (q *QueueConfig) checkSinkHold(sinks sinkapi.Registrations) string {
 	sink, _ := sinks.Find(rules.Hold)
 	if _, mirrored := sink.Coverage(q.Name); !mirrored {
 		return "names no sink that mirrors the queue: `queen sink list` shows the sinks and their queues"
+	}
+	if rules.Bytes > 0 { // a record of any age may exceed the size
+		return ""
 	}
 	// A hold protects a record from the age at which retention would remove it until the age at
 	// which the hold ends. With retentionSeconds of 30 days and the default end of 7 days, the hold

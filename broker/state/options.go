@@ -172,6 +172,7 @@ func (q *QueueConfig) retentionRules() retention.Rules {
 	if q.Bool(command.OptRetentionEnabled) {
 		r.Seconds = q.Int(command.OptRetentionSeconds)
 		r.Completed = q.Int(command.OptCompletedRetentionSeconds)
+		r.Bytes = q.Int(command.OptRetentionBytes)
 		r.Hold = q.Option(command.OptRetentionSinkHold).Str
 		r.HoldMax = q.Int(command.OptRetentionSinkHoldMaxSeconds)
 	}

@@ -374,6 +374,9 @@ func (r *Reader) mayBeDue(q *queue) (bool, error) {
 		return false, nil
 	}
 	rules.Hold = ""
+	if err := r.s.measureExcess(q, &rules, nil); err != nil {
+		return false, err
+	}
 	oldest, ok, err := r.s.segments.View(q.config.ID).OldestTimestamp(q.removed.Below)
 	return ok && oldest < rules.Cutoff(r.s.meta.now, nil, 0, false), err
 }

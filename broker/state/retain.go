@@ -126,6 +126,9 @@ func (q *queue) planRemoval(reader sinkReader) (p removalPlan, err error) {
 			return p, err
 		}
 	}
+	if err := reader.s.measureExcess(q, &rules, p.sinks); err != nil {
+		return p, err
+	}
 	p.before = max(rules.Cutoff(now, p.sinks, end, known), q.removed.Below)
 	p.frozen = retention.Frozen(p.sinks)
 	return p, nil

@@ -81,6 +81,8 @@ type State struct {
 	nextExpiry record.Micros    // lower bound for the next document expiry, on the TTL clock; 0 means unknown
 	failed     error            // the first fatal error; never cleared
 
+	lastClockJump record.Micros // the log clock after its last jump, or 0 (retain_size.go)
+
 	coordinator *consume.Coordinator
 	owners      []*queue // the queue of each partition ID; nil once the queue is purged
 	watches     watch.Registry

@@ -50,7 +50,8 @@ const (
 	maxProblemQueues = 5
 
 	freeDiskAdvice = "Enlarge the volume, or find the largest queues with `queen queue list`, and limit them with " +
-		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400`. " +
+		"`queen queue configure QUEUE retentionEnabled=true retentionSeconds=86400`, " +
+		"or by size with retentionBytes. " +
 		"If a sink mirrors the queue, also set retentionSinkHold to the name of the sink."
 )
 

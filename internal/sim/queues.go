@@ -30,6 +30,10 @@ var (
 			lossless: true},
 		{options: map[string]any{"retentionEnabled": true, "retentionSeconds": 1, "retentionSinkHold": sinkName,
 			"retentionSinkHoldMaxSeconds": 60}},
+		// 1,000 bytes hold two or three pushes.
+		{options: map[string]any{"retentionEnabled": true, "retentionBytes": 1000}},
+		{options: map[string]any{"retentionEnabled": true, "retentionBytes": 1, "retentionSinkHold": sinkName},
+			lossless: true},
 	}
 )
 
