@@ -28,20 +28,26 @@ func (b *Broker) upgradeLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for next := b.state.ClusterVersion() + 1; next <= command.MaxClusterVersion && b.node.IsLeader(); next++ {
-			err := b.node.RaiseClusterVersion(ctx, next)
-			if err == nil {
-				b.opts.Log.Info().Int("version", next).Msg("cluster version raised")
-				continue
-			}
-			if now := b.opts.Now(); ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {
-				logged = now
-				b.opts.Log.Info().Int("version", next).AnErr("why", err).
-					Msg("waiting for all members to support the next cluster version")
-			}
-			break
+		next, err := b.raiseClusterVersion(ctx)
+		now := b.opts.Now()
+		if err != nil && ctx.Err() == nil && now.Sub(logged) >= upgradeLogInterval {
+			logged = now
+			b.opts.Log.Info().Int("version", next).AnErr("why", err).
+				Msg("waiting for all members to support the next cluster version")
 		}
 	}
+}
+
+// raiseClusterVersion raises the cluster version as far as possible, if this node leads. After an
+// error, next is the version that was not reached.
+func (b *Broker) raiseClusterVersion(ctx context.Context) (next int, err error) {
+	for next = b.state.ClusterVersion() + 1; next <= command.MaxClusterVersion && b.node.IsLeader(); next++ {
+		if err := b.node.RaiseClusterVersion(ctx, next); err != nil {
+			return next, err
+		}
+		b.opts.Log.Info().Int("version", next).Msg("cluster version raised")
+	}
+	return next, nil
 }
 
 // awaitClusterVersion waits briefly for a cluster version. A cluster that has just started needs

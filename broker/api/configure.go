@@ -46,9 +46,12 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	}
 	req.Tenant = callerOf(r.Context()).tenantID
 	if req.strict {
-		if err := s.checkStrictly(r, req); err != nil {
-			return err
-		}
+		err = s.checkStrictly(r, req)
+	} else {
+		err = s.keepDefaultRetention(req)
+	}
+	if err != nil {
+		return err
 	}
 	meta, err := s.proposeConfigure(r.Context(), &req.Configure)
 	if err != nil {
@@ -75,6 +78,35 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	})
 }
 
+// keepDefaultRetention removes the retentionSeconds=0 that the public clients for Python and
+// JavaScript send whenever the application has chosen no retention. Otherwise none of their queues
+// would get the default retention, or a queue would lose the default at the next create().
+//
+// Such a request has priority and maxSize too, which nobody else has a reason to send, because they
+// have no effect. An application that wants no retention sets retentionEnabled=false.
+func (s *server) keepDefaultRetention(req *parsedConfigure) error {
+	names := func(number uint64) bool {
+		return slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == number })
+	}
+	zero := slices.Index(req.Options, command.Option{Number: command.OptRetentionSeconds, Type: command.TypeInt})
+	if zero < 0 || names(command.OptRetentionEnabled) || !names(command.OptPriority) || !names(command.OptMaxSize) {
+		return nil
+	}
+	without := req.Configure
+	without.Options = slices.Delete(slices.Clone(req.Options), zero, zero+1)
+	return s.opts.Broker.State().Read(func(rd *state.Reader) error {
+		defaults, err := rd.DefaultRetention()
+		if err != nil || defaults.Seconds == 0 {
+			return err
+		}
+		after, err := rd.PreviewConfigure(without)
+		if after.Int(command.OptRetentionSeconds) == defaults.Seconds {
+			req.Configure = without
+		}
+		return err
+	})
+}
+
 // checkStrictly returns an error if an option in the request is unknown or would not do what it
 // says, or if the request would break another option of the queue. The exception is a request that
 // switches retention off, which always works although it leaves retentionSeconds without effect.
@@ -83,10 +115,12 @@ func (s *server) checkStrictly(r *http.Request, req *parsedConfigure) error {
 		return badRequestf("%q is not an option", req.unknown[0])
 	}
 	var before, after *state.QueueConfig
-	err := s.readCurrent(r, func(rd *state.Reader) error {
-		before = rd.PreviewConfigure(command.Configure{Tenant: req.Tenant, Queue: req.Queue})
-		after = rd.PreviewConfigure(req.Configure)
-		return nil
+	err := s.readCurrent(r, func(rd *state.Reader) (err error) {
+		if before, err = rd.PreviewConfigure(command.Configure{Tenant: req.Tenant, Queue: req.Queue}); err != nil {
+			return err
+		}
+		after, err = rd.PreviewConfigure(req.Configure)
+		return err
 	})
 	if err != nil {
 		return err

@@ -15,13 +15,18 @@ type configureEffect struct{ command.Configure }
 func (c configureEffect) apply(tx *transaction) (any, error) {
 	q := tx.s.findQueue(c.Tenant, c.Queue)
 	if q == nil {
-		config := tx.s.newQueueConfig(c.Tenant, c.Queue)
-		c.applyTo(config)
-		_, err := tx.createQueue(config)
-		return config, err
+		created, err := c.create(tx)
+		if err != nil {
+			return nil, err
+		}
+		return created.config, nil
+	}
+	inherited, err := tx.s.inheritedRetention(tx.documents(), q, c.Mode)
+	if err != nil {
+		return nil, err
 	}
 	config := *q.config
-	c.applyTo(&config)
+	c.applyTo(&config, inherited)
 	config.Version++
 	old := q.config
 	q.config = &config
@@ -37,18 +42,31 @@ func (c configureEffect) apply(tx *transaction) (any, error) {
 	return &config, tx.set(queueKey(tableQueue, config.ID), config.append(nil))
 }
 
-// PreviewConfigure returns the configuration that a queue would have after a command.
-func (r *Reader) PreviewConfigure(c command.Configure) *QueueConfig {
-	config := QueueConfig{Tenant: c.Tenant, Name: c.Queue}
-	if q := r.s.findQueue(c.Tenant, c.Queue); q != nil {
-		config = *q.config
+// create creates the queue, which must not exist. Every queue is created here.
+func (c configureEffect) create(tx *transaction) (*queue, error) {
+	inherited, err := tx.s.inheritedRetention(tx.documents(), nil, c.Mode)
+	if err != nil {
+		return nil, err
 	}
-	configureEffect{Configure: c}.applyTo(&config)
-	return &config
+	config := tx.s.newQueueConfig(c.Tenant, c.Queue)
+	c.applyTo(config, inherited)
+	return tx.createQueue(config)
 }
 
-// applyTo applies the command's settings to config.
-func (c configureEffect) applyTo(config *QueueConfig) {
+// PreviewConfigure returns the configuration that a queue would have after a command.
+func (r *Reader) PreviewConfigure(c command.Configure) (*QueueConfig, error) {
+	config := QueueConfig{Tenant: c.Tenant, Name: c.Queue}
+	q := r.s.findQueue(c.Tenant, c.Queue)
+	if q != nil {
+		config = *q.config
+	}
+	inherited, err := r.s.inheritedRetention(dbReader{s: r.s}, q, c.Mode)
+	configureEffect{Configure: c}.applyTo(&config, inherited)
+	return &config, err
+}
+
+// applyTo applies the command's settings to config, and inherited where the command names nothing.
+func (c configureEffect) applyTo(config *QueueConfig, inherited DefaultRetention) {
 	if c.Mode == command.Replace {
 		config.Options = nil
 		config.Namespace, config.Task = nameParts(config.Name)
@@ -60,7 +78,7 @@ func (c configureEffect) applyTo(config *QueueConfig) {
 		config.Task = *c.Task
 	}
 	options := slices.Clone(config.Options)
-	for _, o := range c.Options {
+	for _, o := range inherited.addTo(c.Options) {
 		options = slices.DeleteFunc(options, func(old command.Option) bool { return old.Number == o.Number })
 		if o.Type != command.TypeDefault {
 			options = append(options, clamp(o))

@@ -385,9 +385,8 @@ func (tx *transaction) ensureQueue(tenant [16]byte, name string) (*queue, error)
 	if q := tx.s.findQueue(tenant, name); q != nil {
 		return q, nil
 	}
-	config := tx.s.newQueueConfig(tenant, name)
-	config.Options = PushDefaults()
-	return tx.createQueue(config)
+	c := command.Configure{Tenant: tenant, Queue: name, Options: PushDefaults()}
+	return configureEffect{Configure: c}.create(tx)
 }
 
 // nameParts returns the namespace and the task in a queue's name: the first two dot-separated

@@ -155,6 +155,9 @@ var testedElsewhere = map[string]string{
 	"QUEEN_PROXY_TENANT_HEADER": "internal/node: the responses of the S3 routes",
 	"QUEEN_PROXY_S3_ALLOW":      "internal/node: a denied endpoint of a tenant's sink",
 
+	"QUEEN_DEFAULT_RETENTION_SECONDS": "internal/node: TestFirstQueueGetsTheDefaultRetention",
+	"QUEEN_DEFAULT_RETENTION_BYTES":   "internal/node: TestFirstQueueGetsTheDefaultRetention",
+
 	"QUEEN_QUOTA_STORED_MB":           "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
 	"QUEEN_QUOTA_REQUESTS_PER_SECOND": "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",
 	"QUEEN_QUOTA_BYTES_PER_SECOND":    "internal/node: TestDefaultQuotasApplyToEveryoneButOperators",

@@ -43,6 +43,14 @@ type Config struct {
 	UpgradeInterval time.Duration // QUEEN_RAFT_CLUSTER_VERSION_MS, 1 s; 0 = never
 	MaxClockJump    time.Duration // QUEEN_MAX_CLOCK_JUMP_DAYS, 30 days
 	ConfirmedDate   time.Time     // QUEEN_CONFIRM_CLOCK_DATE, at midnight UTC; zero = none
+
+	DefaultRetention Retention
+}
+
+// Retention holds the retention that a new queue gets. 0 means no limit.
+type Retention struct {
+	Seconds int64 // QUEEN_DEFAULT_RETENTION_SECONDS
+	Bytes   int64 // QUEEN_DEFAULT_RETENTION_BYTES
 }
 
 // Limits holds the settings that protect a node from overload.

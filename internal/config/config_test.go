@@ -111,6 +111,9 @@ func TestEverySetting(t *testing.T) {
 			c.EncryptionKey = secret.String(encryptionKey)
 		}},
 
+		"QUEEN_DEFAULT_RETENTION_SECONDS": {"7": func(c *Config) { c.DefaultRetention.Seconds = 7 }},
+		"QUEEN_DEFAULT_RETENTION_BYTES":   {"7": func(c *Config) { c.DefaultRetention.Bytes = 7 }},
+
 		"QUEEN_QUOTA_STORED_MB":           {"7": func(c *Config) { c.Quotas.StoredBytes = 7 << 20 }},
 		"QUEEN_QUOTA_REQUESTS_PER_SECOND": {"7": func(c *Config) { c.Quotas.RequestsPerSecond = 7 }},
 		"QUEEN_QUOTA_BYTES_PER_SECOND":    {"7": func(c *Config) { c.Quotas.BytesPerSecond = 7 }},
@@ -281,7 +284,8 @@ func TestEveryFieldIsFilled(t *testing.T) {
 		"QUEEN_BOGUS=1", "QUEEN_ENCRYPTION_KEY="+encryptionKey, "QUEEN_RAFT_PEERS=1=a:1/b:2", "QUEEN_RAFT_JOIN=true",
 		"QUEEN_RAFT_TOKEN=hunter2hunter2", "QUEEN_RAFT_FORCE_RECOVER=1", "QUEEN_PROXY_EMBEDDED=true",
 		"QUEEN_RAFT_TLS_CERT=c", "QUEEN_RAFT_TLS_KEY=k", "QUEEN_RAFT_TLS_CA=ca",
-		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03", "QUEEN_QUOTA_STORED_MB=1"))
+		"QUEEN_S3_MULTIPART_THRESHOLD_MB=5", "QUEEN_CONFIRM_CLOCK_DATE=2031-02-03", "QUEEN_QUOTA_STORED_MB=1",
+		"QUEEN_DEFAULT_RETENTION_SECONDS=1"))
 	if err != nil {
 		t.Fatal(err)
 	}

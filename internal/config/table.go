@@ -206,6 +206,19 @@ func brokerSettings() []Setting {
 			field:      func(c *Config) any { return &c.Limits.DiskReserve },
 		},
 		{
+			Env: "QUEEN_DEFAULT_RETENTION_SECONDS", Scope: Broker, Kind: Number, Default: "0",
+			Max: math.MaxInt32, Unit: 1,
+			Purpose: "the retentionSeconds of each queue that is created from now on, the same on every node; " +
+				"0 means no limit",
+			field: func(c *Config) any { return &c.DefaultRetention.Seconds },
+		},
+		{
+			Env: "QUEEN_DEFAULT_RETENTION_BYTES", Scope: Broker, Kind: Number, Default: "0", Max: 1 << 50, Unit: 1,
+			Purpose: "the retentionBytes of each queue that is created from now on, the same on every node; " +
+				"0 means no limit",
+			field: func(c *Config) any { return &c.DefaultRetention.Bytes },
+		},
+		{
 			Env: "QUEEN_QUOTA_STORED_MB", Scope: Broker, Kind: Number, Default: "0", Max: math.MaxInt32, Unit: mib,
 			Purpose: "the default for how much a tenant may store (docs/tenants.md); 0 means no limit",
 			field:   func(c *Config) any { return &c.Quotas.StoredBytes },

@@ -24,7 +24,8 @@ const registerTimeout = 10 * time.Second
 
 // registerSinks tells the broker about the sink in this node's settings, and the sinks of the
 // tenants. A sink that starts at "latest" skips the records from before its registration. The node
-// therefore accepts pushes only after registerSinks has succeeded.
+// therefore accepts pushes only after registerSinks has succeeded. The default retention has to be
+// in the log before the first push too, so registerSinks also stores that.
 func (n *Node) registerSinks(ctx context.Context) error {
 	cfg := n.opts.Config.Sink
 	if cfg != nil && cfg.HasQueues() {
@@ -41,6 +42,9 @@ func (n *Node) registerSinks(ctx context.Context) error {
 		if err := n.controlPlane.RepairRegistrations(ctx); err != nil {
 			return fmt.Errorf("register the sinks of the tenants: %w", err)
 		}
+	}
+	if err := n.broker.SetDefaultRetention(ctx, state.DefaultRetention(n.opts.Config.DefaultRetention)); err != nil {
+		return fmt.Errorf("set the default retention: %w", err)
 	}
 	pinned := n.opts.Config.UpgradeInterval == 0 && n.broker.State().ClusterVersion() < command.RegistrationVersion
 	if cfg != nil && pinned {
@@ -76,7 +80,7 @@ func (n *Node) registerSinksInCluster() {
 			n.opts.Fatal(err)
 			return
 		case attempt%30 == 5: // the first attempts may meet an election
-			log.Warn().Err(err).Msg("not ready until the sink is registered, retrying")
+			log.Warn().Err(err).Msg("not ready until the sink and the default retention are registered, retrying")
 		}
 		if retry.Sleep(ctx, backoff.Delay(attempt)) != nil {
 			return
