@@ -46,12 +46,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	}
 	req.Tenant = callerOf(r.Context()).tenantID
 	if req.strict {
-		err = s.checkStrictly(r, req)
-	} else {
-		err = s.keepDefaultRetention(req)
-	}
-	if err != nil {
-		return err
+		if err := s.checkStrictly(r, req); err != nil {
+			return err
+		}
 	}
 	meta, err := s.proposeConfigure(r.Context(), &req.Configure)
 	if err != nil {
@@ -62,6 +59,9 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	warnings := s.optionWarnings(meta)
 	for _, name := range req.unknown {
 		warnings = append(warnings, Text(fmt.Sprintf("%q is not an option, and is ignored", name)))
+	}
+	if warning := s.defaultRetentionWarning(req); warning != "" && !req.strict {
+		warnings = append(warnings, warning)
 	}
 	for _, warning := range warnings {
 		s.logFor(r).Warn().Str("queue", meta.Name).Str("problem", string(warning)).Msg("ineffective queue option")
@@ -78,33 +78,25 @@ func (s *server) handleConfigure(w http.ResponseWriter, r *http.Request, _ []str
 	})
 }
 
-// keepDefaultRetention removes the retentionSeconds=0 that the public clients for Python and
-// JavaScript send whenever the application has chosen no retention. Otherwise none of their queues
-// would get the default retention, or a queue would lose the default at the next create().
-//
-// Such a request has priority and maxSize too, which nobody else has a reason to send, because they
-// have no effect. An application that wants no retention sets retentionEnabled=false.
-func (s *server) keepDefaultRetention(req *parsedConfigure) error {
-	names := func(number uint64) bool {
-		return slices.ContainsFunc(req.Options, func(o command.Option) bool { return o.Number == number })
+// defaultRetentionWarning returns a warning if a request has left a queue without the default age
+// by sending retentionSeconds=0, and otherwise "". The Python client sends that 0 unless the
+// application has chosen an age. The 0 still wins, because ignoring it could remove records that
+// the application meant to keep.
+func (s *server) defaultRetentionWarning(req *parsedConfigure) Text {
+	if !slices.Contains(req.Options, command.Option{Number: command.OptRetentionSeconds, Type: command.TypeInt}) {
+		return ""
 	}
-	zero := slices.Index(req.Options, command.Option{Number: command.OptRetentionSeconds, Type: command.TypeInt})
-	if zero < 0 || names(command.OptRetentionEnabled) || !names(command.OptPriority) || !names(command.OptMaxSize) {
-		return nil
-	}
-	without := req.Configure
-	without.Options = slices.Delete(slices.Clone(req.Options), zero, zero+1)
-	return s.opts.Broker.State().Read(func(rd *state.Reader) error {
-		defaults, err := rd.DefaultRetention()
-		if err != nil || defaults.Seconds == 0 {
-			return err
-		}
-		after, err := rd.PreviewConfigure(without)
-		if after.Int(command.OptRetentionSeconds) == defaults.Seconds {
-			req.Configure = without
-		}
+	var defaults state.DefaultRetention
+	// Read fails only if the state is closed or has failed, which is reported elsewhere.
+	_ = s.opts.Broker.State().Read(func(rd *state.Reader) (err error) {
+		defaults, err = rd.DefaultRetention()
 		return err
 	})
+	if defaults.Seconds == 0 {
+		return ""
+	}
+	return Text(fmt.Sprintf("retentionSeconds=0 replaces the default of %d, so no record is removed for its age: "+
+		"send another value, or leave the option out when you create the queue", defaults.Seconds))
 }
 
 // checkStrictly returns an error if an option in the request is unknown or would not do what it

@@ -75,8 +75,8 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 		{members: `"strict":true,"retentionEnabled":false`, want: "false 0 0"},
 		{members: `"strict":true,"retentionSeconds":0,"retentionBytes":null`, want: "false 0 0"},
 		{members: `"retentionSeconds":0`, want: "true 0 9000"},
-		{members: pythonCreate, want: "true 600 9000"},
-		{members: pythonCreate + `,"mode":"replace"`, want: "true 600 9000"},
+		{members: pythonCreate, want: "true 0 9000"},
+		{members: pythonCreate + `,"mode":"replace"`, want: "true 0 9000"},
 		{members: pythonCreate + `,"retentionEnabled":false`, want: "false 0 0"},
 	} {
 		queue := fmt.Sprint("q", i)
@@ -85,6 +85,8 @@ func TestOptionsOfANewQueueWinOverTheDefaultRetention(t *testing.T) {
 			f.expectRetention(t, queue, c.want)
 		}
 	}
+	f.contains(t, 200, "POST configure", `{"queue":"python",`+pythonCreate+`}`,
+		"retentionSeconds=0 replaces the default of 600")
 	f.contains(t, 400, "POST configure", `{"queue":"slow","strict":true,"delayedProcessing":600}`,
 		"delays messages until retentionSeconds=600")
 }
