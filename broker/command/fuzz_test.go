@@ -90,6 +90,7 @@ func FuzzBodies(f *testing.F) {
 		Acks:        acks,
 		Leases:      []consume.LeaseID{{1}},
 		DeadLetters: []consume.LetterID{{Queue: 1, Sequence: 2}},
+		Addressee:   "g",
 	}.Append(nil))
 	f.Add(byte(1), command.KV{Ops: exampleKV().Ops, Scan: 7}.Append(nil))
 	f.Add(byte(10), []byte("\x01\x09\x01k"))

@@ -25,6 +25,10 @@ type Transaction struct {
 	// pushed records to be duplicates. Any other transaction is rolled back if it pushes a
 	// duplicate.
 	DeadLetters []consume.LetterID
+	// Addressee is the only consumer group that gets the record of a replay. If Addressee is empty,
+	// all groups get the record. The field needs cluster version LifecycleVersion, and a push of
+	// exactly one record.
+	Addressee string
 }
 
 // TimerOp schedules or cancels a timer.
@@ -79,6 +83,9 @@ func (t Transaction) Append(dst []byte) []byte {
 	for _, id := range t.DeadLetters {
 		dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(id.Queue)), id.Sequence)
 	}
+	if t.Addressee != "" {
+		dst = wire.AppendString(dst, t.Addressee)
+	}
 	return dst
 }
 
@@ -102,6 +109,12 @@ func DecodeTransaction(body []byte) (Transaction, error) {
 	for range r.Count(2) {
 		t.DeadLetters = append(t.DeadLetters,
 			consume.LetterID{Queue: record.QueueID(r.Uvarint()), Sequence: r.Uvarint()})
+	}
+	if r.Len() > 0 {
+		t.Addressee = r.String()
+		if t.Addressee == "" {
+			r.Failf("empty addressee")
+		}
 	}
 	return t, endBody(r, KindTransaction)
 }

@@ -45,6 +45,12 @@ func ClusterVersionOf(kind Kind, body []byte) int {
 			return LifecycleVersion
 		}
 	}
+	if kind == KindTransaction {
+		t, _ := DecodeTransaction(body)
+		if t.Addressee != "" {
+			return LifecycleVersion
+		}
+	}
 	return kind.ClusterVersion()
 }
 

@@ -189,7 +189,7 @@ func (out *Settlement) apply(tx Tx, p Partition, acks []Ack, order []int) error 
 	if next == s.next {
 		return nil
 	}
-	return out.cursor.group.queue.advance(tx, s, p, next)
+	return out.cursor.group.advance(tx, s, p, next)
 }
 
 // fail handles an ack that does not complete its message, and reports whether the message is given
@@ -254,6 +254,7 @@ func (out *Settlement) Commit(tx Tx) error {
 			return err
 		}
 	}
-	out.cursor.group.noteCompleted(tx, out.next.next-out.cursor.next)
+	// Beyond the lease, the cursor has only passed over records. The group has not processed them.
+	out.cursor.group.noteCompleted(tx, min(out.next.next, out.next.lease.end)-out.cursor.next)
 	return out.cursor.update(tx, out.next)
 }

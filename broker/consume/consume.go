@@ -14,7 +14,8 @@
 //     has failed.
 //
 // Read group.go for the data, then pop.go and ack.go. retry_delay.go and delivery_limit.go slow
-// down and limit repeated deliveries. encoding.go has the storage format.
+// down and limit repeated deliveries. address.go has the records that only one group gets, and
+// encoding.go has the storage format.
 package consume
 
 import (
@@ -233,6 +234,9 @@ type Queue struct {
 	groups      []*Group // sorted by name
 	deadLetters int64
 	consumed    int64 // returned by Consumed; kept only in memory
+
+	addressed    map[record.PartitionID]addressSummary // the partitions with addressed records (address.go)
+	addressBytes int64                                 // sum of the summaries' bytes
 }
 
 // NewQueue returns the consumer state of a queue that has no groups yet.
@@ -260,18 +264,28 @@ func (q *Queue) searchGroup(name string) (int, bool) {
 }
 
 // Appended tells the groups that the current command has added records to a partition, starting at
-// offset base.
-func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64) error {
+// offset base. If addressee is not empty, the command has added one record, which is only for the
+// group with that name.
+func (q *Queue) Appended(tx Tx, id record.PartitionID, base int64, addressee string) error {
+	if addressee != "" {
+		if err := q.addAddress(tx, address{partition: id, offset: base, group: addressee}); err != nil {
+			return err
+		}
+	}
 	index, _ := q.source.PartitionIndex(id)
 	now := tx.Now()
 	for _, g := range q.groups {
 		var err error
+		receives := addressee == "" || addressee == g.Name
 		switch c := g.findCursor(index); {
-		case c != nil && c.next == base: // the group had caught up
+		case c != nil && c.head == 0 && receives: // the group had caught up
 			next := c.cursorState
+			next.next = base
 			next.head = now
 			err = c.update(tx, next)
 		case c != nil, now < g.Start, g.unclaimed.has(index):
+		case !receives: // without a cursor, a restarted node would take the partition for unclaimed
+			err = g.cursorAt(index).update(tx, cursorState{next: base + 1})
 		case q.source.PartitionAt(index).Created == now:
 			g.markUnclaimed(index)
 		// The group's first records in this partition have just arrived. Creating the cursor now
@@ -314,8 +328,11 @@ func (q *Queue) OldestBacklog() (oldest Backlog, ok bool) {
 	return oldest, ok
 }
 
-// Drop removes all groups and dead letters of a queue that is being deleted.
+// Drop removes all groups, addresses and dead letters of a queue that is being deleted.
 func (q *Queue) Drop(tx Tx) error {
+	if err := q.dropAddresses(tx); err != nil {
+		return err
+	}
 	for len(q.groups) > 0 {
 		if err := q.groups[0].Delete(tx); err != nil {
 			return err

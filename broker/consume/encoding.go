@@ -139,6 +139,7 @@ func Load(store kv.Reader, now record.Micros, find func(record.QueueID) *Queue) 
 		loadTable(store, tableGroup, find, loadGroup),
 		loadTable(store, tableCursor, find, loadCursor),
 		loadTable(store, tableDeadLetterCount, find, loadCount),
+		loadSummaries(store, find),
 	)
 }
 

@@ -58,6 +58,10 @@ type cursor struct {
 }
 
 // cursorState is the stored part of a cursor.
+//
+// A cursor whose head is 0 is at the end of its partition, whatever next says. Such a cursor is not
+// updated for a record that is addressed to another group, because a bulk replay would otherwise
+// write the cursors of all groups for each record.
 type cursorState struct {
 	next int64         // lowest offset that is not completed; retention may have removed that record
 	head record.Micros // timestamp of that record; 0 if and only if the record is not pushed yet
@@ -204,12 +208,12 @@ func (q *Queue) locate(tx Tx, s *cursorState, p Partition, from record.Micros, l
 }
 
 // advance moves s forward to an offset.
-func (q *Queue) advance(tx Tx, s *cursorState, p Partition, offset int64) error {
+func (g *Group) advance(tx Tx, s *cursorState, p Partition, offset int64) error {
 	if s.head == p.Last && offset < p.Next { // still within the last append
 		s.next = offset
 		return nil
 	}
-	return q.locate(tx, s, p, s.head, offset)
+	return g.locate(tx, s, p, s.head, offset)
 }
 
 // Seek moves the group to a timestamp, or to FromNow, in all partitions. It ends all leases.
@@ -228,7 +232,7 @@ func (g *Group) Seek(tx Tx, to record.Micros) error {
 func (g *Group) SeekPartition(tx Tx, id record.PartitionID, to record.Micros) error {
 	index, _ := g.queue.source.PartitionIndex(id)
 	var next cursorState
-	if err := g.queue.locate(tx, &next, g.queue.source.PartitionAt(index), resolveStart(tx, to), 0); err != nil {
+	if err := g.locate(tx, &next, g.queue.source.PartitionAt(index), resolveStart(tx, to), 0); err != nil {
 		return err
 	}
 	g.lastProgress = tx.Now()
@@ -352,7 +356,8 @@ func (g *Group) Progress(partition int) Progress {
 	} else if g.unclaimed.has(partition) {
 		out = Progress{Next: p.Start, Head: max(g.Start, p.Created), Inexact: g.Start > p.Created}
 	}
-	if out.Next == p.Next { // no records are left, possibly because retention has removed them
+	if out.Head == 0 || out.Next == p.Next { // no records are left, possibly because retention has removed them
+		out.Next = p.Next
 		out.Head = 0
 		out.Inexact = false
 	}

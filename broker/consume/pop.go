@@ -159,7 +159,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	s := c.cursorState
 	if s.head == 0 || s.next < p.Start { // the cursor is new, or retention has removed its record
 		s.attempts = 0
-		if err := q.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
+		if err := g.locate(tx, &s, p, cmp.Or(s.head, max(g.Start, p.Created)), s.next); err != nil {
 			return Claim{}, err
 		}
 	}
@@ -175,6 +175,9 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 		claim.From = end - 1
 		claim.End = end
 	}
+	if err := g.excludeOthers(tx, &claim, s.next); err != nil {
+		return Claim{}, err
+	}
 	kind := g.countDelivery(pop, &s, &claim, limit == int64(pop.Batch))
 	if err := q.limitBytes(tx, pop, &claim, bytesLeft); err != nil {
 		return Claim{}, err
@@ -186,7 +189,7 @@ func (g *Group) claim(tx Tx, pop *Pop, index int, limit int64, bytesLeft *int64)
 	}
 	s.attempts = 0
 	g.noteCompleted(tx, claim.End-claim.From)
-	if err := q.advance(tx, &s, p, claim.End); err != nil {
+	if err := g.advance(tx, &s, p, claim.End); err != nil {
 		return Claim{}, err
 	}
 	return claim, c.update(tx, s)

@@ -25,6 +25,7 @@ const (
 	RollbackKV                             // a required KV operation failed; see KV.Conflict
 	RollbackTimerOwner                     // a timer belongs to another producer; see TimerOp.OwnOnly
 	RollbackUnfinished                     // the search for duplicates hit its limit; see PushResult.Unfinished
+	RollbackAddressee                      // the queue of the push has no such group; see Transaction.Addressee
 )
 
 // TransactionResult is the result of a transaction. A field is empty if the transaction had no such
@@ -69,6 +70,12 @@ func decodeTransaction(body []byte) (*transactionEffect, error) {
 	}
 	if t.push, err = decodePart(t.Push); err != nil {
 		return nil, err
+	}
+	if t.Addressee != "" {
+		if t.push == nil || len(t.push.appends) != 1 || t.push.appends[0].Count != 1 || len(t.DeadLetters) != 1 {
+			return nil, errors.New("an addressee needs the replay of exactly one dead letter")
+		}
+		t.push.appends[0].addressee = t.Addressee
 	}
 	if t.scheduled, err = decodePart(t.Scheduled); err != nil {
 		return nil, fmt.Errorf("timers: %w", err)
@@ -174,6 +181,13 @@ func (t *transactionEffect) checkDeadLetters(tx *transaction, out *TransactionRe
 		if q := tx.s.queues[id.Queue]; !ok || q == nil || q.config.Tenant != t.Tenant {
 			out.Rollback = RollbackDeadLetter
 			return err
+		}
+	}
+	// If no group got the record, the replay would only delete the dead letter.
+	if t.Addressee != "" {
+		q := tx.s.findQueue(t.Tenant, t.push.Queues[t.push.appends[0].Queue].Name)
+		if q == nil || q.consumers.Group(t.Addressee) == nil {
+			out.Rollback = RollbackAddressee
 		}
 	}
 	return nil

@@ -128,6 +128,7 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 	w := &consumerWorkload{rng: rand.New(rand.NewPCG(seed, 1))}
 	n := newNode(t)
 	deadLetters := 0
+	replays := 0
 	for i := range count {
 		now := record.Micros(1e15 + i*500_000)
 		var commands []command.Command
@@ -137,6 +138,9 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 		}
 		for range 1 + w.rng.IntN(4) {
 			commands = append(commands, w.next(now))
+		}
+		if i%10 == 9 {
+			commands = append(w.replayLetters(n), commands...)
 		}
 		entries = append(entries, entry(now, commands...))
 		for i, result := range n.apply(now, commands...) {
@@ -150,6 +154,8 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 						Acks:      []consume.Ack{{Offset: claim.End - 1, Lease: pop.Lease}},
 					})
 				}
+			case *state.TransactionResult:
+				replays += result.DeadLetters
 			case state.AckResults:
 				if len(result) > 0 && result[0][0].DeadLettered {
 					deadLetters++
@@ -157,8 +163,9 @@ func consumerEntries(t *testing.T, seed uint64, count int) (entries [][]byte) {
 			}
 		}
 	}
-	if len(w.delivered) < count/5 || deadLetters == 0 {
-		t.Fatalf("the workload has only %d claims and %d dead letters", len(w.delivered), deadLetters)
+	if len(w.delivered) < count/5 || replays == 0 {
+		t.Fatalf("the workload has only %d claims, %d dead letters and %d replays",
+			len(w.delivered), deadLetters, replays)
 	}
 	return entries
 }

@@ -18,7 +18,7 @@ import (
 
 // The first byte of a pebble key names the key's table (docs/reference/formats.md section 5). These
 // are the tables of this package. `K` and `X` belong to broker/kv. `I` and `D` belong to
-// broker/dedup. `G`, `C`, `E`, `B` and `O` belong to broker/consume. `J` and `Y` belong to
+// broker/dedup. `G`, `C`, `E`, `B`, `O` and `r` belong to broker/consume. `J` and `Y` belong to
 // broker/timer.
 const (
 	tableMeta            = 'M'

@@ -55,6 +55,8 @@ type preparedAppend struct {
 	*command.PushAppend
 	records []preparedRecord
 	search  *dedup.Search // set by searchIDs if the queue exists and deduplicates
+
+	addressee string // see command.Transaction.Addressee
 }
 
 type preparedRecord struct {
@@ -322,7 +324,7 @@ func (tx *transaction) storeAppend(q *queue, a *preparedAppend) (AppendResult, e
 	tx.s.advanceHead(q, p, base+kept, tx.now())
 	tx.s.watches.NotifyAll(watch.Key{Tenant: q.config.Tenant, Queue: q.config.Name, Partition: p.Name})
 	if len(q.consumers.Groups()) > 0 {
-		err = q.consumers.Appended(tx.consumers(), p.ID, base)
+		err = q.consumers.Appended(tx.consumers(), p.ID, base, a.addressee)
 	}
 	return AppendResult{Base: base, Duplicates: dups}, err
 }

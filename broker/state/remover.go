@@ -132,6 +132,9 @@ func (r *remover) finish() (QueueRemoval, error) {
 // removeRecords removes the records of a plan. If no record of a deleted queue is kept any more,
 // the queue itself is purged.
 func (tx *transaction) removeRecords(q *queue, plan removalPlan) error {
+	if err := q.consumers.RemoveAddresses(tx.consumers(), q.removed.Below, plan.before); err != nil {
+		return err
+	}
 	q.removed = q.removed.Remove(plan.before, plan.frozen)
 	if q.hidden && len(q.removed.Kept) == 0 {
 		return tx.purgeQueue(q)

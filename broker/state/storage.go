@@ -26,7 +26,7 @@ const maxCountedTenants = 1 << 15
 
 // Storage is what a tenant stores on this node, in bytes.
 type Storage struct {
-	Records     int64 // segment files and their indexes, including those of deleted queues that are kept
+	Records     int64 // segments, their indexes and addresses, including those of deleted queues that are kept
 	Dedup       int64 // transaction IDs that have not expired
 	DeadLetters int64
 	Timers      int64
@@ -107,7 +107,7 @@ func (s *State) measure(tenant [16]byte) (storage Storage, status tenantCounters
 			view := s.segments.View(q.config.ID)
 			ids := q.ids.Size(s.meta.now, q.config.dedupHorizon())
 			c := &q.counters
-			storage.Records += view.Size() + view.IndexSize()
+			storage.Records += view.Size() + view.IndexSize() + q.consumers.AddressBytes()
 			storage.Dedup += ids.Bytes
 			storage.DeadLetters += c.letters.bytes + c.letterRecords.bytes
 			storage.Timers += c.timers.bytes
