@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
 
+	"queen/broker/command"
 	"queen/broker/consume"
 	"queen/broker/encryption"
 	"queen/broker/kv"
@@ -60,6 +62,10 @@ type MessageListResponse struct {
 	// Truncated means that the search for messages reached its limit on work. Narrow the search, or
 	// begin at a later time.
 	Truncated bool `json:"truncated,omitempty"`
+
+	// CanReplayGroupOnly is set in a list of dead letters if all nodes support groupOnly in a
+	// replay. Older nodes ignore groupOnly, and replay to all groups.
+	CanReplayGroupOnly bool `json:"canReplayGroupOnly,omitempty"`
 
 	Mode *ConsumerMode `json:"mode,omitempty"` // only in a list of messages
 }
@@ -250,6 +256,7 @@ func (s *server) handleListLetters(w http.ResponseWriter, r *http.Request, _ []s
 	if err != nil {
 		return err
 	}
+	resp.CanReplayGroupOnly = s.opts.Broker.State().ClusterVersion() >= command.LifecycleVersion
 	var ids []consume.LetterID
 	keepNewest := func() {
 		slices.SortFunc(ids, func(a, b consume.LetterID) int { return cmp.Compare(b.Sequence, a.Sequence) })
@@ -391,6 +398,16 @@ func (s *server) deleteLetters(r *http.Request, letters []consume.Letter, resp *
 	return err
 }
 
+// ReplayRequest is the optional body of the routes that replay a dead letter.
+type ReplayRequest struct {
+	// Queue and Partition say where to push the message. By default, it returns to where it was.
+	Queue     string `json:"queue,omitempty"`
+	Partition string `json:"partition,omitempty"`
+	// GroupOnly addresses the new record to the consumer group of the dead letter. The other groups
+	// pass over the record.
+	GroupOnly bool `json:"groupOnly,omitempty"`
+}
+
 // ReplayResponse is the body of the routes that replay a dead letter. With 404, it has only Result
 // and Error.
 type ReplayResponse struct {
@@ -400,6 +417,7 @@ type ReplayResponse struct {
 	Queue                 Text    `json:"queue,omitempty"`
 	Partition             Text    `json:"partition,omitempty"`
 	ConsumerGroup         Text    `json:"consumerGroup,omitempty"`
+	GroupOnly             bool    `json:"groupOnly,omitempty"` // as in the request
 	DLQID                 string  `json:"dlqId,omitempty"`
 	OriginalTransactionID Text    `json:"originalTransactionId,omitempty"`
 	ReplayedAs            RawJSON `json:"replayedAs,omitempty"` // has the format of one element of a push response
@@ -416,8 +434,11 @@ func (s *server) handleReplay(w http.ResponseWriter, r *http.Request, params []s
 
 // replay pushes a dead letter as a new message and removes the dead letter, in one transaction.
 func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.LetterID) error {
-	var queue, partition string
-	_, err := s.decodeBody(w, r, member{name: "queue", to: &queue}, member{name: "partition", to: &partition})
+	var req ReplayRequest
+	_, err := s.decodeBody(w, r,
+		member{name: "queue", to: &req.Queue},
+		member{name: "partition", to: &req.Partition},
+		member{name: "groupOnly", to: &req.GroupOnly})
 	if err != nil {
 		return err
 	}
@@ -439,8 +460,11 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 	}
 	t := newTransaction(r)
 	t.deadLetters = []consume.LetterID{id}
-	queue = cmp.Or(queue, d.at.Queue.Name)
-	partition = cmp.Or(partition, d.at.Partition.Name)
+	if req.GroupOnly {
+		t.addressee = d.Group
+	}
+	queue := cmp.Or(req.Queue, d.at.Queue.Name)
+	partition := cmp.Or(req.Partition, d.at.Partition.Name)
 	message := segment.Message{TxID: []byte("dlq:" + formatLetterID(id)), Trace: d.message.Trace}
 	if _, err := t.push.addMessage(queue, partition, message, payload); err != nil {
 		return err
@@ -448,6 +472,10 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 	result, err := s.runTransaction(r, t)
 	if err != nil {
 		return err
+	}
+	if result.Rollback == state.RollbackAddressee {
+		return newError(codeNoGroup, fmt.Sprintf("queue %q has no consumer group %q, so nobody would get the message: "+
+			"start a consumer of that group first, or replay to all groups", queue, d.Group))
 	}
 	if result.Rollback != 0 {
 		return writeJSON(w, http.StatusNotFound, gone)
@@ -460,6 +488,7 @@ func (s *server) replay(w http.ResponseWriter, r *http.Request, id consume.Lette
 		Queue:                 Text(queue),
 		Partition:             Text(partition),
 		ConsumerGroup:         Text(d.Group),
+		GroupOnly:             req.GroupOnly,
 		DLQID:                 formatLetterID(id),
 		OriginalTransactionID: Text(segment.TxText(d.message, nil)),
 		ReplayedAs:            replayed,

@@ -48,6 +48,7 @@ const (
 	codeStorageFull    Code = "storage_full"
 	codeEncryption     Code = "encryption_required"
 	codeBackupRunning  Code = "backup_running"
+	codeNoGroup        Code = "no_such_group"
 	codeBucket         Code = "bucket_error"
 	codeInternal       Code = "internal"
 )
@@ -96,6 +97,7 @@ func errorTable() []errorSpec {
 		{codeEncryption, http.StatusConflict, 0,
 			"this node does not have the queue's encryption key: set QUEEN_ENCRYPTION_KEY to that key"},
 		{codeBackupRunning, http.StatusConflict, 0, "this node is already sending a backup: wait until it is done"},
+		{codeNoGroup, http.StatusConflict, 0, "the queue does not have the consumer group of the dead letter"},
 		{codeBucket, http.StatusBadGateway, 0, "the bucket cannot be read"},
 		{codeInternal, http.StatusInternalServerError, 0, "internal error"},
 	}

@@ -30,6 +30,7 @@ type transaction struct {
 	kv              []kv.Op
 	timers          []timerOp
 	deadLetters     []consume.LetterID
+	addressee       string // see command.Transaction.Addressee
 
 	cursors []command.CursorAcks // the resolved acks
 	ids     idBatch              // message ids of the pushed records
@@ -249,6 +250,7 @@ func (s *server) runTransaction(r *http.Request, t *transaction) (result *state.
 
 func (s *server) transactionCommand(t *transaction, timerIDs idBatch) (body []byte, err error) {
 	cmd := command.Transaction{Tenant: t.push.tenant, Acks: t.cursors, Leases: t.leases, DeadLetters: t.deadLetters}
+	cmd.Addressee = t.addressee
 	if len(t.push.items) > 0 {
 		if cmd.Push, err = s.pushCommand(t.push, t.ids); err != nil {
 			return nil, err

@@ -934,6 +934,7 @@ paths:
                   messages: {type: array, items: {$ref: '#/components/schemas/api.DeadLetterInfo'}}
                   total: {type: integer, format: int64}
                   next: {type: string, format: uuid, description: Send it as `upTo` to get the next page.}
+                  canReplayGroupOnly: {const: true, description: All nodes support `groupOnly` in a replay.}
                   pagination: {$ref: '#/components/schemas/api.Pagination'}
         '400': {$ref: '#/components/responses/BadRequest'}
         default: {$ref: '#/components/responses/Error'}
@@ -2606,7 +2607,7 @@ components:
               - {$ref: '#/components/schemas/api.ErrorResponse'}
     Conflict:
       description: >-
-        `limit_exceeded`, `encryption_required` or `backup_running`.
+        `limit_exceeded`, `encryption_required`, `backup_running` or `no_such_group`.
       content:
         application/json:
           schema: {$ref: '#/components/schemas/api.ErrorResponse'}
@@ -2991,11 +2992,12 @@ components:
         toEnd: {type: boolean}
         dryRun: {type: boolean, description: 'Only count what the seek would skip and repeat.'}
     ReplayRequest:
-      description: Where to push it. By default, where it was.
+      description: Where to push the message, and for whom. By default, where it was, for all groups.
       type: object
       properties:
         queue: {$ref: '#/components/schemas/Name'}
         partition: {$ref: '#/components/schemas/Name'}
+        groupOnly: {type: boolean, description: Only the consumer group of the dead letter gets the message.}
     TimerOperation:
       type: object
       required: [op, queue, timerKey]
@@ -3401,6 +3403,7 @@ components:
         - storage_full
         - encryption_required
         - backup_running
+        - no_such_group
         - bucket_error
         - internal
     api.ConfigureResponse:
@@ -4170,6 +4173,7 @@ components:
         dlqId: {type: string}
         dlqRowRemoved: {type: boolean}
         error: {type: string}
+        groupOnly: {description: as in the request, type: boolean}
         originalTransactionId: {type: string}
         partition: {type: string}
         queue: {type: string}
