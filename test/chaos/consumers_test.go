@@ -58,7 +58,7 @@ func (c *cluster) auditConsumers(t testing.TB, report consumetest.Report) map[pa
 	}
 	for _, kind := range []string{
 		"nacks", "dead letters", "timers", "transactions committed", "transactions rolled back",
-		"deliveries after an expired lease", "completed messages removed",
+		"deliveries after an expired lease", "completed messages removed", "replays for one group",
 	} {
 		if report.Counts[kind] == 0 {
 			t.Errorf("no %s: the run proves nothing", kind)

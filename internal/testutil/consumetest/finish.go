@@ -60,6 +60,7 @@ func (w *Workload) Finish() Report {
 			report.Partitions[p.queue] = append(report.Partitions[p.queue], p.partition)
 		}
 	}
+	w.finishReplays(&report)
 	h.checkLetters(w.listLetters())
 	report.Violations = h.violations[:min(len(h.violations), maxViolations)]
 	return report

@@ -6,6 +6,7 @@
 //   - an ack that the broker has confirmed is never undone;
 //   - a transaction that acks and pushes takes effect exactly once;
 //   - an acknowledged timer fires once, and an acknowledged dead letter exists once;
+//   - a replay for one group reaches that group and no other (replay.go);
 //   - completedRetentionSeconds removes nothing that a group has not completed.
 //
 // This file has the clients. history.go has the checks during the run, and finish.go has the final
@@ -65,6 +66,8 @@ type Workload struct {
 	opts    Options
 	history *history
 
+	replayGroups []*replayGroup
+
 	finishing            atomic.Bool // producers stop, and consumers complete whatever they get
 	stopConsumers        context.CancelFunc
 	producers, consumers sync.WaitGroup
@@ -99,6 +102,7 @@ func Start(opts Options) *Workload {
 	if opts.Retries {
 		w.startRetries(ctx, newRand)
 	}
+	w.startReplays(newRand)
 	return w
 }
 
