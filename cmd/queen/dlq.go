@@ -27,12 +27,13 @@ to the time of failure.
 
 const replayLettersHelp = `Push dead letters again, each to the end of its partition, and remove them.
 
-Every consumer group gets the new records, not only the group that failed. A message that fails
-again becomes a new dead letter, which this run leaves alone.
+Only the consumer group that failed gets a message again. With --all-groups, every group gets the
+message, even a group that has completed the original. Either way, the lake gets the new records. A
+message that fails again becomes a new dead letter, which this run leaves alone.
 
-The messages of a partition keep their order. If one dead letter cannot be replayed, the later dead
-letters of its partition are not tried, and the exit code is 1. It is safe to interrupt the command
-and to run it again: no dead letter is pushed twice.
+The messages of a partition keep their order. If one dead letter cannot be replayed, the dead
+letters that would overtake it are not tried, and the exit code is 1. It is safe to interrupt the
+command and to run it again: no dead letter is pushed twice.
 
 ` + selectLettersHelp
 
@@ -80,14 +81,17 @@ func newDLQCommand(environ []string) *cobra.Command {
 		cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the dead letters, and change nothing")
 		add(withConfirmation(f.register(cmd)), do)
 	}
-	addChange(&cobra.Command{
+	replay := &cobra.Command{
 		Use:        "replay [ID...]",
 		SuggestFor: []string{"redrive", "retry"},
 		Short:      "Push dead letters again",
 		Long:       replayLettersHelp,
 		Example: "  queen dlq replay --queue orders --group billing --from 2h --dry-run\n" +
 			"  queen dlq replay 00000000-0000-0001-0000-00000000002a",
-	}, f.replay)
+	}
+	replay.Flags().BoolVar(&f.allGroups, "all-groups", false,
+		"deliver to every group, not only to the group that failed")
+	addChange(replay, f.replay)
 	addChange(&cobra.Command{
 		Use:        "delete [ID...]",
 		Aliases:    []string{"rm"},
@@ -104,7 +108,7 @@ type letterFlags struct {
 	queue, group, partition string
 	times                   timeRange
 	limit                   uint
-	dryRun                  bool
+	dryRun, allGroups       bool
 }
 
 func (f *letterFlags) register(cmd *cobra.Command) *cobra.Command {
@@ -304,9 +308,8 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 	if err != nil {
 		return err
 	}
-	if copies := s.Copies(); copies > 0 {
-		warnf(cmd, "some records have several dead letters, so the replay pushes %s: select one group with --group",
-			terminal.Count(copies, "duplicate"))
+	if err := f.checkRecipients(ctx, cmd, c, s); err != nil {
+		return err
 	}
 	if f.dryRun {
 		return reportSelection(cmd, s, "replay")
@@ -315,7 +318,7 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 		return err
 	}
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "replaying", int64(s.Len()), "dead letters")
-	result := s.Replay(ctx, func() { bar.Add(1) })
+	result := s.Replay(ctx, !f.allGroups, func() { bar.Add(1) })
 	bar.Close()
 	err = report(cmd, result, func(w io.Writer) { printReplayResult(w, result) })
 	if err != nil || len(result.Failed)+result.NotTried == 0 {
@@ -329,6 +332,26 @@ func (f *letterFlags) replay(ctx context.Context, cmd *cobra.Command, c *client.
 		return err
 	}
 	return fmt.Errorf("%w\nTo continue, run the command again with %s", err, selectedTimes(s))
+}
+
+// checkRecipients fails if the broker would replay to more groups than the user asked for, and
+// warns if a group would get a message several times.
+func (f *letterFlags) checkRecipients(
+	ctx context.Context, cmd *cobra.Command, c *client.Client, s *dlq.Selection,
+) error {
+	if f.allGroups && s.Copies() > 0 {
+		warnf(cmd, "some records have several dead letters, so every group gets %s: select one group with --group",
+			terminal.Count(s.Copies(), "duplicate"))
+	}
+	if f.allGroups || s.Len() == 0 {
+		return nil
+	}
+	supported, err := c.CanReplayGroupOnly(ctx, s.Groups()[0].Queue)
+	if err == nil && !supported {
+		return errors.New("nothing was replayed, because this cluster cannot replay to a single group yet: " +
+			"upgrade all its nodes, or add --all-groups to deliver the messages to every group")
+	}
+	return err
 }
 
 // selectedTimes returns --from and --to flags that cover the failure times of the dead letters in

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"queen/broker/api"
 )
@@ -69,13 +70,15 @@ func TestDeadLettersAreSelectedShownAndDeleted(t *testing.T) {
 	}
 	odd, newest := letters[0], letters[1007]
 
+	awaitGroupOnlyReplay(t, broker)
 	sh.expect(exitOK, "dlq list -n 1", newest.ID+" "+newest.FailedAt+" q h a 1 boom", "the newest 1 of 1008")
 	sh.expect(exitFailed, "dlq list --queue typo", "does not exist")
 	sh.expect(exitFailed, "dlq replay --group typo --yes", "no dead letter has this group")
 	sh.expect(exitFailed, "dlq delete --queue q --partition typo --yes", "no dead letter has this group or partition")
 	sh.expect(exitOK, "dlq show "+odd.ID, "Group: g", "Error: boom "+payload)
 	sh.expect(exitOK, "dlq show --json "+odd.ID, `"queue":"odd"`, `"payload":`+payload+"}")
-	sh.expect(exitOK, "dlq replay --queue q --dry-run", "q g 1005", "q h 2", "replay 1007 dead", "pushes 2 duplicates")
+	sh.expect(exitOK, "dlq replay --queue q --dry-run", "q g 1005", "q h 2", "replay 1007 dead")
+	sh.expect(exitOK, "dlq replay --queue q --dry-run --all-groups", "every group gets 2 duplicates")
 	sh.expect(exitOK, "dlq delete --dry-run --from "+newest.FailedAt, "would delete 2 dead letters")
 	sh.expect(exitUsage, "dlq delete --group g", "add --yes to delete 1006 dead letters of several queues")
 	sh.expect(exitOK, "dlq delete --yes "+newest.ID, "deleted 1 of 1 dead letter")
@@ -104,6 +107,7 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 	sh.run(exitOK, numbers(0, 3), "push q -p a")
 	failMessages(t, broker, "q", "g", 3)
 	failMessages(t, broker, "q", "slow", 1) // offset 0 fails after offset 2
+	awaitGroupOnlyReplay(t, broker)
 	sh.expect(exitUsage, "dlq replay --queue q", `add --yes to replay 4 dead letters of queue "q"`)
 
 	var replays atomic.Int64
@@ -123,10 +127,51 @@ func TestReplayKeepsOrderAndEndsWhileMessagesFailAgain(t *testing.T) {
 		w.WriteHeader(resp.Code)
 		_, _ = resp.Body.WriteTo(w)
 	})
-	failing.expect(exitOK, "dlq replay --queue q --yes", "retrying", "replayed 4 of 4 dead letters")
+	failing.expect(exitOK, "dlq replay --queue q --all-groups --yes", "retrying", "replayed 4 of 4 dead letters")
 	sh.expectPayloads("q", "0\n1\n2\n"+"0\n0\n1\n2\n")
 	if left := sh.deadLetters(""); len(left) != 4 || left[0].Offset != 3 {
 		t.Errorf("left: %+v", left)
+	}
+}
+
+// awaitGroupOnlyReplay waits until a new broker has raised its cluster version.
+func awaitGroupOnlyReplay(t *testing.T, broker *process) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for !strings.Contains(request(t, broker, "GET", "/api/v1/dlq?limit=1", ""), "canReplayGroupOnly") {
+		if time.Now().After(deadline) {
+			t.Fatal("the broker does not support a replay to one group")
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+func TestReplayReachesOnlyTheGroupThatFailed(t *testing.T) {
+	t.Parallel()
+	sh, broker := startBroker(t)
+	sh.run(exitOK, numbers(0, 2), "push q -p a")
+	failMessages(t, broker, "q", "g", 2)
+	failMessages(t, broker, "q", "h", 2)
+	awaitGroupOnlyReplay(t, broker)
+
+	older := sh.intercept(broker, func(w http.ResponseWriter, r *http.Request, forward http.HandlerFunc) {
+		resp := httptest.NewRecorder()
+		forward(resp, r)
+		w.WriteHeader(resp.Code)
+		_, _ = fmt.Fprint(w, strings.ReplaceAll(resp.Body.String(), `,"canReplayGroupOnly":true`, ""))
+	})
+	older.expect(exitFailed, "dlq replay --queue q --yes", "nothing was replayed", "--all-groups")
+
+	sh.expect(exitOK, "dlq replay --queue q --yes", "replayed 4 of 4")
+	// One pop of each group gets both its messages, and nothing else.
+	failMessages(t, broker, "q", "g", 10)
+	failMessages(t, broker, "q", "h", 10)
+	var got []string
+	for _, l := range sh.deadLetters("") {
+		got = append(got, fmt.Sprint(l.ConsumerGroup, ":", l.Offset))
+	}
+	if want := []string{"g:2", "g:3", "h:4", "h:5"}; !slices.Equal(got, want) {
+		t.Errorf("the groups got %v, want %v", got, want)
 	}
 }
 
@@ -138,6 +183,7 @@ func TestReplayReportsWhatItDid(t *testing.T) {
 	failMessages(t, broker, "q/partition/a", "g", 3)
 	failMessages(t, broker, "q/partition/b", "g", 3)
 	letters := sh.deadLetters("")
+	awaitGroupOnlyReplay(t, broker)
 
 	// The broker rejects the second dead letter of partition a. Meanwhile, someone deletes the
 	// second dead letter of partition b.

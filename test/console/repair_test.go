@@ -90,13 +90,17 @@ func TestPoisonMessage(t *testing.T) {
 			}
 
 			p.activate("Replay…")
+			p.waitFor(`document.getElementsByName("allGroups").length == 1`)
+			p.eval(`document.getElementsByName("allGroups")[0].focus()`)
+			p.press(" ")
+			p.expect("dialog", "Every group of the queue gets the new message")
 			p.activate("Cancel")
 			p.expect("dialog", "^$")
 			p.activate("Replay…")
-			p.expect("dialog", "Every group of the queue gets the new message")
+			p.expect("dialog", "Only the group billing gets the new message")
 			screenshot("3-confirm")
 			p.activate("Replay")
-			p.expect(".notice", "^Replayed as offset 15 of partition cust-1")
+			p.expect(".notice", "^Replayed as offset 15 of partition cust-1, for one group")
 			p.expect("#dead-letters", "no dead letters")
 			screenshot("4-replayed")
 

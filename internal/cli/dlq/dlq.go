@@ -107,9 +107,9 @@ func (s *Selection) sort() {
 // Len returns the number of dead letters.
 func (s *Selection) Len() int { return len(s.letters) }
 
-// Copies returns how many duplicates a replay would push. A record has several dead letters if
-// several groups gave up on it, and a replay pushes each of them. A record with two dead letters
-// counts as 1.
+// Copies returns how many duplicates a replay to all groups would push. A record has several dead
+// letters if several groups gave up on it, and a replay pushes each of them. A record with two dead
+// letters counts as 1.
 func (s *Selection) Copies() (n int) {
 	for i := 1; i < len(s.letters); i++ {
 		a, b := s.letters[i-1], s.letters[i]

@@ -1,10 +1,12 @@
 package dlq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"queen/broker/api"
 	"queen/internal/cli/client"
@@ -33,22 +35,37 @@ type Failure struct {
 	OutcomeUnknown bool `json:"outcomeUnknown"`
 }
 
-// Replay replays the dead letters one at a time, in offset order within each partition, and calls
-// advance after each dead letter. After a failure it skips the rest of that partition, because
-// those messages would overtake the failed message. Replay stops early when ctx ends, or after an
-// error that would also affect the other partitions, such as a full disk.
-func (s *Selection) Replay(ctx context.Context, advance func()) ReplayResult {
+// Replay replays the dead letters one at a time, and calls advance after each dead letter. With
+// groupOnly, each message goes only to the group that gave it up.
+//
+// Each group gets the messages of a partition in offset order. So after a failure, Replay skips
+// the messages that would overtake the failed message. Replay stops early when ctx ends, or after
+// an error that would also affect the other partitions, such as a full disk.
+func (s *Selection) Replay(ctx context.Context, groupOnly bool, advance func()) ReplayResult {
+	// compareStreams returns 0 for dead letters that must keep their order.
+	compareStreams := func(a, b letter) int {
+		order := cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.partitionID, b.partitionID))
+		if groupOnly {
+			return cmp.Or(order, cmp.Compare(a.group, b.group))
+		}
+		return order
+	}
+	// A pop ends before a record for another group. So keep the records of each group together, or
+	// two groups that failed on the same messages would get one message per pop.
+	letters := slices.Clone(s.letters)
+	slices.SortStableFunc(letters, compareStreams)
+
 	result := ReplayResult{Selected: s.Len(), NotTried: s.Len(), Failed: []Failure{}}
-	failedPartition := ""
-	for _, l := range s.letters {
+	var failed letter
+	for _, l := range letters {
 		if ctx.Err() != nil {
 			break
 		}
-		if l.partitionID == failedPartition {
+		if compareStreams(l, failed) == 0 {
 			continue
 		}
 		result.NotTried--
-		resp, unknown, err := s.replay(ctx, l)
+		resp, unknown, err := s.replay(ctx, l, api.ReplayRequest{GroupOnly: groupOnly})
 		advance()
 		switch {
 		case err == nil && resp.Result == "duplicate":
@@ -64,7 +81,7 @@ func (s *Selection) Replay(ctx context.Context, advance func()) ReplayResult {
 			if s.affectsAll(ctx, err) {
 				return result
 			}
-			failedPartition = l.partitionID
+			failed = l
 		}
 	}
 	return result
@@ -75,10 +92,12 @@ func (s *Selection) Replay(ctx context.Context, advance func()) ReplayResult {
 // A retry is safe, because the broker pushes the message and removes the dead letter in one
 // transaction. When ctx ends, replay stops retrying, but still waits for the response to the
 // request that it has sent. Otherwise the outcome of every interrupted command would be unknown.
-func (s *Selection) replay(ctx context.Context, l letter) (resp api.ReplayResponse, unknown bool, err error) {
+func (s *Selection) replay(
+	ctx context.Context, l letter, req api.ReplayRequest,
+) (resp api.ReplayResponse, unknown bool, err error) {
 	uninterrupted := context.WithoutCancel(ctx)
 	err = s.broker.Retry(ctx, func() (err error) {
-		resp, err = s.broker.ReplayDeadLetter(uninterrupted, l.id)
+		resp, err = s.broker.ReplayDeadLetter(uninterrupted, l.id, req)
 		unknown = unknown || client.OutcomeUnknown(err)
 		return err
 	})

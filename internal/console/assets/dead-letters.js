@@ -21,13 +21,37 @@ const facts = (d) => [
   ["ID", d.id],
 ];
 
-const Replayed = ({ response: { queue, partition, consumerGroup, replayedAs } }) => html`
+const Replayed = ({ response: { queue, partition, consumerGroup, groupOnly, replayedAs } }) => html`
   <${Notice}>
     Replayed as${" "}
     <a href=${messageLink(queue, partition, replayedAs.offset)}>offset ${replayedAs.offset}</a> of partition${" "}
-    <${Name} text=${partition} />. Watch the consumer lag of <${GroupLink} queue=${queue} group=${consumerGroup} />.
+    <${Name} text=${partition} />, for ${groupOnly ? "one group" : "all groups"}. Watch the consumer lag of${" "}
+    <${GroupLink} queue=${queue} group=${consumerGroup} />.
   <//>
 `;
+
+function ReplayDialog({ letter, onClose, onDone }) {
+  const [allGroups, setAllGroups] = useState(false);
+  return html`
+    <${Confirm} title="Replay this dead letter?" label="Replay" ...${{ onClose, onDone }}
+      action=${() => post(["dlq", letter.id, "replay"], { groupOnly: !allGroups })}>
+      <p>
+        The payload of offset ${letter.offset} is pushed again, to the end of partition${" "}
+        <b><${Name} text=${letter.partition} /></b> of queue <b><${Name} text=${letter.queue} /></b>. The dead letter
+        is removed.
+      </p>
+      <label>
+        <input type="checkbox" name="allGroups" checked=${allGroups}
+          onChange=${(event) => setAllGroups(event.target.checked)} /> Deliver to all groups
+      </label>
+      <p aria-live="polite">
+        ${allGroups
+          ? "Every group of the queue gets the new message, even a group that has completed the original."
+          : html`Only the group <b><${Name} text=${groupName(letter.consumerGroup)} /></b> gets the new message.`}
+      </p>
+    <//>
+  `;
+}
 
 export function DeadLettersPage({ params }) {
   const { queue, group } = params;
@@ -75,15 +99,6 @@ export function DeadLettersPage({ params }) {
         after=${(rows) => ({ offset: offset + rows.length })} empty="There are no dead letters here."
         actions=${(d) => html`<button class="primary" onClick=${() => setChosen(d)}>Replay…</button>`} />
     <//>
-    ${chosen &&
-    html`<${Confirm} title="Replay this dead letter?" label="Replay" onClose=${() => setChosen(null)}
-      action=${() => post(["dlq", chosen.id, "replay"])} onDone=${setReplayed}>
-      <p>
-        The payload of offset ${chosen.offset} is pushed again, to the end of partition${" "}
-        <b><${Name} text=${chosen.partition} /></b> of queue <b><${Name} text=${chosen.queue} /></b>. The dead letter
-        is removed.
-      </p>
-      <p>Every group of the queue gets the new message, even a group that has completed the original.</p>
-    <//>`}
+    ${chosen && html`<${ReplayDialog} letter=${chosen} onClose=${() => setChosen(null)} onDone=${setReplayed} />`}
   `;
 }
