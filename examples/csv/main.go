@@ -7,6 +7,7 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"os"
 	"os/signal"
 	"time"
+	"unicode/utf8"
 
 	"github.com/google/uuid"
 	"github.com/rs/zerolog"
@@ -33,6 +35,8 @@ const (
 	queueName = "orders"
 	sinkName  = "csv"
 	keyPrefix = "csv"
+
+	maxLineMiB = 32 // the default limit of a push over HTTP
 )
 
 func main() {
@@ -70,10 +74,19 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 	defer func() { err = errors.Join(err, b.Close()) }()
 
 	lines := bufio.NewScanner(in)
-	for lines.Scan() {
-		if err := push(ctx, b, lines.Bytes()); err != nil {
-			return err
+	lines.Buffer(nil, maxLineMiB<<20)
+	n := 1
+	for ; lines.Scan(); n++ {
+		payload := bytes.TrimSpace(lines.Bytes())
+		if len(payload) == 0 {
+			continue
 		}
+		if err := push(ctx, b, payload); err != nil {
+			return fmt.Errorf("line %d: %w", n, err)
+		}
+	}
+	if errors.Is(lines.Err(), bufio.ErrTooLong) {
+		return fmt.Errorf("line %d: a payload must be smaller than %d MiB", n, maxLineMiB)
 	}
 	if err := lines.Err(); err != nil {
 		return err
@@ -84,8 +97,8 @@ func run(ctx context.Context, dir string, bucket s3client.Options, in io.Reader,
 // push stores one record durably, and creates the queue if necessary. The broker trusts the
 // commands that it is given, so push checks the payload as the HTTP interface would.
 func push(ctx context.Context, b *broker.Broker, payload []byte) error {
-	if !json.Valid(payload) {
-		return fmt.Errorf("the payload %q is not JSON", payload)
+	if !json.Valid(payload) || !utf8.Valid(payload) {
+		return fmt.Errorf("the payload %.100q is not JSON in UTF-8", payload)
 	}
 	block := segment.AppendMessage(nil, segment.Message{ID: uuid.New(), Payload: payload})
 	cmd := command.Push{

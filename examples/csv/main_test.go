@@ -29,9 +29,11 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 		Attempts:  1,
 	}
 	dir := t.TempDir()
-	payloads := []string{`{"order":1,"note":"a, b"}`, `{"order":2}`, `{"order":3}`, `{"order":4}`}
+	large := `{"order":2,"note":"` + strings.Repeat("x", 100_000) + `"}`
+	payloads := []string{`{"order":1,"note":"a, b"}`, large, `{"order":3}`, `{"order":4}`}
 	runWith := func(lines []string, out io.Writer) error {
-		return run(t.Context(), dir, bucket, strings.NewReader(strings.Join(lines, "\n")), out)
+		input := strings.Join(lines, "\n\n") // blank lines are skipped
+		return run(t.Context(), dir, bucket, strings.NewReader(input), out)
 	}
 
 	var out strings.Builder
@@ -62,6 +64,6 @@ func TestEveryRecordIsWrittenOnceDespiteAFailedRun(t *testing.T) {
 		}
 	}
 	if !slices.Equal(got, payloads) {
-		t.Errorf("the bucket has %q, want %q", got, payloads)
+		t.Errorf("the bucket has %.50q, want %.50q", got, payloads)
 	}
 }
