@@ -25,10 +25,12 @@ import (
 //  4. An account is slow while its sink's bucket hangs (see SetSlow). All slow accounts together
 //     may hold half of Limit, so healthy sinks always have the other half. A single larger request
 //     is still granted if no slow account holds anything.
-//  5. One sink with many queues must not fill the budget. So while several accounts are active (see
-//     SetActive), an account that already holds memory is limited. It gets more only if the healthy
-//     accounts would then use at most half of what the slow accounts leave. Of one account's four
-//     requests for 20, two are granted.
+//  5. A sink with many queues could fill the budget, and make the other sinks wait. So while
+//     several accounts are active (see SetActive), the healthy accounts share a soft limit: half of
+//     the memory that slow accounts do not hold. That is 50, or 30 if slow accounts hold 40. Only
+//     an account that holds nothing may pass the soft limit. For example, A asks for 20 three
+//     times, and B then asks for 20. A gets 40, and its third request waits, because 60 is more
+//     than 50. B holds nothing, so B gets its 20 at once.
 //
 // A request that rule 4 or 5 holds back does not delay the requests of healthy accounts.
 type Budget struct {
